@@ -86,7 +86,7 @@ fn journal(sessions: usize, per_turn: usize, threads: usize) -> (Vec<Duration>, 
                 state: DeliveryState::Pending,
                 qos: Qos::AtLeastOnce,
                 retain: false,
-                shared: false,
+                group: None,
             };
             let queued = [QueuedDelivery {
                 session: session(number),
@@ -106,7 +106,7 @@ fn journal(sessions: usize, per_turn: usize, threads: usize) -> (Vec<Duration>, 
                 session(number),
                 EntryKey {
                     message: message.id(),
-                    shared: false,
+                    group: None,
                 },
             );
             sent.push(Change::Sent {

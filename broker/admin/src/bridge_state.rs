@@ -51,6 +51,13 @@ pub fn all(admin: &Admin) -> Vec<BridgeState> {
     stats.map(|it| BridgeState::read(admin, it)).collect()
 }
 
+/// Returns the statistics of a remote system, or those of its partitions, as far as they run on this node.
+pub fn stats_by_name(admin: &Admin, name: &str) -> Vec<BridgeStats> {
+    let mut all = admin.bridges.borrow().stats();
+    all.retain(|stats| stats.name == name);
+    all
+}
+
 /// Returns the bridges and webhooks on this node that have failed or have queued messages.
 pub fn failing_or_busy(admin: &Admin) -> Vec<BridgeState> {
     let mut states = all(admin);
@@ -83,7 +90,7 @@ fn describe_message(message: &BlockingMessage) -> String {
 
 impl BridgeState {
     fn read(admin: &Admin, stats: BridgeStats) -> Self {
-        let (router, client_id) = (&admin.router, local_client_id(&stats.name));
+        let (router, client_id) = (&admin.router, local_client_id(&stats.session_name()));
         let limits = router.own_limits(&client_id);
         let mut state = BridgeState {
             stats,
@@ -151,7 +158,7 @@ impl BridgeState {
 
     /// Returns the client ID of the session that has the queue.
     pub fn client_id(&self) -> String {
-        local_client_id(&self.stats.name)
+        local_client_id(&self.stats.session_name())
     }
 
     /// Returns whether the remote system is a webhook, which sends requests instead of keeping a connection.

@@ -6,6 +6,7 @@ mod declare;
 mod delete;
 mod describe;
 mod list;
+mod merge;
 mod messages;
 mod request;
 mod stored;

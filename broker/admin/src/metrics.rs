@@ -5,6 +5,7 @@ mod broker;
 pub mod exposition;
 mod feeds;
 mod limits;
+mod partitions;
 mod plugins;
 mod process;
 mod queues;

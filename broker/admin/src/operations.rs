@@ -1,6 +1,7 @@
 //! API routes for the configuration and backups, and for listeners, bridges and plugins.
 
 pub mod backup;
+mod bridge_partitions;
 pub mod bridges;
 pub mod listeners;
 pub mod plugins;

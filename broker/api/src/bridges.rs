@@ -73,6 +73,20 @@ responses! {
         pub last_success_at: Option<Option<u64>>,
         /// Failed message that blocks the rest of the queue.
         pub blocking_message: Option<Option<BlockingMessage>>,
+        /// Running partitions, if the system has partitions. The other numbers are then their sums, and `node` has all their nodes.
+        pub partitions: Option<Vec<BridgePartition>>,
+    }
+
+    /// Partition of a webhook or connector.
+    pub struct BridgePartition {
+        /// Index, starting at 0.
+        pub index: u16,
+        /// Node that runs the partition.
+        pub node: String,
+        /// State, with the same values as that of the whole system.
+        pub state: String,
+        /// Number of messages that wait for the remote system.
+        pub queued_messages: u64,
     }
 
     /// Counters for one direction of a bridge.

@@ -60,6 +60,8 @@ responses! {
         pub max_retry_delay: Option<String>,
         /// Maximum number of unacknowledged messages of one worker; default 64.
         pub max_inflight: Option<u16>,
+        /// Number of partitions, up to 64; default 1. Can't be changed later.
+        pub partitions: Option<u16>,
     }
 
     /// Settings of a stream, written as in `[[streams]]` of the configuration. Missing ones have their defaults.
@@ -71,6 +73,10 @@ responses! {
         pub max_age: Option<String>,
         /// Size above which the oldest messages are deleted, or `unlimited`; default `1 GiB`.
         pub max_bytes: Option<String>,
+        /// Number of partitions, up to 64; default 1. Can't be changed later.
+        pub partitions: Option<u16>,
+        /// Messages with the same key share a partition: `topic` (default) or `level:N`.
+        pub key: Option<String>,
     }
 
     /// Fields that queues and streams have in common.
@@ -78,11 +84,11 @@ responses! {
         /// Name, unique among the queues or among the streams.
         pub name: String,
         /// `running`; `undeclared` if the definition was removed but messages remain; or `unavailable`, with all counts
-        /// 0, while no node can serve the messages.
+        /// 0, while no node can serve the messages. `degraded` while only some partitions are unavailable.
         pub state: String,
         /// Origin of the definition: `configuration`, or `managed` for the API; null without a definition.
         pub source: Option<String>,
-        /// Node that has the messages; null while unavailable.
+        /// Node that has the messages, or the nodes of all partitions with commas between them; null while unavailable.
         pub node: Option<String>,
         /// Number of stored messages, including those that were delivered to workers but not yet acknowledged.
         pub messages: u64,
@@ -97,6 +103,26 @@ responses! {
         pub delivered: u64,
         /// Number of messages that were dropped because there was no room.
         pub dropped: u64,
+    } optional {
+        /// Partitions in the order of their indices, if there are several.
+        pub partitions: Option<Vec<Partition>>,
+    }
+
+    /// Partition of a queue or stream.
+    pub struct Partition {
+        /// Index, starting at 0.
+        pub index: u16,
+        /// Node that has the messages; null while unavailable.
+        pub node: Option<String>,
+        /// Number of stored messages.
+        pub messages: u64,
+        /// Size of the stored messages.
+        pub bytes: u64,
+    } optional {
+        /// Offset of the oldest message in the partition of a stream.
+        pub first_offset: Option<u64>,
+        /// Offset that follows the newest message in the partition of a stream.
+        pub next_offset: Option<u64>,
     }
 
     /// Queues of the cluster.
@@ -162,7 +188,7 @@ responses! {
         pub summary: Summary,
         /// All settings, in the form that `PUT` takes; null if the stream is undeclared.
         pub definition: Option<StreamDefinition>,
-        /// Offset of the oldest message.
+        /// Offset of the oldest message. Like `next_offset`, it is 0 if the stream has partitions.
         pub first_offset: u64,
         /// Offset that follows the newest message. The next message gets it, or a higher one after a restore.
         pub next_offset: u64,
@@ -276,11 +302,14 @@ responses! {
         pub offset: u64,
         #[serde(flatten)]
         pub message: StoredMessage,
+    } optional {
+        /// Index of the partition to which the offset belongs, if the stream has partitions.
+        pub partition: Option<u16>,
     }
 
     /// Page of the dead letters of a queue.
     pub struct DeadLetters {
-        /// Dead letters, oldest first. A page may have fewer than `limit` although more follow.
+        /// Dead letters by partition, oldest first. A page may have fewer than `limit` although more follow.
         pub dead_letters: Vec<DeadLetter>,
         /// Value of `after` for the next page; null on the last page.
         pub next: Option<String>,

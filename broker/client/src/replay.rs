@@ -1,5 +1,8 @@
 //! Subscriptions with which `dunlin sub` reads the streams of a Dunlin broker.
 
+use std::collections::BTreeMap;
+use std::time::Instant;
+
 use clap::Args;
 use dunlin_codec::Properties;
 use dunlin_topic::{TopicFilter, TopicName};
@@ -8,6 +11,9 @@ use time::format_description::well_known::Rfc3339;
 
 /// User Property with the offset of a message in its stream.
 const OFFSET_PROPERTY: &str = "offset";
+
+/// User Property with the partition to which the offset belongs.
+const PARTITION_PROPERTY: &str = "partition";
 
 /// Options of `dunlin sub` that select a stream.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
@@ -40,6 +46,9 @@ struct StreamSubscription {
     start: Option<String>,
     /// Offset that follows the last received message.
     next: Option<u64>,
+    /// Like `next`, for each partition of a stream that has partitions.
+    next_in_partitions: BTreeMap<u16, u64>,
+    began_at: Instant,
 }
 
 impl Replay {
@@ -54,6 +63,8 @@ impl Replay {
             filter,
             start: options.since.clone(),
             next: None,
+            next_in_partitions: BTreeMap::new(),
+            began_at: Instant::now(),
         };
         let of_filter = |filter: &String| {
             if ["$share/", "$queue/", "$stream/"]
@@ -99,20 +110,52 @@ impl Replay {
         // If the topic matches several subscriptions, no position advances, because it is unknown which subscription
         // delivered this copy.
         if let (Some(reading), None) = (matching.next(), matching.next()) {
-            let offset = properties
-                .user_properties()
-                .find(|it| it.0 == OFFSET_PROPERTY);
-            let next = offset.and_then(|(_, offset)| offset.parse::<u64>().ok()?.checked_add(1));
-            reading.next = next.or(reading.next);
+            reading.advance(properties);
         }
     }
 }
 
 impl StreamSubscription {
+    fn advance(&mut self, properties: Properties<'_>) {
+        // The broker appends `offset`, `ts` and `partition`. An earlier `partition` is from the publisher.
+        let added = || {
+            properties
+                .user_properties()
+                .skip_while(|(name, _)| *name != OFFSET_PROPERTY)
+        };
+        let value = |wanted| added().find_map(|(name, value)| (name == wanted).then_some(value));
+        let Some(next) =
+            value(OFFSET_PROPERTY).and_then(|offset| offset.parse::<u64>().ok()?.checked_add(1))
+        else {
+            return;
+        };
+        let Some(partition) = value(PARTITION_PROPERTY).and_then(|index| index.parse().ok()) else {
+            self.next = Some(next);
+            return;
+        };
+        self.next_in_partitions.insert(partition, next);
+    }
+
+    /// Returns the start for partitions without a message so far. It must mean the same time as on the first connection.
+    fn original_start(&self) -> Option<String> {
+        if self.next_in_partitions.is_empty() {
+            return self.start.clone();
+        }
+        let seconds = self.began_at.elapsed().as_secs() + 1;
+        Some(match self.start.as_deref() {
+            None | Some("latest") => format!("{seconds}s"),
+            Some(ago) if ago.ends_with(['s', 'm', 'h', 'd']) => format!("{ago}{seconds}s"),
+            Some(other) => other.into(),
+        })
+    }
+
     fn subscription(&self) -> String {
         let start = self.next.map(|next| format!("offset:{next}"));
-        let start = start.as_ref().or(self.start.as_ref());
-        let start = start.map(|it| format!("@{it}")).unwrap_or_default();
+        let start = start.or_else(|| self.original_start());
+        let mut start = start.map(|start| format!("@{start}")).unwrap_or_default();
+        for (partition, next) in &self.next_in_partitions {
+            start += &format!(",{partition}:{next}");
+        }
         let filter = self.filter.as_ref().map(|it| format!("/{it}"));
         format!(
             "$stream/{}{start}{}",

@@ -141,8 +141,8 @@ pub enum LocateError {
     #[error("the client's session has moved to another node: try again")]
     Moved,
     #[error(
-        "cannot find or reach the node with the client's session within limits.connect_timeout, refusing the \
-         client: try again, and check `dunlin cluster status` if this continues"
+        "cannot open the client's session within limits.connect_timeout, refusing the client: the session is moving \
+         to another node, or its node is slow; check `dunlin cluster status` if this continues"
     )]
     TimedOut,
     #[error(

@@ -31,7 +31,7 @@ pub struct BacklogFiles {
 /// Guard that keeps backlog files from being deleted until it is dropped, even if no backlog uses them any more. It
 /// protects all files at first, and only the given ones after [`FilePin::protect_only_these_files`].
 #[derive(Debug, Default)]
-pub(crate) struct FilePin(Arc<OnceLock<BTreeSet<u64>>>);
+pub struct FilePin(Arc<OnceLock<BTreeSet<u64>>>);
 
 impl FilePin {
     /// Makes this guard protect only `files` from deletion, instead of all backlog files. They must be files that had
@@ -149,6 +149,16 @@ impl BacklogFiles {
         let pin = FilePin::default();
         self.pins.retain(|pin| pin.strong_count() > 0);
         self.pins.push(Arc::downgrade(&pin.0));
+        pin
+    }
+
+    /// Notes that files exist, and keeps them until the guard is dropped, even if they have no pages.
+    pub fn add_pinned_files(&mut self, files: BTreeSet<u64>) -> FilePin {
+        for &file in &files {
+            self.add_file(file);
+        }
+        let pin = self.pin();
+        pin.protect_only_these_files(files);
         pin
     }
 

@@ -7,6 +7,7 @@
 mod backlog;
 mod flipped_bit;
 mod format;
+mod groups;
 mod kind;
 mod large;
 mod long_snapshot;

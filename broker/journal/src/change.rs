@@ -97,8 +97,8 @@ pub enum Change<'a> {
     /// Removes the outgoing message with this packet ID from the session's queue, and frees the ID. Usually the client
     /// has sent PUBCOMP.
     ///
-    /// Also used instead of [`Change::Dequeued`] if only the packet ID identifies the entry: a message that was queued
-    /// for several shared subscriptions has the same [`EntryKey`] in each entry.
+    /// Also used instead of [`Change::Dequeued`] if a message is in flight for several shared subscriptions, because
+    /// formats before version 5 can only tell these entries apart by their packet IDs.
     PubcompReceived {
         session: SessionId,
         packet_id: PacketId,

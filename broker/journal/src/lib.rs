@@ -43,7 +43,7 @@ mod subscription;
 
 pub use arrivals::{AgeLimit, Arrivals};
 pub use backlog::{Amount, Backlog};
-pub use backlog_files::BacklogFiles;
+pub use backlog_files::{BacklogFiles, FilePin};
 pub use bytes::{
     EncodedDeliveries, EncodedPages, FormatVersion, PageFileWriter, RecordError, RecordReader,
 };

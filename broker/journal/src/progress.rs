@@ -18,8 +18,8 @@ pub struct Progress {
     pub gaps: Gaps,
     /// Ages of the messages of a declared queue or stream.
     pub arrivals: Option<Arrivals>,
-    /// Position of each subscription to a stream, by topic filter.
-    pub positions: BTreeMap<Box<str>, StreamPosition>,
+    /// Position of each subscription to a stream, by topic filter and index of the partition.
+    pub positions: BTreeMap<(Box<str>, Option<u16>), StreamPosition>,
     /// Number of failed deliveries of queued messages. Most messages have no entry.
     pub failures: BTreeMap<MessageId, u32>,
 }
@@ -86,6 +86,8 @@ pub enum ProgressChange {
     /// deleted when the client unsubscribes.
     Positioned {
         filter: Box<str>,
+        /// Index of the partition, if the stream has partitions.
+        partition: Option<u16>,
         position: StreamPosition,
     },
     /// A queued message has failed this number of times.
@@ -107,11 +109,18 @@ impl Progress {
         let gaps = self
             .offsets
             .map(|_| ProgressChange::GapsSet(self.gaps.clone()));
-        let positioned = self.positions.iter().map(|(filter, position)| {
-            let filter = filter.clone();
-            let position = position.clone();
-            ProgressChange::Positioned { filter, position }
-        });
+        let positioned = self
+            .positions
+            .iter()
+            .map(|((filter, partition), position)| {
+                let filter = filter.clone();
+                let position = position.clone();
+                ProgressChange::Positioned {
+                    filter,
+                    partition: *partition,
+                    position,
+                }
+            });
         let failed = self
             .failures
             .iter()
@@ -149,7 +158,7 @@ impl Progress {
     pub(crate) fn bytes(&self) -> u64 {
         let positions = self.positions.iter();
         let texts: usize = positions
-            .map(|(filter, position)| filter.len() + position.start.len())
+            .map(|((filter, _), position)| filter.len() + position.start.len())
             .sum();
         let changes = 1 + self.gaps.0.len() + self.positions.len() + self.failures.len();
         (texts + changes * CHANGE_BYTES) as u64

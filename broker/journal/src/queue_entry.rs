@@ -16,8 +16,8 @@ pub struct QueueEntry {
     pub qos: Qos,
     /// RETAIN flag with which the message is delivered.
     pub retain: bool,
-    /// Whether the message matched a shared subscription.
-    pub shared: bool,
+    /// Shared subscription that the message has matched, as in [`Delivery::group`].
+    pub group: Option<NonZeroU32>,
 }
 
 /// Progress of the delivery of a message to the client.
@@ -42,7 +42,7 @@ impl QueueEntry {
             state: DeliveryState::Pending,
             qos: delivery.qos,
             retain: delivery.retain,
-            shared: delivery.group.is_some(),
+            group: delivery.group,
         }
     }
 
@@ -52,8 +52,7 @@ impl QueueEntry {
         Delivery {
             message,
             identifiers: self.identifiers.clone(),
-            // Placeholder for the shared subscription, which the router fills in.
-            group: self.shared.then_some(NonZeroU32::MAX),
+            group: self.group,
             qos: self.qos,
             retain: self.retain,
             unchecked: true,
@@ -64,6 +63,11 @@ impl QueueEntry {
     /// Approximate size of the queue entry in the log, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         ENTRY_BYTES + identifier_bytes(&self.identifiers)
+    }
+
+    /// Returns whether a key identifies this entry. An unknown shared subscription matches each known one.
+    pub(crate) fn has_key(&self, key: EntryKey) -> bool {
+        self.message == key.message && Delivery::may_be_same_group(self.group, key.group)
     }
 
     /// Whether the message is in flight with this packet ID.
@@ -78,9 +82,9 @@ pub struct EntryKey {
     /// ID of the message in the store. `None` if the key was made from a message that was never stored; such a key
     /// matches no entry of the queue.
     pub message: Option<MessageId>,
-    /// Whether the message was queued for a shared subscription. A session may receive the same message through a
-    /// normal and a shared subscription.
-    pub shared: bool,
+    /// Shared subscription for which the message was queued, as in [`Delivery::group`]. A session may receive the same
+    /// message through several subscriptions.
+    pub group: Option<NonZeroU32>,
 }
 
 impl EntryKey {
@@ -88,7 +92,7 @@ impl EntryKey {
     pub fn from_delivery(delivery: &Delivery) -> Self {
         EntryKey {
             message: delivery.message.id(),
-            shared: delivery.group.is_some(),
+            group: delivery.group,
         }
     }
 }

@@ -176,7 +176,11 @@ impl SessionRecord {
             self.bytes -= filter_bytes(filter);
             self.subscriptions.remove(at);
             if self.progress.is_some() {
-                self.change_progress(|progress| drop(progress.positions.remove(filter)));
+                self.change_progress(|progress| {
+                    progress
+                        .positions
+                        .retain(|(other, _), _| **other != *filter)
+                });
             }
         }
     }
@@ -251,9 +255,15 @@ impl SessionRecord {
             ProgressChange::ArrivalsSet(arrivals) => {
                 self.change_progress(|progress| progress.arrivals = Some(*arrivals));
             }
-            ProgressChange::Positioned { filter, position } => {
+            ProgressChange::Positioned {
+                filter,
+                partition,
+                position,
+            } => {
                 if self.find_filter(&filter).is_ok() {
-                    self.change_progress(|progress| progress.positions.insert(filter, position));
+                    self.change_progress(|progress| {
+                        progress.positions.insert((filter, partition), position)
+                    });
                 }
             }
             ProgressChange::Failed { message, failures } => {
@@ -358,7 +368,7 @@ impl SessionRecord {
         key.message?;
         (from..self.queue.len()).find(|at| {
             let entry = &self.queue[*at];
-            entry.message == key.message && entry.shared == key.shared && is_in_state(entry.state)
+            entry.has_key(key) && is_in_state(entry.state)
         })
     }
 

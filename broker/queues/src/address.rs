@@ -74,9 +74,23 @@ impl Address {
             .is_ok_and(|shared| taken.any(|filter| filter.overlaps(shared)))
     }
 
+    /// Returns the addresses to which a consumer needs a link: each partition of a stream, or the whole queue.
+    pub fn link_targets(&self, catalog: &Catalog) -> Vec<Address> {
+        match catalog.get(&self.id) {
+            Some(stream) if self.id.kind() == FeedKind::Stream => stream
+                .partitions()
+                .map(|id| Address { id, ..self.clone() })
+                .collect(),
+            _ => vec![self.clone()],
+        }
+    }
+
     /// Returns whether two addresses read the same topics of the same stream, from any start.
     pub fn reads_same_topics(&self, other: &Address) -> bool {
-        self.id.kind() == FeedKind::Stream && self.id == other.id && self.filter == other.filter
+        self.id.kind() == FeedKind::Stream
+            && other.id.kind() == FeedKind::Stream
+            && self.id.name() == other.id.name()
+            && self.filter == other.filter
     }
 
     /// Returns whether a subscription might have the form `$share/...`, `$queue/...` or `$stream/...`, with which

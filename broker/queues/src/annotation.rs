@@ -10,6 +10,9 @@ pub const DELIVERY_COUNT_PROPERTY: &str = "delivery-count";
 /// User Property with the offset of a message in its stream.
 pub const OFFSET_PROPERTY: &str = "offset";
 
+/// User Property with the index of the partition to which the offset of a message belongs.
+pub const PARTITION_PROPERTY: &str = "partition";
+
 /// User Property with the time at which a message of a stream was accepted, in microseconds since 1970.
 pub const TIME_PROPERTY: &str = "ts";
 
@@ -42,13 +45,19 @@ impl Annotator {
         self.copy(message, &[(DELIVERY_COUNT_PROPERTY, deliveries.into())])
     }
 
-    /// Returns a copy of a stream's message with the User Properties `offset` and `ts`.
-    pub fn annotate_stream_message(&mut self, message: &Message, offset: u64) -> Message {
-        let time_us = accepted_ms(message).saturating_mul(1000);
-        self.copy(
-            message,
-            &[(OFFSET_PROPERTY, offset), (TIME_PROPERTY, time_us)],
-        )
+    /// Returns a copy of a stream's message with the User Properties `offset` and `ts`, and `partition` if it has one.
+    pub fn annotate_stream_message(
+        &mut self,
+        message: &Message,
+        partition: Option<u16>,
+        offset: u64,
+    ) -> Message {
+        let offset = (OFFSET_PROPERTY, offset);
+        let time = (TIME_PROPERTY, accepted_ms(message).saturating_mul(1000));
+        match partition {
+            Some(index) => self.copy(message, &[offset, time, (PARTITION_PROPERTY, index.into())]),
+            None => self.copy(message, &[offset, time]),
+        }
     }
 
     /// Returns an empty message, which a client's session keeps in place of a sent but unacknowledged message to save

@@ -2,22 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::hash::BuildHasher;
 use std::num::{NonZeroU16, NonZeroU32};
-use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_router::{
-    DEAD_LETTERS_CLIENT_ID_PREFIX, QUEUE_CLIENT_ID_PREFIX, Retention, STREAM_CLIENT_ID_PREFIX,
-    WhenFull,
+    DEAD_LETTERS_CLIENT_ID_PREFIX, Partition, Partitioning, QUEUE_CLIENT_ID_PREFIX, Retention,
+    STREAM_CLIENT_ID_PREFIX, WhenFull,
 };
-use dunlin_session::{Message, Provenance};
-use dunlin_topic::{SubscriptionBuf, tenant};
-use foldhash::quality::FixedState;
+use dunlin_topic::SubscriptionBuf;
 use serde::{Deserialize, Serialize};
 
-/// All declared queues and streams.
+pub use dunlin_router::{InvalidKey, Key};
+
+/// All declared queues and streams. The IDs name no partitions.
 pub type Catalog = BTreeMap<FeedId, Arc<Definition>>;
 
 /// Maximum length of a name, in bytes.
@@ -46,11 +44,15 @@ impl FeedKind {
     }
 }
 
-/// Kind and valid name of a queue or stream. A queue and a stream may have the same name.
+/// Kind and valid name of a queue or stream, and possibly one of its partitions.
+/// A queue and a stream may have the same name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct FeedId {
     kind: FeedKind,
     name: Box<str>,
+    /// Left out of replies, because the request names it.
+    #[serde(skip)]
+    partition: Option<Partition>,
 }
 
 /// Text that can't be the name of a queue or stream.
@@ -70,14 +72,53 @@ impl FeedId {
             return Err(InvalidName);
         }
         let name = name.into();
-        Ok(FeedId { kind, name })
+        Ok(FeedId {
+            kind,
+            name,
+            partition: None,
+        })
     }
 
-    /// Returns the queue or stream whose messages the session with this client ID keeps.
+    /// Returns the queue, stream or partition whose messages the session with this client ID keeps.
     pub fn from_client_id(client_id: &str) -> Option<Self> {
+        let partition = Partition::from_client_id(client_id);
+        let owner = if partition.is_some() {
+            Partition::strip_from(client_id)
+        } else {
+            client_id
+        };
         let of_kind =
-            |kind: FeedKind| Self::new(kind, client_id.strip_prefix(kind.client_id_prefix())?).ok();
-        of_kind(FeedKind::Queue).or_else(|| of_kind(FeedKind::Stream))
+            |kind: FeedKind| Self::new(kind, owner.strip_prefix(kind.client_id_prefix())?).ok();
+        let whole = of_kind(FeedKind::Queue).or_else(|| of_kind(FeedKind::Stream))?;
+        Some(FeedId { partition, ..whole })
+    }
+
+    /// Returns the ID of the queue or stream with all its partitions.
+    #[must_use]
+    pub fn whole(&self) -> Self {
+        self.with_partition(None)
+    }
+
+    pub(crate) fn with_partition(&self, partition: Option<Partition>) -> Self {
+        FeedId {
+            kind: self.kind,
+            name: self.name.clone(),
+            partition,
+        }
+    }
+
+    pub fn partition(&self) -> Option<&Partition> {
+        self.partition.as_ref()
+    }
+
+    pub fn partition_index(&self) -> Option<u16> {
+        self.partition().map(Partition::index)
+    }
+
+    /// Returns the partitioning in which a session has this ID.
+    pub fn partitioning(&self) -> &Partitioning {
+        self.partition()
+            .map_or(&Partitioning::NONE, Partition::partitioning)
     }
 
     pub fn kind(&self) -> FeedKind {
@@ -90,23 +131,30 @@ impl FeedId {
 
     /// Returns the client ID of the internal session that stores the messages of this queue or stream.
     pub fn client_id(&self) -> String {
-        format!("{}{}", self.kind.client_id_prefix(), self.name)
+        self.client_id_with_prefix(self.kind.client_id_prefix())
     }
 
     /// Returns the client ID of the session with the dead letters. Streams have none.
     pub fn dead_letters_client_id(&self) -> Option<String> {
         (self.kind == FeedKind::Queue)
-            .then(|| format!("{DEAD_LETTERS_CLIENT_ID_PREFIX}{}", self.name))
+            .then(|| self.client_id_with_prefix(DEAD_LETTERS_CLIENT_ID_PREFIX))
     }
 
     /// Returns `$queue/NAME` or `$stream/NAME`. Consumers need the permission to read this topic.
     pub fn topic(&self) -> String {
         format!("${}/{}", self.kind.as_str(), self.name)
     }
+
+    fn client_id_with_prefix(&self, prefix: &str) -> String {
+        Partition::append_to(&format!("{prefix}{}", self.name), self.partition())
+    }
 }
 
 impl fmt::Display for FeedId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(index) = self.partition_index() {
+            write!(f, "partition {index} of ")?;
+        }
         write!(f, "{} {}", self.kind.as_str(), self.name)
     }
 }
@@ -118,7 +166,43 @@ pub struct Definition {
     pub id: FeedId,
     /// Topic filters of the messages to store. Shared subscriptions are not allowed here.
     pub topics: Vec<SubscriptionBuf>,
+    /// Settings of all partitions together.
     pub settings: Settings,
+    pub partitioning: Partitioning,
+}
+
+impl Definition {
+    /// Returns the IDs of all partitions, or only the own ID if there are none.
+    pub fn partitions(&self) -> impl Iterator<Item = FeedId> {
+        self.partitioning
+            .partitions()
+            .map(|partition| self.id.with_partition(partition))
+    }
+
+    /// Returns the settings of each partition, which has an equal share of `max_bytes`.
+    pub(crate) fn partition_settings(&self) -> Settings {
+        let divide = |bytes| self.partitioning.divide(bytes);
+        let mut settings = self.settings.clone();
+        match &mut settings {
+            Settings::Queue(queue) => queue.max_bytes = queue.max_bytes.map(divide),
+            Settings::Stream(retention) => retention.max_bytes = divide(retention.max_bytes),
+        }
+        settings
+    }
+
+    /// Returns the definition with the partitioning that its stored messages have.
+    pub(crate) fn with_partitioning(&self, partitioning: Partitioning) -> Self {
+        let mut definition = self.clone();
+        if let Settings::Queue(queue) = &mut definition.settings
+            && partitioning.is_partitioned()
+        {
+            queue.key = partitioning.key().cloned();
+        }
+        Definition {
+            partitioning,
+            ..definition
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -167,75 +251,6 @@ impl Default for QueueSettings {
             retry_delay: Duration::from_secs(1),
             max_retry_delay: Duration::from_secs(60),
             max_inflight: const { NonZeroU16::new(64).unwrap() },
-        }
-    }
-}
-
-/// Part of a message that is used as its ordering key. Messages with the same key are processed in order.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Key {
-    Topic,
-    /// A level of the topic, counted from 1.
-    Level(NonZeroU16),
-    /// Client ID of the publisher.
-    ClientId,
-    /// Value of the first User Property with this name.
-    Property(Box<str>),
-}
-
-/// Text that is not a [`Key`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "expected `topic`, `level:N`, `client_id` or `property:NAME` as the ordering key of a queue; `level:1` is the \
-     first topic level"
-)]
-pub struct InvalidKey;
-
-impl Key {
-    /// Returns the key of a message, or `None` if the message lacks this part.
-    pub fn extract_from_message<'m>(&self, message: &'m Message) -> Option<&'m str> {
-        match self {
-            Key::Topic => Some(message.topic()),
-            Key::Level(level) => message.topic().split('/').nth(usize::from(level.get()) - 1),
-            Key::ClientId => Some(Provenance::decode(message.provenance())?.client_id),
-            Key::Property(name) => {
-                let mut properties = message.properties().user_properties();
-                properties.find_map(|(other, value)| (other == &**name).then_some(value))
-            }
-        }
-    }
-
-    /// Returns the hash of a message's key. Equal keys of different tenants have different hashes.
-    pub(crate) fn hash_of(&self, message: &Message) -> Option<u64> {
-        let key = (
-            tenant::of(message.topic()),
-            self.extract_from_message(message)?,
-        );
-        Some(FixedState::default().hash_one(key))
-    }
-}
-
-impl FromStr for Key {
-    type Err = InvalidKey;
-
-    fn from_str(text: &str) -> Result<Self, InvalidKey> {
-        match text.split_once(':') {
-            None if text == "topic" => Ok(Key::Topic),
-            None if text == "client_id" => Ok(Key::ClientId),
-            Some(("level", level)) => level.parse().map(Key::Level).map_err(|_| InvalidKey),
-            Some(("property", name)) if !name.is_empty() => Ok(Key::Property(name.into())),
-            _ => Err(InvalidKey),
-        }
-    }
-}
-
-impl fmt::Display for Key {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Key::Topic => f.write_str("topic"),
-            Key::Level(level) => write!(f, "level:{level}"),
-            Key::ClientId => f.write_str("client_id"),
-            Key::Property(name) => write!(f, "property:{name}"),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::ops::Range;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_journal::Excerpt;
@@ -22,7 +22,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(200);
 #[derive(Clone)]
 pub(crate) struct Reader {
     pub session: FeedSession,
-    pub memory: Rc<FeedMemory>,
+    pub memory: Arc<FeedMemory>,
 }
 
 /// Consecutive messages, which other readers may share. This value keeps them in memory, so drop it before waiting.

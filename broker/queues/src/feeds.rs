@@ -1,32 +1,22 @@
 //! Handle with which all threads reach the queues and streams of the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
-use dunlin_journal::Cursor;
 use dunlin_router::Router;
 use dunlin_topic::{SubscriptionBuf, TopicName};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
 
-use crate::definition::{Catalog, FeedId};
+use crate::definition::{Catalog, Definition, FeedId};
 use crate::failures::{FailedDelivery, FailureObserver};
-use crate::link::{Answer, Consumer, FrameToConsumer, Item, Link, Opened, Peer, Request};
-use crate::management::{Command, DeadLetter, FeedStatus, ManageError, Reply, Selection};
-use crate::stream::MAX_PREFETCHED_BATCHES;
-use crate::{dead_letter, remote};
-
-/// Time for which an operator waits for the state of a feed.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Timeout for management requests that may have to read many stored messages, such as purging a queue, listing dead
-/// letters or reading the history of a stream.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
+use crate::link::{Link, Peer, Request};
+use crate::memory::FeedMemory;
+use crate::remote;
+use crate::threads::Threads;
 
 /// Handle with which the threads of a node declare, consume and manage queues and streams. Clones share the state.
 /// Requests get no response until [`supervise`](crate::supervise) runs.
@@ -34,7 +24,13 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 pub struct Feeds(pub(crate) Arc<FeedsState>);
 
 pub(crate) struct FeedsState {
+    /// Definitions as they were declared. Locked while `catalog` changes.
+    requested: Mutex<Catalog>,
+    /// Definitions with the partitionings of their stored messages.
     catalog: ArcSwap<Catalog>,
+    router: OnceLock<Weak<Router>>,
+    pub memory: OnceLock<Arc<FeedMemory>>,
+    pub threads: Threads,
     pub declared: watch::Sender<Arc<Catalog>>,
     /// Topics that the host of each declared feed has last confirmed.
     pub confirmed: watch::Sender<BTreeMap<FeedId, Vec<SubscriptionBuf>>>,
@@ -53,7 +49,11 @@ impl Default for Feeds {
     fn default() -> Self {
         let (links, new_links) = unbounded_channel();
         Feeds(Arc::new(FeedsState {
+            requested: Mutex::default(),
             catalog: ArcSwap::default(),
+            router: OnceLock::new(),
+            memory: OnceLock::new(),
+            threads: Threads::default(),
             declared: watch::Sender::default(),
             confirmed: watch::Sender::default(),
             hosts: Mutex::default(),
@@ -79,6 +79,34 @@ impl FeedsState {
 impl Feeds {
     /// Replaces the definitions. A feed that loses its definition takes no more messages, and keeps those that it has.
     pub fn declare(&self, catalog: Catalog) {
+        *self.0.requested.lock() = catalog;
+        self.apply_stored_partitionings();
+    }
+
+    /// Sets the router in which stored partitions are looked up.
+    pub(crate) fn attach(&self, router: &Arc<Router>) {
+        self.0.router.get_or_init(|| Arc::downgrade(router));
+        self.apply_stored_partitionings();
+    }
+
+    pub(crate) fn router(&self) -> Option<Arc<Router>> {
+        self.0.router.get()?.upgrade()
+    }
+
+    /// Puts the declared definitions into effect, except for changes to the partitioning of existing feeds.
+    pub(crate) fn apply_stored_partitionings(&self) {
+        let requested = self.0.requested.lock();
+        let mut catalog = requested.clone();
+        for (id, definition) in &mut catalog {
+            let stored = self
+                .router()
+                .and_then(|router| router.stored_partitioning(&id.client_id()));
+            if let Some(stored) = stored
+                && stored != definition.partitioning
+            {
+                *definition = Arc::new(definition.with_partitioning(stored));
+            }
+        }
         if **self.0.catalog.load() != catalog {
             let catalog = Arc::new(catalog);
             self.0.catalog.store(catalog.clone());
@@ -89,6 +117,12 @@ impl Feeds {
     /// Returns the current definitions.
     pub fn catalog(&self) -> Arc<Catalog> {
         self.0.catalog.load_full()
+    }
+
+    /// Returns the definition that applies to the session of a queue, stream or partition.
+    pub fn definition_of(&self, id: &FeedId) -> Option<Arc<Definition>> {
+        let definition = self.0.catalog.load().get(&id.whole())?.clone();
+        (definition.partitioning == *id.partitioning()).then_some(definition)
     }
 
     pub fn has_definitions(&self) -> bool {
@@ -129,6 +163,7 @@ impl Feeds {
     }
 
     /// Opens a link to the host of a feed, on whichever node it runs. The link waits while there is no host.
+    /// Only [`Request::Consume`] can address all partitions at once.
     pub fn link(&self, id: &FeedId, request: Request) -> Link {
         let (link, peer) = Link::new(request);
         // Sending fails only at shutdown, and then ends the link.
@@ -143,6 +178,10 @@ impl Feeds {
             return;
         };
         let (link, peer) = Link::new(request);
+        let peer = Peer {
+            is_local: false,
+            ..peer
+        };
         let is_hosted = self.0.send_to_host(&id, peer);
         if is_hosted {
             let (mut offers, answers) = link.into_parts();
@@ -150,175 +189,8 @@ impl Feeds {
         }
     }
 
-    /// Returns the feeds whose messages are on this node, including those that are no longer declared.
+    /// Returns the feeds and partitions whose messages are on this node, including those that are no longer declared.
     pub fn hosted(&self) -> BTreeSet<FeedId> {
         self.0.hosts.lock().keys().cloned().collect()
-    }
-}
-
-/// Commands of operators, which work on any node.
-///
-/// # Errors
-/// Each fails if the feed doesn't exist, its host is unavailable, or it refuses the command.
-#[allow(clippy::missing_errors_doc, reason = "they are the same for all")]
-impl Feeds {
-    /// Returns the state of a feed.
-    pub async fn status(&self, id: &FeedId) -> Result<FeedStatus, ManageError> {
-        match self.execute(id, Command::Status, STATUS_TIMEOUT).await? {
-            (Reply::Status(status), _) => Ok(*status),
-            _ => Err(ManageError::Unavailable),
-        }
-    }
-
-    /// Drops all messages of a queue, except those that are in flight to a consumer. Returns the number of dropped
-    /// messages.
-    pub async fn purge(&self, id: &FeedId) -> Result<u64, ManageError> {
-        self.execute_and_count(id, Command::Purge).await
-    }
-
-    /// Deletes a feed that is no longer declared, and returns the number of its messages and dead letters.
-    pub async fn delete(&self, id: &FeedId) -> Result<u64, ManageError> {
-        // The host's node may not have applied the removal of the definition yet.
-        let deadline = Instant::now() + STATUS_TIMEOUT;
-        loop {
-            match self.execute_and_count(id, Command::Delete).await {
-                Err(ManageError::Declared | ManageError::Unavailable)
-                    if Instant::now() < deadline =>
-                {
-                    sleep(STATUS_TIMEOUT / 40).await;
-                }
-                result => return result,
-            }
-        }
-    }
-
-    /// Returns up to `limit` dead letters from a [position](DeadLetter::position) on, oldest first. Returns fewer if
-    /// they are large.
-    pub async fn dead_letters(
-        &self,
-        id: &FeedId,
-        from: u64,
-        limit: usize,
-    ) -> Result<Vec<DeadLetter>, ManageError> {
-        self.status(id).await?;
-        let command = Command::ListDeadLetters { from, limit };
-        let (_, items) = self.execute(id, command, COMMAND_TIMEOUT).await?;
-        Ok(items.iter().map(dead_letter::describe).collect())
-    }
-
-    /// Moves dead letters to the end of their queue, and returns their number.
-    pub async fn retry_dead_letters(
-        &self,
-        id: &FeedId,
-        selection: Selection,
-    ) -> Result<u64, ManageError> {
-        self.execute_and_count(id, Command::RetryDeadLetters(selection))
-            .await
-    }
-
-    /// Drops dead letters, and returns their number.
-    pub async fn delete_dead_letters(
-        &self,
-        id: &FeedId,
-        selection: Selection,
-    ) -> Result<u64, ManageError> {
-        self.execute_and_count(id, Command::DeleteDeadLetters(selection))
-            .await
-    }
-
-    /// Deletes the messages and dead letters of a tenant, and returns their number. All nodes must have cluster version 5.
-    pub async fn delete_messages_of_tenant(
-        &self,
-        id: &FeedId,
-        tenant: &str,
-    ) -> Result<u64, ManageError> {
-        self.execute_and_count(id, Command::DeleteTenant(tenant.into()))
-            .await
-    }
-
-    /// Starts to read the messages that a stream has now. No access rules apply.
-    pub async fn history(
-        &self,
-        id: &FeedId,
-        consumer: Consumer,
-        cursor: Cursor,
-    ) -> Result<HistoryReader, ManageError> {
-        self.status(id).await?;
-        let mut link = self.link(id, Request::Read(consumer, cursor));
-        match timeout(COMMAND_TIMEOUT, link.receive_frame()).await {
-            Ok(Some(FrameToConsumer::Opened(opened))) => Ok(HistoryReader {
-                link,
-                opened,
-                next: opened.from,
-            }),
-            _ => Err(ManageError::Unavailable),
-        }
-    }
-
-    async fn execute_and_count(&self, id: &FeedId, command: Command) -> Result<u64, ManageError> {
-        // Ask for the status first, which has a short timeout. Otherwise, the command would wait a long time for a node
-        // that is down.
-        self.status(id).await?;
-        match self.execute(id, command, COMMAND_TIMEOUT).await? {
-            (Reply::Count(count), _) => Ok(count),
-            _ => Err(ManageError::Unavailable),
-        }
-    }
-
-    async fn execute(
-        &self,
-        id: &FeedId,
-        command: Command,
-        time: Duration,
-    ) -> Result<(Reply, Vec<Item>), ManageError> {
-        let mut link = self.link(id, Request::Manage(command));
-        let mut listed = Vec::new();
-        loop {
-            match timeout(time, link.receive_frame()).await {
-                Ok(Some(FrameToConsumer::Messages { items, .. })) => listed.extend(items),
-                Ok(Some(FrameToConsumer::Reply(Reply::Failed(error)))) => return Err(error),
-                Ok(Some(FrameToConsumer::Reply(reply))) => return Ok((reply, listed)),
-                _ => return Err(ManageError::Unavailable),
-            }
-        }
-    }
-}
-
-/// Reads the stored messages of a stream, without those that arrive meanwhile.
-pub struct HistoryReader {
-    link: Link,
-    opened: Opened,
-    next: u64,
-}
-
-impl HistoryReader {
-    /// Returns the offset at which the search for further messages continues.
-    pub fn position(&self) -> u64 {
-        self.next
-    }
-
-    /// Returns the next messages, which may be none, or `None` at the end.
-    ///
-    /// # Errors
-    /// The node with the stream has failed.
-    pub async fn next(&mut self) -> Result<Option<Vec<Item>>, ManageError> {
-        if self.next >= self.opened.end {
-            return Ok(None);
-        }
-        let (mut items, next) = match timeout(COMMAND_TIMEOUT, self.link.receive_frame()).await {
-            Ok(Some(FrameToConsumer::Messages { items, next })) => (items, next),
-            Ok(Some(FrameToConsumer::Recall)) => {
-                self.link.answer(Answer::Rewind(self.next));
-                for _ in 0..MAX_PREFETCHED_BATCHES {
-                    self.link.answer(Answer::Next);
-                }
-                return Ok(Some(Vec::new()));
-            }
-            _ => return Err(ManageError::Unavailable),
-        };
-        self.link.answer(Answer::Next);
-        self.next = next;
-        items.retain(|item| item.number < self.opened.end);
-        Ok(Some(items))
     }
 }

@@ -1,4 +1,4 @@
-//! Host of a feed on one node: waits until the node has the feed's session, applies the definition, and serves the links.
+//! Host of a feed on one node: applies the definition, and serves the links.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -11,9 +11,9 @@ use dunlin_metrics::WorkerCounters;
 use dunlin_router::{Dispatch, FeedSession, Router, purge};
 use dunlin_topic::SubscriptionBuf;
 use tokio::sync::Notify;
-use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use crate::definition::{Definition, FeedId, FeedKind, Key, Settings};
 use crate::excerpt::Reader;
@@ -24,26 +24,23 @@ use crate::memory::FeedMemory;
 use crate::placement::Placement;
 use crate::queue::{DeadLetters, Queue};
 use crate::stream::Stream;
+use crate::threads::{Assignment, StopReason};
 
 /// Interval between attempts to claim a feed, and between checks of one that has no definition.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Delay between announcing that a topic was removed from a queue's definition and unsubscribing the queue from it.
 /// While a queue stores a topic, a `$share` group with the queue's name gets the topic only through the queue. The
 /// delay lets the nodes resume direct delivery to that group first, so that the group misses no message.
 pub const TOPIC_REMOVAL_DELAY: Duration = Duration::from_millis(250);
 
-/// Backoff factor for moving a queue or stream to another node. If a failed attempt has interrupted the service for a
-/// time T, the next attempt starts no earlier than T times this factor later.
-const FAILED_MOVE_BACKOFF_FACTOR: u32 = 4;
-
-/// State shared by all tasks on this node that serve a queue or stream.
+/// State shared by all tasks of one thread that serve a queue or stream.
 pub(crate) struct HostContext<P> {
     pub feeds: Feeds,
     pub router: Arc<Router>,
     pub counters: Arc<WorkerCounters>,
     pub dispatch: RefCell<Dispatch>,
-    pub memory: Rc<FeedMemory>,
+    pub memory: Arc<FeedMemory>,
     pub placement: P,
 }
 
@@ -63,140 +60,11 @@ enum QueueOrStream {
     Stream(Box<Stream>),
 }
 
-/// Reason why a host stops.
-enum StopReason {
-    /// The host task must restart, for example because the definition has changed.
-    Outdated,
-    /// Another node asks to take over the session of the queue or stream.
-    Wanted,
-    /// The feed is deleted, either because it is undeclared and empty, or by an operator. In the second case, this holds the
-    /// operator's link and the number of deleted messages to reply with.
-    Deleted(Option<(Peer, u64)>),
-}
-
-/// Receiver of the new requests that consumers and operators send to one queue or stream. While this value exists,
-/// [`Feeds::hosted`] lists the queue or stream as served by this node.
-struct Inbox<'a> {
-    feeds: &'a Feeds,
-    id: &'a FeedId,
-    links: UnboundedReceiver<Peer>,
-}
-
-impl<'a> Inbox<'a> {
-    fn open(feeds: &'a Feeds, id: &'a FeedId) -> Self {
-        let (sender, links) = unbounded_channel();
-        feeds.0.hosts.lock().insert(id.clone(), sender);
-        Inbox { feeds, id, links }
-    }
-}
-
-impl Drop for Inbox<'_> {
-    fn drop(&mut self) {
-        self.feeds.0.hosts.lock().remove(self.id);
-    }
-}
-
-/// Serves a queue or stream whenever the session that stores its messages is on this node. Returns when the queue or
-/// stream is no longer declared and its session isn't on this node.
-pub(crate) async fn run<P: Placement>(context: Rc<HostContext<P>>, id: FeedId) {
-    let client_id = id.client_id();
-    let dead_letters = id.dead_letters_client_id();
-    let HostContext {
-        feeds,
-        router,
-        placement,
-        ..
-    } = &*context;
-    let mut stopped_at = None::<Instant>;
-    let mut inbox = None;
-    while feeds.catalog().contains_key(&id) || router.session(&client_id).is_some() {
-        if !router.supports_feeds() {
-            placement.enable_queues_and_streams_in_cluster().await;
-        }
-        let mut is_claimed = false;
-        if router.supports_feeds() {
-            is_claimed =
-                try_claim_sessions_for_this_node(placement, &client_id, dead_letters.as_deref())
-                    .await;
-        }
-        if !is_claimed {
-            inbox = None;
-            if stopped_at.is_some() && placement.is_session_on_other_node(&client_id) {
-                stopped_at = None;
-            }
-            sleep(CHECK_INTERVAL).await;
-            continue;
-        }
-        let links = &mut inbox.get_or_insert_with(|| Inbox::open(feeds, &id)).links;
-        let lost = stopped_at.take().map(|at| at.elapsed()).unwrap_or_default();
-        let host = Host::open(&context, &id).await;
-        let ending = host.serve(links, FAILED_MOVE_BACKOFF_FACTOR * lost).await;
-        // The next host takes over the inbox, so that the feed doesn't vanish for operators while its definition changes.
-        if !matches!(ending, StopReason::Outdated) {
-            inbox = None;
-        }
-        placement.unclaim(&client_id);
-        match ending {
-            StopReason::Outdated => {}
-            StopReason::Wanted => {
-                stopped_at = Some(Instant::now());
-                placement.wait_until_session_moved_away(&client_id).await;
-            }
-            StopReason::Deleted(requester) => {
-                let mut is_deleted = true;
-                for client_id in dead_letters.iter().chain([&client_id]) {
-                    is_deleted = end_session(&context, client_id).await;
-                    if !is_deleted {
-                        break;
-                    }
-                }
-                if is_deleted && let Some((peer, count)) = requester {
-                    peer.offer(FrameToConsumer::Reply(Reply::Count(count)));
-                }
-            }
-        }
-    }
-}
-
-/// Claims the sessions of a queue or stream for this node, and returns whether it got all of them. The session with a
-/// queue's dead letters always moves with the queue.
-async fn try_claim_sessions_for_this_node(
-    placement: &impl Placement,
-    client_id: &str,
-    dead_letters: Option<&str>,
-) -> bool {
-    let mut is_here = placement.claim(client_id).await;
-    if is_here && let Some(dead_letters) = dead_letters {
-        is_here = placement.claim(dead_letters).await;
-        placement.unclaim(dead_letters);
-    }
-    if !is_here {
-        placement.unclaim(client_id);
-    }
-    is_here
-}
-
-async fn end_session(context: &HostContext<impl Placement>, client_id: &str) -> bool {
-    if let Err(error) = context
-        .router
-        .evict(&client_id.into(), &context.dispatch)
-        .await
-    {
-        tracing::warn!(
-            client_id,
-            %error,
-            "cannot delete the session that stores a queue or stream, so it still exists; an empty one is retried \
-             automatically, otherwise repeat the delete command"
-        );
-        sleep(CHECK_INTERVAL).await;
-        return false;
-    }
-    context
-        .router
-        .commit_now(context.router.last_recorded_log_position())
-        .await;
-    context.placement.release(client_id).await;
-    true
+/// Serves a queue, stream or partition that this node has claimed, until the host must stop.
+pub(crate) async fn serve<P: Placement>(context: Rc<HostContext<P>>, mut assignment: Assignment) {
+    let host = Host::open(&context, &assignment.id).await;
+    let reason = host.serve(&mut assignment.links, assignment.stay).await;
+    assignment.finish(reason);
 }
 
 impl<P: Placement> Host<P> {
@@ -239,7 +107,6 @@ impl<P: Placement> Host<P> {
         stay: Duration,
     ) -> StopReason {
         let mut tasks = JoinSet::new();
-        let client_id = self.id.client_id();
         // The queue or stream runs in its own task, because it is woken much more often than the rest of the host.
         let host = self.clone();
         tasks.spawn_local(async move { match host.run_engine().await {} });
@@ -268,10 +135,7 @@ impl<P: Placement> Host<P> {
         };
         let wanted = async {
             sleep(stay).await;
-            self.context
-                .placement
-                .wait_until_other_node_requests_session(&client_id)
-                .await;
+            self.wait_until_ready_to_move().await;
         };
         let ending = tokio::select! {
             biased;
@@ -283,6 +147,22 @@ impl<P: Placement> Host<P> {
         // happen before the queue is opened again.
         tasks.shutdown().await;
         ending
+    }
+
+    async fn wait_until_ready_to_move(&self) {
+        let placement = &self.context.placement;
+        loop {
+            placement
+                .wait_until_other_node_requests_session(&self.id.client_id())
+                .await;
+            let QueueOrStream::Queue(queue) = &self.engine else {
+                return;
+            };
+            // The removal of a node doesn't wait for consumers, but a move that only evens out the load does.
+            if !placement.is_permanent_session_owner().await || queue.drain().await {
+                return;
+            }
+        }
     }
 
     /// Records the name of this stream in the cluster, so that the name is still known if the store is lost.
@@ -311,7 +191,7 @@ impl<P: Placement> Host<P> {
     }
 
     fn definition(&self) -> Option<Arc<Definition>> {
-        self.context.feeds.catalog().get(&self.id).cloned()
+        self.context.feeds.definition_of(&self.id)
     }
 
     /// Applies the definition and its changes, until a new host is needed or the feed is deleted.
@@ -326,7 +206,7 @@ impl<P: Placement> Host<P> {
             .filter(|definition| key_of(definition) == key && !self.session.has_ended())
         {
             if applied.as_ref() != Some(&definition) {
-                match (&self.engine, &definition.settings) {
+                match (&self.engine, &definition.partition_settings()) {
                     (QueueOrStream::Queue(queue), Settings::Queue(settings)) => {
                         queue.configure(settings)
                     }

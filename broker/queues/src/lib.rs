@@ -10,6 +10,9 @@
 //! node with that session runs the feed's *host*: it leases the messages of a queue to consumers, or reads those of a stream.
 //! Consumers and operators reach the host over a [`Link`], which works the same on one node and across nodes.
 //!
+//! Each [partition](dunlin_router::Partition) has its own session and host. `queue/merger.rs` combines those of a queue for a
+//! consumer, while the reader of a stream has one link and position for each.
+//!
 //! This crate doesn't speak MQTT and knows no access rules: `dunlin-connection` does both for consumers. The cluster is
 //! behind [`Placement`].
 //!
@@ -18,13 +21,17 @@
 
 #![forbid(unsafe_code)]
 
+mod active_topics;
 mod address;
 mod annotation;
+mod claiming;
+mod commands;
 mod dead_letter;
 mod definition;
 mod excerpt;
 mod failures;
 mod feeds;
+mod history;
 mod host;
 mod link;
 mod management;
@@ -32,26 +39,33 @@ mod memory;
 mod placement;
 mod queue;
 mod remote;
+mod routing;
 mod start;
 mod stream;
 mod supervisor;
+mod threads;
 mod wire;
 
 pub use address::Address;
-pub use annotation::{Annotator, DELIVERY_COUNT_PROPERTY, OFFSET_PROPERTY, TIME_PROPERTY};
+pub use annotation::{
+    Annotator, DELIVERY_COUNT_PROPERTY, OFFSET_PROPERTY, PARTITION_PROPERTY, TIME_PROPERTY,
+};
 pub use definition::{
     Catalog, Definition, FeedId, FeedKind, InvalidKey, InvalidName, Key, QueueSettings, Settings,
 };
 pub use dunlin_journal::Cursor;
 pub use failures::FailedDelivery;
-pub use feeds::{Feeds, HistoryReader};
+pub use feeds::Feeds;
+pub use history::HistoryReader;
 pub use host::TOPIC_REMOVAL_DELAY;
 pub use link::{
-    Answer, Consumer, FrameToConsumer, Item, Link, Opened, Outcome, Request, packet_id_of_delivery,
+    Answer, ClientProgress, Consumer, FrameToConsumer, Item, Link, Opened, Outcome, Request,
+    packet_id_of_delivery,
 };
 pub use management::{ConsumerStatus, DeadLetter, FeedStatus, ManageError, Selection, Totals};
 pub use memory::MAX_READS;
 pub use placement::{FEED_LISTENER, Placement, SingleNode};
-pub use start::{InvalidStart, START_PROPERTY, Start};
+pub use queue::MAX_DRAIN_TIME;
+pub use start::{InvalidStart, START_PROPERTY, Start, Starts};
 pub use stream::MAX_PREFETCHED_BATCHES;
 pub use supervisor::supervise;

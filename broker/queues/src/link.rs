@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `Watch` | `Filters`, now and after each change | |
 //! | `Consume` | `Messages`, as long as the consumer's window has room; `Evicted` | `Settled`, `Renew`, `Permitted`, `Stop`, `Leave` |
+//! | `Consume` of a partition | Also `Suspect`, and `Pulled` for each `Pull` | Also `Pause`, `Pull`, `Reached` |
 //! | `Read` | `Opened`, then two batches of `Messages` ahead; `Recall` | `Next` for each batch; `Rewind` |
 //! | `Manage` | `Messages` for a list, then `Reply` | |
 //!
@@ -98,6 +99,18 @@ pub enum FrameToConsumer {
     /// The reader must drop its unsent batches, because others need the memory.
     Recall,
     Reply(Reply),
+    /// The next message may make consumers crash or hang, so it is only for a client that has no other one.
+    Suspect,
+    /// These deliveries must not be sent any more, because their partition has restarted or moved. The numbers ascend.
+    Withdrawn(Vec<u64>),
+    /// Ends the messages for an [`Answer::Pull`].
+    Pulled {
+        /// Whether the partition has sent as many messages as it could, and stays paused. Otherwise, it again sends messages
+        /// as they arrive.
+        has_more: bool,
+        /// Whether the partition is on another node, and a consumer there keeps up with it.
+        has_nearer_consumer: bool,
+    },
 }
 
 /// Response of a stream to a new reader: the offset at which reading starts, and the stream's end at that moment.
@@ -160,6 +173,21 @@ pub enum Answer {
     /// value is the offset at which the stream must resume. The stream stays paused until the reader has requested
     /// [`MAX_PREFETCHED_BATCHES`](crate::MAX_PREFETCHED_BATCHES) new batches, each with one [`Answer::Next`].
     Rewind(u64),
+    /// Other partitions have filled the client's window, so this one must wait for [`Answer::Pull`].
+    Pause,
+    /// Asks a paused partition for up to this number of messages.
+    Pull(u16),
+    Reached(ClientProgress),
+}
+
+/// How far a client is with the messages of one partition. The partition can't infer this, because it doesn't see the
+/// messages of the others.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClientProgress {
+    /// The client has answered a message that is newer than those below this number. 0 before its first answer.
+    pub skipped_below: u64,
+    /// Number of the message that the client is processing, or 0 if that is from another partition.
+    pub current: u64,
 }
 
 /// Result of passing a message to a consumer.
@@ -205,6 +233,8 @@ pub struct Link {
 /// Host's end of a link.
 pub(crate) struct Peer {
     pub request: Request,
+    /// Whether the other end is on this node.
+    pub is_local: bool,
     pub offers: Sender<FrameToConsumer>,
     pub answers: Receiver<Answer>,
 }
@@ -215,6 +245,7 @@ impl Link {
         let (answers, answered) = unbounded_channel();
         let peer = Peer {
             request,
+            is_local: true,
             offers: offering,
             answers: answered,
         };

@@ -1,5 +1,7 @@
 //! Commands of operators for a queue or stream, and their results.
 
+use std::collections::BTreeMap;
+
 use dunlin_session::Message;
 use serde::{Deserialize, Serialize};
 
@@ -117,6 +119,42 @@ impl FeedStatus {
             next_offset: 0,
             consumers: Vec::new(),
             totals: Totals::default(),
+        }
+    }
+
+    /// Adds up the states of two partitions of a feed. The result has no offsets.
+    #[must_use]
+    pub fn merge(mut self, other: FeedStatus) -> Self {
+        let mut consumers = BTreeMap::<_, ConsumerStatus>::new();
+        for consumer in self.consumers.drain(..).chain(other.consumers) {
+            let add = |sum: &mut ConsumerStatus| {
+                sum.inflight += consumer.inflight;
+                sum.overdue += consumer.overdue;
+                sum.lag += consumer.lag;
+            };
+            let key = (consumer.client_id.clone(), consumer.filter.clone());
+            consumers.entry(key).and_modify(add).or_insert(consumer);
+        }
+        FeedStatus {
+            is_declared: self.is_declared || other.is_declared,
+            messages: self.messages + other.messages,
+            bytes: self.bytes + other.bytes,
+            oldest_ms: self.oldest_ms.into_iter().chain(other.oldest_ms).min(),
+            is_full: self.is_full || other.is_full,
+            is_blocked: self.is_blocked || other.is_blocked,
+            retrying: self.retrying + other.retrying,
+            dead_letters: self.dead_letters + other.dead_letters,
+            consumers: consumers.into_values().collect(),
+            totals: Totals {
+                delivered: self.totals.delivered + other.totals.delivered,
+                acknowledged: self.totals.acknowledged + other.totals.acknowledged,
+                retried: self.totals.retried + other.totals.retried,
+                dead_lettered: self.totals.dead_lettered + other.totals.dead_lettered,
+                expired: self.totals.expired + other.totals.expired,
+                dropped: self.totals.dropped + other.totals.dropped,
+                skipped: self.totals.skipped + other.totals.skipped,
+            },
+            ..FeedStatus::empty(self.id.whole())
         }
     }
 }

@@ -3,9 +3,8 @@
 //! Each queue and each reader has an equal share, so none can starve the others. A message that exceeds the share first
 //! waits for its turn at a common [pool](LargePool).
 
-use std::cell::Cell;
-use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -45,11 +44,11 @@ pub(crate) struct FeedMemory {
 
 /// Sum of the [`TallyGuard`]s that exist.
 #[derive(Default)]
-pub(crate) struct Tally(Rc<Cell<usize>>);
+pub(crate) struct Tally(Arc<AtomicUsize>);
 
 /// Amount that counts in a [`Tally`] until it is dropped.
 pub(crate) struct TallyGuard {
-    total: Rc<Cell<usize>>,
+    total: Arc<AtomicUsize>,
     amount: usize,
 }
 
@@ -121,11 +120,11 @@ impl FeedMemory {
 
 impl Tally {
     pub fn get(&self) -> usize {
-        self.0.get()
+        self.0.load(Ordering::Relaxed)
     }
 
     pub fn charge(&self, amount: usize) -> TallyGuard {
-        self.0.set(self.0.get() + amount);
+        self.0.fetch_add(amount, Ordering::Relaxed);
         let total = self.0.clone();
         TallyGuard { total, amount }
     }
@@ -137,7 +136,11 @@ impl TallyGuard {
     }
 
     pub fn set(&mut self, amount: usize) {
-        self.total.set(self.total.get() - self.amount + amount);
+        if amount != self.amount {
+            // The addition wraps, so it also subtracts.
+            self.total
+                .fetch_add(amount.wrapping_sub(self.amount), Ordering::Relaxed);
+        }
         self.amount = amount;
     }
 }

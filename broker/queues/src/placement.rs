@@ -36,7 +36,7 @@ pub trait Placement: 'static {
     fn release(&self, client_id: &str) -> impl Future<Output = ()>;
 
     /// Waits until another node asks to take over a session that this node has claimed. That happens after this node
-    /// was removed from the cluster, when its sessions move to the remaining nodes.
+    /// was removed from the cluster, or if the other node has fewer queues and streams.
     fn wait_until_other_node_requests_session(&self, client_id: &str) -> impl Future<Output = ()>;
 
     /// Waits until a session that another node has asked for has moved there, or it is clear that it won't move soon.

@@ -10,6 +10,8 @@ mod expiry;
 mod jobs;
 mod lease_numbers;
 mod lookahead;
+mod merger;
+mod pace;
 mod schedule;
 mod size;
 mod window;
@@ -25,7 +27,7 @@ use std::time::Duration;
 
 use dunlin_metrics::Counter;
 use dunlin_router::ports::Commit;
-use dunlin_router::{FeedSession, QueueLimits, WhenFull};
+use dunlin_router::{FeedSession, Partition, QueueLimits, WhenFull};
 use dunlin_session::{Message, MessageId};
 use dunlin_time::{Monotonic, Now};
 use dunlin_topic::tenant;
@@ -34,6 +36,7 @@ use tokio::time::{Instant, sleep};
 
 pub(crate) use self::dead_letters::DeadLetters;
 use self::jobs::KeyHash;
+pub(crate) use self::merger::Merger;
 use self::schedule::{ConsumerId, Departure, Schedule};
 use self::window::{Progress, Window};
 use crate::annotation::accepted_ms;
@@ -54,6 +57,9 @@ const TICK: Duration = Duration::from_millis(20);
 /// Interval between searches for expired messages.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Maximum time for which a queue waits for its consumers before it moves to another node.
+pub const MAX_DRAIN_TIME: Duration = Duration::from_secs(120);
+
 pub(crate) struct Queue {
     pub session: FeedSession,
     pub dead_letters: DeadLetters,
@@ -66,6 +72,7 @@ struct State {
     /// Whether the queue is declared, in the configuration or through the API. If not, its messages stay stored but
     /// aren't delivered.
     is_declared: bool,
+
     links: BTreeMap<ConsumerId, Sender<FrameToConsumer>>,
     /// Number of failed deliveries that the store has recorded for each message. An entry is removed when its message
     /// is loaded for delivery.
@@ -93,8 +100,13 @@ impl Queue {
         // before this queue was reopened, is then unlikely to match a new delivery.
         let origin = (&*session.session().client_id, session.router().system_ms());
         let seed = FixedState::default().hash_one(origin) as u16;
+        let mut schedule = Schedule::new(QueueSettings::default(), seed);
+        if let Some(partition) = Partition::from_client_id(&session.session().client_id) {
+            schedule.set_partition(&partition);
+        }
         let state = RefCell::new(State {
-            schedule: Schedule::new(QueueSettings::default(), seed),
+            schedule,
+
             is_declared: false,
             links: BTreeMap::new(),
             failures: session
@@ -160,6 +172,9 @@ impl Queue {
         let router = self.session.router();
         let id = self.update_state(|state| {
             let id = state.schedule.join(consumer.clone(), window);
+            if peer.is_local {
+                state.schedule.mark_local(id);
+            }
             state.window.join(id, &consumer);
             state.links.insert(id, peer.offers.clone());
             id
@@ -169,36 +184,38 @@ impl Queue {
             || router.is_shutting_down() || !router.may_serve(router.now().monotonic);
         let departure = loop {
             match peer.receive_answer().await {
-                Some(Answer::Settled(outcomes)) => {
-                    self.update_state(|State { schedule, .. }| {
-                        let now = router.now().monotonic;
-                        for (number, outcome) in outcomes {
-                            if outcome != Outcome::Lost || !is_node_closing() {
-                                schedule.settle(id, number, outcome, now);
-                            }
-                        }
-                    })
-                }
-                Some(Answer::Permitted) => {
-                    self.update_state(|state| state.schedule.offer_denied_messages_again(id))
-                }
-                Some(Answer::Stop) => self.update_state(|state| state.schedule.stop(id)),
-                Some(Answer::Next | Answer::Rewind(_)) => {}
-                Some(Answer::Renew(from)) => {
-                    self.update_state(|state| {
-                        state
-                            .schedule
-                            .restart_ack_timeouts(id, from, router.now().monotonic)
-                    });
-                }
                 Some(Answer::Leave) | None if is_node_closing() => break Departure::EndedByNode,
                 Some(Answer::Leave) => break Departure::Left,
                 None => break Departure::LinkLost,
+                Some(mut answer) => {
+                    if let Answer::Settled(outcomes) = &mut answer {
+                        outcomes
+                            .retain(|(_, outcome)| *outcome != Outcome::Lost || !is_node_closing());
+                    }
+                    self.update_state(|state| {
+                        state.schedule.apply(id, answer, router.now().monotonic)
+                    });
+                }
             }
         };
         self.update_state(|state| state.schedule.leave(id, departure, router.now().monotonic));
         self.update_state(|state| state.links.remove(&id));
         self.update_state(|state| state.window.leave(id));
+    }
+
+    /// Stops delivering once the consumers have answered their messages, which a move would deliver again. Returns `false`, and
+    /// continues as before, if that takes too long.
+    pub async fn drain(&self) -> bool {
+        let deadline = Instant::now() + MAX_DRAIN_TIME;
+        while Instant::now() < deadline {
+            let now = self.session.router().now().monotonic;
+            if self.state.borrow_mut().schedule.continue_draining(now) {
+                return true;
+            }
+            sleep(TICK).await;
+        }
+        self.update_state(|state| state.schedule.cancel_draining());
+        false
     }
 
     /// Drops the messages that were loaded into memory for delivery, except those in flight to a consumer. Returns the
@@ -264,6 +281,7 @@ impl Queue {
         let now = router.now();
         state.waker = Some(waker.clone());
         if !state.is_declared || !router.may_serve(now.monotonic) {
+            Self::send_to_consumers(state, now.monotonic);
             return 5 * TICK;
         }
         let is_tick = now.monotonic >= state.next_tick;
@@ -291,12 +309,7 @@ impl Queue {
         if self.assign_messages_to_consumers(state, may_take_from_session, now, waker) {
             waker.wake_by_ref();
         }
-        for (id, items) in std::mem::take(&mut state.schedule.effects.leased) {
-            if let Some(link) = state.links.get(&id) {
-                // If the link has ended, `Queue::serve` is about to notice.
-                let _ = link.send(Box::new(FrameToConsumer::Messages { items, next: 0 }));
-            }
-        }
+        Self::send_to_consumers(state, now.monotonic);
         self.apply_limits(state);
         let progress = Progress {
             has_received: std::mem::take(&mut state.has_received),

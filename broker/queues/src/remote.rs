@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use crate::link::{Receiver, Sender};
 use crate::wire::Frame;
 
-/// Time without an outgoing frame after which a heartbeat is sent to the other node.
+/// Interval between the heartbeats of an idle link.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time without data after which the other node counts as failed.
@@ -43,7 +43,7 @@ pub(crate) async fn forward_frames<Out: Frame, In: Frame>(
     let sending = async {
         loop {
             let mut bytes = Vec::new();
-            match timeout(HEARTBEAT_INTERVAL, outgoing.recv()).await {
+            match timeout(time_until_heartbeat(router), outgoing.recv()).await {
                 Ok(Some(frame)) => encode(router, &*frame, &mut bytes),
                 Ok(None) => break,
                 Err(_) => append_frame(&mut bytes, |_| {}),
@@ -63,6 +63,12 @@ pub(crate) async fn forward_frames<Out: Frame, In: Frame>(
         // The other side closes the stream when it has read everything.
         _ = sending => drop(timeout(SILENCE_TIMEOUT, receiving).await),
     }
+}
+
+/// Returns the time until all idle links send their heartbeats, which then share packets and wake-ups.
+fn time_until_heartbeat(router: &Router) -> Duration {
+    let elapsed_ms = router.now().monotonic.0 % HEARTBEAT_INTERVAL.as_millis() as u64;
+    HEARTBEAT_INTERVAL - Duration::from_millis(elapsed_ms)
 }
 
 /// Appends a frame with its length.

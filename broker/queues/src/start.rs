@@ -1,5 +1,6 @@
 //! Place in a stream at which a new subscription begins.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::str::FromStr;
 use std::time::Duration;
@@ -30,6 +31,70 @@ pub enum Start {
     Time(u64),
     /// `90s`, `15m`, `1h30m` or `7d`, with or without a minus sign.
     Ago(Duration),
+}
+
+/// Start in each partition of a stream: a [`Start`], followed by `,PARTITION:OFFSET` for each partition that continues at
+/// an offset instead, as in `1h,0:17,3:42`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Starts {
+    pub common: Start,
+    pub offsets: BTreeMap<u16, u64>,
+}
+
+impl Starts {
+    /// Returns the cursor for a partition at a time in milliseconds since 1970.
+    pub fn cursor(&self, partition: Option<u16>, now_ms: u64) -> Cursor {
+        match self.offsets.get(&partition.unwrap_or(0)) {
+            Some(&offset) => Start::Offset(offset).cursor(now_ms),
+            None => self.common.cursor(now_ms),
+        }
+    }
+
+    /// Checks that the starts make sense for a stream with this number of partitions.
+    ///
+    /// # Errors
+    /// Returns the cause and the fix.
+    pub fn check(&self, partitions: u16) -> Result<(), &'static str> {
+        if partitions > 1 && matches!(self.common, Start::Offset(1..)) {
+            return Err(
+                "each partition of this stream has its own offsets: append PARTITION:OFFSET to a start for the others, as in `earliest,0:17,3:42`",
+            );
+        }
+        if self.offsets.keys().any(|index| *index >= partitions) {
+            return Err(
+                "the start names a partition that this stream doesn't have: the first one is 0",
+            );
+        }
+        Ok(())
+    }
+}
+
+impl From<Start> for Starts {
+    fn from(common: Start) -> Self {
+        Starts {
+            common,
+            offsets: BTreeMap::new(),
+        }
+    }
+}
+
+impl FromStr for Starts {
+    type Err = InvalidStart;
+
+    fn from_str(text: &str) -> Result<Self, InvalidStart> {
+        let parse_offset = |text: &str| {
+            let (partition, offset) = text.split_once(':')?;
+            Some((partition.parse().ok()?, offset.parse().ok()?))
+        };
+        let mut parts = text.split(',');
+        Ok(Starts {
+            common: parts.next().unwrap_or_default().parse()?,
+            offsets: parts
+                .map(parse_offset)
+                .collect::<Option<_>>()
+                .ok_or(InvalidStart)?,
+        })
+    }
 }
 
 /// Text that is not a [`Start`].

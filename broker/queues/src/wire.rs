@@ -17,7 +17,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::definition::FeedId;
-use crate::link::{Answer, Consumer, FrameToConsumer, Item, Opened, Outcome, Request};
+use crate::link::{
+    Answer, ClientProgress, Consumer, FrameToConsumer, Item, Opened, Outcome, Request,
+};
 
 /// Publisher of messages from another node. It matches no session.
 const REMOTE_PUBLISHER: SessionId = SessionId::new(u16::MAX, 0);
@@ -158,6 +160,18 @@ impl Frame for FrameToConsumer {
             }
             FrameToConsumer::Evicted => out.put_u8(4),
             FrameToConsumer::Recall => out.put_u8(6),
+            FrameToConsumer::Suspect => out.put_u8(7),
+            FrameToConsumer::Withdrawn(_) => {
+                debug_assert!(false, "a merger is on the node of its consumer")
+            }
+            FrameToConsumer::Pulled {
+                has_more,
+                has_nearer_consumer,
+            } => {
+                out.put_u8(8);
+                out.put_u8((*has_more).into());
+                out.put_u8((*has_nearer_consumer).into());
+            }
             FrameToConsumer::Reply(reply) => {
                 out.put_u8(5);
                 put_json(out, reply);
@@ -186,6 +200,11 @@ impl Frame for FrameToConsumer {
             4 => FrameToConsumer::Evicted,
             5 => FrameToConsumer::Reply(get_json(input)?),
             6 => FrameToConsumer::Recall,
+            7 => FrameToConsumer::Suspect,
+            8 => FrameToConsumer::Pulled {
+                has_more: input.try_get_u8()? != 0,
+                has_nearer_consumer: input.try_get_u8()? != 0,
+            },
             _ => return Err(InvalidFrame),
         })
     }
@@ -221,6 +240,16 @@ impl Frame for Answer {
                 out.put_u8(7);
                 out.put_u64(*offset);
             }
+            Answer::Pause => out.put_u8(8),
+            Answer::Pull(count) => {
+                out.put_u8(9);
+                out.put_u16(*count);
+            }
+            Answer::Reached(progress) => {
+                out.put_u8(10);
+                out.put_u64(progress.skipped_below);
+                out.put_u64(progress.current);
+            }
         }
     }
 
@@ -250,6 +279,12 @@ impl Frame for Answer {
             5 => Answer::Leave,
             6 => Answer::Renew(input.try_get_u64()?),
             7 => Answer::Rewind(input.try_get_u64()?),
+            8 => Answer::Pause,
+            9 => Answer::Pull(input.try_get_u16()?),
+            10 => Answer::Reached(ClientProgress {
+                skipped_below: input.try_get_u64()?,
+                current: input.try_get_u64()?,
+            }),
             _ => return Err(InvalidFrame),
         })
     }

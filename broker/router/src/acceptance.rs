@@ -57,6 +57,14 @@ impl ProvenanceGenerator {
         &self.encoded
     }
 
+    /// Gives the next message the first of the next `count` serial numbers that `is_wanted` accepts, if there is one.
+    pub fn prefer_serial(&mut self, count: u16, is_wanted: impl Fn(u64) -> bool) {
+        let mut following = (1..=count).map(|step| self.serial.wrapping_add(step.into()));
+        if let Some(serial) = following.find(|serial| is_wanted(*serial)) {
+            self.serial = serial.wrapping_sub(1);
+        }
+    }
+
     /// Returns the current time of the broker's wall clock, cached until [`Self::clear_cached_time`]. The expiry
     /// interval of a new message starts at this time.
     pub fn cached_wall_time(&mut self) -> WallTime {

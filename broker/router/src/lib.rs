@@ -26,6 +26,7 @@
 //! | `listing` | Counts and sorted pages of sessions and subscriptions |
 //! | `feed_session` | Sessions that keep the messages of declared queues and streams |
 //! | `balancing` | Moves of waiting messages between the members of shared subscriptions |
+//! | `partitions` | Share of the messages that a partition of a queue, stream or connector gets |
 //! | `lifecycle` | Start, handover, expiry and end of sessions, and their moves between nodes |
 //! | `publish` | Plan for each message, and its execution |
 //! | `router` | [`Router`], which combines the components below |
@@ -54,6 +55,7 @@ mod listing;
 mod memory;
 mod orphaned_backlogs;
 mod paging;
+mod partitions;
 pub mod ports;
 mod presence;
 mod publication;
@@ -83,6 +85,7 @@ pub use lifecycle::departure::DepartingSession;
 pub use lifecycle::detach::DetachRequest;
 pub use lifecycle::downtime::Downtime;
 pub use lifecycle::moved_entry::MovedEntry;
+pub use lifecycle::precopy::{PrecopyReader, PrecopyWriter};
 pub use lifecycle::presence::{OnlineScan, Presence};
 pub use lifecycle::purge::purge;
 pub use lifecycle::removed_store::drain_node_queue;
@@ -92,6 +95,9 @@ pub use listing::Listing;
 pub use memory::{MemoryBudget, MemoryPressure};
 pub use orphaned_backlogs::OrphanedBacklog;
 pub use paging::Paging;
+pub use partitions::{
+    InvalidKey, Key, MAX_PARTITIONS, PARTITIONS_VERSION, Partition, PartitionCache, Partitioning,
+};
 pub use ports::recipients::Recipients;
 pub use presence::record::PresenceRecord;
 pub use presence::rules::EventRules;
@@ -144,6 +150,6 @@ pub use subscriptions::replaced::QueueFilters;
 pub use subscriptions::strategy::{ShareKey, ShareStrategy};
 pub use subscriptions::subscribe::{SubscribeOutcome, SubscribeRequest};
 pub use subscriptions::subscriber::{EnumLayoutNiche, SessionTarget};
-pub use subscriptions::target::Target;
+pub use subscriptions::target::{PartitionTarget, Target};
 pub use tenants::{TenantAccount, TenantUsage, Tenants, UsageCounter};
 pub use will_access::{WillAccess, WillOwner};

@@ -8,6 +8,7 @@ pub mod detach;
 pub mod downtime;
 pub mod ending;
 pub mod moved_entry;
+pub(crate) mod precopy;
 pub(crate) mod presence;
 pub mod purge;
 pub mod removed_store;

@@ -4,12 +4,10 @@
 //! restored and ended again, unless its client has a new persistent session on this node.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use dunlin_session::{Delivery, SessionId};
+use dunlin_session::SessionId;
 use dunlin_time::Monotonic;
-use dunlin_topic::{LEVELS_CEILING, Subscription, TopicName};
 use parking_lot::Mutex;
 
 use crate::subscriptions::groups::Group;
@@ -91,23 +89,4 @@ impl Drop for OrphanedBacklogRegistration {
             }
         }
     }
-}
-
-/// Returns the number of the first of these shared subscriptions that matches a topic.
-pub(crate) fn id_of_shared_subscription_matching(
-    groups: &[Arc<Group>],
-    topic: &str,
-) -> Option<NonZeroU32> {
-    let topic = TopicName::new_bounded(topic, usize::MAX).ok()?;
-    let matches = |group: &&Arc<Group>| {
-        Subscription::new_bounded(group.subscription(), LEVELS_CEILING)
-            .is_ok_and(|subscription| subscription.filter.matches(topic))
-    };
-    groups.iter().find(matches).map(|group| group.number())
-}
-
-/// Returns whether a stored delivery belongs to one of these shared subscriptions.
-pub(crate) fn belongs_to_shared_subscriptions(delivery: &Delivery, groups: &[Arc<Group>]) -> bool {
-    delivery.group.is_some()
-        && id_of_shared_subscription_matching(groups, delivery.message.topic()).is_some()
 }

@@ -9,7 +9,7 @@ use dunlin_session::{Delivery, SessionId};
 
 use crate::admission::Shortage;
 use crate::memory::MemoryPressure;
-use crate::orphaned_backlogs::{OrphanedBacklog, id_of_shared_subscription_matching};
+use crate::orphaned_backlogs::OrphanedBacklog;
 use crate::publish::dispatch::Dispatch;
 use crate::publish::shared::has_remote_member;
 use crate::queues::backlogs::{QueueMemory, TenantMessageErasureRequest};
@@ -19,6 +19,7 @@ use crate::retentions::Retention;
 use crate::router::Router;
 use crate::selection::Selector;
 use crate::sessions::session::{FullReason, QueueOwner, Session};
+use crate::subscriptions::delivery_group::{possible_groups, resolve_unknown_groups};
 use crate::subscriptions::groups::Group;
 
 /// Handle with which one thread of the store moves messages from backlogs into queues, or drops them.
@@ -148,20 +149,24 @@ impl Paging {
     /// memory. `amount` is everything that has left the backlog: `deliveries`, plus the damaged or expired messages
     /// that were skipped.
     pub fn load(&self, session: &Session, amount: Amount, mut deliveries: Vec<Delivery>) {
-        if deliveries.iter().any(|delivery| delivery.group.is_some()) {
-            set_groups(
-                &mut deliveries,
-                &self.router.subscriptions.groups_of(session),
-            );
-        }
+        resolve_unknown_groups(&mut deliveries, || {
+            self.router.subscriptions.groups_of(session)
+        });
         if deliveries
             .iter()
             .any(|delivery| delivery.message.expires().is_some())
         {
             self.capacity().expiry_search.request_expiry_search();
         }
+        let has_shared = deliveries.iter().any(|delivery| delivery.group.is_some());
         let purged = session.move_from_backlog_to_memory(amount, deliveries);
         self.capacity().record_removed(session, &purged);
+        if has_shared && !session.is_connected() {
+            // The load was requested for one shared subscription, but can contain messages of the others.
+            for group in self.router.subscriptions.groups_of(session) {
+                group.request_rebalancing();
+            }
+        }
     }
 
     /// Reports that messages have left a backlog without being loaded, because they are purged or must make room.
@@ -265,12 +270,18 @@ impl Paging {
         removal: Change<'static>,
     ) {
         let groups = self.current_groups(backlog);
-        set_groups(&mut deliveries, &groups);
+        // Messages of a shared subscription that the session had already left aren't passed on. After a restart, the
+        // session may be the original of a move, whose copy has them.
+        for delivery in &mut deliveries {
+            if possible_groups(delivery, &groups).next().is_none() {
+                delivery.group = None;
+            }
+        }
         let dispatch = self
             .dispatch
             .get_or_insert_with(|| self.router.dispatch(None, self.counters.clone()));
         if backlog.is_copy {
-            dispatch.redistribute_copy(deliveries, &groups, removal);
+            dispatch.redistribute_copy(deliveries, &groups, vec![removal]);
         } else {
             dispatch.redistribute(deliveries, &groups, vec![removal]);
         }
@@ -313,17 +324,5 @@ impl Paging {
 
     fn capacity(&self) -> &Capacity {
         &self.router.queues.capacity
-    }
-}
-
-/// Sets `Delivery::group` of deliveries read from disk to the shared subscription in `groups` that matches their topic.
-/// The store only records that a delivery came from a shared subscription, not from which one.
-fn set_groups(deliveries: &mut [Delivery], groups: &[Arc<Group>]) {
-    for delivery in deliveries
-        .iter_mut()
-        .filter(|delivery| delivery.group.is_some())
-    {
-        delivery.group =
-            id_of_shared_subscription_matching(groups, delivery.message.topic()).or(delivery.group);
     }
 }

@@ -7,6 +7,7 @@ pub mod delivery_options;
 pub mod dispatch;
 pub mod execution;
 pub mod fan_out;
+mod keyless;
 pub mod member_choice;
 pub mod plan;
 pub mod reassignment;

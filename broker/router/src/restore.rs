@@ -1,13 +1,12 @@
 //! Restore of stored sessions at startup, before the first connection.
 
-use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use dunlin_journal::{ClientIdentity, SubscriptionState};
 use dunlin_metrics::{Counter, WorkerCounters};
 use dunlin_session::{Delivery, SessionId, SessionState, Will};
 use dunlin_time::{Now, WallTime};
-use dunlin_topic::{SubscriptionBuf, TopicName};
+use dunlin_topic::SubscriptionBuf;
 
 use crate::sessions::backlog_transfer::BacklogTransfer;
 use crate::sessions::client_info::ClientInfo;
@@ -16,6 +15,7 @@ use crate::sessions::directory::{DirectoryEntry, SessionOwner};
 use crate::sessions::memory_limit::filter_bytes;
 use crate::sessions::session::Session;
 use crate::sessions::table::SessionTable;
+use crate::subscriptions::delivery_group::resolve_unknown_groups;
 use crate::subscriptions::subscribe::Subscriptions;
 use crate::subscriptions::subscriber::{EnumLayoutNiche, SessionTarget};
 
@@ -36,11 +36,9 @@ pub struct RestoredSession {
     /// Subscriptions of the session. Each message for them is checked against the access rules, which may have changed
     /// since the client subscribed.
     pub subscriptions: Vec<(SubscriptionBuf, SubscriptionState)>,
-    /// Queued messages, oldest first. For a message from a shared subscription, set `Delivery::group` to any `Some`
-    /// value. The router replaces it with the ID of the session's shared subscription that matches the topic.
+    /// Queued messages, oldest first.
     pub queue: Vec<Delivery>,
-    /// Inflight messages and packet IDs. For a message from a shared subscription, set `Delivery::group` to any `Some`
-    /// value. The router replaces it with the ID of the session's shared subscription that matches the topic.
+    /// Inflight messages and packet IDs.
     pub state: SessionState,
 }
 
@@ -80,6 +78,7 @@ impl RestoredSession {
                 .set_permissions_and_identity(None, restored);
         }
         session.set_disconnected_at(self.disconnected_at);
+        subscriptions.register_if_partition(&session);
         let mut filters = self.subscriptions;
         let mut queue = self.queue;
         let mut state = self.state;
@@ -93,16 +92,13 @@ impl RestoredSession {
             };
             subscriptions.add_target(subscription, target);
         }
-        let deliveries = queue.iter_mut().chain(state.outbound.deliveries_mut());
-        for delivery in deliveries.filter(|delivery| delivery.group.is_some()) {
-            let group = find_group(subscriptions, &filters, delivery);
-            delivery.group = group.or(delivery.group);
-        }
         counters.add(Counter::SubscriptionsAdded, filters.len() as u64);
         let filters = filters.into_iter().map(|(filter, _)| filter);
         let filters: Vec<_> = filters.collect();
         sessions.memory.add(filters.iter().map(filter_bytes).sum());
         session.subscriptions.lock().filters = filters;
+        let deliveries = queue.iter_mut().chain(state.outbound.deliveries_mut());
+        resolve_unknown_groups(deliveries, || subscriptions.groups_of(&session));
         sessions.memory.set_will(&session, self.will.as_ref());
         // The messages are queued even if they exceed the limits, which may have been lowered: the broker has
         // acknowledged them.
@@ -121,22 +117,4 @@ impl RestoredSession {
             connection_number: 0,
         });
     }
-}
-
-/// Returns the number of the session's shared subscription that matches the topic of a delivery.
-pub(crate) fn find_group(
-    subscriptions: &Subscriptions,
-    filters: &[(SubscriptionBuf, SubscriptionState)],
-    delivery: &Delivery,
-) -> Option<NonZeroU32> {
-    let topic = TopicName::new_bounded(delivery.message.topic(), usize::MAX).ok()?;
-    filters.iter().find_map(|(subscription, _)| {
-        subscription.as_subscription().share?;
-        let matches = subscription.as_subscription().filter.matches(topic);
-        if !matches {
-            return None;
-        }
-        let group = subscriptions.groups.find(subscription.as_str())?;
-        Some(group.number())
-    })
 }

@@ -1,5 +1,7 @@
 //! Retained messages of all topics.
 
+mod client_states;
+mod late_disconnects;
 pub mod limits;
 pub mod merge;
 pub mod scan;

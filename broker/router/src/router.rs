@@ -6,6 +6,7 @@ mod availability;
 mod backlogs;
 mod cluster;
 mod memory;
+mod partitions;
 mod publishing;
 mod queue_limits;
 mod retained;

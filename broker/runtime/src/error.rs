@@ -10,6 +10,7 @@ use dunlin_subsystems::bridges::BridgeError;
 use dunlin_subsystems::clients::bans::BansError;
 use dunlin_subsystems::logging::LogError;
 use dunlin_subsystems::managed_access::error::AccessError;
+use dunlin_subsystems::partitions::PartitioningChange;
 use dunlin_subsystems::plugins::PluginError;
 use dunlin_subsystems::referenced_files::SetupError;
 use dunlin_subsystems::storage::error::StorageError;
@@ -59,6 +60,8 @@ pub enum Error {
     AdminTls(#[from] AdminTlsError),
     #[error(transparent)]
     Bridge(#[from] BridgeError),
+    #[error(transparent)]
+    Partitions(#[from] PartitioningChange),
     #[error(transparent)]
     Telemetry(#[from] TelemetryError),
     #[error(

@@ -2,12 +2,12 @@
 
 use dunlin_admin::{Admin, ReloadError, ReloadRequest, Reloaded};
 use dunlin_config::{AcceptedConfig, Config, LoadedConfig, SettingChange};
-use dunlin_subsystems::bridges;
 use dunlin_subsystems::feeds::wait_for_feeds;
 use dunlin_subsystems::listeners::ReviewCompletion;
 use dunlin_subsystems::logging::LogHandle;
 use dunlin_subsystems::managed_access::leftovers;
 use dunlin_subsystems::wiring::{configure_tenants, load_admin_tls};
+use dunlin_subsystems::{bridges, partitions};
 use tokio::task::spawn_local;
 
 use crate::broker::{Broker, READY_STATUS};
@@ -121,13 +121,20 @@ async fn apply(
     }
     let changes = Config::diff(&current.config, &loaded.config);
     let config = &loaded.config;
+    partitions::check_reload(&current.config, config, &admin.router)?;
     let admin_tls = load_admin_tls(config)?;
     let files = listeners.borrow().read_files(config);
     let files = files.await?;
     let (plugins, prepared, staged) = {
         let listeners = listeners.borrow();
         let plugins = listeners.plugins().load(config)?;
-        let prepared = bridges::prepare(config, &plugins, &files, listeners.generation() + 1)?;
+        let prepared = bridges::prepare(
+            config,
+            &plugins,
+            &files,
+            listeners.generation() + 1,
+            Some(&admin.router),
+        )?;
         let staged = listeners.prepare_listeners(config, &plugins, &files)?;
         (plugins, prepared, staged)
     };

@@ -14,8 +14,8 @@ pub struct Delivery {
     pub message: Message,
     /// Subscription Identifiers of the matching subscriptions.
     pub identifiers: Identifiers,
-    /// Number of the shared subscription through which this session gets the message. If the session ends before that,
-    /// another member gets the message [MQTT-4.8.2-4].
+    /// Identifier of the shared subscription through which this session gets the message. If the session ends before
+    /// that, another member gets the message [MQTT-4.8.2-4].
     pub group: Option<NonZeroU32>,
     /// QoS of the PUBLISH packet to the subscriber: usually the minimum of the message's and the subscription's QoS. If
     /// QoS upgrades are configured, the subscription's QoS.
@@ -29,6 +29,19 @@ pub struct Delivery {
 }
 
 impl Delivery {
+    /// Value of [`Delivery::group`] for a message in a format before version 5, which doesn't name the shared
+    /// subscription. No shared subscription has this identifier.
+    pub const UNKNOWN_GROUP: NonZeroU32 = NonZeroU32::MAX;
+
+    /// Returns whether two values of [`Delivery::group`] are equal, or may be because one is unknown.
+    #[inline]
+    pub fn may_be_same_group(one: Option<NonZeroU32>, other: Option<NonZeroU32>) -> bool {
+        match (one, other) {
+            (Some(Self::UNKNOWN_GROUP), Some(_)) | (Some(_), Some(Self::UNKNOWN_GROUP)) => true,
+            _ => one == other,
+        }
+    }
+
     /// Returns the memory use of the delivery in bytes, including the whole message, even if other deliveries share it.
     #[inline(always)]
     pub fn memory_bytes(&self) -> usize {

@@ -1,6 +1,6 @@
 //! The disk store, which writes changes to sessions and messages to a log.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -8,8 +8,8 @@ use std::task::Waker;
 use std::time::Duration;
 
 use dunlin_journal::{
-    Amount, Arrivals, Change, EncodedDeliveries, Excerpt, FormatVersion, History, HistoryPart,
-    Page, PageEntry, PinnedQueue, Progress, QueueEntry, QueueSnapshot, QueuedDelivery,
+    Amount, Arrivals, Change, EncodedDeliveries, Excerpt, FilePin, FormatVersion, History,
+    HistoryPart, Page, PageEntry, PinnedQueue, Progress, QueueEntry, QueueSnapshot, QueuedDelivery,
     SessionRecord, StreamName,
 };
 use dunlin_log::{
@@ -425,15 +425,22 @@ impl Store for DiskStore {
 
     fn prepend(&self, session: SessionId, deliveries: Vec<Delivery>) -> Amount {
         let pages = prepend::write_pages(&self.log, deliveries);
-        let mut journal = self.journal.lock();
-        self.append(
-            &mut journal,
-            &prepend::changes_to_prepend_pages(session, &pages),
-            None,
-            Urgency::Now,
-        );
-        journal.state.files.add_file(pages[0].file);
+        self.prepend_pages(session, &pages);
+        self.journal.lock().state.files.add_file(pages[0].file);
         pages.iter().map(Amount::from).sum()
+    }
+
+    fn write_loose_pages(&self, pages: Vec<Vec<Delivery>>) -> Vec<Page> {
+        prepend::write_file(&self.log, pages)
+    }
+
+    fn adopt_files(&self, files: BTreeSet<u64>) -> FilePin {
+        self.journal.lock().state.files.add_pinned_files(files)
+    }
+
+    fn prepend_pages(&self, session: SessionId, pages: &[Page]) {
+        let changes = prepend::changes_to_prepend_pages(session, pages);
+        self.append(&mut self.journal.lock(), &changes, None, Urgency::Now);
     }
 
     fn rewrite_queue(

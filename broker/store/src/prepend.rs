@@ -13,17 +13,25 @@ const MAX_PAGES_PER_FILE: usize = 16;
 /// Appends a file with at least one message to the log, and returns its pages.
 pub(crate) fn write_pages(log: &Log, deliveries: Vec<Delivery>) -> Vec<Page> {
     debug_assert!(!deliveries.is_empty(), "a file needs a message");
-    let entry = |(offset, delivery): (u32, Delivery)| PageEntry {
+    let pages = deliveries.chunks(deliveries.len().div_ceil(MAX_PAGES_PER_FILE));
+    write_file(log, pages.map(<[Delivery]>::to_vec).collect())
+}
+
+/// Appends a file with one page for each list of messages to the log.
+pub(crate) fn write_file(log: &Log, pages: Vec<Vec<Delivery>>) -> Vec<Page> {
+    let entry = |(delivery, offset): (Delivery, u32)| PageEntry {
         entry: QueueEntry::from_delivery(&delivery),
         message: delivery.message,
         // The page writer stores messages with the same `source` only once. These messages aren't in any file yet, so
         // give each a distinct dummy source.
         source: MessageSource::File { file: 0, offset },
     };
-    let entries = Vec::from_iter((0..).zip(deliveries).map(entry));
+    let mut offsets = 0..;
     let mut writer = PageFileWriter::default();
-    for page in entries.chunks(entries.len().div_ceil(MAX_PAGES_PER_FILE)) {
-        writer.add(page);
+    for page in pages {
+        writer.add(&Vec::from_iter(
+            page.into_iter().zip(&mut offsets).map(entry),
+        ));
     }
     writer.finish(|content| log.append_attachment(content))
 }
@@ -37,7 +45,7 @@ pub(crate) fn feed_entry(message: Message) -> PageEntry {
             state: DeliveryState::Pending,
             qos: Qos::AtLeastOnce,
             retain: false,
-            shared: false,
+            group: None,
         },
         message,
         source: MessageSource::File { file: 0, offset: 0 },

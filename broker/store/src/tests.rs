@@ -88,7 +88,7 @@ fn describe(state: &StoreState) -> String {
         let open = (&session.subscriptions, &session.received);
         writeln!(describe, "{id} {} {terms:?} {open:?}", session.client_id).unwrap();
         for entry in &session.queue {
-            let flags = (entry.qos, entry.retain, entry.shared, entry.state);
+            let flags = (entry.qos, entry.retain, entry.group.is_some(), entry.state);
             let what = (payload(entry.message), &entry.identifiers, flags);
             writeln!(describe, "  {what:?}").unwrap();
         }

@@ -5,6 +5,7 @@
 mod prepared;
 mod removed;
 mod replaceable;
+mod runner;
 mod running;
 mod session;
 mod starting;
@@ -18,7 +19,7 @@ use std::time::Duration;
 use dunlin_auth::{AccessPolicy, AllowAnonymous, ManagedAccess};
 use dunlin_bridge::SkipOutcome;
 use dunlin_config::{Config, LoadedConfig, remote_systems};
-use dunlin_router::Router;
+use dunlin_router::{Partition, Router};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::sleep;
 
@@ -87,19 +88,27 @@ impl Bridges {
                 access,
                 limits,
             } = prepared;
-            let name = instance.spec.name.clone();
-            let label = remote_systems::label(&name);
+            let name = instance.spec.session_name();
+            let label = remote_systems::label(&instance.spec.name);
             let access = plugins.extend_bridge_policy(access, &label);
             let terms = RemoteSystemConnectionSettings {
                 access: access.with_managed(&self.managed),
                 inflight_bytes: limits.map(|limits| limits.inflight_bytes),
             };
             let mut systems = config.remote_systems.iter().map(|(_, system)| system);
-            let system = systems.find(|system| system.name() == name);
-            let queue = system.map(|system| wiring::system_queue_limits(config, system));
+            let system = systems.find(|system| system.name() == instance.spec.name);
+            let mut queue = system.map(|system| wiring::system_queue_limits(config, system));
+            if let Some(queue) = &mut queue
+                && let Some(partition) = &instance.spec.partition
+            {
+                queue.messages = partition.partitioning().divide(queue.messages);
+                queue.bytes = partition.partitioning().divide(queue.bytes);
+            }
             self.router
                 .set_own_limits(&remote_systems::local_client_id(&name), queue);
-            let at = before.iter().position(|running| running.spec.name == name);
+            let at = before
+                .iter()
+                .position(|running| running.spec.session_name() == name);
             let earlier = match at.map(|at| before.remove(at)) {
                 Some(mut running) if running.can_continue_as(&instance) => {
                     running.update(config, terms, &instance);
@@ -136,7 +145,7 @@ impl Bridges {
         starting
     }
 
-    /// Waits until a remote system needs [`Bridges::apply`] to start again, because its move to another node has failed.
+    /// Waits until a remote system needs [`Bridges::apply`] to start again, because it has other partitions in the cluster.
     /// Cancel safe.
     pub async fn wait_for_restart(bridges: &RefCell<Self>) {
         let restart = bridges.borrow().restart.clone();
@@ -186,11 +195,11 @@ impl Bridges {
         }
         self.may_have_orphans = false;
         for name in names_with_sessions {
-            if !config
+            let is_configured = config
                 .remote_systems
                 .iter()
-                .any(|(_, it)| it.name() == name)
-            {
+                .any(|(_, system)| system.name() == Partition::strip_from(&name));
+            if !is_configured {
                 let earlier = self.take_stopping(&name);
                 self.end_session_of_removed_system(config, name, earlier);
             }
@@ -234,9 +243,16 @@ impl Bridges {
 
     /// Makes the next reload of the configuration restart a remote system. Returns whether it exists.
     pub fn mark_for_restart(&mut self, name: &str) -> bool {
-        let mut running = self.running.iter_mut();
-        let found = running.find(|running| running.spec.name == name);
-        found.map(|running| running.needs_restart = true).is_some()
+        let mut exists = false;
+        for running in self
+            .running
+            .iter_mut()
+            .filter(|running| running.spec.name == name)
+        {
+            running.needs_restart = true;
+            exists = true;
+        }
+        exists
     }
 
     /// Asks a remote system to skip the message that blocks it. Returns `None` if it doesn't run on this node.
@@ -252,10 +268,11 @@ impl Bridges {
         self.find(name)?.stats()
     }
 
+    /// Finds a remote system by its [name with the partition](BridgeStats::session_name).
     fn find(&self, name: &str) -> Option<&RunningSystem> {
         self.running
             .iter()
-            .find(|running| running.spec.name == name)
+            .find(|running| running.spec.session_name() == name)
     }
 
     /// Whether all stopping remote systems have ended.

@@ -1,4 +1,4 @@
-//! Declared queues and streams: their definitions, and the thread that runs them.
+//! Declared queues and streams: their definitions, and the threads that run them.
 
 use std::cell::RefCell;
 use std::io;
@@ -21,7 +21,7 @@ pub struct Declarations {
     pub feeds: Feeds,
     configured: RefCell<Catalog>,
     managed: RefCell<Catalog>,
-    /// Ends the thread when it is dropped, so that a stopped broker releases its store.
+    /// Ends the threads when it is dropped, so that a stopped broker releases its store.
     alive: watch::Sender<()>,
 }
 
@@ -48,7 +48,7 @@ impl Declarations {
         self.configured.borrow().contains_key(id)
     }
 
-    /// Starts the thread that runs the queues and streams until `self` is dropped. Call this after both the configured and
+    /// Starts a thread that runs queues and streams until `self` is dropped. Call this after both the configured and
     /// the managed definitions are set. The thread calls `supervise`, which decides on which node each queue and stream
     /// runs.
     ///

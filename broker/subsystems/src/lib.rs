@@ -45,6 +45,7 @@ pub mod message_limits;
 pub mod node_identity;
 #[cfg(feature = "cluster")]
 pub mod node_identity;
+pub mod partitions;
 #[cfg(not(feature = "plugins"))]
 #[path = "plugins/disabled.rs"]
 pub mod plugins;

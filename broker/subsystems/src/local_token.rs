@@ -23,7 +23,7 @@ use rustix::process::geteuid;
 /// Name of the file in the data directory that contains the admin token.
 const TOKEN_FILE: &str = "admin-token";
 /// Runtime directory of the packaged systemd service.
-const SERVICE_DIRECTORY: &str = "/run/dunlin";
+const SYSTEMD_RUNTIME_DIRECTORY: &str = "/run/dunlin";
 /// Directories in which the broker creates its runtime directory if `/run/dunlin` doesn't exist or belongs to another
 /// user. Only root can use `/run`. `/run/user` isn't suitable, because its directories are deleted when the user logs
 /// out.
@@ -256,8 +256,8 @@ pub(super) fn runtime_directory() -> io::Result<PathBuf> {
         path.symlink_metadata()
             .is_ok_and(|found| found.is_dir() && found.uid() == user && found.mode() & 0o022 == 0)
     };
-    if is_own(Path::new(SERVICE_DIRECTORY)) {
-        return Ok(SERVICE_DIRECTORY.into());
+    if is_own(Path::new(SYSTEMD_RUNTIME_DIRECTORY)) {
+        return Ok(SYSTEMD_RUNTIME_DIRECTORY.into());
     }
     let mut refused = io::Error::from(io::ErrorKind::NotFound);
     for path in own_directories(user) {
@@ -279,7 +279,7 @@ fn own_directories(user: u32) -> impl Iterator<Item = PathBuf> {
 /// users.
 fn searched_directories() -> Vec<PathBuf> {
     let user = geteuid();
-    let mut directories = vec![PathBuf::from(SERVICE_DIRECTORY)];
+    let mut directories = vec![PathBuf::from(SYSTEMD_RUNTIME_DIRECTORY)];
     if !user.is_root() {
         directories.extend(own_directories(user.as_raw()));
         return directories;

@@ -21,8 +21,11 @@ pub type LocalFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// Decides which node runs a bridge or webhook. The methods identify it by its client ID.
 pub trait BridgePlacement: Send + Sync {
+    /// Waits until the node is ready, and so knows the sessions of the others. Returns `false` if it is stopping.
+    fn wait_until_sessions_are_known(&self) -> LocalFuture<'_, bool>;
+
     /// Returns whether this node should run a bridge. If several nodes have the same bridge configured, only one of them
-    /// runs it. Waits until the node is ready.
+    /// runs it. The node must be ready.
     fn claim_bridge<'a>(&'a self, client_id: &'a str) -> LocalFuture<'a, bool>;
 
     /// Lets other nodes run a bridge after the bridge's session on this node has ended.
@@ -35,8 +38,8 @@ pub trait BridgePlacement: Send + Sync {
     /// Reports that a bridge doesn't run on this node any more, so that its session can move.
     fn unpin_bridge_session(&self, client_id: &str);
 
-    /// Waits until the session of a stopped bridge has moved. Returns `false` if the bridge must continue here.
-    fn wait_until_bridge_has_moved<'a>(&'a self, client_id: &'a str) -> LocalFuture<'a, bool>;
+    /// Waits until the session of a stopped bridge has moved, or must continue here.
+    fn wait_until_move_has_ended<'a>(&'a self, client_id: &'a str) -> LocalFuture<'a, ()>;
 
     /// Returns whether this process is ready, and keeps the sessions in its store for good. That is not yet the case
     /// for a failover instance while the failed node is still a member and could take the sessions back, or while other
@@ -168,6 +171,12 @@ pub trait ManagedAccessLog: Send + Sync {
     /// # Errors
     /// A node has an older release, or the cluster is unavailable.
     fn ensure_cluster_supports_queues(&self) -> LocalFuture<'_, Result<(), CommitError>>;
+
+    /// Checks that all nodes are new enough to read definitions with partitions.
+    ///
+    /// # Errors
+    /// A node has an older release, or the cluster is unavailable.
+    fn ensure_cluster_supports_partitions(&self) -> LocalFuture<'_, Result<(), CommitError>>;
 
     /// Checks that all nodes are new enough to store in the metadata log which tenants the managed users belong to.
     ///

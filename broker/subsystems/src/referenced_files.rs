@@ -33,7 +33,7 @@ pub fn check_referenced_files(config: &Config) -> Result<(Plugins, Vec<AccessPol
     let files = AccessFiles::read(config);
     let policies = check_listeners(config, &plugins, &files)?;
     load_admin_tls(config)?;
-    bridges::prepare(config, &plugins, &files, 0)?;
+    bridges::prepare(config, &plugins, &files, 0, None)?;
     Collector::from_config(&config.opentelemetry)?;
     Ok((plugins, policies))
 }

@@ -1,5 +1,6 @@
 //! Numbered messages that are large enough to make a backlog on disk.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use dunlin_codec::{Packet, Publish, Qos, ReasonCode};
@@ -65,6 +66,21 @@ pub fn drain(subscriber: &mut Client, numbers: Range<u32>) {
             assert_eq!(number, next);
             next += 1;
         }
+        subscriber.puback(publish.packet_id.expect("QoS 1"));
+    }
+}
+
+/// Receives and acknowledges each of these messages once, in any order.
+pub fn drain_unordered(subscriber: &mut Client, numbers: Range<u32>) {
+    let mut missing = BTreeSet::from_iter(numbers);
+    while !missing.is_empty() {
+        let frame = subscriber.receive();
+        let publish = frame.publish();
+        let number = u32::from_be_bytes(*publish.payload.first_chunk().expect("a number"));
+        assert!(
+            missing.remove(&number),
+            "message {number} is repeated or unexpected"
+        );
         subscriber.puback(publish.packet_id.expect("QoS 1"));
     }
 }

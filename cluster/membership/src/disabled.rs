@@ -176,6 +176,10 @@ impl Cluster {
 }
 
 impl BridgePlacement for Cluster {
+    fn wait_until_sessions_are_known(&self) -> LocalFuture<'_, bool> {
+        Box::pin(async { true })
+    }
+
     fn claim_bridge<'a>(&'a self, _: &'a str) -> LocalFuture<'a, bool> {
         Box::pin(async move { true })
     }
@@ -190,8 +194,8 @@ impl BridgePlacement for Cluster {
 
     fn unpin_bridge_session(&self, _: &str) {}
 
-    fn wait_until_bridge_has_moved<'a>(&'a self, _: &'a str) -> LocalFuture<'a, bool> {
-        Box::pin(async move { false })
+    fn wait_until_move_has_ended<'a>(&'a self, _: &'a str) -> LocalFuture<'a, ()> {
+        Box::pin(async {})
     }
 
     fn is_permanent_owner_of_local_sessions(&self) -> LocalFuture<'_, bool> {

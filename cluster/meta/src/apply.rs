@@ -16,6 +16,7 @@ use crate::changes::{Change, Changes};
 use crate::ids::{ClusterIdentity, Epoch, NodeId};
 use crate::proposal::{Command, Proposal};
 use crate::refusal::Refusal;
+use crate::route_name::RouteName;
 use crate::state::invariants;
 use crate::state::members::{MemberStatus, NodeInfo, RaftRole};
 use crate::state::{AUTOMATIC_VOTERS_VERSION, ClusterState, DEFAULT_VOTERS};
@@ -234,6 +235,15 @@ impl Transition<'_> {
                 filter,
                 interest,
             } => self.set_route(from, store, filter, interest),
+            Command::PartitionRoute {
+                store,
+                partition,
+                filter,
+                interest,
+            } => {
+                let name = RouteName::of_partition(&filter, &partition);
+                self.set_route(from, store, name.into(), interest)
+            }
             Command::BeginSession { client, store } => self.begin_session(from, client, store),
             Command::EndSession { client, generation } => self.end_session(client, generation),
             Command::SetCopies {

@@ -70,6 +70,7 @@ wire_enum! {
         41 WantCopies { store count } since 5
         42 CompleteRemoval { node has_stopped } since 5
         48 NameStream { name } since 5
+        49 PartitionRoute { store partition filter interest } since 5
     }
     RaftRole { 0 Learner {} 1 Voter {} }
     RetainedState { 0 Loading {} 1 Ready {} 2 Stale {} }

@@ -122,6 +122,7 @@ mod ids;
 mod layout;
 mod proposal;
 mod refusal;
+mod route_name;
 mod snapshot;
 mod state;
 pub mod wire;
@@ -133,6 +134,7 @@ pub use ids::{
 };
 pub use proposal::{Command, MAX_BATCH_BYTES, Proposal, next_batch};
 pub use refusal::Refusal;
+pub use route_name::RouteName;
 pub use snapshot::SnapshotDecoder;
 pub use state::access::AccessDocument;
 pub use state::members::{Member, MemberStatus, NodeInfo, RaftRole, Versions};

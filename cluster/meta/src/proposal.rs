@@ -277,6 +277,17 @@ pub enum Command {
         /// New interest of the store in the filter. Empty after the last subscriber is gone.
         interest: Interest,
     },
+    /// Like [`Command::Route`], for only the messages of one partition.
+    PartitionRoute {
+        /// ID of the session store.
+        store: StoreId,
+        /// Client ID of the partition.
+        partition: Box<str>,
+        /// Topic filter, or an empty text for the route that says that the store has the partition.
+        filter: Box<str>,
+        /// New interest of the partition in the filter.
+        interest: Interest,
+    },
     /// Creates a persistent session in a store that the proposer owns. If two nodes propose a session for the same
     /// client, the first proposal in the log wins, and the other one is refused with
     /// [`Refusal::SessionExists`](crate::Refusal).

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use crate::ids::{ClientHash, ClusterIdentity, Incarnation, NodeId, StoreId, TokenHash, UnixTime};
+use crate::route_name::RouteName;
 use crate::state::ClusterState;
 use crate::state::access::{Access, StagedEdit};
 use crate::state::invariants;
@@ -57,6 +58,13 @@ enum Item {
     /// Interest of a session store in a topic filter, for either clean or persistent sessions.
     Route {
         store: StoreId,
+        filter: Box<str>,
+        interest: Interest,
+    },
+    /// Like [`Item::Route`], for only the messages of one partition.
+    PartitionRoute {
+        store: StoreId,
+        partition: Box<str>,
         filter: Box<str>,
         interest: Interest,
     },
@@ -137,6 +145,7 @@ wire_enum! {
         60 Leaving { node } since 5
         61 WantedCopies { store count } since 5
         68 StreamName { name } since 5
+        69 PartitionRoute { store partition filter interest } since 5
     }
     MemberStatus { 0 Down {} 1 Starting {} 2 Ready {} }
 }
@@ -252,10 +261,23 @@ impl SessionStore {
             outdated: self.outdated.clone(),
             placement: self.placement.clone(),
         });
-        let route = move |filter: &str, clean, persistent| Item::Route {
-            store,
-            filter: filter.into(),
-            interest: Interest { clean, persistent },
+        let route = move |name: &str, clean, persistent| {
+            let name = RouteName::parse(name);
+            let filter = name.filter.into();
+            let interest = Interest { clean, persistent };
+            match name.partition.map(Box::from) {
+                Some(partition) => Item::PartitionRoute {
+                    store,
+                    partition,
+                    filter,
+                    interest,
+                },
+                None => Item::Route {
+                    store,
+                    filter,
+                    interest,
+                },
+            }
         };
         let clean = self.clean_routes.iter();
         let persistent = self.persistent_routes.iter();
@@ -386,6 +408,19 @@ impl SnapshotDecoder {
                 let store = store.ok_or(DecodeError("replicas without a store"))?;
                 (store.followers, store.outdated) = (followers, outdated);
                 store.placement = placement;
+            }
+            Item::PartitionRoute {
+                store,
+                partition,
+                filter,
+                interest,
+            } => {
+                let filter = RouteName::of_partition(&filter, &partition).into();
+                self.add_item(Item::Route {
+                    store,
+                    filter,
+                    interest,
+                })?;
             }
             Item::Session { client, session } => {
                 state.sessions.by_client.insert(client, session);

@@ -3,6 +3,7 @@
 pub(crate) mod attaching;
 pub(crate) mod claims;
 mod coordinator;
+mod forced_moves;
 pub(crate) mod members;
 pub(crate) mod moves;
 pub(crate) mod placement;
@@ -10,5 +11,6 @@ pub(crate) mod queued;
 mod report;
 pub(crate) mod requests;
 pub(crate) mod session_directory;
+pub(crate) mod spread;
 pub(crate) mod stored_sessions;
 pub(crate) mod wills;

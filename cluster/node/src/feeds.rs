@@ -9,9 +9,12 @@ use dunlin_journal::StreamName;
 use dunlin_meta::Command;
 use dunlin_peer::LinkStream;
 use dunlin_queues::{FEED_LISTENER, Placement};
+use dunlin_router::PARTITIONS_VERSION;
 use dunlin_topic::SubscriptionBuf;
 use tokio::time::{sleep, timeout};
 
+use crate::clients::spread::is_spread;
+use crate::messages::interests::route_name;
 use crate::moving::planning::BRIDGE_DELAY;
 use crate::node::Node;
 use crate::serving::relay::send_description;
@@ -38,15 +41,7 @@ impl Placement for ClusterPlacement {
     type Stream = LinkStream;
 
     async fn enable_queues_and_streams_in_cluster(&self) {
-        let (version, view) = (FEEDS_VERSION, self.0.view().await);
-        if view.is_some_and(|it| {
-            it.state
-                .members()
-                .all(|it| it.node.versions.contains(version))
-        }) {
-            // Errors are ignored, because the caller repeats the request to raise the cluster version.
-            let _ = self.0.propose(Command::Version { version }).await;
-        }
+        self.0.try_raise_cluster_version(FEEDS_VERSION).await;
     }
 
     async fn claim(&self, client_id: &str) -> bool {
@@ -109,7 +104,9 @@ impl Placement for ClusterPlacement {
         };
         let store = (view.state.session(client)).and_then(|it| view.state.store(it.store));
         store.is_some_and(|store| {
-            (topics.iter()).all(|it| store.persistent_routes.get(it.as_str()) > Some(0))
+            topics
+                .iter()
+                .all(|topic| store.persistent_routes.get(&route_name(client_id, topic)) > Some(0))
         })
     }
 
@@ -127,15 +124,21 @@ impl Placement for ClusterPlacement {
     }
 }
 
-/// Waits until the session of a bridge, queue or stream that was stopped for a move has left this node. Returns `false`
-/// after a timeout, in which case the session must continue here.
-pub async fn wait_until_session_moved_away(node: &Node, client_id: &str) -> bool {
+/// Waits until the session of a bridge, queue or stream that was stopped for a move has left this node, or the move has
+/// failed.
+pub async fn wait_until_session_moved_away(node: &Node, client_id: &str) {
+    if is_spread(client_id) && node.cluster_version() >= PARTITIONS_VERSION {
+        while node.moves().spread.is_stopping(client_id) {
+            sleep(MOVE_CHECK_INTERVAL / 4).await;
+        }
+        return;
+    }
     let moved = async {
         while node.is_session_local(client_id) == Some(true) {
             sleep(MOVE_CHECK_INTERVAL).await;
         }
     };
-    timeout(MOVE_TIMEOUT, moved).await.is_ok()
+    let _ = timeout(MOVE_TIMEOUT, moved).await;
 }
 
 /// Returns whether this process is ready, and the sessions in its store will stay here. Sessions can only leave a
@@ -151,8 +154,8 @@ pub async fn is_permanent_owner_of_local_sessions(node: &Node) -> bool {
         .moves()
         .time_movable_after_node_removal(store)
         .unwrap_or_default();
-    let may_move = is_instance
-        && view.state.version() >= 4
-        && time_movable_after_node_removal < 3 * BRIDGE_DELAY;
+    let is_in_demand = time_movable_after_node_removal < 3 * BRIDGE_DELAY
+        || node.moves().spread.had_departure_within(2 * BRIDGE_DELAY);
+    let may_move = is_instance && view.state.version() >= 4 && is_in_demand;
     !may_return && !may_move && node.not_ready_reason().is_none()
 }

@@ -15,6 +15,7 @@ pub(crate) mod reachability;
 pub(crate) mod reports;
 pub(crate) mod revocations;
 pub(crate) mod roster;
+pub(crate) mod rounds;
 pub(crate) mod saved_log;
 pub(crate) mod slow_disks;
 pub(crate) mod snapshots;

@@ -21,13 +21,19 @@
 //! `planning.rs` decides which sessions move, `target.rs` and `source.rs` are the two sides, and `flush.rs` is the step
 //! that all nodes perform. Backlogs can be larger than memory, so `backlogs.rs` transfers them by pages, after the
 //! queues. `transfer.rs` decides which ones are loaded instead.
+//!
+//! Declared queues, streams and partitions also move to even out the load, as `shares.rs` and `spreading.rs` decide. Their
+//! consumers only wait for the end of the backlog, because `precopy.rs` transfers the rest before the move.
 
 mod backlogs;
 mod flush;
 pub(crate) mod planning;
+mod precopy;
 pub(crate) mod requests;
 mod settling;
+mod shares;
 mod source;
+mod spreading;
 mod stream;
 mod target;
 mod transfer;

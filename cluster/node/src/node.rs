@@ -23,7 +23,7 @@ use dunlin_meta::{AccessDocument, Command, Incarnation, NodeId, StoreId, UnixTim
 use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_peer::{JoinToken, LinkStream, PeerStatus, REMOVED_MESSAGE, Transport};
 use dunlin_replication::ReplicaStreams;
-use dunlin_router::{NODE_ISOLATED, Router};
+use dunlin_router::{NODE_ISOLATED, PARTITIONS_VERSION, Partition, Router};
 use dunlin_time::Monotonic;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
@@ -309,7 +309,34 @@ impl Node {
     /// or webhook configured, it runs on the first [ready](Self::wait_until_ready) node that asks, until that node
     /// calls [`let_other_nodes_run_bridge`](Self::let_other_nodes_run_bridge).
     pub async fn claim_bridge(&self, client_id: &str) -> bool {
+        if self.cluster_version() < PARTITIONS_VERSION
+            && Partition::from_client_id(client_id).is_some()
+        {
+            self.try_raise_cluster_version(PARTITIONS_VERSION).await;
+            if self
+                .view()
+                .await
+                .is_none_or(|view| view.state.version() < PARTITIONS_VERSION)
+            {
+                return false;
+            }
+        }
         self.placer.claim_bridge(client_id).await
+    }
+
+    /// Raises the cluster version if all nodes support it. A cluster of one node doesn't do this by itself.
+    pub(crate) async fn try_raise_cluster_version(&self, version: u16) {
+        let Some(view) = self.view().await else {
+            return;
+        };
+        if view
+            .state
+            .members()
+            .all(|member| member.node.versions.contains(version))
+        {
+            // Errors are ignored, because the caller repeats the request.
+            let _ = self.propose(Command::Version { version }).await;
+        }
     }
 
     /// Lets another node run a bridge or webhook, after its session here has ended.

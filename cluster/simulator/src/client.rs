@@ -15,7 +15,7 @@ use dunlin_codec::{
     SubscriptionOptions, UnsubscribeFiltersBuf, Version, decode,
 };
 
-use dunlin_queues::{DELIVERY_COUNT_PROPERTY, OFFSET_PROPERTY};
+use dunlin_queues::{DELIVERY_COUNT_PROPERTY, OFFSET_PROPERTY, PARTITION_PROPERTY};
 use dunlin_session::client::{ConnectResponse, Connecting, Event, Options, Will};
 use dunlin_session::{
     Acknowledgement, Client as MqttClient, Message, MessageParts, SessionId, SessionState,
@@ -69,6 +69,7 @@ pub enum ClientEvent {
     /// A message from a stream.
     Replayed {
         number: u64,
+        partition: u16,
         offset: u64,
     },
     /// A connect or disconnect of any client.
@@ -418,7 +419,19 @@ impl Client {
                         }
                         Some((OFFSET_PROPERTY, offset)) => {
                             let offset = offset.parse().map_err(|_| "invalid offset")?;
-                            ClientEvent::Replayed { number, offset }
+                            let partition = publish
+                                .properties
+                                .user_properties()
+                                .find(|(name, _)| *name == PARTITION_PROPERTY);
+                            let partition = partition
+                                .map_or("0", |(_, index)| index)
+                                .parse()
+                                .map_err(|_| "invalid partition")?;
+                            ClientEvent::Replayed {
+                                number,
+                                partition,
+                                offset,
+                            }
                         }
                         _ => ClientEvent::Message {
                             number,

@@ -6,6 +6,8 @@ pub const FIRST_SEED_WITH_FEEDS: u64 = 1_000_000;
 pub const FIRST_SEED_WITH_RANDOM_FEATURES: u64 = 2_000_000;
 pub const FIRST_SEED_WITH_BUDGETS: u64 = 2_300_000;
 
+pub const FIRST_SEED_WITH_PARTITIONS: u64 = 2_400_000;
+
 /// Names of the tenants, and of their listeners.
 pub const TENANTS: [&str; 2] = ["north", "south"];
 
@@ -20,6 +22,8 @@ pub const QUOTA_BYTES: [u64; TENANTS.len()] = [96 << 10, 32 << 10];
 pub struct Features {
     /// Whether all nodes declare a queue and a stream.
     pub has_feeds: bool,
+    /// Number of partitions of the queue and the stream, if they have partitions.
+    pub partitions: Option<u16>,
     /// Whether all listeners publish client events.
     pub has_presence: bool,
     pub has_tenants: bool,
@@ -57,6 +61,13 @@ impl Features {
         };
         if seed < FIRST_SEED_WITH_BUDGETS {
             return features;
+        }
+        if seed >= FIRST_SEED_WITH_PARTITIONS {
+            return Features {
+                has_feeds: true,
+                partitions: Some(rng.pick(&[2, 3, 5])),
+                ..features
+            };
         }
         features.with_budgets(&mut Rng::new(seed.rotate_left(32)))
     }

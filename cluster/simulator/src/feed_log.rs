@@ -35,10 +35,10 @@ pub struct FeedLog {
     /// Logical clock that orders the events of the queue's consumers: the number of deliveries and acknowledgements so
     /// far.
     event_count: u64,
-    /// Map from each stream offset that a reader has received to the number of the job (test message) at that offset.
-    offsets: BTreeMap<u64, u64>,
-    /// Progress of each reader, by client ID.
-    readers: BTreeMap<&'static str, ReaderLog>,
+    /// Map from each partition and offset that a reader has received to the number of the job (test message) at that offset.
+    offsets: BTreeMap<(u16, u64), u64>,
+    /// Progress of each reader, by client ID and partition.
+    readers: BTreeMap<(&'static str, u16), ReaderLog>,
     /// Whether a store has continued from a replica that may be outdated, so that the offsets may have gaps.
     may_have_gaps: bool,
 }
@@ -67,8 +67,8 @@ struct Job {
     /// value when a consumer first finished the job.
     delivered_in: Option<u64>,
     finished_in: Option<u64>,
-    /// Offset at which a reader has first got the job.
-    offset: Option<u64>,
+    /// Partition and offset at which a reader has first got the job.
+    offset: Option<(u16, u64)>,
 }
 
 impl FeedLog {

@@ -25,7 +25,8 @@ use crate::counts::{EventCounts, EventHash};
 use crate::device_log::DeviceLog;
 use crate::environment::{Environment, Settings};
 use crate::features::{
-    FIRST_SEED_WITH_BUDGETS, FIRST_SEED_WITH_FEEDS, FIRST_SEED_WITH_RANDOM_FEATURES, Features,
+    FIRST_SEED_WITH_BUDGETS, FIRST_SEED_WITH_FEEDS, FIRST_SEED_WITH_PARTITIONS,
+    FIRST_SEED_WITH_RANDOM_FEATURES, Features,
 };
 use crate::feed_log::FeedLog;
 use crate::network::NetworkConditions;
@@ -83,6 +84,9 @@ impl Plan {
     pub const FIRST_MIXED_SEED: u64 = FIRST_SEED_WITH_RANDOM_FEATURES;
     /// Seed from which runs can also have little memory for queues and streams, or a small disk budget and quotas.
     pub const FIRST_SEED_WITH_BUDGETS: u64 = FIRST_SEED_WITH_BUDGETS;
+
+    /// First seed whose queue and stream have partitions.
+    pub const FIRST_SEED_WITH_PARTITIONS: u64 = FIRST_SEED_WITH_PARTITIONS;
 
     pub fn new(seed: u64) -> Self {
         Plan {

@@ -1,8 +1,8 @@
 //! Runs the simulator with many seeds, on all cores. The simulation must succeed with every seed.
 //!
 //! ```text
-//! cargo test -p dunlin-simulator --test seeds                                            185 seeds
-//! DUNLIN_TEST_SCALE=100 cargo test -p dunlin-simulator --test seeds                      18,500 seeds
+//! cargo test -p dunlin-simulator --test seeds                                            213 seeds
+//! DUNLIN_TEST_SCALE=100 cargo test -p dunlin-simulator --test seeds                      21,300 seeds
 //! DUNLIN_SIMULATOR_SEEDS=500..900 cargo test -p dunlin-simulator delivery -- --nocapture    a range, with statistics
 //! DUNLIN_SIMULATOR_SEED=42 cargo test -p dunlin-simulator delivery -- --nocapture           one seed, with all events
 //! ```
@@ -26,11 +26,14 @@ const SEEDS: u64 = 100;
 /// Number of further seeds whose runs have a declared queue and a stream.
 const SEEDS_WITH_FEEDS: u64 = 20;
 
+/// Number of further seeds whose queue and stream have partitions.
+const SEEDS_WITH_PARTITIONS: u64 = 8;
+
 /// Number of further seeds that choose their own features and faults.
 const MIXED_SEEDS: u64 = 15;
 
 /// Number of further seeds that can have small budgets and quotas.
-const SEEDS_WITH_BUDGETS: u64 = 50;
+const SEEDS_WITH_BUDGETS: u64 = 70;
 
 /// Counts that must be above 0 after the default seeds, because the checks of budgets would otherwise prove little.
 const EXPECTED_COUNTS: [&str; 14] = [
@@ -106,6 +109,7 @@ fn delivery_guarantees_hold() {
             scaled(Plan::FIRST_SEED_WITH_FEEDS, SEEDS_WITH_FEEDS),
             scaled(Plan::FIRST_MIXED_SEED, MIXED_SEEDS),
             scaled(Plan::FIRST_SEED_WITH_BUDGETS, SEEDS_WITH_BUDGETS),
+            scaled(Plan::FIRST_SEED_WITH_PARTITIONS, SEEDS_WITH_PARTITIONS),
         ],
     };
     let summary = run_in_child_processes(&seeds);

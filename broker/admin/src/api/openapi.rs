@@ -116,13 +116,14 @@ fn parameter_schema(kind: ParameterType) -> Value {
         ParameterType::Topic => text(r"^[^+#\u0000]+$"),
         ParameterType::Count(most) => json!({ "type": "integer", "minimum": 1, "maximum": most }),
         ParameterType::Number => json!({ "type": "integer", "minimum": 0, "maximum": u64::MAX }),
+        ParameterType::Offsets => text("^(0|[1-9][0-9]*)(,(0|[1-9][0-9]*))*$"),
         ParameterType::StreamPosition(allows_last) => {
             let last = if allows_last { "last|" } else { "" };
             let date = "[0-9]{4}-(0[1-9]|1[0-2])-(0[1-9]|[12][0-9]|3[01])";
             let minute = "([01][0-9]|2[0-3]):[0-5][0-9]";
             let time = format!(r"{date}([Tt ]{minute}:[0-5][0-9](\.[0-9]+)?([Zz]|[+-]{minute}))?");
             text(&format!(
-                "^(earliest|latest|{last}offset:[0-9]+|0|[1-9][0-9]{{14,16}}|{time}|-?([0-9]+(ms|s|m|h|d))+)$"
+                "^(earliest|latest|{last}offset:[0-9]+|0|[1-9][0-9]{{14,16}}|{time}|-?([0-9]+(ms|s|m|h|d))+)(,[0-9]+:[0-9]+)*$"
             ))
         }
         ParameterType::Flag => json!({ "type": "boolean" }),

@@ -10,9 +10,11 @@ use tokio::task::spawn_local;
 use tokio::time::timeout;
 
 use super::details::{ID, refuse_queue_or_stream_client_id};
+use crate::bridge_state;
 use crate::call::Call;
 use crate::http::parameter::NODE;
 use crate::http::reply::{self, Answer};
+use crate::peers::replies::{NodeReplies, NodeReply};
 use crate::route::Route;
 
 /// Maximum time that a purge request waits for the disk. Below the 30 s for which a forwarding node waits.
@@ -21,12 +23,31 @@ const TIMEOUT: Duration = Duration::from_secs(25);
 pub fn routes() -> Vec<Route> {
     let about = "Delete the queued messages of a client";
     let about_bridge = "Delete the queued messages of a bridge, webhook or connector";
-    let routes = [
-        Route::post("client/purge", about, purge_client_queue).with_parameters(&[ID, NODE]),
+    vec![
+        Route::post("client/purge", about, purge_client_queue)
+            .with_parameters(&[ID, NODE])
+            .on_all_nodes_with_first_success(),
         Route::post("bridges/{name}/purge", about_bridge, purge_bridge_queue)
-            .with_parameters(&[NODE]),
-    ];
-    routes.map(Route::on_all_nodes_with_first_success).into()
+            .with_parameters(&[NODE])
+            .on_all_nodes(add_up),
+    ]
+}
+
+/// Adds up the results of the nodes with partitions of a remote system. Fails if one of them has failed.
+fn add_up(mut replies: NodeReplies) -> Answer<Purged> {
+    let has_failed =
+        |reply: &NodeReply| !reply.status.is_success() && reply.status != StatusCode::NOT_FOUND;
+    if replies.replies.iter().any(has_failed) {
+        replies.replies.retain(has_failed);
+    }
+    let parts = replies
+        .replies
+        .iter()
+        .filter_map(NodeReply::parse::<Purged>);
+    let sum = parts.reduce(|sum, part| Purged {
+        purged: sum.purged + part.purged,
+    });
+    sum.ok_or_else(|| replies.first_success())
 }
 
 async fn purge_client_queue(call: &Call) -> Answer<Purged> {
@@ -40,11 +61,18 @@ async fn purge_client_queue(call: &Call) -> Answer<Purged> {
 
 async fn purge_bridge_queue(call: &Call) -> Answer<Purged> {
     let name = call.text("name").unwrap_or_default();
-    if call.admin.bridges.borrow().stats_of(name).is_none() {
+    let partitions = bridge_state::stats_by_name(&call.admin, name);
+    if partitions.is_empty() {
         let what = format!("no running bridge, webhook or connector is called {name}");
         return Err(reply::not_found(&what));
     }
-    purge(call, &local_client_id(name)).await
+    let mut purged = 0;
+    for stats in partitions {
+        purged += purge(call, &local_client_id(&stats.session_name()))
+            .await?
+            .purged;
+    }
+    Ok(Purged { purged })
 }
 
 async fn purge(call: &Call, client_id: &str) -> Answer<Purged> {

@@ -30,7 +30,7 @@ pub async fn deliveries(admin: &Admin, feeds: &[(FeedId, QueueState)]) -> Vec<St
             .as_ref()
             .is_some_and(|session| *session.client_id == id.client_id());
         let delivery = match (
-            catalog.get(id).map(|it| &it.settings),
+            catalog.get(&id.whole()).map(|it| &it.settings),
             queue.verdict,
             status,
         ) {

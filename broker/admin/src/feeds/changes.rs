@@ -10,6 +10,7 @@ use dunlin_queues::{Definition, FeedId, ManageError, Settings};
 use dunlin_router::{Retention, WhenFull};
 use dunlin_subsystems::managed_access::document::Document;
 use dunlin_subsystems::managed_access::edit::Edit;
+use dunlin_subsystems::partitions;
 use hyper::StatusCode;
 use serde_json::Value;
 
@@ -70,6 +71,14 @@ impl Transition {
     pub fn removes_topics(&self) -> bool {
         let mut topics = self.old.iter().flat_map(|old| &old.topics);
         topics.any(|topic| !self.new.topics.contains(topic))
+    }
+
+    /// Refuses a change to the partitions of stored messages.
+    pub fn check_partitions(&self, call: &Call) -> Answer<()> {
+        match partitions::refused_change(&self.new, &call.admin.router) {
+            Some(change) => Err(reply::conflict(&change.to_string())),
+            None => Ok(()),
+        }
     }
 
     /// Checks the parameter [`CONFIRM`]. `stored` is the number of stored messages, if it is known.

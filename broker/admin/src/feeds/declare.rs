@@ -98,7 +98,11 @@ async fn patch(call: &Call, kind: FeedKind) -> Answer<Declared> {
 async fn apply(call: &Call, id: &FeedId, edit: &Edit) -> Answer<Declared> {
     let admin = &call.admin;
     let stored = stored_messages(call, id).await;
-    let check = |base: &Document| Transition::new(base, id, edit)?.check_confirmation(call, stored);
+    let check = |base: &Document| {
+        let transition = Transition::new(base, id, edit)?;
+        transition.check_partitions(call)?;
+        transition.check_confirmation(call, stored)
+    };
     let (base, changed) = change::commit(call, edit, check).await?;
     let opened = async {
         while !admin.access.wait_for(changed.version).await {}

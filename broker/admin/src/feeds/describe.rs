@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_api::feeds::{
-    Queue, QueueDefinition, Reader, Stream, StreamDefinition, Summary, Worker,
+    Partition, Queue, QueueDefinition, Reader, Stream, StreamDefinition, Summary, Worker,
 };
 use dunlin_config::ByteSize;
 use dunlin_config::schema::scalar::Scalar;
-use dunlin_queues::{ConsumerStatus, Definition, FeedStatus, Settings};
+use dunlin_queues::{ConsumerStatus, Definition, FeedKind, FeedStatus, Settings};
 use serde_json::{Value, json};
 
 use crate::context::Admin;
@@ -17,7 +17,7 @@ use crate::feed_state;
 /// Value that means "no limit" in the configuration.
 const UNLIMITED: &str = "unlimited";
 
-/// A queue or stream as this node knows it.
+/// A queue, stream or partition as this node knows it.
 pub struct KnownFeed {
     pub definition: Option<Arc<Definition>>,
     /// Message counts and consumers of the queue or stream. All counts are 0 if another node stores its messages.
@@ -82,7 +82,7 @@ fn summary(admin: &Admin, known: &KnownFeed) -> Summary {
         (true, Some(_)) => "running",
         (true, None) => "undeclared",
     };
-    let source = if admin.feeds.is_configured(&status.id) {
+    let source = if admin.feeds.is_configured(&status.id.whole()) {
         "configuration"
     } else {
         "managed"
@@ -98,7 +98,28 @@ fn summary(admin: &Admin, known: &KnownFeed) -> Summary {
         oldest_at: status.oldest_ms,
         delivered: status.totals.delivered,
         dropped: status.totals.dropped,
+        partitions: status
+            .id
+            .partition_index()
+            .map(|index| vec![partition(admin, known, index)]),
     }
+}
+
+fn partition(admin: &Admin, known: &KnownFeed, index: u16) -> Partition {
+    let status = &known.status;
+    let has_offsets = known.is_here && status.id.kind() == FeedKind::Stream;
+    Partition {
+        index,
+        node: known.is_here.then(|| admin.name.clone()),
+        messages: status.messages,
+        bytes: status.bytes,
+        first_offset: has_offsets.then_some(status.first_offset),
+        next_offset: has_offsets.then_some(status.next_offset),
+    }
+}
+
+fn partition_count(definition: &Definition) -> Option<u16> {
+    Some(definition.partitioning.count()).filter(|count| *count > 1)
 }
 
 fn queue_definition(definition: &Definition) -> Option<QueueDefinition> {
@@ -116,6 +137,7 @@ fn queue_definition(definition: &Definition) -> Option<QueueDefinition> {
         retry_delay: Some(duration(settings.retry_delay)),
         max_retry_delay: Some(duration(settings.max_retry_delay)),
         max_inflight: Some(settings.max_inflight.get()),
+        partitions: partition_count(definition),
     })
 }
 
@@ -126,6 +148,8 @@ fn stream_definition(definition: &Definition) -> Option<StreamDefinition> {
     Some(StreamDefinition {
         topics: topics(definition),
         max_age: Some(duration(retention.max_age)),
+        partitions: partition_count(definition),
+        key: definition.partitioning.key().map(ToString::to_string),
         max_bytes: Some(max_bytes(definition)),
     })
 }

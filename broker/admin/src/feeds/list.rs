@@ -1,14 +1,13 @@
 //! `queues` and `streams`: definitions and state. Each node knows all definitions, and the state of the queues and
 //! streams whose messages it has.
 
-use std::collections::BTreeMap;
-
-use dunlin_api::feeds::{Queue, Queues, Stream, Streams, Summary};
+use dunlin_api::feeds::{Queue, Queues, Stream, Streams};
 use dunlin_queues::{FeedId, FeedKind, FeedStatus, ManageError};
 use dunlin_topic::TopicFilter;
 use serde::de::DeserializeOwned;
 
 use super::describe::{self, KnownFeed};
+use super::merge::{self, Described};
 use super::request::{failure, feed_id_from_path};
 use crate::call::Call;
 use crate::context::Admin;
@@ -28,19 +27,20 @@ pub fn routes() -> Vec<Route> {
     vec![
         Route::get("queues", "Declared queues with their state", queues).on_all_nodes(merge_queues),
         Route::get("queues/{name}", "One queue and its workers", queue)
-            .on_all_nodes(|replies| merge_one(replies, |it: &Queue| &it.summary)),
+            .on_all_nodes(merge_one::<Queue>),
         Route::get("streams", "Streams with their state", streams)
             .with_parameters(&[TOPIC])
             .on_all_nodes(merge_streams),
         Route::get("streams/{name}", "One stream and its readers", stream)
-            .on_all_nodes(|replies| merge_one(replies, |it: &Stream| &it.summary)),
+            .on_all_nodes(merge_one::<Stream>),
     ]
 }
 
 async fn queues(call: &Call) -> Answer<Queues> {
     let all = known_feeds(&call.admin, |id| id.kind() == FeedKind::Queue).await;
     let queues = all.iter().map(|it| describe::queue(&call.admin, it));
-    let (queues, missing) = (queues.collect(), Vec::new());
+    let queues = merge::by_name(queues);
+    let missing = Vec::new();
     Ok(Queues { queues, missing })
 }
 
@@ -56,35 +56,42 @@ async fn streams(call: &Call) -> Answer<Streams> {
         });
     }
     let streams = all.iter().map(|it| describe::stream(&call.admin, it));
-    let (streams, missing) = (streams.collect(), Vec::new());
+    let streams = merge::by_name(streams);
+    let missing = Vec::new();
     Ok(Streams { streams, missing })
 }
 
 async fn queue(call: &Call) -> Answer<Queue> {
-    let found = find(call, FeedKind::Queue).await?;
-    Ok(describe::queue(&call.admin, &found))
+    find(call, FeedKind::Queue, describe::queue).await
 }
 
 async fn stream(call: &Call) -> Answer<Stream> {
-    let found = find(call, FeedKind::Stream).await?;
-    Ok(describe::stream(&call.admin, &found))
+    find(call, FeedKind::Stream, describe::stream).await
 }
 
-async fn find(call: &Call, kind: FeedKind) -> Answer<KnownFeed> {
+async fn find<T: Described>(
+    call: &Call,
+    kind: FeedKind,
+    describe: fn(&Admin, &KnownFeed) -> T,
+) -> Answer<T> {
     let id = feed_id_from_path(call, kind)?;
-    let found = known_feeds(&call.admin, |it| *it == id).await.pop();
+    let parts = known_feeds(&call.admin, |other| other.whole() == id).await;
+    let found = merge::by_name(parts.iter().map(|part| describe(&call.admin, part))).pop();
     found.ok_or_else(|| failure(&id, ManageError::NotFound))
 }
 
 async fn known_feeds(admin: &Admin, is_wanted: impl Fn(&FeedId) -> bool) -> Vec<KnownFeed> {
     let hosted = feed_state::statuses_on_this_node(admin, &is_wanted).await;
     let catalog = admin.feeds.feeds.catalog();
-    let is_elsewhere = |id: &&FeedId| is_wanted(id) && !hosted.iter().any(|it| it.id == **id);
-    let elsewhere = catalog.keys().filter(is_elsewhere).cloned();
+    let is_elsewhere = |id: &FeedId| is_wanted(id) && !hosted.iter().any(|status| status.id == *id);
+    let elsewhere = catalog
+        .values()
+        .flat_map(|feed| feed.partitions())
+        .filter(is_elsewhere);
     let elsewhere = Vec::from_iter(elsewhere.map(|id| (FeedStatus::empty(id), false)));
     let all = hosted.into_iter().map(|it| (it, true)).chain(elsewhere);
     let known = |(status, is_here): (FeedStatus, bool)| KnownFeed {
-        definition: catalog.get(&status.id).cloned(),
+        definition: admin.feeds.feeds.definition_of(&status.id),
         status,
         is_here,
     };
@@ -93,30 +100,18 @@ async fn known_feeds(admin: &Admin, is_wanted: impl Fn(&FeedId) -> bool) -> Vec<
 
 fn merge_queues(replies: NodeReplies) -> Answer<Queues> {
     let (all, missing) = replies.join(|part: Queues| part.queues)?;
-    let queues = deduplicate_preferring_hosts(all, |it| &it.summary);
+    let queues = merge::by_name(all);
     Ok(Queues { queues, missing })
 }
 
 fn merge_streams(replies: NodeReplies) -> Answer<Streams> {
     let (all, missing) = replies.join(|part: Streams| part.streams)?;
-    let streams = deduplicate_preferring_hosts(all, |it| &it.summary);
+    let streams = merge::by_name(all);
     Ok(Streams { streams, missing })
 }
 
-fn merge_one<T: DeserializeOwned>(replies: NodeReplies, summary: fn(&T) -> &Summary) -> Answer<T> {
+fn merge_one<T: Described + DeserializeOwned>(replies: NodeReplies) -> Answer<T> {
     let all = replies.replies.iter().filter_map(NodeReply::parse);
-    let best = deduplicate_preferring_hosts(all.collect(), summary).pop();
+    let best = merge::by_name(all).pop();
     best.ok_or_else(|| replies.first_success())
-}
-
-/// Keeps one entry per queue or stream, sorted by name. Prefers the entry from the node that stores the messages.
-fn deduplicate_preferring_hosts<T>(all: Vec<T>, summary: fn(&T) -> &Summary) -> Vec<T> {
-    let mut by_name = BTreeMap::new();
-    for entry in all {
-        let Summary { name, node, .. } = summary(&entry);
-        if node.is_some() || !by_name.contains_key(name) {
-            by_name.insert(name.clone(), entry);
-        }
-    }
-    by_name.into_values().collect()
 }

@@ -5,13 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use dunlin_api::Error;
 use dunlin_api::feeds::{StreamMessage, StreamMessages};
-use dunlin_queues::{Consumer, Cursor, FeedId, FeedKind, HistoryReader, Item, ManageError, Start};
-use dunlin_session::Provenance;
+use dunlin_queues::{Consumer, Cursor, FeedId, FeedKind, HistoryReader, Start, Starts};
 use serde::Serialize;
 use tokio::sync::mpsc::Sender;
 use tokio::time::Instant;
 
-use super::request::{AFTER, failure, feed_id_from_path, page_start};
+use super::request::{AFTER, failure, feed_id_from_path};
 use super::stored;
 use crate::call::Call;
 use crate::http::parameter::{FILTER, LIMIT, Parameter, ParameterType};
@@ -41,7 +40,10 @@ const PARAMETERS: &[Parameter] = &[
         about: "Maximum number of messages; default 100 for a page, and all for JSON Lines",
         ..LIMIT
     },
-    AFTER,
+    Parameter {
+        kind: ParameterType::Offsets,
+        ..AFTER
+    },
     Parameter::new(
         "format",
         ParameterType::OneOf(&["json", "jsonl"]),
@@ -59,62 +61,61 @@ pub fn routes() -> Vec<Route> {
     ]
 }
 
-/// The requested messages of a stream.
-struct Excerpt {
-    id: FeedId,
-    reader: HistoryReader,
-    end: Cursor,
-    has_ended: bool,
-}
-
 async fn messages(call: &Call) -> Answer<StreamMessages> {
-    let mut excerpt = Excerpt::open(call).await?;
+    let id = feed_id_from_path(call, FeedKind::Stream)?;
+    let mut reader = open(call, &id).await?;
     if call.text("format") == Some("jsonl") {
         let limit = call.count("limit").unwrap_or(usize::MAX);
-        return Err(stream::lines(move |output| export(excerpt, limit, output)));
+        return Err(stream::lines(move |output| {
+            export(id, reader, limit, output)
+        }));
     }
-    let (deadline, mut messages) = (Instant::now() + PAGE_READ_TIME_LIMIT, Vec::new());
-    let next = 'page: loop {
-        let batch = excerpt.next().await;
-        let Some(batch) = batch.map_err(|error| failure(&excerpt.id, error))? else {
-            break None;
-        };
-        for Item {
-            message, number, ..
-        } in batch
-        {
-            if messages.len() == call.limit() {
-                break 'page Some(number);
-            }
-            let (offset, message) = (number, stored::preview(&message));
-            messages.push(StreamMessage { offset, message });
+    let deadline = Instant::now() + PAGE_READ_TIME_LIMIT;
+    let mut messages = Vec::new();
+    // A full page reads on until the next message, to find out whether it is the last page.
+    while !reader.has_ended()
+        && (messages.len() < call.limit() || !reader.has_unread())
+        && Instant::now() < deadline
+    {
+        let batch = reader.next(call.limit() - messages.len()).await;
+        for (partition, item) in batch.map_err(|error| failure(&id, error))? {
+            messages.push(StreamMessage {
+                offset: item.number,
+                message: stored::preview(&item.message),
+                partition,
+            });
         }
-        if Instant::now() >= deadline && !excerpt.has_ended {
-            break Some(excerpt.reader.position());
-        }
-    };
+    }
     let mut decoder = Decoder::new(&call.admin.router);
     for StreamMessage { message, .. } in &mut messages {
         decoder.annotate(&message.topic, &mut message.content, message.bytes);
     }
-    let next = next.map(|offset| offset.to_string());
+    let next = (!reader.has_ended()).then(|| next_page(&reader));
     Ok(StreamMessages { messages, next })
 }
 
-async fn export(mut excerpt: Excerpt, mut remaining: usize, output: Sender<Bytes>) {
-    while remaining > 0 && !output.is_closed() {
+async fn export(
+    id: FeedId,
+    mut reader: HistoryReader,
+    mut remaining: usize,
+    output: Sender<Bytes>,
+) {
+    while remaining > 0 && !reader.has_ended() && !output.is_closed() {
         let mut lines = Vec::new();
-        match excerpt.next().await {
-            Ok(None) => return,
-            Ok(Some(batch)) => {
-                for item in batch.iter().take(remaining) {
-                    let (offset, message) = (item.number, stored::with_full_payload(&item.message));
-                    write_line(&mut lines, &StreamMessage { offset, message });
+        match reader.next(remaining).await {
+            Ok(batch) => {
+                remaining -= batch.len();
+                for (partition, item) in batch {
+                    let message = StreamMessage {
+                        offset: item.number,
+                        message: stored::with_full_payload(&item.message),
+                        partition,
+                    };
+                    write_line(&mut lines, &message);
                 }
-                remaining = remaining.saturating_sub(batch.len());
             }
             Err(error) => {
-                let error = format!("{}: {error}", excerpt.id);
+                let error = format!("{id}: {error}");
                 write_line(&mut lines, &Error { error });
                 remaining = 0;
             }
@@ -125,67 +126,58 @@ async fn export(mut excerpt: Excerpt, mut remaining: usize, output: Sender<Bytes
     }
 }
 
-impl Excerpt {
-    async fn open(call: &Call) -> Answer<Self> {
-        let (id, now_ms) = (
-            feed_id_from_path(call, FeedKind::Stream)?,
-            call.admin.router.system_ms(),
-        );
-        // The route has checked the parameters.
-        let parse = |name| call.text(name).and_then(|text| text.parse::<Start>().ok());
-        let start = match (parse("start").unwrap_or(Start::Earliest), page_start(call)) {
-            (Start::LastValues, Some(offset)) => Cursor::LastValues { epoch: 0, offset },
-            (_, Some(offset)) => Cursor::Offset { epoch: 0, offset },
-            (start, None) => start.cursor(now_ms),
-        };
-        let end = parse("end").unwrap_or(Start::Latest).cursor(now_ms);
-        let consumer = Consumer {
-            client_id: READER.into(),
-            filter: call.text(FILTER.name).map(Into::into),
-            tenant: None,
-        };
-        let reader = call.admin.feeds.feeds.history(&id, consumer, start).await;
-        let reader = reader.map_err(|error| failure(&id, error))?;
-        if let Cursor::Offset { offset, .. } | Cursor::LastValues { offset, .. } = start
-            && start != Cursor::LATEST
-            && reader.position() < offset
+async fn open(call: &Call, id: &FeedId) -> Answer<HistoryReader> {
+    // The route has checked the parameters.
+    let parse = |name| call.text(name)?.parse::<Starts>().ok();
+    let starts = parse("start").unwrap_or(Start::Earliest.into());
+    let ends = parse("end").unwrap_or(Start::Latest.into());
+    let after = call.text(AFTER.name).unwrap_or_default().split(',');
+    let after = Vec::from_iter(after.flat_map(str::parse::<u64>));
+    if let Some(partitioning) = call.admin.router.stored_partitioning(&id.client_id()) {
+        for positions in [&starts, &ends] {
+            positions
+                .check(partitioning.count())
+                .map_err(reply::bad_request)?;
+        }
+    }
+    let now_ms = call.admin.router.system_ms();
+    let start = |partition: Option<u16>| match after.get(usize::from(partition.unwrap_or(0))) {
+        Some(&offset) if starts.common == Start::LastValues => {
+            Cursor::LastValues { epoch: 0, offset }
+        }
+        Some(&offset) => Cursor::Offset { epoch: 0, offset },
+        None => starts.cursor(partition, now_ms),
+    };
+    let consumer = Consumer {
+        client_id: READER.into(),
+        filter: call.text(FILTER.name).map(Into::into),
+        tenant: None,
+    };
+    let range = |partition| (start(partition), ends.cursor(partition, now_ms));
+    let reader = HistoryReader::open(&call.admin.feeds.feeds, id, consumer, range).await;
+    let reader = reader.map_err(|error| failure(id, error))?;
+    for (partition, position) in reader.positions() {
+        if let Cursor::Offset { offset, .. } | Cursor::LastValues { offset, .. } = start(partition)
+            && start(partition) != Cursor::LATEST
+            && position < offset
         {
             return Err(reply::bad_request(&format!(
                 "offset {offset} is beyond the end of the {id}; if the stream was declared again, start at `earliest`"
             )));
         }
-        Ok(Excerpt {
-            reader,
-            id,
-            end,
-            has_ended: false,
-        })
     }
+    Ok(reader)
+}
 
-    /// Returns the next messages, which may be none, or `None` at the end.
-    async fn next(&mut self) -> Result<Option<Vec<Item>>, ManageError> {
-        if self.has_ended {
-            return Ok(None);
-        }
-        let mut batch = self.reader.next().await?;
-        if let Some(batch) = &mut batch
-            && let Some(end) = batch.iter().position(|item| self.is_beyond_end(item))
-        {
-            batch.truncate(end);
-            self.has_ended = true;
-        }
-        Ok(batch)
+/// Returns the value of `after` for the next page.
+fn next_page(reader: &HistoryReader) -> String {
+    let mut offsets = Vec::new();
+    for (partition, offset) in reader.positions() {
+        // An undeclared stream lacks its empty partitions.
+        offsets.resize(partition.unwrap_or(0).into(), "0".into());
+        offsets.push(offset.to_string());
     }
-
-    fn is_beyond_end(&self, item: &Item) -> bool {
-        match self.end {
-            Cursor::Offset { offset, .. } | Cursor::LastValues { offset, .. } => {
-                item.number >= offset
-            }
-            Cursor::Time(end_ms) => Provenance::decode(item.message.provenance())
-                .is_some_and(|it| it.accepted_ms >= end_ms),
-        }
-    }
+    offsets.join(",")
 }
 
 fn write_line(lines: &mut Vec<u8>, value: &impl Serialize) {

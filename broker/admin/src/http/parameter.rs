@@ -1,6 +1,6 @@
 //! Parameters of API requests, and their valid values.
 
-use dunlin_queues::Start;
+use dunlin_queues::{Start, Starts};
 use dunlin_topic::{TopicFilter, TopicName};
 
 /// Query parameter that a route accepts.
@@ -47,6 +47,8 @@ pub enum ParameterType {
     /// Time or offset in a stream. If the flag is true, `last` is also valid, and selects the last message of each
     /// topic.
     StreamPosition(bool),
+    /// One offset for each partition of a stream, with commas between them.
+    Offsets,
 }
 
 impl ParameterType {
@@ -70,6 +72,9 @@ impl ParameterType {
                 let number = value.parse::<u64>().ok().filter(|n| n.to_string() == value);
                 number.is_some_and(|number| (1..=maximum).contains(&number))
             }
+            ParameterType::Offsets => value
+                .split(',')
+                .all(|offset| ParameterType::Number.accepts(offset)),
             ParameterType::Number => value == "0" || ParameterType::Count(u64::MAX).accepts(value),
             ParameterType::Flag => matches!(value, "true" | "false"),
             ParameterType::OneOf(words) => words.contains(&value),
@@ -78,7 +83,7 @@ impl ParameterType {
             ParameterType::Topic => TopicName::new_bounded(value, usize::MAX).is_ok(),
             ParameterType::StreamPosition(allows_last) => value
                 .parse()
-                .is_ok_and(|it: Start| allows_last || it != Start::LastValues),
+                .is_ok_and(|starts: Starts| allows_last || starts.common != Start::LastValues),
         }
     }
 
@@ -88,6 +93,9 @@ impl ParameterType {
             ParameterType::Text => "non-empty text".into(),
             ParameterType::Count(maximum) => format!("a number from 1 to {maximum}"),
             ParameterType::Number => "a number from 0".into(),
+            ParameterType::Offsets => {
+                "a number from 0 for each partition, as in `next` of the previous page".into()
+            }
             ParameterType::Flag => "true or false".into(),
             ParameterType::OneOf(words) => format!("one of {}", words.join(", ")),
             ParameterType::Filter => "a topic filter, such as sensors/%23".into(),

@@ -5,6 +5,8 @@ use dunlin_subsystems::bridges::BridgeStats;
 use dunlin_text::prometheus::{histogram_metric, labelled_metric, metric_family};
 use prometheus::proto::{MetricFamily, MetricType};
 
+use super::partitions::with_partition;
+
 /// Returns the Prometheus metrics of all bridges and webhooks.
 pub fn families(bridges: &[BridgeStats]) -> Vec<MetricFamily> {
     if bridges.is_empty() {
@@ -12,8 +14,10 @@ pub fn families(bridges: &[BridgeStats]) -> Vec<MetricFamily> {
     }
     let each = |kind, name, help, value: fn(&BridgeStats) -> u64| {
         let metrics = bridges.iter();
-        let metrics = metrics
-            .map(|bridge| labelled_metric(kind, value(bridge) as f64, &[("bridge", &bridge.name)]));
+        let metrics = metrics.map(|bridge| {
+            let metric = labelled_metric(kind, value(bridge) as f64, &[("bridge", &bridge.name)]);
+            with_partition(metric, bridge.partition.as_ref())
+        });
         metric_family(kind, name, help, metrics.collect())
     };
     let traffic = |name, help, value: fn(&TrafficSnapshot) -> u64| {
@@ -21,7 +25,8 @@ pub fn families(bridges: &[BridgeStats]) -> Vec<MetricFamily> {
         let both = bridges.iter().flat_map(|bridge| {
             let metric = |direction, traffic| {
                 let labels = [("bridge", bridge.name.as_str()), ("direction", direction)];
-                labelled_metric(kind, value(traffic) as f64, &labels)
+                let metric = labelled_metric(kind, value(traffic) as f64, &labels);
+                with_partition(metric, bridge.partition.as_ref())
             };
             [
                 metric("out", &bridge.status.outgoing),
@@ -37,7 +42,8 @@ pub fn families(bridges: &[BridgeStats]) -> Vec<MetricFamily> {
         ];
         both.map(|(direction, traffic)| {
             let labels = [("bridge", bridge.name.as_str()), ("direction", direction)];
-            histogram_metric(&traffic.latencies, &labels)
+            let metric = histogram_metric(&traffic.latencies, &labels);
+            with_partition(metric, bridge.partition.as_ref())
         })
     });
     vec![

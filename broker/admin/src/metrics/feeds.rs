@@ -4,6 +4,7 @@ use dunlin_queues::{FeedKind, FeedStatus};
 use dunlin_text::prometheus::{labelled_metric, metric_family};
 use prometheus::proto::{MetricFamily, MetricType};
 
+use super::partitions::with_partition;
 use crate::feed_state::{inflight, oldest_age_seconds};
 
 /// Name, description and value of a metric. It is a counter if its name ends with `_total`.
@@ -145,7 +146,8 @@ fn family((name, help, value): &Row, feeds: &[&FeedStatus]) -> MetricFamily {
     };
     let metrics = feeds.iter().map(|feed| {
         let label = (feed.id.kind().as_str(), feed.id.name());
-        labelled_metric(kind, value(feed) as f64, &[label])
+        let metric = labelled_metric(kind, value(feed) as f64, &[label]);
+        with_partition(metric, feed.id.partition())
     });
     metric_family(kind, name, help, metrics.collect())
 }

@@ -3,6 +3,7 @@
 use dunlin_text::prometheus::{labelled_metric, metric_family};
 use prometheus::proto::{MetricFamily, MetricType};
 
+use super::partitions::with_partition;
 use crate::bridge_state::{self, BridgeState};
 use crate::context::Admin;
 use crate::forecast::DiskForecast;
@@ -18,8 +19,10 @@ pub fn families(admin: &Admin) -> Vec<MetricFamily> {
     });
     let bridges = bridge_state::all(admin);
     let each = |kind, name, help, value: fn(&BridgeState) -> f64| {
-        let metric =
-            |it: &BridgeState| labelled_metric(kind, value(it), &[("bridge", &it.stats.name)]);
+        let metric = |bridge: &BridgeState| {
+            let metric = labelled_metric(kind, value(bridge), &[("bridge", &bridge.stats.name)]);
+            with_partition(metric, bridge.stats.partition.as_ref())
+        };
         metric_family(kind, name, help, bridges.iter().map(metric).collect())
     };
     let of_bridges = [

@@ -7,6 +7,7 @@ use dunlin_bridge::{BlockingMessage, SkipOutcome, TrafficSnapshot};
 use dunlin_time::ClockReading;
 use tokio::time::timeout;
 
+use super::bridge_partitions::merge_partitions;
 use crate::bridge_state::{self, BridgeState};
 use crate::call::Call;
 use crate::http::parameter::NODE;
@@ -35,12 +36,17 @@ pub fn routes() -> Vec<Route> {
 
 async fn skip_blocking_message(call: &Call) -> Answer<Skipped> {
     let name = call.text("name").unwrap_or_default();
-    let request = {
-        let bridges = call.admin.bridges.borrow();
-        bridges
-            .stats_of(name)
-            .zip(bridges.request_skip_of_blocking_message(name))
-    };
+    let partitions = bridge_state::stats_by_name(&call.admin, name).into_iter();
+    let blocked =
+        partitions.min_by_key(|stats| (stats.status.blocking.is_none(), stats.status.connected));
+    let request = blocked.and_then(|stats| {
+        let outcome = call
+            .admin
+            .bridges
+            .borrow()
+            .request_skip_of_blocking_message(&stats.session_name())?;
+        Some((stats, outcome))
+    });
     let Some((stats, outcome)) = request else {
         let what = format!("no running bridge, webhook or connector is called {name}");
         return Err(reply::not_found(&what));
@@ -89,15 +95,14 @@ async fn reconnect(call: &Call) -> Answer<NoContent> {
 async fn list(call: &Call) -> Answer<Bridges> {
     let states = bridge_state::all(&call.admin).into_iter();
     let clock = call.admin.router.read_clock();
-    let bridges = states
-        .map(|state| describe(&call.admin.name, state, clock))
-        .collect();
+    let bridges = merge_partitions(states.map(|state| describe(&call.admin.name, state, clock)));
     let missing = Vec::new();
     Ok(Bridges { bridges, missing })
 }
 
 fn merge(answers: NodeReplies) -> Answer<Bridges> {
     let (bridges, missing) = answers.join(|part: Bridges| part.bridges)?;
+    let bridges = merge_partitions(bridges);
     Ok(Bridges { bridges, missing })
 }
 
@@ -106,8 +111,19 @@ fn describe(node: &str, state: BridgeState, clock: ClockReading) -> Bridge {
     let (sent, received) = (&status.outgoing, &status.incoming);
     let last_success = sent.last_delivered.max(received.last_delivered);
     let (skipped, by_bytes) = (status.last_skipped.as_ref(), state.is_limited_by_bytes());
+    let partition = state
+        .stats
+        .partition
+        .as_ref()
+        .map(|partition| api::BridgePartition {
+            index: partition.index(),
+            node: node.into(),
+            state: state.condition().into(),
+            queued_messages: state.queued as u64,
+        });
     Bridge {
         node: node.into(),
+        partitions: partition.map(|partition| vec![partition]),
         state: Some(state.condition().into()),
         queued_messages: Some(state.queued as u64),
         queue_limit: Some(state.queue_limit as u64),

@@ -5,7 +5,7 @@ use dunlin_codec::Qos;
 use dunlin_router::admission::Shortage;
 use dunlin_router::admission::disk::promised_to_tenants;
 use dunlin_router::{
-    BRIDGE_CLIENT_ID_PREFIX, DEAD_LETTERS_CLIENT_ID_PREFIX, NODE_CLIENT_ID_PREFIX,
+    BRIDGE_CLIENT_ID_PREFIX, DEAD_LETTERS_CLIENT_ID_PREFIX, NODE_CLIENT_ID_PREFIX, Partition,
     QUEUE_CLIENT_ID_PREFIX, STREAM_CLIENT_ID_PREFIX,
 };
 use dunlin_subsystems::storage::Storage;
@@ -78,17 +78,18 @@ pub fn find(admin: &Admin) -> Option<Problem> {
         ),
         None => format!("{largest} If it exceeds its share when the space is used up, {effect}."),
     };
-    let (remedy, page) = if let Some(name) = client_id.strip_prefix(BRIDGE_CLIENT_ID_PREFIX) {
+    let owner = Partition::strip_from(client_id);
+    let (remedy, page) = if let Some(name) = owner.strip_prefix(BRIDGE_CLIENT_ID_PREFIX) {
         (
             format!("repair its destination, or run `dunlin bridges --purge {name}`"),
             "bridges",
         )
-    } else if let Some(name) = client_id.strip_prefix(QUEUE_CLIENT_ID_PREFIX) {
+    } else if let Some(name) = owner.strip_prefix(QUEUE_CLIENT_ID_PREFIX) {
         (
             format!("add workers, or run `dunlin queues purge {name}`"),
             "queues",
         )
-    } else if let Some(name) = client_id.strip_prefix(DEAD_LETTERS_CLIENT_ID_PREFIX) {
+    } else if let Some(name) = owner.strip_prefix(DEAD_LETTERS_CLIENT_ID_PREFIX) {
         (
             format!("or retry or delete what `dunlin queues dead-letters {name}` lists"),
             "queues",

@@ -2,8 +2,9 @@
 
 use dunlin_api::overview::Problem;
 use dunlin_codec::Qos;
-use dunlin_queues::{Definition, FeedKind, FeedStatus, QueueSettings, Settings};
+use dunlin_queues::{Catalog, FeedKind, FeedStatus, QueueSettings, Settings};
 use dunlin_router::admission::{Shortage, Verdict};
+use dunlin_subsystems::partitions;
 use dunlin_text::display::{capitalize, format_thousands};
 
 use crate::context::Admin;
@@ -30,29 +31,73 @@ pub async fn current(admin: &Admin) -> Vec<Problem> {
             &["cluster"],
         )];
     }
-    let of_feed = |status: &FeedStatus| {
-        problems_of_queue_or_stream(admin, status, catalog.get(&status.id).map(|it| &**it))
+    let mut problems = partition_problems(admin, &catalog);
+    let is_same_feed = |one: &FeedStatus, other: &FeedStatus| {
+        one.id.whole() == other.id.whole() && one.id.partitioning() == other.id.partitioning()
     };
-    hosted.iter().flat_map(of_feed).collect()
+    for partitions in hosted.chunk_by(is_same_feed) {
+        problems.extend(problems_of_queue_or_stream(admin, partitions));
+    }
+    problems
 }
 
-fn problems_of_queue_or_stream(
-    admin: &Admin,
-    status: &FeedStatus,
-    definition: Option<&Definition>,
-) -> Vec<Problem> {
-    match definition.map(|it| &it.settings) {
+fn partition_problems(admin: &Admin, catalog: &Catalog) -> Vec<Problem> {
+    let running = admin.config.running();
+    let config = &running.current.config;
+    let mut problems = Vec::new();
+    for change in partitions::refused_changes(config, &admin.router) {
+        let title = format!(
+            "{} \"{}\" keeps its partitions",
+            capitalize(change.kind),
+            change.name
+        );
+        let text = capitalize(&format!("{change}."));
+        problems.push(Problem::new(
+            "partitions_unchanged",
+            &change.name,
+            title,
+            text,
+            &["settings"],
+        ));
+    }
+    let of_systems = config
+        .remote_systems
+        .iter()
+        .flat_map(|(_, system)| system.partitioning());
+    let mut all = of_systems.chain(catalog.values().map(|feed| feed.partitioning.clone()));
+    if !admin.router.supports_partitions() && all.any(|partitioning| partitioning.is_partitioned())
+    {
+        let text =
+            "They take no messages until all nodes of the cluster run release 0.4.0 or later.";
+        problems.push(Problem::new(
+            "queues_unsupported",
+            &admin.name,
+            "Partitions cannot start",
+            text,
+            &["cluster"],
+        ));
+    }
+    problems
+}
+
+/// Returns the problems of one queue or stream, given the states of its partitions on this node.
+fn problems_of_queue_or_stream(admin: &Admin, partitions: &[FeedStatus]) -> Vec<Problem> {
+    let Some(status) = partitions.iter().cloned().reduce(FeedStatus::merge) else {
+        return Vec::new();
+    };
+    let definition = admin.feeds.feeds.definition_of(&partitions[0].id);
+    match definition.as_ref().map(|definition| &definition.settings) {
         Some(Settings::Queue(settings)) => {
-            let session = admin.router.session(&status.id.client_id());
-            let verdict = session.and_then(|session| {
+            let verdict = partitions.iter().find_map(|partition| {
+                let session = admin.router.session(&partition.id.client_id())?;
                 admin
                     .router
                     .outcome_if_queue_is_full(&session, Qos::AtLeastOnce)
             });
-            queue_problems(status, settings, verdict)
+            queue_problems(&status, settings, verdict)
         }
         Some(Settings::Stream(_)) => Vec::new(),
-        None => problem_if_undeclared_with_messages(status)
+        None => problem_if_undeclared_with_messages(&status)
             .into_iter()
             .collect(),
     }

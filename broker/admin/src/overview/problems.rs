@@ -1,6 +1,7 @@
 //! Problems that require an operator, each with a description and a remedy.
 
 use std::cmp::Reverse;
+use std::collections::HashSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -65,7 +66,10 @@ pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
         expiring_certificate(listener, file, end.duration_since(SystemTime::now()).ok())
     }));
     let busy = bridge_state::failing_or_busy(admin);
-    problems.extend(busy.iter().flat_map(bridges::find));
+    // The partitions of a system tend to have the same problems.
+    let mut seen = HashSet::new();
+    let of_bridges = busy.iter().flat_map(bridges::find);
+    problems.extend(of_bridges.filter(|problem| seen.insert(problem.title.clone())));
     problems.extend(feeds::current(admin).await);
     problems.extend(failing_plugin_problems(admin));
     let incidents = admin.router.metrics().incidents().recent(0);

@@ -1,8 +1,10 @@
 //! The problems that a tenant has reached a quota, or is not configured.
 
+use std::collections::BTreeSet;
+
 use dunlin_api::overview::Problem;
 use dunlin_config::TenantConfig;
-use dunlin_queues::{Definition, FeedKind};
+use dunlin_queues::{Definition, FeedId, FeedKind};
 use dunlin_router::TenantAccount;
 use dunlin_text::display::format_bytes;
 use dunlin_topic::tenant;
@@ -111,7 +113,7 @@ fn queues_of(admin: &Admin, name: &str) -> Vec<String> {
         of_tenants.any(|filter| tenant::of(filter).is_none_or(|other| other == name))
     };
     let catalog = admin.feeds.feeds.catalog();
-    let mut hosted = admin.feeds.feeds.hosted();
+    let mut hosted = BTreeSet::from_iter(admin.feeds.feeds.hosted().iter().map(FeedId::whole));
     hosted.retain(|id| {
         id.kind() == FeedKind::Queue && catalog.get(id).is_none_or(|known| takes_tenant(known))
     });

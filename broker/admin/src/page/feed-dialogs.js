@@ -11,7 +11,7 @@ import { link, nodeList, RequestError, some } from "./words.js";
  * Fields that queues and streams have in common.
  * @typedef {object} Feed
  * @property {string} name
- * @property {"running" | "undeclared" | "unavailable"} state
+ * @property {"running" | "degraded" | "undeclared" | "unavailable"} state
  * @property {"configuration" | "managed" | null} source
  * @property {string | null} node
  * @property {Definition | null} definition
@@ -21,6 +21,7 @@ import { link, nodeList, RequestError, some } from "./words.js";
  * @property {number | null} oldest_at
  * @property {number} delivered
  * @property {number} dropped
+ * @property {{ index: number, node: string | null, messages: number }[]} [partitions]
  */
 /**
  * Key of a definition, other than `topics`.

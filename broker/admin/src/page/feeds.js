@@ -102,15 +102,19 @@ function details(kind, feed, editor) {
   const { definition, source, node } = feed, isAvailable = feed.state !== "unavailable";
   const disabled = !editor.mayDeclare || source === "configuration";
   return [
-    h("div.notes", node && h("p", `Stored on ${nodeLabel(node)}`),
+    h("div.notes", node && h("p", `Stored on ${node.split(", ").map(nodeLabel).join(", ")}`),
       source === "configuration" && h("p", withCode(`Read-only: declared in \`[[${kind.name}s]]\` of the configuration.`)),
       problems(kind, feed).map(({ shape, title, text }) => h("p", icon(shape), h("b", title + ". "), withCode(text)))),
     h("div.tools", h("button", { disabled, onclick: () => declare(editor, feed) }, definition ? "Edit …" : "Declare …"),
       h("button.danger", { disabled, onclick: () => deleteFeed(editor, feed) }, "Delete …")),
     isAvailable && [figures(kind, feed), h("div.tools", kind.tools(feed, editor)),
       h("h3", kind.consumersTitle), consumers(kind, feed)],
+    feed.partitions && [h("h3", "Partitions"), h("ul.plain", feed.partitions.map((partition) => h("li",
+      h("span", `${partition.index}: ${partition.node ? nodeLabel(partition.node) : "unavailable"}`),
+      h("small", partition.node && count(partition.messages)))))],
     definition && [h("h3", "Topic filters"), h("ul.plain", definition.topics.map((topic) => h("li", h("code", topicText(topic))))),
-      facts(kind.settings.map(({ key, label, options }) => [label, options?.[String(definition[key])] ?? definition[key] ?? "none"]))],
+      facts(kind.settings.map(({ key, label, options, initial }) =>
+        [label, options?.[String(definition[key])] ?? definition[key] ?? initial ?? "none"]))],
   ];
 }
 
@@ -142,6 +146,8 @@ function problems(kind, feed) {
   switch (feed.state) {
     case "unavailable":
       return [{ shape: "bad", title: "Unavailable", text: "The node with its messages is down or still starting." }];
+    case "degraded":
+      return [{ shape: "warn", title: "Degraded", text: "Some partitions are moving, or their node is down. The counts leave them out." }];
     case "undeclared":
       return [{ shape: "warn", title: "Not declared", text: "It takes no new messages. Declare it again, or delete it to free the disk." }];
     default:

@@ -31,6 +31,7 @@ const QUEUES = {
     { key: "retry_delay", label: "First retry delay", initial: "1s" },
     { key: "max_retry_delay", label: "Maximum retry delay", initial: "1m" },
     { key: "max_inflight", label: "In flight per worker", initial: 64 },
+    { key: "partitions", label: "Partitions", initial: 1 },
   ],
   consumersTitle: "Workers",
   consumers: ({ workers }) => workers.map((worker) => ({ ...worker, note: [

@@ -19,6 +19,7 @@ const STREAMS = {
   settings: [
     { key: "max_age", label: "Maximum age", initial: "7d" },
     { key: "max_bytes", label: "Maximum size", initial: "1 GiB" },
+    { key: "partitions", label: "Partitions", initial: 1 },
   ],
   consumersTitle: "Readers",
   consumers: ({ readers }) => readers.map((reader) => ({ ...reader, note: reader.lag ? `${count(reader.lag)} behind` : "up to date" })),
@@ -28,8 +29,8 @@ const STREAMS = {
     skipped > 0 && { shape: "warn", title: `${count(skipped)} skipped`,
       text: "Messages were deleted or damaged before a reader got to them. Raise the limits, or speed up the readers." },
   ],
-  figures: ({ messages, first_offset: first, next_offset: next, delivered }) => [
-    ["Offsets", messages ? `${count(first)} to ${count(next - 1)}` : null], ["Delivered", count(delivered)],
+  figures: ({ messages, first_offset: first, next_offset: next, delivered, partitions }) => [
+    ["Offsets", messages && !partitions ? `${count(first)} to ${count(next - 1)}` : null], ["Delivered", count(delivered)],
   ],
   tools: ({ name, messages }) => [
     h("button", { disabled: !messages, onclick: askForTopic }, "Topic history …"),

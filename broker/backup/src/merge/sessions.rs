@@ -85,7 +85,8 @@ impl<'a> Sessions<'a> {
             let others = copies.iter().filter(|copy| copy.source != best.source);
             let entries =
                 others.flat_map(|copy| copy.record.queue.iter().map(|it| (copy.source, it)));
-            let shared = entries.filter(|(_, it)| it.shared && it.state == DeliveryState::Pending);
+            let shared =
+                entries.filter(|(_, it)| it.group.is_some() && it.state == DeliveryState::Pending);
             positions.insert((best.source, best.id), list.len());
             list.push(SelectedSession {
                 id: SessionId::new(0, list.len() as u64 + 1),

@@ -1,12 +1,12 @@
 //! Delivers the messages in the queues between nodes to the sessions that don't have them yet.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::num::NonZeroU32;
 
 use dunlin_codec::{PacketId, Qos};
 use dunlin_journal::{Change, DeliveryState, PageEntry, QueueEntry, SubscriptionState};
-use dunlin_router::{Recipients, SHARED_MESSAGES_ON_DISK_QUEUE_ID, group_identifier};
-use dunlin_session::{Message, MessageId, Provenance, SessionId};
+use dunlin_router::{Partition, Recipients, SHARED_MESSAGES_ON_DISK_QUEUE_ID, group_identifier};
+use dunlin_session::{Delivery, Message, MessageId, Provenance, SessionId};
 use dunlin_topic::{
     CacheLimits, LEVELS_CEILING, MatchCache, Subscription, SubscriptionIndex, Target, TopicName,
 };
@@ -23,8 +23,8 @@ pub(super) struct Arrivals<'a> {
     scans: &'a [Scan],
     in_transit: HashSet<GlobalId>,
     /// Messages that were added to a session's queue. Each entry has the message ID, the index of the session in
-    /// `Sessions::list`, and whether the message came through a shared subscription.
-    arrived: HashSet<(GlobalId, usize, bool)>,
+    /// `Sessions::list`, and the shared subscription through which the message came.
+    arrived: BTreeSet<(GlobalId, usize, Option<NonZeroU32>)>,
 }
 
 impl<'a> Arrivals<'a> {
@@ -38,7 +38,7 @@ impl<'a> Arrivals<'a> {
         Arrivals {
             scans,
             in_transit: in_transit.chain(shared).collect(),
-            arrived: HashSet::new(),
+            arrived: BTreeSet::new(),
         }
     }
 
@@ -58,7 +58,7 @@ impl<'a> Arrivals<'a> {
                 && let Some(position) = sessions.position(source, session)
                 && !may_be_retained_message_for_new_subscription(entry)
             {
-                self.arrived.insert((id, position, entry.shared));
+                self.arrived.insert((id, position, entry.group));
             }
         };
         if let Some((message, queued)) = queued(change) {
@@ -80,12 +80,18 @@ impl<'a> Arrivals<'a> {
         if let Some(id) = global_id(message).filter(|id| self.in_transit.contains(id))
             && !may_be_retained_message_for_new_subscription(entry)
         {
-            self.arrived.insert((id, position, entry.shared));
+            self.arrived.insert((id, position, entry.group));
         }
     }
 
-    fn contains(&self, id: Option<GlobalId>, position: usize, shared: bool) -> bool {
-        id.is_some_and(|id| self.arrived.contains(&(id, position, shared)))
+    fn contains(&self, id: Option<GlobalId>, position: usize, group: Option<NonZeroU32>) -> bool {
+        let Some(id) = id else {
+            return false;
+        };
+        let mut arrived = self
+            .arrived
+            .range((id, position, None)..=(id, position, Some(NonZeroU32::MAX)));
+        arrived.any(|(_, _, other)| Delivery::may_be_same_group(group, *other))
     }
 }
 
@@ -104,6 +110,7 @@ struct Subscriber {
     /// Identifier of the shared subscription, if it is one.
     group: Option<NonZeroU32>,
     options: SubscriptionState,
+    partition: Option<Partition>,
 }
 
 impl Target for Subscriber {
@@ -130,16 +137,20 @@ pub(super) fn add_shared_messages_from_duplicate_sessions(
                 .state
                 .message(message)
                 .and_then(global_id);
-            // Add the message unless the session already has it, with or without the `shared` flag. A move between
-            // stores clears that flag on the messages that it transfers.
-            if !arrivals.contains(id, position, true) && !arrivals.contains(id, position, false) {
+            // Add the message unless the session already has it, with or without its shared subscription. A move between
+            // stores clears that field in the messages that it transfers.
+            if !arrivals.contains(id, position, entry.group)
+                && !arrivals.contains(id, position, None)
+            {
                 let message = new_id(source, message);
                 debug_assert!(message.is_some(), "a shared message was not copied");
                 session.delivered.push(QueueEntry {
                     message,
                     ..entry.clone()
                 });
-                arrivals.arrived.extend(id.map(|id| (id, position, true)));
+                arrivals
+                    .arrived
+                    .extend(id.map(|id| (id, position, entry.group)));
             }
         }
     }
@@ -178,7 +189,11 @@ pub(super) fn deliver(
                 // Any member of a shared subscription can receive a message that was queued for this subscription.
                 let is_meant =
                     shared || sessions.list[it.position].stores.contains(&transit.target);
-                if it.group == group && is_meant && !is_own {
+                let is_accepted = it
+                    .partition
+                    .as_ref()
+                    .is_none_or(|partition| partition.accepts(&message.parts()));
+                if it.group == group && is_meant && is_accepted && !is_own {
                     matching.entry(it.position).or_default().push(it.options);
                 }
             }
@@ -196,7 +211,7 @@ pub(super) fn deliver(
                 // subscription. In that case, the record of the arrival doesn't prove that the session still has the
                 // message.
                 let may_be_donor = is_original || shared && session.source == source;
-                !may_be_donor && arrivals.contains(id, *position, shared)
+                !may_be_donor && arrivals.contains(id, *position, group)
                     || is_unreleased && is_in_target
             };
             let mut recipients: Vec<_> = matching.keys().copied().collect();
@@ -216,7 +231,7 @@ pub(super) fn deliver(
             for position in recipients {
                 let entry = QueueEntry {
                     message: new_id(source, transit.message),
-                    shared,
+                    group,
                     ..entry_for(transit, &matching[&position])
                 };
                 debug_assert!(
@@ -226,7 +241,7 @@ pub(super) fn deliver(
                 // Offline sessions get no messages with QoS 0.
                 if entry.qos != Qos::AtMostOnce {
                     sessions.list[position].delivered.push(entry);
-                    arrivals.arrived.extend(id.map(|id| (id, position, shared)));
+                    arrivals.arrived.extend(id.map(|id| (id, position, group)));
                 }
             }
         }
@@ -258,6 +273,7 @@ fn subscribers(sessions: &Sessions<'_>) -> SubscriptionIndex<Subscriber> {
                     position,
                     group: subscription.share.map(|_| group_identifier(text)),
                     options: *options,
+                    partition: Partition::from_client_id(&session.record.client_id),
                 };
                 index.insert(subscription.filter, subscriber);
             }

@@ -120,7 +120,7 @@ fn a_retained_copy_does_not_replace_a_message_between_nodes() {
         state: DeliveryState::Pending,
         qos: Qos::ExactlyOnce,
         retain: true,
-        shared: false,
+        group: None,
     };
     to.record(Change::Published {
         message: Cow::Owned(message(1, SessionId::SERVER)),
@@ -152,6 +152,26 @@ fn a_message_for_a_shared_subscription_goes_to_one_member() {
     let state = restore(&[&from, &to]);
     let queues = ["a", "b", "other"].map(|client| queue_of(&state, client));
     assert_eq!(queues, [vec![1, 3, 5], vec![2, 4], vec![1]]);
+}
+
+#[test]
+fn a_message_that_has_arrived_for_one_shared_subscription_is_restored_for_another() {
+    let mut from = Store::new(1);
+    let mut to = Store::new(2);
+    let job = || message(1, SessionId::SERVER);
+    let groups = ["$share/g/t", "$share/other/t"];
+    let queue = from.session("$node.2", &[]);
+    for group in groups {
+        from.queue_as(
+            queue,
+            &job(),
+            Identifiers::One(group_identifier(group)),
+            false,
+        );
+    }
+    let both = to.session("both", &groups);
+    to.queue_as(both, &job(), Identifiers::None, true);
+    assert_eq!(queue_of(&restore(&[&from, &to]), "both"), [1, 1]);
 }
 
 #[test]

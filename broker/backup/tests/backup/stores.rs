@@ -109,13 +109,14 @@ impl Store {
         identifiers: Identifiers,
         shared: bool,
     ) -> EntryKey {
+        let group = shared.then(|| dunlin_router::group_identifier("$share/g/t"));
         let entry = QueueEntry {
             message: None,
             identifiers,
             state: DeliveryState::Pending,
             qos: Qos::ExactlyOnce,
             retain: false,
-            shared,
+            group,
         };
         self.record(Change::Published {
             message: Cow::Borrowed(message),
@@ -123,7 +124,7 @@ impl Store {
             queued: vec![QueuedDelivery { session, entry }].into(),
         });
         let message = message.id();
-        EntryKey { message, shared }
+        EntryKey { message, group }
     }
 
     /// Adds a page with the messages that have these numbers to the backlog of a session, at the position `at`.
@@ -136,7 +137,7 @@ impl Store {
                 state: DeliveryState::Pending,
                 qos: Qos::ExactlyOnce,
                 retain: false,
-                shared: false,
+                group: None,
             },
             source: MessageSource::File {
                 file: number,

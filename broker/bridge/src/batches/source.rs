@@ -32,7 +32,10 @@ pub(crate) struct BatchSource {
 }
 
 impl BatchSource {
-    pub fn new(context: &Context, settings: BatchSettings, topics: Topics) -> Self {
+    pub fn new(context: &Context, mut settings: BatchSettings, topics: Topics) -> Self {
+        if let Some(client_id) = context.broker.client_id_of_partition() {
+            settings.local_client_id = Some(client_id);
+        }
         BatchSource {
             local: LocalSession::new(context),
             intake: Intake::new(context, BrokerSide::Local),

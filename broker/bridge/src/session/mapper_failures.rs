@@ -79,6 +79,8 @@ impl MapperFailures {
         smallest.map(TransitMessage::detached_copy)
     }
 
+    /// Handles a batch that the plugin has accepted. `test_message` is the result of
+    /// [`MapperFailures::choose_new_test_message`] for that batch.
     pub fn on_success(&mut self, now: Monotonic, test_message: Option<TransitMessage>) {
         self.reset();
         if let Some(test_message) = test_message {

@@ -20,6 +20,12 @@ pub trait LocalBroker: Send + Sync {
     /// The system has no sockets left, or the broker is overloaded.
     fn connect(&self) -> io::Result<UnixStream>;
 
+    /// Returns the client ID of the session, if it isn't the one in the settings. The partitions of a webhook or connector
+    /// share their settings.
+    fn client_id_of_partition(&self) -> Option<String> {
+        None
+    }
+
     /// Returns the topic filters to which the session is already subscribed. The remote system unsubscribes from those
     /// that it no longer needs.
     fn subscriptions(&self) -> Vec<String> {

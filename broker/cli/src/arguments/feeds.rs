@@ -156,6 +156,12 @@ pub struct StreamSettings {
     /// Size above which the oldest messages are deleted, or `unlimited` [default: 1GiB]
     #[arg(long, value_name = "SIZE")]
     pub max_bytes: Option<String>,
+    /// Number of partitions, which spread the load over nodes and threads; can't be changed later [default: 1]
+    #[arg(long, value_name = "COUNT")]
+    pub partitions: Option<u16>,
+    /// Keep messages with the same key in one partition: topic or level:N [default: topic]
+    #[arg(long)]
+    pub key: Option<String>,
 }
 
 /// Settings of a queue. The broker checks them.
@@ -188,6 +194,9 @@ pub struct QueueSettings {
     /// Maximum number of unacknowledged messages of one worker [default: 64]
     #[arg(long, value_name = "COUNT")]
     pub max_inflight: Option<u16>,
+    /// Number of partitions, which spread the load over nodes and threads; can't be changed later [default: 1]
+    #[arg(long, value_name = "COUNT")]
+    pub partitions: Option<u16>,
 }
 
 /// Dead letters to which a command applies.

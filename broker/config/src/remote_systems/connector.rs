@@ -9,12 +9,14 @@ use dunlin_bridge::{
     BatchSettings, ConnectorSettings, PluginSlot, Qos, RestartDelay, SystemSettings,
 };
 use dunlin_codec::MAX_PACKET_SIZE;
+use dunlin_router::Partitioning;
 
 use super::system_config::{
     ConnectorPlugins, SessionLimits, SystemConfig, SystemError, inflight_byte_limit_for_batches,
-    local_client_id,
+    local_client_id, system_partitioning,
 };
 use crate::schema::checker::Checker;
+use crate::sections::feeds::{InvalidFeed, invalid};
 use crate::sections::limits::WhenFull;
 
 pub use config::ConnectorConfig;
@@ -58,6 +60,16 @@ impl SystemConfig for ConnectorConfig {
 
     fn when_full(&self) -> Option<WhenFull> {
         self.when_full.0
+    }
+
+    fn partitioning(&self) -> Result<Partitioning, InvalidFeed> {
+        if self.partitions > 1 && !self.incoming_topics.is_empty() {
+            return Err(invalid(
+                "partitions",
+                "cannot be combined with `incoming_topics`; receive with a second connector",
+            ));
+        }
+        system_partitioning(self.partitions, &self.key, &self.topics)
     }
 
     fn check(&self, path: &str, checker: &mut Checker<'_>) {

@@ -81,6 +81,9 @@ impl RemoteSystems {
             if let Some(Err(text)) = topic.map(|topic| check_dead_letter_topic(topic)) {
                 checker.report_error(&format!("{path}.dead_letter_topic"), text);
             }
+            if let Err(error) = system.partitioning() {
+                checker.report_error(&format!("{path}.{}", error.key), &error.problem);
+            }
             system.check(&path, checker);
             earlier.push(system.name());
         }

@@ -4,9 +4,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use dunlin_bridge::{ConnectorPlugin, SystemSettings};
+use dunlin_router::Partitioning;
 
 use crate::schema::checker::Checker;
 use crate::schema::text_file::SecretError;
+use crate::sections::feeds::{InvalidFeed, invalid, parse_key, partitioning};
 use crate::sections::limits::WhenFull;
 
 /// Default length of the queue of a connector or webhook, if there is no store on disk.
@@ -48,6 +50,14 @@ pub trait SystemConfig: CommonKeys {
 
     /// Returns what happens when the remote system's queue is full, or `None` if `limits.when_full` applies.
     fn when_full(&self) -> Option<WhenFull>;
+
+    /// Returns how the messages for the remote system are divided into partitions.
+    ///
+    /// # Errors
+    /// The key is invalid, or other settings don't work with partitions.
+    fn partitioning(&self) -> Result<Partitioning, InvalidFeed> {
+        Ok(Partitioning::NONE)
+    }
 
     /// Checks the configuration for missing and contradicting keys. `path` is the path of its section, such as
     /// `webhooks[0]`. The name has already been checked.
@@ -100,6 +110,21 @@ pub fn inflight_byte_limit_for_batches(batch_messages: u16, batch_bytes: u64) ->
     u32::try_from(2 * batch).unwrap_or(u32::MAX)
 }
 
+/// Converts the keys `partitions` and `key` of a webhook or connector.
+pub(super) fn system_partitioning(
+    count: u16,
+    key: &str,
+    topics: &[String],
+) -> Result<Partitioning, InvalidFeed> {
+    if count > 1 && topics.iter().any(|filter| filter.starts_with("$share/")) {
+        return Err(invalid(
+            "partitions",
+            "cannot be combined with shared subscriptions; remove `$share/NAME/` from `topics`",
+        ));
+    }
+    partitioning(count, Some(parse_key(key)?))
+}
+
 /// Returns the listener name under which access rules, plugins and logs refer to the remote system with this name.
 pub fn label(name: &str) -> String {
     format!("bridge/{name}")
@@ -116,6 +141,8 @@ pub fn local_client_id(name: &str) -> String {
 pub enum SystemError {
     #[error(transparent)]
     Secret(#[from] SecretError),
+    #[error(transparent)]
+    Partitions(#[from] InvalidFeed),
     #[error("headers: expected a table of names and values")]
     HeadersNotTable,
     #[error("headers.{0}: needs text, or a table with from_file or from_env")]

@@ -8,12 +8,15 @@ mod settings;
 use std::path::PathBuf;
 
 use dunlin_bridge::SystemSettings;
+use dunlin_router::Partitioning;
 
 use super::foreign_placeholders;
 use super::system_config::{
     ConnectorPlugins, SessionLimits, SystemConfig, SystemError, inflight_byte_limit_for_batches,
+    system_partitioning,
 };
 use crate::schema::checker::Checker;
+use crate::sections::feeds::InvalidFeed;
 use crate::sections::limits::WhenFull;
 
 pub use config::WebhookConfig;
@@ -51,6 +54,10 @@ impl SystemConfig for WebhookConfig {
 
     fn when_full(&self) -> Option<WhenFull> {
         self.when_full.0
+    }
+
+    fn partitioning(&self) -> Result<Partitioning, InvalidFeed> {
+        system_partitioning(self.partitions, &self.key, &self.topics)
     }
 
     fn check(&self, path: &str, checker: &mut Checker<'_>) {

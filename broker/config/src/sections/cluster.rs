@@ -50,8 +50,8 @@ section! {
         /// different values. Until all nodes run 0.3.0 or later, the lease is 10 seconds.
         pub lease: Duration = Duration::from_secs(5); 3_000..=60_000,
         /// Time after which a persistent session moves to this node, if its client is connected
-        /// here and another node has the session. With `"0s"`, sessions only move after
-        /// `dunlin cluster rebalance` and `dunlin cluster remove`.
+        /// here and another node has the session. With `"0s"`, sessions, queues, streams and
+        /// partitions only move after `dunlin cluster rebalance` and `dunlin cluster remove`.
         pub move_after: Duration = Duration::from_secs(60); 0..=86_400_000,
         /// Address that clients are redirected to when they must leave this node, for example
         /// because it stops, such as `"mqtt.example:1883"`. Use a name that resolves to all nodes.

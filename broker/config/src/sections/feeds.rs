@@ -4,7 +4,7 @@ use std::num::{NonZeroU16, NonZeroU32};
 use std::time::Duration;
 
 use dunlin_queues::{Definition, FeedId, FeedKind, QueueSettings, Settings};
-use dunlin_router::Retention;
+use dunlin_router::{Key, MAX_PARTITIONS, Partitioning, Retention};
 use dunlin_topic::SubscriptionBuf;
 
 use super::limits::WhenFull;
@@ -13,6 +13,9 @@ use crate::schema::quantity::ByteSize;
 
 /// Maximum number of topic filters of a queue or stream.
 const MAX_TOPICS: usize = 64;
+
+/// Maximum length of the name of a User Property that chooses partitions.
+const MAX_PROPERTY_BYTES: usize = 128;
 
 section! {
     /// A queue, which keeps messages until one of its workers has acknowledged them. Workers
@@ -44,6 +47,10 @@ section! {
         /// Maximum number of unacknowledged messages of one worker, including overdue ones. Lower it
         /// if a message takes long, so that messages don't wait in one worker while others are idle.
         pub max_inflight: u16 = QueueSettings::default().max_inflight.get(); 1..=65_535,
+        /// Number of partitions, which spread the queue over nodes and threads. `key` chooses the
+        /// partition of a message; without it, one on the publisher's node is preferred. Each
+        /// gets an equal share of `max_bytes`. Can't be changed later.
+        pub partitions: u16 = 1; 1..=64,
     }
 }
 
@@ -59,6 +66,12 @@ section! {
         pub max_age: Option<Duration> = Some(Settings::DEFAULT_RETENTION.max_age); 1_000..=315_360_000_000,
         /// Size above which the oldest messages are deleted.
         pub max_bytes: Option<ByteSize> = Some(ByteSize(Settings::DEFAULT_RETENTION.max_bytes as u64)); 1_024..=1_125_899_906_842_624,
+        /// Number of partitions, which spread the stream over nodes and threads. Each has its own
+        /// offsets and an equal share of `max_bytes`. Can't be changed later.
+        pub partitions: u16 = 1; 1..=64,
+        /// Messages with the same key share a partition and keep their order: `"topic"`, or
+        /// `"level:N"` for the Nth level of the topic.
+        pub key: String = "topic".into(),
     }
 }
 
@@ -77,12 +90,13 @@ impl QueueConfig {
     /// # Errors
     /// The name, a topic filter or the key is invalid.
     pub fn definition(&self) -> Result<Definition, InvalidFeed> {
-        let key = self.key.as_deref().map(str::parse).transpose();
+        let key = self.key.as_deref().map(parse_key).transpose()?;
+        let partitioning = partitioning(self.partitions, key.clone())?;
         let settings = Settings::Queue(QueueSettings {
             max_age: self.max_age,
             max_bytes: self.max_bytes.map(bytes),
             when_full: self.when_full.into(),
-            key: key.map_err(|error| invalid("key", error))?,
+            key,
             ack_timeout: self.ack_timeout,
             max_deliveries: NonZeroU32::new(self.max_deliveries)
                 .ok_or(invalid("max_deliveries", "must be at least 1"))?,
@@ -91,7 +105,13 @@ impl QueueConfig {
             max_inflight: NonZeroU16::new(self.max_inflight)
                 .ok_or(invalid("max_inflight", "must be at least 1"))?,
         });
-        build_feed_definition(FeedKind::Queue, &self.name, &self.topics, settings)
+        build_feed_definition(
+            FeedKind::Queue,
+            &self.name,
+            &self.topics,
+            settings,
+            partitioning,
+        )
     }
 }
 
@@ -99,13 +119,26 @@ impl StreamConfig {
     /// Converts this configuration section to the definition of a stream.
     ///
     /// # Errors
-    /// The name or a topic filter is invalid.
+    /// The name, a topic filter or the key is invalid.
     pub fn definition(&self) -> Result<Definition, InvalidFeed> {
+        let Ok(key @ (Key::Topic | Key::Level(_))) = self.key.parse() else {
+            return Err(invalid(
+                "key",
+                "must be `topic` or `level:N` with N from 1, so that each topic has one last message",
+            ));
+        };
+        let partitioning = partitioning(self.partitions, Some(key))?;
         let settings = Settings::Stream(Retention {
             max_age: self.max_age.unwrap_or(Duration::MAX),
             max_bytes: self.max_bytes.map_or(usize::MAX, bytes),
         });
-        build_feed_definition(FeedKind::Stream, &self.name, &self.topics, settings)
+        build_feed_definition(
+            FeedKind::Stream,
+            &self.name,
+            &self.topics,
+            settings,
+            partitioning,
+        )
     }
 }
 
@@ -114,6 +147,7 @@ fn build_feed_definition(
     name: &str,
     topics: &[String],
     settings: Settings,
+    partitioning: Partitioning,
 ) -> Result<Definition, InvalidFeed> {
     let id = FeedId::new(kind, name).map_err(|error| invalid("name", error))?;
     if !(1..=MAX_TOPICS).contains(&topics.len()) {
@@ -139,6 +173,32 @@ fn build_feed_definition(
         id,
         topics,
         settings,
+        partitioning,
+    })
+}
+
+pub(crate) fn parse_key(text: &str) -> Result<Key, InvalidFeed> {
+    text.parse().map_err(|error| invalid("key", error))
+}
+
+pub(crate) fn partitioning(count: u16, key: Option<Key>) -> Result<Partitioning, InvalidFeed> {
+    // The name becomes a part of the client IDs of the partitions.
+    if let Some(Key::Property(name)) = &key
+        && count > 1
+        && (name.len() > MAX_PROPERTY_BYTES || name.contains(char::is_control))
+    {
+        return Err(invalid(
+            "key",
+            format!(
+                "with partitions, the name of the property needs at most {MAX_PROPERTY_BYTES} printable bytes"
+            ),
+        ));
+    }
+    Partitioning::new(count, key).ok_or_else(|| {
+        invalid(
+            "partitions",
+            format!("must be between 1 and {MAX_PARTITIONS}"),
+        )
     })
 }
 
@@ -146,7 +206,7 @@ fn bytes(size: ByteSize) -> usize {
     usize::try_from(size.0).unwrap_or(usize::MAX)
 }
 
-fn invalid(key: &str, problem: impl ToString) -> InvalidFeed {
+pub(crate) fn invalid(key: &str, problem: impl ToString) -> InvalidFeed {
     InvalidFeed {
         key: key.into(),
         problem: problem.to_string(),

@@ -18,6 +18,7 @@ const MAX_IDLE_CAPACITY: usize = 64;
 
 pub(crate) struct Consumer {
     pub subscription: SubscriptionBuf,
+    /// Feed of the subscription. For a stream with partitions, it names the one that this consumer reads.
     pub address: Address,
     /// QoS of the deliveries, which is at most 1.
     pub qos: Qos,
@@ -187,6 +188,14 @@ impl Consumer {
                         reader.is_recalled = true;
                         self.link.answer(Answer::Rewind(offset));
                     }
+                }
+                (Some(FrameToConsumer::Withdrawn(numbers)), Role::QueueConsumer(state)) => {
+                    let is_withdrawn = |item: &Item| numbers.binary_search(&item.number).is_ok();
+                    let withdrawn = self.pending.iter().filter(|item| is_withdrawn(item));
+                    state
+                        .outcomes
+                        .extend(withdrawn.map(|item| (item.number, Outcome::Returned)));
+                    self.pending.retain(|item| !is_withdrawn(item));
                 }
                 (Some(FrameToConsumer::Evicted), _) => {
                     let message = format!(

@@ -123,8 +123,13 @@ impl Consumers {
             };
             if let Some(position) = consumer.report(oldest).filter(|_| session.is_stored()) {
                 let filter = consumer.subscription.as_str().into();
-                let (session, change) =
-                    (session.id, ProgressChange::Positioned { filter, position });
+                let partition = consumer.address.id.partition_index();
+                let change = ProgressChange::Positioned {
+                    filter,
+                    partition,
+                    position,
+                };
+                let session = session.id;
                 router.record(&[Change::Progressed { session, change }], urgency);
             }
             !consumer.is_retired() || oldest().is_some()

@@ -96,9 +96,11 @@ impl Client {
 
     /// Returns whether the message of a shared subscription is also in flight for another shared subscription.
     fn has_inflight_duplicate(&self, delivery: &Delivery) -> bool {
-        let key = EntryKey::from_delivery(delivery);
         let mut inflight = self.mqtt.inflight_deliveries();
-        key.shared && inflight.any(|other| other.stored && EntryKey::from_delivery(other) == key)
+        let is_duplicate = |other: &Delivery| {
+            other.stored && other.group.is_some() && other.message.id() == delivery.message.id()
+        };
+        delivery.group.is_some() && inflight.any(is_duplicate)
     }
 
     /// Records in the store that the exchange with this packet ID is complete, usually after PUBCOMP.

@@ -42,9 +42,15 @@ pub(crate) fn deliver(
     // Rotate the consumers for fairness, because the first one can use up the client's send quota.
     let shift = usize::from(only.is_none() && !consumers.list.is_empty());
     consumers.list.rotate_left(shift);
+    // No partition of a stream sends before SUBACK, which waits for all of them.
+    let opening = consumers
+        .list
+        .iter()
+        .filter(|consumer| consumer.suback_deadline().is_some());
+    let opening = Vec::from_iter(opening.map(|consumer| consumer.subscription.clone()));
     for index in 0..consumers.list.len() {
         let consumer = &mut consumers.list[index];
-        if consumer.suback_deadline().is_none()
+        if !opening.contains(&consumer.subscription)
             && only.is_none_or(|kind| kind == consumer.address.id.kind())
         {
             result = result.and(consumer.receive(&worker.feeds, turn.context, || {
@@ -105,7 +111,11 @@ fn send_pending(
             match kind {
                 _ if !client.mqtt.version().has_properties() => item.message.clone(),
                 FeedKind::Queue => annotator.for_consumer(&item.message, item.deliveries),
-                FeedKind::Stream => annotator.annotate_stream_message(&item.message, item.number),
+                FeedKind::Stream => annotator.annotate_stream_message(
+                    &item.message,
+                    consumer.address.id.partition_index(),
+                    item.number,
+                ),
             },
         );
         let (identifiers, qos) = (consumer.identifiers.clone(), consumer.qos);

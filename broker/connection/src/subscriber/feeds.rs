@@ -3,12 +3,15 @@
 //! The session keeps such a subscription like any other. The subscription has a consumer only while the client is connected,
 //! a feed with that name is declared, and the client may read `$queue/NAME` or `$stream/NAME`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dunlin_auth::Decision;
 use dunlin_codec::{Properties, Qos, ReasonCode};
 use dunlin_journal::{Change, ProgressChange, StreamPosition};
-use dunlin_queues::{Address, Answer, Cursor, FeedKind, InvalidStart, START_PROPERTY, Start};
+use dunlin_queues::{
+    Address, Answer, Cursor, FeedKind, InvalidStart, START_PROPERTY, Start, Starts,
+};
 use dunlin_router::ports::Urgency;
 use dunlin_session::{Failure, Identifiers};
 use dunlin_topic::SubscriptionBuf;
@@ -30,7 +33,7 @@ pub(super) const ACCESS_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Consumption {
     pub address: Address,
     /// Start position in a stream, as text and parsed, if the client has specified one.
-    start: Option<(Box<str>, Start)>,
+    start: Option<(Box<str>, Starts)>,
 }
 
 /// Checks whether the client may consume the feed that a subscription names. Returns `None` for an ordinary subscription.
@@ -65,6 +68,7 @@ pub(super) fn check(
     }
     let others = client.consumers.iter().flat_map(|it| &it.list);
     let others = others.filter(|other| !other.address.reads_same_topics(&address));
+    let others = others.filter(|other| other.address.id.partition_index().unwrap_or(0) == 0);
     if others.filter(|it| it.subscription != *subscription).count() >= MAX_CONSUMERS {
         return Err((
             ReasonCode::QuotaExceeded,
@@ -79,10 +83,17 @@ pub(super) fn check(
         .or(in_packet)
         .filter(|_| address.id.kind() == FeedKind::Stream);
     let start = text
-        .map(|text| text.parse().map(|start| (text.into(), start)))
+        .map(|text| text.parse::<Starts>().map(|start| (text.into(), start)))
         .transpose();
     let start =
         start.map_err(|InvalidStart| (ReasonCode::TopicFilterInvalid, InvalidStart::MESSAGE))?;
+    if let Some((_, starts)) = &start
+        && let Some(stream) = turn.worker.feeds.catalog().get(&address.id)
+    {
+        starts
+            .check(stream.partitioning.count())
+            .map_err(|cause| (ReasonCode::TopicFilterInvalid, cause))?;
+    }
     Ok(Some(Consumption { address, start }))
 }
 
@@ -95,8 +106,8 @@ pub(super) fn start(
     subscription: SubscriptionBuf,
     Consumption { address, start }: Consumption,
 ) {
-    let inherited = replace_readers(client, turn.worker, &subscription, &address);
-    let inherited = inherited.filter(|position| {
+    let mut inherited = replace_readers(client, turn.worker, &subscription, &address);
+    inherited.retain(|_, position| {
         start
             .as_ref()
             .is_none_or(|(text, _)| *text == position.start)
@@ -106,41 +117,48 @@ pub(super) fn start(
         let has_other_start = |(text, _): &(Box<str>, _)| matches!(&it.role, Role::Reader(reader) if reader.position.start != *text);
         it.subscription == subscription && start.as_ref().is_some_and(has_other_start)
     });
-    if has_consumer(client, &subscription) {
-        return update_options(client, worker);
-    }
-    let (mut role, mut first_cursor) = (Role::queue_consumer(client.mqtt.window()), None);
-    if address.id.kind() == FeedKind::Stream {
-        let ((text, start), now_ms) = (
-            start.unwrap_or(("".into(), Start::Latest)),
-            worker.router.system_ms(),
-        );
-        let cursor = if start == Start::Latest {
-            Cursor::Time(now_ms)
-        } else {
-            start.cursor(now_ms)
-        };
-        first_cursor = inherited.is_none().then(|| start.cursor(now_ms));
-        let position = inherited.unwrap_or(StreamPosition {
-            start: text,
-            cursor,
-        });
-        if client.session.is_stored() {
-            let change = ProgressChange::Positioned {
-                filter: subscription.as_str().into(),
-                position: position.clone(),
-            };
-            turn.record(
-                Change::Progressed {
-                    session: client.session.id,
-                    change,
-                },
-                Urgency::Now,
-            );
+    let (text, starts) = start.unwrap_or(("".into(), Start::Latest.into()));
+    let now_ms = worker.router.system_ms();
+    for address in address.link_targets(&worker.feeds.catalog()) {
+        if has_consumer(client, &subscription, &address) {
+            continue;
         }
-        role = Role::reader(position, Some(turn.now.monotonic + OPEN_TIMEOUT));
+        let mut role = Role::queue_consumer(client.mqtt.window());
+        let mut first_cursor = None;
+        if address.id.kind() == FeedKind::Stream {
+            let partition = address.id.partition_index();
+            let inherited = inherited.remove(&partition);
+            let requested = starts.cursor(partition, now_ms);
+            first_cursor = inherited.is_none().then_some(requested);
+            let cursor = if requested == Cursor::LATEST {
+                Cursor::Time(now_ms)
+            } else {
+                requested
+            };
+            let position = inherited.unwrap_or(StreamPosition {
+                start: text.clone(),
+                cursor,
+            });
+            if client.session.is_stored() {
+                let change = ProgressChange::Positioned {
+                    filter: subscription.as_str().into(),
+                    partition,
+                    position: position.clone(),
+                };
+                let session = client.session.id;
+                turn.record(Change::Progressed { session, change }, Urgency::Now);
+            }
+            role = Role::reader(position, Some(turn.now.monotonic + OPEN_TIMEOUT));
+        }
+        open(
+            client,
+            worker,
+            (subscription.clone(), address),
+            role,
+            first_cursor,
+        );
     }
-    open(client, worker, (subscription, address), role, first_cursor);
+    update_options(client, worker);
 }
 
 /// Returns whether SUBACK may be sent, because the hosts of all streams have reported their start offsets or timed out.
@@ -187,7 +205,8 @@ pub(crate) fn sync_consumers_with_subscriptions(
         return;
     }
     let (router, now) = (&worker.router, worker.now().monotonic);
-    let (mut kept, mut positions) = (Vec::new(), None);
+    let mut kept = BTreeMap::new();
+    let mut positions = None;
     for subscription in router.subscriptions_of(&client.session) {
         let Some(address) = declared_address(client, worker, &subscription) else {
             continue;
@@ -199,34 +218,40 @@ pub(crate) fn sync_consumers_with_subscriptions(
             client.report_undelivered(&worker.counters, &address.id.topic());
             continue;
         }
-        kept.push(subscription.clone());
-        if decision != Decision::Allow || has_consumer(client, &subscription) {
-            continue;
-        }
-        let role = match address.id.kind() {
-            FeedKind::Queue => Role::queue_consumer(client.mqtt.window()),
-            FeedKind::Stream => {
-                let positions = positions
-                    .get_or_insert_with(|| router.stored_read_state(&client.session).positions);
-                let start = address.start.as_deref().unwrap_or_default();
-                let cursor = start
-                    .parse()
-                    .unwrap_or(default_start)
-                    .cursor(router.system_ms());
-                let position = positions.remove(subscription.as_str());
-                Role::reader(
-                    position.unwrap_or(StreamPosition {
-                        start: start.into(),
-                        cursor,
-                    }),
-                    None,
-                )
+        let targets = address.link_targets(&worker.feeds.catalog());
+        kept.insert(subscription.clone(), targets.clone());
+        for address in targets {
+            if decision != Decision::Allow || has_consumer(client, &subscription, &address) {
+                continue;
             }
-        };
-        open(client, worker, (subscription, address), role, None);
+            let role = match address.id.kind() {
+                FeedKind::Queue => Role::queue_consumer(client.mqtt.window()),
+                FeedKind::Stream => {
+                    let positions = positions
+                        .get_or_insert_with(|| router.stored_read_state(&client.session).positions);
+                    let start = address.start.as_deref().unwrap_or_default();
+                    let partition = address.id.partition_index();
+                    let starts = start.parse().unwrap_or(Starts::from(default_start));
+                    let cursor = starts.cursor(partition, router.system_ms());
+                    let position = positions.remove(&(subscription.as_str().into(), partition));
+                    Role::reader(
+                        position.unwrap_or(StreamPosition {
+                            start: start.into(),
+                            cursor,
+                        }),
+                        None,
+                    )
+                }
+            };
+            open(client, worker, (subscription.clone(), address), role, None);
+        }
     }
+    update_options(client, worker);
     if let Some(consumers) = &mut client.consumers {
-        consumers.retire(|it| !kept.contains(&it.subscription));
+        consumers.retire(|consumer| {
+            kept.get(&consumer.subscription)
+                .is_none_or(|targets| !targets.contains(&consumer.address))
+        });
         consumers
             .list
             .iter()
@@ -235,29 +260,31 @@ pub(crate) fn sync_consumers_with_subscriptions(
 }
 
 /// Removes the client's subscriptions that read the same topics of a stream as the new `subscription`, but request a
-/// different starting point. Returns the read position of the last one removed, so that the new subscription can
+/// different starting point. Returns the last position in each partition, so that the new subscription can
 /// continue there.
 fn replace_readers(
     client: &mut Client,
     worker: &Worker,
     subscription: &SubscriptionBuf,
     address: &Address,
-) -> Option<StreamPosition> {
+) -> BTreeMap<Option<u16>, StreamPosition> {
     let is_replaced = |old: &Consumer| {
         old.subscription != *subscription && old.address.reads_same_topics(address)
     };
-    let consumers = client.consumers.as_mut()?;
-    let mut position = None;
+    let mut positions = BTreeMap::new();
+    let Some(consumers) = &mut client.consumers else {
+        return positions;
+    };
     for old in consumers.list.iter().filter(|old| is_replaced(old)) {
         worker
             .router
             .unsubscribe(&client.session, &old.subscription, &worker.counters);
         if let Role::Reader(reader) = &old.role {
-            position = Some(reader.position.clone());
+            positions.insert(old.address.id.partition_index(), reader.position.clone());
         }
     }
     consumers.retire(is_replaced);
-    position
+    positions
 }
 
 /// Returns the address of the declared feed that a subscription names. Returns `None` for an ordinary subscription, and logs
@@ -277,9 +304,13 @@ fn declared_address(
     None
 }
 
-fn has_consumer(client: &Client, subscription: &SubscriptionBuf) -> bool {
+fn has_consumer(client: &Client, subscription: &SubscriptionBuf, address: &Address) -> bool {
     let mut consumers = client.consumers.iter().flat_map(|it| &it.list);
-    consumers.any(|it| it.subscription == *subscription && !it.is_retired())
+    consumers.any(|consumer| {
+        consumer.subscription == *subscription
+            && consumer.address.id == address.id
+            && !consumer.is_retired()
+    })
 }
 
 fn open(
@@ -292,7 +323,6 @@ fn open(
     let identity = (worker.router.next_unique_id(), &*client.session.client_id);
     let consumer = Consumer::open(&worker.feeds, identity, target, role, first_cursor);
     client.consumers.get_or_insert_default().list.push(consumer);
-    update_options(client, worker);
 }
 
 /// Copies the QoS and Subscription Identifier of each subscription to its consumer.

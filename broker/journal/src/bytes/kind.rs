@@ -64,6 +64,11 @@ kinds! {
         /// Prefix of an encoded `PAGE_STORED` or `PAGE_LOADED` change. Holds optional details of that change's page:
         /// which messages it selects, and the bytes per tenant.
         PAGE_DETAILS = 35
+        /// First prefix of an encoded change with queue entries or their keys. Holds the identifier of the shared
+        /// subscription for each of them that is marked as shared.
+        GROUPS = 36
+        /// Position of a reader in one partition of a stream: its index, and then the fields of `POSITIONED`.
+        POSITIONED_IN_PARTITION = 37
     }
 }
 

@@ -1,6 +1,9 @@
 //! Encoding of a change that queues a message for very many sessions, in small steps.
 
+use std::num::NonZeroU32;
+
 use super::format::FormatVersion;
+use super::groups::put_groups;
 use super::number::put_number;
 use super::parts::{put_backlog_change_header, put_queued_delivery};
 use crate::{Change, QueuedDelivery};
@@ -17,6 +20,8 @@ pub struct EncodedDeliveries {
 struct EncodedList {
     count: usize,
     bytes: Vec<u8>,
+    /// Shared subscriptions of the entries that have one.
+    groups: Vec<NonZeroU32>,
 }
 
 impl EncodedDeliveries {
@@ -29,6 +34,7 @@ impl EncodedDeliveries {
                 &mut self.direct
             };
             list.count += 1;
+            list.groups.extend(one.entry.group);
             put_queued_delivery(&mut list.bytes, one);
         }
     }
@@ -40,6 +46,7 @@ impl EncodedDeliveries {
             matches!(change, Change::Published { queued, .. } | Change::Enqueued { queued, .. } if queued.is_empty()),
             "the list replaces an empty one"
         );
+        put_groups(out, format, self.direct.groups.iter().copied());
         change.write(format, out);
         // The encodings of `Published` and `Enqueued` end with the list `queued`. That list is empty here, so it is a
         // single byte, the length 0. Removes this byte to write the real list in its place.
@@ -47,6 +54,7 @@ impl EncodedDeliveries {
         put_number(out, self.direct.count as u64);
         out.extend_from_slice(&self.direct.bytes);
         if self.deferred.count > 0 {
+            put_groups(out, format, self.deferred.groups.iter().copied());
             put_backlog_change_header(out, change.queued_message(), self.deferred.count);
             out.extend_from_slice(&self.deferred.bytes);
         }

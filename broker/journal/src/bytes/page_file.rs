@@ -1,14 +1,19 @@
 //! Format of the files that contain pages.
 //!
 //! ```text
-//! file    = message* list*
+//! file    = message* (list groups?)*
 //! message = crc:u32 provenance stamp publisher flags expiry topic properties payload
 //! list    = crc:u32 (offset length options)*
+//! groups  = crc:u32 identifier:u32*
 //! ```
 //!
 //! A list names the messages of one [`Page`] by their positions, so pages of several sessions can share a message. Each
-//! `crc` is the CRC-32 of the rest of its message or list, little endian. The other fields are encoded as in changes.
+//! `crc` is the CRC-32 of the rest of its block, little endian. The other fields are encoded as in changes.
+//!
+//! `groups` names the shared subscription of each entry with the option [`HAS_GROUP`]. Release 0.3.0 ignores the option
+//! and the block, so all format versions write the same files.
 
+use std::num::NonZeroU32;
 use std::ops::Range;
 
 use dunlin_session::Message;
@@ -21,6 +26,12 @@ use super::parts::{put_entry, put_message, read_content, read_entry};
 use crate::{MessageSource, Page, PageEntry, QueueEntry};
 
 const CHECKSUM_BYTES: usize = 4;
+/// Flag in the first byte of an entry's options: the block after the list names the entry's shared subscription.
+const HAS_GROUP: u8 = 16;
+const GROUP_BYTES: usize = 4;
+
+/// Position of each message of a page in the file, and the options of its delivery.
+type List = Vec<(Range<u32>, QueueEntry)>;
 
 /// Encodes the pages of one file. The caller must keep the file below 4 GiB.
 #[derive(Default)]
@@ -60,18 +71,38 @@ impl PageFileWriter {
             slot.users += 1;
             put_number(&mut self.lists, slot.offset.into());
             put_number(&mut self.lists, slot.length.into());
+            let flags_at = self.lists.len();
             put_entry(&mut self.lists, &entry.entry);
+            if entry.entry.group.is_some() {
+                self.lists[flags_at] |= HAS_GROUP;
+            }
             slots.push(index);
         }
         let (offset, length) = end_block(&mut self.lists, start);
+        self.add_groups(entries);
         let page = Page {
             offset,
             length,
-            file_bytes: length,
+            file_bytes: (self.lists.len() - start) as u32,
             ..Page::of(entries)
         };
         self.pages.push((page, slots));
         self.pages.len() - 1
+    }
+
+    fn add_groups(&mut self, entries: &[PageEntry]) {
+        let mut groups = entries
+            .iter()
+            .filter_map(|paged| paged.entry.group)
+            .peekable();
+        if groups.peek().is_none() {
+            return;
+        }
+        let start = begin_block(&mut self.lists);
+        for group in groups {
+            self.lists.extend(group.get().to_le_bytes());
+        }
+        end_block(&mut self.lists, start);
     }
 
     fn slot_of(&mut self, entry: &PageEntry) -> u32 {
@@ -121,14 +152,17 @@ impl Page {
         &self,
         mut read: impl FnMut(u64, &mut [u8]) -> Result<(), E>,
     ) -> Result<Vec<Option<PageEntry>>, E> {
-        let mut bytes = vec![0; self.length as usize];
-        let mut scratch = Vec::new();
-        read(self.offset.into(), &mut bytes)?;
         let mut is_corrected = false;
-        if verify_block(&bytes).is_err() {
-            is_corrected = correct_bit(&mut bytes);
-        }
-        let list = self.read_list(&bytes).unwrap_or_default();
+        let list = self.read_list(|offset, length| {
+            let mut block = vec![0; length];
+            read(offset, &mut block)?;
+            if verify_block(&block).is_err() && correct_bit(&mut block) {
+                is_corrected = true;
+            }
+            Ok(block)
+        })?;
+        let mut bytes = Vec::new();
+        let mut scratch = Vec::new();
         let mut entries = Vec::with_capacity(self.messages as usize);
         // Messages that follow each other in the file are read together.
         for run in list.chunk_by(|(one, _), (next, _)| one.end == next.start) {
@@ -162,24 +196,49 @@ impl Page {
         Ok(entries)
     }
 
-    /// Returns the position and the options of each message.
-    fn read_list(&self, block: &[u8]) -> Result<Vec<(Range<u32>, QueueEntry)>, RecordError> {
-        let mut reader = verify_block(block)?;
-        let mut list = Vec::new();
-        for index in 0.. {
-            if reader.is_empty() {
-                break;
+    /// Returns the page's list, which is empty if it is damaged. `read_block` returns the bytes with an offset and a
+    /// length.
+    fn read_list<E>(
+        &self,
+        mut read_block: impl FnMut(u64, usize) -> Result<Vec<u8>, E>,
+    ) -> Result<List, E> {
+        let block = read_block(self.offset.into(), self.length as usize)?;
+        let (mut list, with_group) = self.decode_list(&block).unwrap_or_default();
+        if !with_group.is_empty() {
+            let offset = u64::from(self.offset) + u64::from(self.length);
+            let block = read_block(offset, CHECKSUM_BYTES + with_group.len() * GROUP_BYTES)?;
+            let Ok(RecordReader(groups)) = verify_block(&block) else {
+                return Ok(List::new());
+            };
+            let (groups, _) = groups.as_chunks::<GROUP_BYTES>();
+            for (index, group) in with_group.into_iter().zip(groups) {
+                let (_, entry) = &mut list[index];
+                entry.group = NonZeroU32::new(u32::from_le_bytes(*group));
             }
+        }
+        let selected = list
+            .into_iter()
+            .enumerate()
+            .filter(|(index, _)| self.has_entry(*index));
+        Ok(selected.map(|(_, entry)| entry).collect())
+    }
+
+    /// Returns all entries in a list, and the indexes of those with [`HAS_GROUP`].
+    fn decode_list(&self, block: &[u8]) -> Result<(List, Vec<usize>), RecordError> {
+        let mut reader = verify_block(block)?;
+        let mut list = List::new();
+        let mut with_group = Vec::new();
+        while !reader.is_empty() {
             let start: u32 = reader.number_as()?;
             let end = start.checked_add(reader.number_as()?);
             let end = end.filter(|end| *end <= self.offset);
             let end = end.ok_or(RecordError("message is outside the file"))?;
-            let entry = read_entry(&mut reader)?;
-            if self.has_entry(index) {
-                list.push((start..end, entry));
+            if reader.0.first().is_some_and(|flags| flags & HAS_GROUP != 0) {
+                with_group.push(list.len());
             }
+            list.push((start..end, read_entry(&mut reader)?));
         }
-        Ok(list)
+        Ok((list, with_group))
     }
 }
 
@@ -245,7 +304,7 @@ mod tests {
                 state: DeliveryState::Pending,
                 qos: Qos::AtLeastOnce,
                 retain: false,
-                shared: false,
+                group: None,
             },
             source: MessageSource::Log(MessageId::from_u64(number.into()).unwrap()),
         }
@@ -263,13 +322,17 @@ mod tests {
         (bytes, pages)
     }
 
-    fn payloads(file: &[u8], page: &Page) -> Vec<Option<u8>> {
+    fn content(file: &[u8], page: &Page) -> Vec<Option<PageEntry>> {
         let Ok(entries) = page.read(|offset, into| {
             into.copy_from_slice(&file[offset as usize..][..into.len()]);
             Ok::<_, Infallible>(())
         });
+        entries
+    }
+
+    fn payloads(file: &[u8], page: &Page) -> Vec<Option<u8>> {
         let payload = |entry: Option<PageEntry>| Some(entry?.message.payload()[0]);
-        entries.into_iter().map(payload).collect()
+        content(file, page).into_iter().map(payload).collect()
     }
 
     #[test]
@@ -278,6 +341,34 @@ mod tests {
         let expected = "1bc07300 00000302020174000101 04422652 00000302030174000102 2a422438 00000302040174000103 \
                         e91c1b0d 000e01000e0e0100 8d380f26 1c0e01000e0e0100";
         assert_eq!(hex, expected.replace(' ', ""));
+    }
+
+    #[test]
+    fn shared_subscriptions_follow_their_list() {
+        let mut entries = [entry(1), entry(1), entry(1)];
+        entries[0].entry.group = NonZeroU32::new(5);
+        entries[2].entry.group = NonZeroU32::new(6);
+        let mut writer = PageFileWriter::default();
+        writer.add(&entries);
+        let mut bytes = Vec::new();
+        let pages = writer.finish(|content| {
+            bytes = content.to_vec();
+            7
+        });
+        assert_eq!(bytes[18..30], [0, 14, 0x19, 0, 0, 14, 1, 0, 0, 14, 0x19, 0]);
+        assert_eq!(bytes[34..], [5, 0, 0, 0, 6, 0, 0, 0]);
+        let groups = |file: &[u8], page: &Page| {
+            let intact = content(file, page).into_iter().flatten();
+            Vec::from_iter(intact.map(|paged| paged.entry.group.map(NonZeroU32::get)))
+        };
+        let page = &pages[0];
+        let (last, _) = page.split(&content(&bytes, page), &[false, false, true]);
+        assert_eq!(groups(&bytes, &last), [Some(6)]);
+        // One flipped bit is corrected, and more count as damage.
+        bytes[34] ^= 1;
+        assert_eq!(groups(&bytes, page), [Some(5), None, Some(6)]);
+        bytes[38] ^= 1;
+        assert_eq!(groups(&bytes, page), []);
     }
 
     #[test]

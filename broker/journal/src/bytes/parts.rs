@@ -3,11 +3,12 @@
 use std::num::NonZeroU32;
 
 use dunlin_codec::{PacketId, Qos};
-use dunlin_session::{Message, MessageId, MessageParts, SessionId, Will};
+use dunlin_session::{Delivery, Message, MessageId, MessageParts, SessionId, Will};
 use dunlin_time::WallTime;
 
-use super::kind;
+use super::groups::put_groups;
 use super::number::{RecordError, RecordReader, put_bytes, put_number};
+use super::{FormatVersion, kind};
 use crate::{
     DeliveryState, EntryKey, QueueEntry, QueuedDelivery, SubscriptionFlags, SubscriptionState,
     identity,
@@ -90,13 +91,13 @@ pub(super) fn read_subscription<'a>(
 
 pub(super) fn put_entry_key(out: &mut Vec<u8>, key: EntryKey) {
     put_number(out, key.message.map_or(0, MessageId::get));
-    out.push(key.shared.into());
+    out.push(key.group.is_some().into());
 }
 
 pub(super) fn read_entry_key(reader: &mut RecordReader<'_>) -> Result<EntryKey, RecordError> {
     Ok(EntryKey {
         message: MessageId::from_u64(reader.number()?),
-        shared: reader.byte()? != 0,
+        group: (reader.byte()? != 0).then_some(Delivery::UNKNOWN_GROUP),
     })
 }
 
@@ -160,7 +161,12 @@ const MAX_PREALLOCATED_LIST_ELEMENTS: u64 = 1024;
 /// Writes the sessions for which a message is queued, as the last field of a `Published` or `Enqueued` change. Sessions
 /// that get the message in their backlog (the part of a long queue that goes to disk) are left out of this field, and
 /// written after it as a separate `DEFERRED` change.
-pub(super) fn put_queued(out: &mut Vec<u8>, message: Option<MessageId>, queued: &[QueuedDelivery]) {
+pub(super) fn put_queued(
+    out: &mut Vec<u8>,
+    format: FormatVersion,
+    message: Option<MessageId>,
+    queued: &[QueuedDelivery],
+) {
     let deferred = || queued.iter().filter(|delivery| delivery.goes_to_backlog());
     let count = deferred().count();
     put_number(out, (queued.len() - count) as u64);
@@ -168,6 +174,8 @@ pub(super) fn put_queued(out: &mut Vec<u8>, message: Option<MessageId>, queued: 
         put_queued_delivery(out, delivery);
     }
     if count > 0 {
+        let groups = deferred().filter_map(|delivery| delivery.entry.group);
+        put_groups(out, format, groups);
         put_backlog_change_header(out, message, count);
         for delivery in deferred() {
             put_queued_delivery(out, delivery);
@@ -208,7 +216,7 @@ const RETAIN: u8 = 4;
 const SHARED: u8 = 8;
 
 pub(super) fn put_entry(out: &mut Vec<u8>, entry: &QueueEntry) {
-    let flags = (u8::from(entry.retain) * RETAIN) | (u8::from(entry.shared) * SHARED);
+    let flags = (u8::from(entry.retain) * RETAIN) | (u8::from(entry.group.is_some()) * SHARED);
     out.push(entry.qos as u8 | flags);
     let identifiers = entry.identifiers.as_slice();
     put_number(out, identifiers.len() as u64);
@@ -233,7 +241,7 @@ pub(super) fn read_entry(reader: &mut RecordReader<'_>) -> Result<QueueEntry, Re
         state: DeliveryState::Pending,
         qos: read_qos(flags)?,
         retain: flags & RETAIN != 0,
-        shared: flags & SHARED != 0,
+        group: (flags & SHARED != 0).then_some(Delivery::UNKNOWN_GROUP),
     })
 }
 

@@ -21,17 +21,23 @@ impl ProgressChange {
             debug_assert!(gaps.is_empty(), "{format:?} has no gaps");
             return;
         }
-        if matches!(self, ProgressChange::ArrivalsSet(_)) && !format.supports(kind::ARRIVALS_SET) {
-            return;
-        }
-        out.push(match self {
+        let kind = match self {
             ProgressChange::Numbered { .. } => kind::NUMBERED,
             ProgressChange::GapsSet(_) => kind::GAPS_SET,
             ProgressChange::ArrivalsSet(_) => kind::ARRIVALS_SET,
-            ProgressChange::Positioned { .. } => kind::POSITIONED,
+            ProgressChange::Positioned {
+                partition: None, ..
+            } => kind::POSITIONED,
+            ProgressChange::Positioned { .. } => kind::POSITIONED_IN_PARTITION,
             ProgressChange::Failed { .. } => kind::FAILED,
             ProgressChange::Consumed(_) => kind::CONSUMED,
-        });
+        };
+        if matches!(kind, kind::ARRIVALS_SET | kind::POSITIONED_IN_PARTITION)
+            && !format.supports(kind)
+        {
+            return;
+        }
+        out.push(kind);
         put_number(out, session.get());
         match self {
             ProgressChange::Numbered { epoch, first } => {
@@ -46,7 +52,14 @@ impl ProgressChange {
                 }
             }
             ProgressChange::ArrivalsSet(arrivals) => put_arrivals(out, arrivals),
-            ProgressChange::Positioned { filter, position } => {
+            ProgressChange::Positioned {
+                filter,
+                partition,
+                position,
+            } => {
+                if let Some(index) = *partition {
+                    put_number(out, index.into());
+                }
                 put_bytes(out, filter.as_bytes());
                 put_bytes(out, position.start.as_bytes());
                 let (tag, epoch, value) = match position.cursor {
@@ -75,7 +88,12 @@ impl ProgressChange {
             },
             kind::GAPS_SET => ProgressChange::GapsSet(read_gaps(reader)?),
             kind::ARRIVALS_SET => ProgressChange::ArrivalsSet(read_arrivals(reader)?.into()),
-            kind::POSITIONED => {
+            kind::POSITIONED | kind::POSITIONED_IN_PARTITION => {
+                let partition = if kind == kind::POSITIONED {
+                    None
+                } else {
+                    Some(reader.number_as()?)
+                };
                 let filter = reader.text()?.into();
                 let start = reader.text()?.into();
                 let tag = reader.byte()?;
@@ -94,7 +112,11 @@ impl ProgressChange {
                     _ => return Err(RecordError("invalid position in a stream")),
                 };
                 let position = StreamPosition { start, cursor };
-                ProgressChange::Positioned { filter, position }
+                ProgressChange::Positioned {
+                    filter,
+                    partition,
+                    position,
+                }
             }
             kind::FAILED => ProgressChange::Failed {
                 message: read_message_id(reader)?,

@@ -35,6 +35,7 @@ impl<'a> Change<'a> {
                 let queued = queued.into();
                 Ok(Change::Enqueued { message, queued })
             }
+            kind::GROUPS => Change::read_with_groups(reader, scratch),
             kind::PAGE_DETAILS => Change::read_with_details(reader),
             kind::CLOCK => Ok(Change::Clock(ClockReading {
                 wall: WallTime(reader.number()?),
@@ -158,10 +159,12 @@ impl<'a> Change<'a> {
             kind::PAGE_STORED | kind::PAGE_LOADED | kind::TAIL_LOADED => {
                 return Change::read_backlog_change(kind, session, reader);
             }
-            kind::NUMBERED..=kind::ARRIVALS_SET => Change::Progressed {
-                session,
-                change: ProgressChange::read(kind, reader)?,
-            },
+            kind::NUMBERED..=kind::ARRIVALS_SET | kind::POSITIONED_IN_PARTITION => {
+                Change::Progressed {
+                    session,
+                    change: ProgressChange::read(kind, reader)?,
+                }
+            }
             kind => return Change::read_qos_flow_change(kind, session, reader),
         })
     }

@@ -1,6 +1,7 @@
 //! Checks that the encoding of each kind of change never changes, because all later releases have to read it.
 
 mod backlogs;
+mod groups;
 
 use std::borrow::Cow;
 use std::num::{NonZeroU16, NonZeroU32};
@@ -51,7 +52,7 @@ fn entry(message: u64, flow: DeliveryState) -> QueueEntry {
         state: flow,
         qos: Qos::ExactlyOnce,
         retain: true,
-        shared: false,
+        group: None,
     }
 }
 
@@ -98,7 +99,7 @@ fn changes() -> Vec<(Change<'static>, &'static str)> {
     let packet_id = ID;
     let entry = EntryKey {
         message: MessageId::from_u64(6),
-        shared: true,
+        group: Some(dunlin_session::Delivery::UNKNOWN_GROUP),
     };
     let mut identified = SessionRecord::new("c".into(), 60, None);
     identified.identity = Some("u1:a".into());
@@ -337,6 +338,7 @@ fn each_kind_of_change_has_expected_bytes() {
     expected.extend(backlogs::changes_of_backlogs().iter().map(|it| first(it.1)));
     expected.extend(backlogs::changes_of_progress().iter().map(|it| first(it.1)));
     expected.push(first(backlogs::DEFERRED));
+    expected.push(first(groups::PREFIX));
     for kind in 0..=u8::MAX {
         let is_declared = kind::format_version_that_introduced(kind).is_some();
         assert_eq!(is_declared, expected.contains(&kind), "kind {kind}");

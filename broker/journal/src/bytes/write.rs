@@ -6,6 +6,7 @@ use dunlin_codec::PacketId;
 use dunlin_session::{Message, MessageId, SessionId};
 
 use super::backlog::put_details;
+use super::groups::{groups_outside_backlogs, put_groups};
 use super::number::{put_bytes, put_number};
 use super::parts::*;
 use super::{FormatVersion, kind};
@@ -45,17 +46,19 @@ impl Change<'_> {
                 retained,
                 queued,
             } => {
+                put_groups(out, format, groups_outside_backlogs(queued));
                 put_prefixes(out, format, message);
                 put_kind(out, format, kind::PUBLISHED);
                 put_number(out, message.id().map_or(0, MessageId::get));
                 put_message(out, message);
                 out.push(*retained as u8);
-                put_queued(out, message.id(), queued);
+                put_queued(out, format, message.id(), queued);
             }
             Change::Enqueued { message, queued } => {
+                put_groups(out, format, groups_outside_backlogs(queued));
                 put_kind(out, format, kind::ENQUEUED);
                 put_number(out, message.get());
-                put_queued(out, Some(*message), queued);
+                put_queued(out, format, Some(*message), queued);
             }
             Change::MessageSnapshot { message, retained } => {
                 put_prefixes(out, format, message);
@@ -176,8 +179,12 @@ impl Change<'_> {
                 self.write_backlog_change(out);
             }
             Change::PageLoaded {
-                session, loaded, ..
+                session,
+                loaded,
+                entries,
+                ..
             } => {
+                put_groups(out, format, entries.iter().filter_map(|entry| entry.group));
                 put_details(out, format, &loaded.page);
                 put_session_change(out, format, kind::PAGE_LOADED, *session, None);
                 self.write_backlog_change(out);
@@ -212,9 +219,14 @@ impl Change<'_> {
             // The functions that call this one handle all other changes.
             _ => return,
         };
+        let key = match self {
+            Change::Sent { entry, .. } | Change::Dequeued { entry, .. } => Some(*entry),
+            _ => None,
+        };
+        put_groups(out, format, key.iter().filter_map(|key| key.group));
         put_session_change(out, format, kind, *session, packet_id);
-        if let Change::Sent { entry, .. } | Change::Dequeued { entry, .. } = self {
-            put_entry_key(out, *entry);
+        if let Some(key) = key {
+            put_entry_key(out, key);
         }
     }
 }
@@ -226,6 +238,8 @@ pub(super) fn put_snapshot_start(
     session: SessionId,
     record: &SessionRecord,
 ) {
+    let groups = record.queue.iter().filter_map(|entry| entry.group);
+    put_groups(out, format, groups);
     put_session_change(out, format, kind::SESSION_SNAPSHOT, session, None);
     let (old_form, own_kind) = match record.identity.as_deref() {
         identity if format.supports(kind::IDENTIFIED) => (None, identity),

@@ -152,7 +152,7 @@ impl StoreState {
                 .filter(|entry| entry.message.is_some_and(is_removed))
             {
                 let message = entry.message;
-                let shared = entry.shared;
+                let group = entry.group;
                 changes.push(match entry.state {
                     // The client may have the message, so its packet ID must still be released.
                     DeliveryState::Sent(packet_id) if entry.qos == Qos::ExactlyOnce => {
@@ -160,7 +160,7 @@ impl StoreState {
                     }
                     _ => Change::Dequeued {
                         session,
-                        entry: EntryKey { message, shared },
+                        entry: EntryKey { message, group },
                     },
                 });
             }

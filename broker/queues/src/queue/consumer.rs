@@ -15,8 +15,9 @@ use std::time::Duration;
 use dunlin_time::Monotonic;
 
 use super::jobs::{Job, JobId, KeyHash};
+use super::pace::Pace;
 use crate::definition::QueueSettings;
-use crate::link::{Consumer, TopicMatcher};
+use crate::link::{ClientProgress, Consumer, TopicMatcher};
 use crate::management::ConsumerStatus;
 
 /// Limit for [`QueueConsumer::timeouts_in_a_row`], each of which doubles the consumer's backoff.
@@ -26,7 +27,11 @@ const MAX_TIMEOUTS_IN_A_ROW: u32 = 4;
 /// `ack_timeout`. The wait gives the consumer time to finish a long job.
 const ACK_TIMEOUTS_BEFORE_EVICTION: u32 = 10;
 
-pub(super) struct QueueConsumer {
+/// Work that a consumer may have queued and still counts as keeping up.
+const MAX_QUEUED_WORK: Duration = Duration::from_millis(100);
+
+/// Consumer whose messages are identified by `J`.
+pub(super) struct QueueConsumer<J = JobId> {
     pub client: Consumer,
     matcher: TopicMatcher,
     /// Receive Maximum of the client.
@@ -38,8 +43,15 @@ pub(super) struct QueueConsumer {
     /// consumer couldn't take any message before this position.
     pub cursor: u64,
     pub is_stopped: bool,
+    /// Whether the client's connection is on this node.
+    pub is_local: bool,
+    pub pace: Pace,
+    /// Number of messages that a paused consumer of a partition has asked for. `None` unless it is paused.
+    pub credit: Option<usize>,
+    /// Last [`ClientProgress::current`] of a consumer of a partition. `None` if all its messages are in `leases`.
+    reported_current: Option<u64>,
     /// Unanswered deliveries, ordered by their numbers. Bounded by [`QueueConsumer::room`].
-    leases: VecDeque<Lease>,
+    leases: VecDeque<Lease<J>>,
     /// Number of `leases` that are overdue.
     overdue: usize,
     /// Number of the newest delivery for which the client has sent a PUBACK. Deliveries are numbered in ascending
@@ -54,9 +66,9 @@ pub(super) struct QueueConsumer {
 
 /// One delivery of a message.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Lease {
+pub(super) struct Lease<J = JobId> {
     pub number: u64,
-    pub job: JobId,
+    pub job: J,
     /// Whether the lease has timed out, so that its message has returned to the queue. A message has at most one lease that
     /// isn't overdue.
     pub is_overdue: bool,
@@ -83,7 +95,7 @@ pub(super) enum Stage {
 }
 
 /// Methods that decide whether the consumer can take further messages.
-impl QueueConsumer {
+impl<J: Copy + PartialEq> QueueConsumer<J> {
     pub fn new(client: Consumer, window: u16, access: u64) -> Self {
         QueueConsumer {
             matcher: TopicMatcher::new(&client),
@@ -92,6 +104,10 @@ impl QueueConsumer {
             access,
             cursor: 0,
             is_stopped: false,
+            is_local: false,
+            pace: Pace::default(),
+            credit: None,
+            reported_current: None,
             leases: VecDeque::new(),
             overdue: 0,
             last_answered: None,
@@ -105,9 +121,34 @@ impl QueueConsumer {
         if self.is_stopped {
             return 0;
         }
-        max_inflight
+        let free = max_inflight
             .min(self.window)
-            .saturating_sub(self.leases.len())
+            .saturating_sub(self.leases.len());
+        free.min(self.credit.unwrap_or(usize::MAX))
+    }
+
+    /// Returns whether a partition serves this consumer first, because it is on its node and keeps up.
+    pub fn is_preferred(&self, now: Monotonic) -> bool {
+        self.is_local && self.is_responsive() && self.keeps_up(now)
+    }
+
+    pub fn keeps_up(&self, now: Monotonic) -> bool {
+        self.queued_work(now)
+            .is_some_and(|time| time <= MAX_QUEUED_WORK)
+    }
+
+    pub fn finishes_soon(&self, now: Monotonic) -> bool {
+        self.queued_work(now)
+            .is_some_and(|time| time <= 5 * MAX_QUEUED_WORK)
+    }
+
+    /// Estimates how long the client needs for its messages and one more. The longer the current one has taken, the longer it
+    /// is likely to take.
+    fn queued_work(&self, now: Monotonic) -> Option<Duration> {
+        let busy_time = self
+            .current()
+            .map_or(Duration::ZERO, |lease| now - lease.since);
+        Some(busy_time + self.pace.time_for(self.leases.len() + 1)?)
     }
 
     pub fn can_take(&self, job: &Job) -> bool {
@@ -181,25 +222,28 @@ impl QueueConsumer {
 }
 
 /// Methods that track the consumer's leases, that is, its unacknowledged deliveries.
-impl QueueConsumer {
-    pub fn leases(&self) -> impl Iterator<Item = &Lease> {
+impl<J: Copy + PartialEq> QueueConsumer<J> {
+    pub fn leases(&self) -> impl Iterator<Item = &Lease<J>> {
         self.leases.iter()
     }
 
     /// Returns the leases that aren't overdue, oldest first.
-    pub fn running_leases(&self) -> impl Iterator<Item = &Lease> {
+    pub fn running_leases(&self) -> impl Iterator<Item = &Lease<J>> {
         self.leases().filter(|lease| !lease.is_overdue)
     }
 
-    pub fn running_lease_of(&mut self, job: JobId) -> Option<&mut Lease> {
+    pub fn running_lease_of(&mut self, job: J) -> Option<&mut Lease<J>> {
         self.leases
             .iter_mut()
             .find(|lease| lease.job == job && !lease.is_overdue)
     }
 
-    pub fn stage(&self, lease: &Lease) -> Stage {
+    pub fn stage(&self, lease: &Lease<J>) -> Stage {
         let last_answered = self.last_answered.unwrap_or(0);
-        let current = self.leases.get(self.position(last_answered));
+        let current = self.current().filter(|current| {
+            self.reported_current
+                .is_none_or(|number| number == current.number)
+        });
         if lease.number < last_answered {
             Stage::Skipped
         } else if current.is_some_and(|current| current.job == lease.job) {
@@ -209,7 +253,11 @@ impl QueueConsumer {
         }
     }
 
-    pub fn add_lease(&mut self, number: u64, id: JobId, job: &Job, now: Monotonic) {
+    pub fn add_lease(&mut self, number: u64, id: J, is_retry: bool, now: Monotonic) {
+        self.pace.note_delivery(now);
+        if let Some(credit) = &mut self.credit {
+            *credit -= 1;
+        }
         debug_assert!(self.leases.back().is_none_or(|last| last.number < number));
         self.leases.push_back(Lease {
             number,
@@ -218,11 +266,11 @@ impl QueueConsumer {
             is_lost: false,
             held_key: None,
             since: now,
-            is_retry: job.attempts() > 0,
+            is_retry,
         });
     }
 
-    pub fn remove(&mut self, number: u64) -> Option<Lease> {
+    pub fn remove(&mut self, number: u64) -> Option<Lease<J>> {
         let at = self.find(number)?;
         let lease = self.leases.remove(at)?;
         if lease.is_overdue {
@@ -242,17 +290,27 @@ impl QueueConsumer {
         Some(lease)
     }
 
-    pub fn mark_lost(&mut self, number: u64) {
+    /// Marks a lease whose connection has broken, and returns it.
+    pub fn mark_lost(&mut self, number: u64) -> Option<Lease<J>> {
         self.is_stopped = true;
-        if let Some(at) = self.find(number) {
-            self.leases[at].is_lost = true;
-        }
+        let at = self.find(number)?;
+        self.leases[at].is_lost = true;
+        Some(self.leases[at])
     }
 
     /// Notes that the client has sent a PUBACK for a lease.
-    pub fn note_answer(&mut self, number: u64) {
-        self.last_answered = self.last_answered.max(Some(number));
+    pub fn note_answer(&mut self, lease: &Lease<J>, now: Monotonic) {
+        self.last_answered = self.last_answered.max(Some(lease.number));
         self.timeouts_in_a_row = 0;
+        self.pace.note_answer(now - lease.since);
+    }
+
+    /// Notes how far the client is, if it also has messages of other partitions.
+    pub fn note_progress(&mut self, progress: ClientProgress) {
+        self.reported_current = Some(progress.current);
+        if progress.skipped_below > 0 {
+            self.last_answered = self.last_answered.max(Some(progress.skipped_below));
+        }
     }
 
     /// Restarts the timeouts of the leases from `first_lease_number` on. An overdue lease becomes a running one again
@@ -261,7 +319,7 @@ impl QueueConsumer {
         &mut self,
         first_lease_number: u64,
         now: Monotonic,
-        mut try_lease_again: impl FnMut(JobId) -> bool,
+        mut try_lease_again: impl FnMut(J) -> bool,
     ) {
         let at = self.position(first_lease_number);
         if let Some(first) = self.leases.get_mut(at) {
@@ -283,7 +341,7 @@ impl QueueConsumer {
     }
 
     /// Returns the leases that have become overdue. The caller releases their keys.
-    pub fn time_out(&mut self, now: Monotonic, timeout: Duration) -> Vec<Lease> {
+    pub fn time_out(&mut self, now: Monotonic, timeout: Duration) -> Vec<Lease<J>> {
         let mut late = Vec::new();
         let expired = self
             .leases
@@ -300,6 +358,12 @@ impl QueueConsumer {
             self.overdue_since = now;
         }
         late
+    }
+
+    /// Returns the oldest lease that the client hasn't skipped.
+    fn current(&self) -> Option<&Lease<J>> {
+        self.leases
+            .get(self.position(self.last_answered.unwrap_or(0)))
     }
 
     fn find(&self, number: u64) -> Option<usize> {

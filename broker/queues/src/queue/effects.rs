@@ -2,8 +2,9 @@
 
 use dunlin_journal::ProgressChange;
 use dunlin_metrics::{Incident, Recipient};
-use dunlin_router::QUEUE_CLIENT_ID_PREFIX;
 use dunlin_router::ports::{Commit, Urgency};
+use dunlin_router::{Partition, QUEUE_CLIENT_ID_PREFIX};
+use dunlin_time::Monotonic;
 
 use super::schedule::{FinalFailure, Retry};
 use super::{Queue, State};
@@ -73,6 +74,15 @@ impl Queue {
         }
     }
 
+    pub(super) fn send_to_consumers(state: &mut State, now: Monotonic) {
+        for (id, frame) in state.schedule.take_frames(now) {
+            if let Some(link) = state.links.get(&id) {
+                // If the link has ended, `Queue::serve` is about to notice.
+                let _ = link.send(Box::new(frame));
+            }
+        }
+    }
+
     /// Moves a message to the dead letters. Returns `None` if they have no room at the moment.
     fn move_to_dead_letters(
         &self,
@@ -111,6 +121,6 @@ impl Queue {
     }
 
     fn name(&self) -> &str {
-        &self.session.session().client_id[QUEUE_CLIENT_ID_PREFIX.len()..]
+        Partition::strip_from(&self.session.session().client_id[QUEUE_CLIENT_ID_PREFIX.len()..])
     }
 }

@@ -6,6 +6,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use dunlin_codec::PacketId;
+use dunlin_router::Partition;
 
 use crate::link::packet_id_of_delivery;
 
@@ -21,6 +22,9 @@ const PACKET_IDS_SKIPPED_PER_NEW_CONSUMER: u64 = 1024;
 /// Source of increasing numbers above 0.
 pub(super) struct LeaseNumbers {
     last: u64,
+    /// Index and number of the queue's partitions. Each uses its own packet IDs, because it can only reserve these.
+    partition: u16,
+    partitions: u16,
     reserved: BTreeSet<PacketId>,
     /// Elements of `reserved`, oldest first.
     reservations: VecDeque<PacketId>,
@@ -30,18 +34,29 @@ impl LeaseNumbers {
     pub fn starting_after(last: u16) -> Self {
         LeaseNumbers {
             last: last.into(),
+            partition: 0,
+            partitions: 1,
             reserved: BTreeSet::new(),
             reservations: VecDeque::new(),
         }
     }
 
+    pub fn restrict_to(&mut self, partition: &Partition) {
+        self.partition = partition.index();
+        self.partitions = partition.partitioning().count();
+    }
+
     /// Returns a new number whose packet ID isn't reserved.
     pub fn assign(&mut self) -> u64 {
-        self.last += 1;
-        while self.reserved.contains(&packet_id_of_delivery(self.last)) {
+        loop {
             self.last += 1;
+            let packet_id = packet_id_of_delivery(self.last);
+            if packet_id.get() % self.partitions == self.partition
+                && !self.reserved.contains(&packet_id)
+            {
+                return self.last;
+            }
         }
-        self.last
     }
 
     /// Skips a block of delivery numbers, and thereby the packet IDs that are derived from them. A connection that
@@ -57,7 +72,7 @@ impl LeaseNumbers {
         if self.reserved.insert(packet_id) {
             self.reservations.push_back(packet_id);
         }
-        if self.reservations.len() > MAX_RESERVED_PACKET_IDS
+        if self.reservations.len() > MAX_RESERVED_PACKET_IDS / usize::from(self.partitions)
             && let Some(oldest) = self.reservations.pop_front()
         {
             self.reserved.remove(&oldest);

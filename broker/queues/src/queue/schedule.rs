@@ -1,6 +1,9 @@
 //! Decides which consumer gets which message of a queue, and what follows a failure. Uses no clock, store or channel.
 
+mod draining;
+mod frames;
 mod outcomes;
+mod partition;
 #[cfg(test)]
 mod tests;
 
@@ -15,7 +18,7 @@ use super::consumer::QueueConsumer;
 use super::jobs::{JOB_BYTES, Job, JobId, Jobs};
 use super::lease_numbers::LeaseNumbers;
 use crate::definition::QueueSettings;
-use crate::link::{Consumer, Item};
+use crate::link::{ClientProgress, Consumer, Item};
 use crate::management::{ConsumerStatus, Totals};
 
 pub(super) type ConsumerId = u64;
@@ -34,6 +37,10 @@ pub(super) struct Schedule {
     /// Last number that was assigned as a consumer ID or as a value of `QueueConsumer::access`.
     last_number: u64,
     lease_numbers: LeaseNumbers,
+    is_partition: bool,
+    draining: Option<Draining>,
+    /// Consumers of a partition that wait for the end of their pull.
+    pulling: Vec<ConsumerId>,
     /// Messages that exceeded a Maximum Packet Size, each with the last consumer that reported this. Bounded by `jobs`.
     oversized: BTreeMap<JobId, ConsumerId>,
 }
@@ -49,6 +56,8 @@ pub(super) struct PendingQueueActions {
     /// that the next message with each key can be delivered.
     pub dead: Vec<FinalFailure>,
     pub leased: BTreeMap<ConsumerId, Vec<Item>>,
+    /// Consumers of a partition whose first message in `leased` may make them crash or hang.
+    pub with_suspect: BTreeSet<ConsumerId>,
     /// Consumers that were removed because they are stuck.
     pub evicted: Vec<ConsumerId>,
 }
@@ -108,6 +117,15 @@ pub(super) enum Departure {
     EndedByNode,
 }
 
+/// Phase of the preparation for a move.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Draining {
+    /// Slow consumers work off their prefetched messages, and then get one at a time.
+    WithoutPrefetch,
+    /// Consumers finish their last messages.
+    Stopped,
+}
+
 /// Result of an attempt to lease a message to a consumer.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LeaseAttempt {
@@ -132,14 +150,20 @@ impl Schedule {
             last_number: 0,
             lease_numbers: LeaseNumbers::starting_after(seed),
             oversized: BTreeMap::new(),
+            is_partition: false,
+            draining: None,
+            pulling: Vec::new(),
         }
     }
 
     pub fn join(&mut self, client: Consumer, window: u16) -> ConsumerId {
         let id = self.next_unique_id();
         self.lease_numbers.skip_packet_ids_possibly_in_use();
-        self.consumers
-            .insert(id, QueueConsumer::new(client, window, id));
+        let mut consumer = QueueConsumer::new(client, window, id);
+        if self.is_partition {
+            consumer.note_progress(ClientProgress::default());
+        }
+        self.consumers.insert(id, consumer);
         id
     }
 
@@ -200,6 +224,9 @@ impl Schedule {
         let later = self.consumers.range(self.last_served + 1..);
         let earlier = self.consumers.range(..=self.last_served);
         let mut turns = Vec::from_iter(later.chain(earlier).map(|(id, _)| *id));
+        if self.is_partition {
+            self.serve_preferred_consumers(&turns, now);
+        }
         let mut requested = 0;
         self.requesting.clear();
         while !turns.is_empty() {
@@ -315,6 +342,9 @@ impl Schedule {
         let Some(consumer) = self.consumers.get(&id) else {
             return LeaseAttempt::NothingSuits;
         };
+        if self.is_draining(consumer, now) {
+            return LeaseAttempt::Busy;
+        }
         let competes = consumer.may_compete_for_messages(now, self.settings.ack_timeout);
         let takes_retries = consumer.accepts_retries();
         let suits = |(_, _, job): &(u64, JobId, &Job)| {
@@ -348,7 +378,10 @@ impl Schedule {
             return LeaseAttempt::NothingSuits;
         };
         let number = self.lease_numbers.assign();
-        consumer.add_lease(number, job, leased, now);
+        consumer.add_lease(number, job, leased.attempts() > 0, now);
+        if self.is_partition && leased.needs_isolation {
+            self.effects.with_suspect.insert(id);
+        }
         self.effects.leased.entry(id).or_default().push(Item {
             message: leased.message.clone(),
             number,

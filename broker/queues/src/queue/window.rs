@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::pin::Pin;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -39,7 +38,7 @@ const BLOCKED_KEYS_RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Window {
     session: FeedSession,
-    memory: Rc<FeedMemory>,
+    memory: Arc<FeedMemory>,
     lookahead: Arc<SharedLookahead>,
     filters: BTreeMap<ConsumerId, FilterId>,
     /// Contribution to the number of queues that share the memory: 1 while this queue needs a share, otherwise 0.
@@ -68,7 +67,7 @@ pub(super) struct Progress {
 }
 
 impl Window {
-    pub fn new(session: FeedSession, memory: Rc<FeedMemory>) -> Self {
+    pub fn new(session: FeedSession, memory: Arc<FeedMemory>) -> Self {
         let lookahead = Lookahead::new(session.session().deferred().messages == 0);
         let lookahead = Arc::new(SharedLookahead(Mutex::new(lookahead)));
         session.set_selector(Some(lookahead.clone()));

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 use std::ops::Range;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use foldhash::quality::RandomState;
 use hashbrown::HashMap;
@@ -41,12 +41,12 @@ pub(super) struct LastValues {
     replaced: usize,
     /// Whether some topics are missing in the index, because it has reached its limit.
     is_partial: bool,
-    memory: Rc<FeedMemory>,
+    memory: Arc<FeedMemory>,
     charge: TallyGuard,
 }
 
 impl LastValues {
-    pub fn new(memory: Rc<FeedMemory>) -> Self {
+    pub fn new(memory: Arc<FeedMemory>) -> Self {
         LastValues {
             end: 0,
             sealed: 0,
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     fn index(bytes: usize) -> LastValues {
-        LastValues::new(Rc::new(FeedMemory::new(bytes)))
+        LastValues::new(Arc::new(FeedMemory::new(bytes)))
     }
 
     fn extend(index: &mut LastValues, topics: &str) {

@@ -31,7 +31,7 @@ fn open_on(files: MemoryDisk) -> (Stream, Arc<DiskStore>) {
     let counters = metrics.register_thread();
     let router = Router::new(Settings::default(), Clock::start(), store.clone(), metrics);
     let session = FeedSession::open(&router, "$stream.log", &counters);
-    let memory = Rc::new(crate::memory::FeedMemory::new(1 << 20));
+    let memory = Arc::new(crate::memory::FeedMemory::new(1 << 20));
     (Stream::new(Reader { session, memory }), store)
 }
 
@@ -56,7 +56,7 @@ fn add_message(store: &DiskStore, session: SessionId) {
         state: DeliveryState::Pending,
         qos: Qos::AtLeastOnce,
         retain: false,
-        shared: false,
+        group: None,
     };
     let change = Change::Published {
         message: Cow::Owned(message(&[])),

@@ -102,6 +102,14 @@ fn offers_keep_their_bytes() {
         ),
         (FrameToConsumer::Evicted, "04"),
         (FrameToConsumer::Recall, "06"),
+        (FrameToConsumer::Suspect, "07"),
+        (
+            FrameToConsumer::Pulled {
+                has_more: true,
+                has_nearer_consumer: false,
+            },
+            "08 01 00",
+        ),
         (
             FrameToConsumer::Reply(Reply::Count(7)),
             r#"05 '{"count":7}"#,
@@ -138,6 +146,15 @@ fn answers_keep_their_bytes() {
         (Answer::Leave, "05"),
         (Answer::Renew(1), "06 0000000000000001"),
         (Answer::Rewind(2), "07 0000000000000002"),
+        (Answer::Pause, "08"),
+        (Answer::Pull(3), "09 0003"),
+        (
+            Answer::Reached(ClientProgress {
+                skipped_below: 4,
+                current: 5,
+            }),
+            "0a 0000000000000004 0000000000000005",
+        ),
     ] {
         check(&answer, expected);
     }

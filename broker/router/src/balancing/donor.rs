@@ -1,6 +1,7 @@
 //! Moves the messages of one member of a shared subscription to others.
 
 use std::collections::{HashSet, VecDeque};
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,9 +42,9 @@ pub(super) enum MoveOutcome {
 /// IDs of the messages that were recently sent to other nodes. A message returns if no member there may read it.
 #[derive(Default)]
 pub(super) struct ForwardedMessageIds {
-    // Acceptance time and serial number of each message that was sent to another node. The set is cleared after
-    // `FORWARDED_MESSAGE_ID_LIFETIME`, which bounds its size.
-    ids: HashSet<(u64, u64)>,
+    // Shared subscription, acceptance time and serial number of each message that was sent to another node. The set is
+    // cleared after `FORWARDED_MESSAGE_ID_LIFETIME`, which bounds its size.
+    ids: HashSet<(Option<NonZeroU32>, u64, u64)>,
     forget_at: Monotonic,
 }
 
@@ -57,7 +58,8 @@ impl ForwardedMessageIds {
         let Some(provenance) = Provenance::decode(delivery.message.provenance()) else {
             return true;
         };
-        self.ids.insert((provenance.accepted_ms, provenance.serial))
+        self.ids
+            .insert((delivery.group, provenance.accepted_ms, provenance.serial))
     }
 }
 
@@ -121,7 +123,7 @@ impl MemberRebalancing<'_> {
         let Some(mut detached) = router.sessions.take_ownership_if_offline(donor) else {
             return MoveOutcome::Done;
         };
-        let group = Some(self.group.number());
+        let group = Some(self.group.identifier());
         let moved = detached.state.outbound.remove_deliveries(|delivery| {
             if delivery.group != group || delivery.qos != Qos::AtLeastOnce {
                 return false;
@@ -131,8 +133,8 @@ impl MemberRebalancing<'_> {
         let session = donor.id;
         let stored = moved.iter().filter(|(_, delivery)| delivery.stored);
         // `PubcompReceived` is recorded even for QoS 1, because this change removes an entry from the stored queue by
-        // its packet ID. Only the packet ID distinguishes the entry from one that holds the same message for another
-        // shared subscription.
+        // its packet ID. In formats before version 5, only the packet ID distinguishes the entry from one that holds the
+        // same message for another shared subscription.
         let removal = stored.map(|&(packet_id, _)| Change::PubcompReceived { session, packet_id });
         let originals = moved
             .iter()
@@ -149,7 +151,9 @@ impl MemberRebalancing<'_> {
     fn reassign_unsent_messages(&mut self, donor: &Arc<Session>, limit: usize) -> MoveOutcome {
         let session = donor.id;
         let now = self.router.now().monotonic;
-        let taken = donor.take_shared(self.group.number(), limit).into_iter();
+        let taken = donor
+            .take_shared(self.group.identifier(), limit)
+            .into_iter();
         let mut moved = 0;
         let mut kept = VecDeque::new();
         let mut removal = Vec::new();
@@ -174,7 +178,7 @@ impl MemberRebalancing<'_> {
             if donor.has_ended() {
                 // Another thread has ended the session while these messages were out of its queue, so they must be
                 // redistributed here.
-                let kept = donor.take_shared(self.group.number(), usize::MAX);
+                let kept = donor.take_shared(self.group.identifier(), usize::MAX);
                 self.dispatch
                     .redistribute(kept, std::slice::from_ref(self.group), Vec::new());
                 self.dispatch.flush();
@@ -187,6 +191,10 @@ impl MemberRebalancing<'_> {
     fn try_move_to_other_member(&mut self, delivery: &Delivery, now: Monotonic) -> bool {
         let router = self.router;
         let group = self.group;
+        // Another shared subscription of the session can have the same identifier.
+        if !group.matches(delivery.message.topic()) {
+            return false;
+        }
         let fan_out = self.dispatch.fan_out();
         if self.idle.is_empty() {
             if !self.exported.add(delivery, now) {

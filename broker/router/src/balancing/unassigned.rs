@@ -38,7 +38,7 @@ impl UnassignedMessages {
         if now < self.retry_at || queue.queue_len() == 0 {
             return;
         }
-        let groups = router.subscriptions.groups.by_identifier();
+        let groups = &router.subscriptions.groups;
         let mut messages = queue.take_matching(|_| true);
         if messages.len() != self.waiting {
             self.attempts = 0;
@@ -51,11 +51,11 @@ impl UnassignedMessages {
             }
             let is_placed = match delivery.identifiers.as_slice().first() {
                 Some(&identifier) => {
-                    let local = groups.find(identifier, delivery.message.topic());
+                    let local = groups.find_by_identifier(identifier, delivery.message.topic());
                     fan_out.queue_stored_message_for_any_member(
                         router,
                         identifier,
-                        local,
+                        local.as_ref(),
                         &delivery.message,
                     )
                 }

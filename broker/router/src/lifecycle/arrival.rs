@@ -5,12 +5,13 @@
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet, VecDeque};
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use dunlin_codec::Qos;
 use dunlin_journal::{
     Change, ClientIdentity, DeliveryState, QueueEntry, QueuedDelivery, RetainedChange,
-    SessionRecord, SubscriptionState,
+    SessionRecord,
 };
 use dunlin_metrics::Counter;
 use dunlin_session::{Delivery, MessageId, Provenance, SessionState};
@@ -20,12 +21,13 @@ use super::detach::DetachRequest;
 use super::moved_entry::{MovedEntry, deduplication_key};
 use crate::ports::{LocalSubscriptionAnnouncement, Urgency};
 use crate::publish::dispatch::Dispatch;
-use crate::restore::{RestoredSession, find_group};
+use crate::restore::RestoredSession;
 use crate::router::Router;
 use crate::sessions::backlog_transfer::BacklogTransfer;
 use crate::sessions::detached::DetachedSession;
 use crate::sessions::memory_limit::{filter_bytes, will_bytes};
 use crate::sessions::session::Session;
+use crate::subscriptions::delivery_group::resolve_unknown_groups;
 
 /// Maximum difference between the serial numbers of two messages that are assumed to have been accepted by the same
 /// thread. Each thread numbers its messages in a separate range, so only numbers that are close together show which
@@ -38,7 +40,6 @@ pub struct ArrivingSession {
     router: Arc<Router>,
     session: Arc<Session>,
     record: SessionRecord,
-    filters: Vec<(SubscriptionBuf, SubscriptionState)>,
     /// Queue entries received from the session's old node. Their messages are already in this node's store, but enter
     /// the queue in memory only once it is certain that the session moves here.
     imported: Vec<MovedEntry>,
@@ -110,6 +111,7 @@ impl ArrivingSession {
             if let Some(cluster) = router.cluster() {
                 let qos = state.flags.qos();
                 cluster.subscribed(
+                    &session.client_id,
                     filter,
                     LocalSubscriptionAnnouncement {
                         qos,
@@ -123,7 +125,6 @@ impl ArrivingSession {
             router,
             session,
             record,
-            filters,
             imported: Vec::new(),
             state: SessionState::default(),
         })
@@ -143,7 +144,7 @@ impl ArrivingSession {
             .filter(|delivery| delivery.stored);
         let changes = stored.map(|delivery| {
             let mut queued = QueuedDelivery::new(self.session.id, delivery);
-            queued.entry.shared = false;
+            queued.entry.group = None;
             Change::Published {
                 message: Cow::Borrowed(&delivery.message),
                 retained: RetainedChange::Untouched,
@@ -183,12 +184,12 @@ impl ArrivingSession {
         let duplicates = self
             .session
             .take_matching(|delivery| is_imported(delivery) || is_overtaken(delivery));
-        // The `shared` flag is cleared, because a deleted session passes flagged messages on to other members of its
+        // The group is cleared, because a deleted session passes messages with a group on to other members of its
         // shared subscriptions. If a crash cancels the move and this node's session is deleted, the old node still has
         // these messages.
         let front = self.imported.iter().filter_map(queue_entry);
         let front = front.map(|entry| QueueEntry {
-            shared: false,
+            group: None,
             ..entry
         });
         self.replace_front_of_stored_queue(front.collect(), self.stored_keys(&duplicates))
@@ -198,16 +199,11 @@ impl ArrivingSession {
     /// Puts the imported messages into the session's queue, after the move was decided.
     pub async fn adopt_queue(&mut self) {
         let subscriptions = &self.router.subscriptions;
-        for delivery in self
+        let imported = self
             .imported
             .iter_mut()
-            .filter_map(MovedEntry::delivery_mut)
-        {
-            if delivery.group.is_some() {
-                delivery.group =
-                    find_group(subscriptions, &self.filters, delivery).or(delivery.group);
-            }
-        }
+            .filter_map(MovedEntry::delivery_mut);
+        resolve_unknown_groups(imported, || subscriptions.groups_of(&self.session));
         self.router
             .queues
             .flush_mailboxes_to_worker(self.session.worker());
@@ -304,19 +300,20 @@ impl ArrivingSession {
         dispatch.flush();
     }
 
-    /// Returns the message ID and `shared` flag that identify entries in the stored queue, for all messages imported
+    /// Returns the message ID and the group that identify entries in the stored queue, for all messages imported
     /// from the session's old node and for `collected`, which publishers have sent directly to this node.
-    fn stored_keys(&self, collected: &VecDeque<Delivery>) -> HashSet<(MessageId, bool)> {
+    fn stored_keys(
+        &self,
+        collected: &VecDeque<Delivery>,
+    ) -> HashSet<(MessageId, Option<NonZeroU32>)> {
         let imported = self
             .imported
             .iter()
             .filter_map(MovedEntry::delivery)
-            .map(|delivery| (delivery, false));
-        let collected = collected
-            .iter()
-            .map(|delivery| (delivery, delivery.group.is_some()));
+            .map(|delivery| (delivery, None));
+        let collected = collected.iter().map(|delivery| (delivery, delivery.group));
         let keys = imported.chain(collected);
-        keys.filter_map(|(delivery, is_shared)| Some((delivery.message.id()?, is_shared)))
+        keys.filter_map(|(delivery, group)| Some((delivery.message.id()?, group)))
             .collect()
     }
 
@@ -324,7 +321,7 @@ impl ArrivingSession {
     async fn replace_front_of_stored_queue(
         &self,
         front: Vec<QueueEntry>,
-        replaced: HashSet<(MessageId, bool)>,
+        replaced: HashSet<(MessageId, Option<NonZeroU32>)>,
     ) {
         if front.is_empty() && replaced.is_empty() {
             return;
@@ -336,7 +333,7 @@ impl ArrivingSession {
                 queue.retain(|entry| {
                     entry
                         .message
-                        .is_some_and(|id| !replaced.contains(&(id, entry.shared)))
+                        .is_some_and(|id| !replaced.contains(&(id, entry.group)))
                 });
                 for entry in front.iter().rev() {
                     queue.push_front(entry.clone());
@@ -376,7 +373,7 @@ fn queue_entry(entry: &MovedEntry) -> Option<QueueEntry> {
             state: DeliveryState::PubrecReceived(*id),
             qos: Qos::ExactlyOnce,
             retain: false,
-            shared: false,
+            group: None,
         }),
     }
 }

@@ -3,7 +3,7 @@
 //! From its creation, the copy collects new messages in its backlog. The parts are therefore sent from newest to oldest,
 //! and each part is written in front of the messages that the copy already has.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,14 +13,17 @@ use dunlin_journal::{Amount, Change, Page, ProgressChange, QueuePart, QueueSnaps
 use dunlin_session::Delivery;
 
 use super::moved_entry::deduplication_key;
-use crate::orphaned_backlogs::belongs_to_shared_subscriptions;
 use crate::ports::Urgency;
 use crate::router::Router;
 use crate::sessions::session::Session;
+use crate::subscriptions::delivery_group::group_of;
 use crate::subscriptions::groups::Group;
 
 /// Size at which a part is complete. Each becomes one file.
-const PART_BYTES: usize = 4 << 20;
+pub(super) const PART_BYTES: usize = 4 << 20;
+
+/// Maximum number of precopied pages in a part. They share one record of the log.
+const MAX_PRECOPIED_PAGES: usize = 512;
 
 /// Interval between attempts to read a file that is being written or repaired.
 const READ_INTERVAL: Duration = Duration::from_millis(20);
@@ -34,6 +37,8 @@ pub struct BacklogPart {
     /// Sequence numbers of the messages that were left out because they are damaged, newest first. Each leaves a gap in
     /// the offsets of a stream.
     pub damaged: Vec<u64>,
+    /// Numbers of the [precopied](crate::PrecopyReader) pages that directly follow `deliveries`, oldest first.
+    pub precopied: Vec<u64>,
 }
 
 /// Reads the messages that a backlog had at one moment, without removing them.
@@ -48,6 +53,8 @@ pub struct BacklogExport {
     supports_stream_offset_gaps: bool,
     /// Shared subscriptions whose messages are left out.
     skipped_groups: Vec<Arc<Group>>,
+    /// Pages that the other node already has, with their numbers there.
+    precopied: HashMap<Page, u64>,
     damaged: u64,
 }
 
@@ -65,12 +72,7 @@ impl BacklogExport {
     /// the session. For a declared queue or stream, the snapshot includes the messages in memory. Commit the store
     /// before reading the messages.
     pub async fn new(router: &Arc<Router>, session: &Arc<Session>) -> Self {
-        let mut unread = loop {
-            if let Some(snapshot) = router.store.snapshot_queue(session.id) {
-                break snapshot;
-            }
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        };
+        let mut unread = snapshot(router, session).await;
         if !session.owner().is_feed() {
             unread.parts.drain(..unread.backlog_start);
         }
@@ -82,6 +84,7 @@ impl BacklogExport {
             unread_end: end,
             supports_stream_offset_gaps: router.record_format().supports_stream_offset_gaps(),
             skipped_groups: Vec::new(),
+            precopied: HashMap::new(),
             damaged: 0,
         }
     }
@@ -90,6 +93,10 @@ impl BacklogExport {
     pub(super) fn without_groups(mut self, groups: Vec<Arc<Group>>) -> Self {
         self.skipped_groups = groups;
         self
+    }
+
+    pub(super) fn set_precopied(&mut self, pages: HashMap<Page, u64>) {
+        self.precopied = pages;
     }
 
     /// Returns the number of messages that were left out because they are damaged.
@@ -109,10 +116,16 @@ impl BacklogExport {
         let mut deliveries = Vec::new();
         let mut bytes = 0;
         let mut damaged = Vec::new();
-        while let Some(part) = self.unread.parts.pop_if(|_| bytes < PART_BYTES) {
+        let precopied = self.skip_precopied_pages();
+        let is_precopied = |part: &QueuePart| matches!(part, QueuePart::Page(page) if self.precopied.contains_key(page));
+        while let Some(part) = self
+            .unread
+            .parts
+            .pop_if(|part| bytes < PART_BYTES && !is_precopied(part))
+        {
             let content = match part {
                 QueuePart::Memory(delivery) => vec![delivery],
-                QueuePart::Page(page) => self.read(page).await?,
+                QueuePart::Page(page) => read_page(&self.router, page).await?,
             };
             for delivery in content.into_iter().rev() {
                 self.unread_end -= 1;
@@ -122,7 +135,7 @@ impl BacklogExport {
                 };
                 // Skipped messages count too, which limits the time for one part.
                 bytes += delivery.memory_bytes();
-                if !belongs_to_shared_subscriptions(&delivery, &self.skipped_groups) {
+                if group_of(&delivery, &self.skipped_groups).is_none() {
                     deliveries.push(delivery);
                 }
             }
@@ -144,19 +157,23 @@ impl BacklogExport {
             deliveries,
             first_offset,
             damaged,
+            precopied,
         }))
     }
 
-    async fn read(&self, page: Page) -> io::Result<Vec<Option<Delivery>>> {
-        loop {
-            let store = self.router.store.clone();
-            let page = page.clone();
-            let read = move || store.read_page(&page);
-            if let Some(messages) = self.router.read_files(read).await? {
-                return Ok(messages);
-            }
-            tokio::time::sleep(READ_INTERVAL).await;
+    /// Skips the newest unread pages as far as they were precopied. Returns their numbers, oldest first.
+    fn skip_precopied_pages(&mut self) -> Vec<u64> {
+        let mut numbers = Vec::new();
+        while numbers.len() < MAX_PRECOPIED_PAGES
+            && let Some(QueuePart::Page(page)) = self.unread.parts.last()
+            && let Some(&number) = self.precopied.get(page)
+        {
+            self.unread_end -= u64::from(page.messages);
+            self.unread.parts.pop();
+            numbers.push(number);
         }
+        numbers.reverse();
+        numbers
     }
 }
 
@@ -183,7 +200,7 @@ impl BacklogImport {
     }
 
     /// Writes a part of the backlog from the session's old node in front of the session's backlog on this node. Parts
-    /// must be passed from newest to oldest.
+    /// must be passed from newest to oldest, each after its [precopied pages](crate::PrecopyWriter::prepend).
     ///
     /// # Errors
     /// The disk budget is used up, or the record format can't express the gaps that damaged messages leave in the
@@ -206,6 +223,10 @@ impl BacklogImport {
         let is_collected = |id: &[u8]| self.collected.contains(id);
         part.deliveries
             .retain(|delivery| !deduplication_key(delivery).is_some_and(is_collected));
+        // The original keeps these messages if the move is cancelled, so the copy must not pass them on to other members.
+        for delivery in &mut part.deliveries {
+            delivery.group = None;
+        }
         if !part.deliveries.is_empty() {
             let sizes = part.deliveries.iter().map(Delivery::memory_bytes);
             let amount: Amount = sizes.map(Amount::one).sum();
@@ -243,6 +264,29 @@ impl BacklogImport {
         self.router
             .record(&[Change::Progressed { session, change }], Urgency::Later);
         Ok(())
+    }
+}
+
+/// Returns the places of the messages that a session has now.
+pub(super) async fn snapshot(router: &Router, session: &Session) -> QueueSnapshot {
+    loop {
+        if let Some(snapshot) = router.store.snapshot_queue(session.id) {
+            return snapshot;
+        }
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}
+
+/// Returns the messages of a page, with `None` for damaged ones. Waits while its file is being written or repaired.
+pub(super) async fn read_page(router: &Router, page: Page) -> io::Result<Vec<Option<Delivery>>> {
+    loop {
+        let store = router.store.clone();
+        let page = page.clone();
+        let read = move || store.read_page(&page);
+        if let Some(messages) = router.read_files(read).await? {
+            return Ok(messages);
+        }
+        tokio::time::sleep(READ_INTERVAL).await;
     }
 }
 

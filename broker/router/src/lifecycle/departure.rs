@@ -1,15 +1,16 @@
 //! A persistent session on its old node (the original), while it is copied to another node.
 //!
 //! The session delivers nothing meanwhile, but its queue still grows. It is therefore complete if the move is cancelled.
+//! It also stays in its shared subscriptions, because the other node can delete the copy at any time.
 
 use std::cell::RefCell;
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_journal::SessionRecord;
-use dunlin_session::{MessageId, Outbound};
-use dunlin_topic::SubscriptionBuf;
+use dunlin_journal::{Change, EntryKey, SessionRecord};
+use dunlin_session::{Delivery, MessageId, Outbound};
 
 use super::backlog_copy::BacklogExport;
 use super::moved_entry::MovedEntry;
@@ -19,9 +20,7 @@ use crate::router::Router;
 use crate::sessions::backlog_transfer::BacklogTransfer;
 use crate::sessions::detached::DetachedSession;
 use crate::sessions::session::Session;
-use crate::subscriptions::groups::Group;
-use crate::subscriptions::subscriber::SessionTarget;
-use crate::subscriptions::target::Target;
+use crate::subscriptions::delivery_group::group_of;
 
 /// Stored session that is held for a move. Must end with [`complete`](Self::complete) or [`cancel`](Self::cancel).
 pub struct DepartingSession {
@@ -36,14 +35,11 @@ pub struct DepartingSession {
     /// session has ended here and its backlog is registered as an `OrphanedBacklog`, whose shared subscription messages
     /// go to other members.
     _orphan_guard: OrphanedBacklogRegistration,
-    /// Shared subscriptions that the session has left for the time of the move.
-    left_groups: Vec<(SubscriptionBuf, Arc<Group>, SessionTarget)>,
-    /// Identities (encoded acceptance time, serial number and publisher) of the shared subscription messages that were
-    /// exported to the session's new node.
-    exported_shared: HashSet<Box<[u8]>>,
-    /// Number of stored queue entries, by message and QoS, whose `shared` flag (message of a shared subscription) was
-    /// cleared when they were exported to the session's new node. Used to restore the flags if the move is cancelled.
-    unmarked: HashMap<(Option<MessageId>, u8), usize>,
+    /// Messages of shared subscriptions that were exported to the session's new node.
+    exported_shared: HashSet<SharedMessageKey>,
+    /// Shared subscriptions that were cleared in stored queue entries when these were exported to the session's new node,
+    /// by message and QoS. Used to restore them if the move is cancelled.
+    unmarked: HashMap<(Option<MessageId>, u8), VecDeque<Option<NonZeroU32>>>,
 }
 
 impl DepartingSession {
@@ -85,7 +81,6 @@ impl DepartingSession {
             detached: None,
             inflight,
             transfer,
-            left_groups: Vec::new(),
             exported_shared: HashSet::new(),
             unmarked: HashMap::new(),
         }
@@ -106,50 +101,6 @@ impl DepartingSession {
         self.router.store.session(self.session.id)
     }
 
-    /// Removes the session from its shared subscriptions on this node, because each of their messages goes to only one
-    /// member, which must now be the session on its new node. The subscriptions aren't withdrawn from the other nodes,
-    /// so that these still have a route for the messages if both the old and the new node fail.
-    pub fn leave_groups(&mut self) {
-        let subscriptions = &self.router.subscriptions;
-        let shared: Vec<_> = self
-            .session
-            .subscriptions
-            .lock()
-            .shared()
-            .cloned()
-            .collect();
-        for subscription in shared {
-            let group = subscriptions.groups.find(subscription.as_str());
-            if let Some(group) = group
-                && let Some(member) = group.member(self.session.id)
-            {
-                let filter = subscription.as_subscription().filter;
-                subscriptions
-                    .groups
-                    .leave(subscription.as_str(), self.session.id, |group| {
-                        subscriptions.index.remove(filter, &group.key());
-                    });
-                self.left_groups.push((subscription, group, member));
-            }
-        }
-    }
-
-    /// Undoes [`leave_groups`](Self::leave_groups). If the move to the other node is completed after this call, the
-    /// shared subscription messages queued here in the meantime are passed to other members when this node deletes the
-    /// session.
-    pub fn rejoin_groups(&mut self) {
-        let subscriptions = &self.router.subscriptions;
-        for (subscription, group, member) in self.left_groups.drain(..) {
-            let filter = subscription.as_subscription().filter;
-            subscriptions.groups.reopen(&group, || {
-                subscriptions
-                    .index
-                    .insert(filter, Target::Group(group.clone()));
-            });
-            subscriptions.add_target(&subscription, member);
-        }
-    }
-
     /// Waits until the store moves no more messages from the session's backlog on disk into memory, so that an export
     /// misses none. With [`BacklogTransfer::InMemory`], the whole backlog is then in memory, and stays there if the
     /// move is cancelled. With [`BacklogTransfer::ByPages`], only a load that is already requested must finish.
@@ -165,11 +116,10 @@ impl DepartingSession {
     ///
     /// The reader skips the messages of the session's shared subscriptions, which this node passes to other members
     /// once, after the move. If both nodes had these messages, the node that deletes its session would pass them on a
-    /// second time, because the `shared` flag that causes this can't be cleared in a backlog file.
+    /// second time, because the group of an entry can't be cleared in a backlog file.
     pub async fn export_backlog(&self) -> BacklogExport {
-        let left = self.left_groups.iter().map(|(_, group, _)| group.clone());
         let export = BacklogExport::new(&self.router, &self.session).await;
-        export.without_groups(left.collect())
+        export.without_groups(self.router.subscriptions.groups_of(&self.session))
     }
 
     /// Returns the inflight messages and the queued ones in memory, oldest first. Call
@@ -184,53 +134,79 @@ impl DepartingSession {
             .map(|(id, delivery)| MovedEntry::Sent(id, delivery));
         let pending = self.session.queued().into_iter().map(MovedEntry::Pending);
         let entries: Vec<_> = sent.chain(pending).collect();
-        let shared = entries
-            .iter()
-            .filter_map(MovedEntry::delivery)
-            .filter(|delivery| delivery.group.is_some());
-        self.exported_shared = shared
-            .map(|delivery| delivery.message.provenance().into())
-            .collect();
+        let deliveries = entries.iter().filter_map(MovedEntry::delivery);
+        self.exported_shared = deliveries.filter_map(shared_message_key).collect();
         if !self.exported_shared.is_empty() {
-            // The session's new node gets the messages of shared subscriptions. Their `shared` flags are cleared here,
-            // so that this node doesn't also pass them to other members if it deletes the session after a crash.
-            // `unmarked` counts the cleared flags, so that `cancel` can restore them.
-            let unmarked = &mut self.unmarked;
-            let rewrite = self
-                .router
-                .store
-                .rewrite_session_queue(self.session.id, |queue| {
-                    for entry in queue.iter_mut().filter(|entry| entry.shared) {
-                        entry.shared = false;
-                        *unmarked
-                            .entry((entry.message, entry.qos as u8))
-                            .or_default() += 1;
-                    }
-                });
-            rewrite.await;
+            self.unmark_exported().await;
         }
         entries
     }
 
-    /// Completes the move: deletes the session on this node, because its new node has taken over.
-    pub fn complete(mut self, dispatch: &mut Dispatch) {
-        if self.transfer == BacklogTransfer::ByPages {
-            // The backlog still has messages for the shared subscriptions that the session left for the move. An ending
-            // session only passes messages to other members of subscriptions that it belongs to, so it joins them again
-            // first.
-            self.rejoin_groups();
+    /// Clears the shared subscriptions of the exported messages in the store, so that this node doesn't also pass them to
+    /// other members if it deletes the session after a crash.
+    async fn unmark_exported(&mut self) {
+        let mut exported = HashMap::<_, Vec<_>>::new();
+        for key in &self.exported_shared {
+            exported
+                .entry(key.message)
+                .or_default()
+                .push(Some(key.group));
         }
-        self.session
-            .take_matching(|delivery| self.exported_shared.contains(delivery.message.provenance()));
+        let unmarked = &mut self.unmarked;
+        let rewrite = self
+            .router
+            .store
+            .rewrite_session_queue(self.session.id, |queue| {
+                for entry in queue {
+                    let Some(groups) = exported.get(&entry.message) else {
+                        continue;
+                    };
+                    let is_exported = groups
+                        .iter()
+                        .any(|group| Delivery::may_be_same_group(*group, entry.group));
+                    let cleared = unmarked
+                        .entry((entry.message, entry.qos as u8))
+                        .or_default();
+                    cleared.push_back(entry.group.take_if(|_| is_exported));
+                }
+            });
+        rewrite.await;
+    }
+
+    /// Completes the move: deletes the session on this node, because its new node has taken over. Messages of shared
+    /// subscriptions that weren't exported go to other members, of which the moved session is one.
+    pub fn complete(self, dispatch: &mut Dispatch) {
+        self.session.take_matching(|delivery| {
+            shared_message_key(delivery).is_some_and(|key| self.exported_shared.contains(&key))
+        });
+        self.pass_on_to_other_nodes(dispatch);
         dispatch.end_copy(&self.session);
         dispatch.flush();
+    }
+
+    /// Passes the remaining messages of shared subscriptions to other nodes. An ending session would prefer the members on
+    /// this node, which may be part of the same move.
+    fn pass_on_to_other_nodes(&self, dispatch: &mut Dispatch) {
+        let groups = self.router.subscriptions.groups_of(&self.session);
+        if groups.is_empty() {
+            return;
+        }
+        let remaining = self
+            .session
+            .take_matching(|delivery| group_of(delivery, &groups).is_some());
+        let stored = remaining.iter().filter(|delivery| delivery.stored);
+        let removal = stored.map(|delivery| Change::Dequeued {
+            session: self.session.id,
+            entry: EntryKey::from_delivery(delivery),
+        });
+        let removal = removal.collect();
+        dispatch.redistribute_copy(remaining.into(), &groups, removal);
     }
 
     /// Cancels the move to another node, so that the session continues on this node. A connection that was paused for
     /// the move may read and write again afterwards.
     pub async fn cancel(mut self, dispatch: &RefCell<Dispatch>) {
         self.session.set_moving(None);
-        self.rejoin_groups();
         let router = &self.router;
         let unmarked = &mut self.unmarked;
         if !unmarked.is_empty() {
@@ -238,11 +214,11 @@ impl DepartingSession {
                 .store
                 .rewrite_session_queue(self.session.id, |queue| {
                     for entry in queue {
-                        if let Some(count @ 1..) =
-                            unmarked.get_mut(&(entry.message, entry.qos as u8))
+                        let groups = unmarked.get_mut(&(entry.message, entry.qos as u8));
+                        if let Some(group) = groups.and_then(VecDeque::pop_front)
+                            && entry.group.is_none()
                         {
-                            entry.shared = true;
-                            *count -= 1;
+                            entry.group = group;
                         }
                     }
                 });
@@ -254,4 +230,21 @@ impl DepartingSession {
             dispatch.flush();
         }
     }
+}
+
+/// Identity of a delivery for a shared subscription.
+#[derive(PartialEq, Eq, Hash)]
+struct SharedMessageKey {
+    group: NonZeroU32,
+    /// ID of the message, if the delivery is stored.
+    message: Option<MessageId>,
+    provenance: Box<[u8]>,
+}
+
+fn shared_message_key(delivery: &Delivery) -> Option<SharedMessageKey> {
+    Some(SharedMessageKey {
+        group: delivery.group?,
+        message: delivery.message.id().filter(|_| delivery.stored),
+        provenance: delivery.message.provenance().into(),
+    })
 }

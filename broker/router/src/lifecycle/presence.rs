@@ -15,6 +15,7 @@
 //! durable. A crash between two steps can therefore repeat a disconnect, but not lose it. The messages that rules
 //! derive are published within that time, too.
 
+use std::cell::RefCell;
 use std::iter::{once, repeat};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -26,7 +27,7 @@ use dunlin_topic::{Cursor, TopicFilter, TopicName};
 
 use crate::lifecycle::repeated_events::RepeatFilter;
 use crate::ports::{Commit, PendingAcks};
-use crate::presence::record::{NODE_DOWN, PresenceRecord};
+use crate::presence::record::{NODE_DOWN, PresenceRecord, SEQS_PER_MILLISECOND};
 use crate::presence::rules::EventRules;
 use crate::presence::topics;
 use crate::publication::Origin;
@@ -54,6 +55,33 @@ impl Presence<'_> {
         *self.0.presence.rules.lock() = Some(rules);
     }
 
+    /// Sets whether a session store on another node may have states of clients that this node lacks.
+    pub fn set_may_lack_states(&self, may_lack_states: bool) {
+        self.0.retained.set_may_lack_states(may_lack_states);
+    }
+
+    /// Returns whether [`Presence::publish_late_disconnects`] has events to publish.
+    pub fn has_late_disconnects(&self) -> bool {
+        !self.0.retained.late_disconnects(1).is_empty()
+    }
+
+    /// Publishes the disconnect events of connections that a later connection of their client didn't know, and waits
+    /// until the events are durable. No rules apply, because their results would be outdated.
+    pub async fn publish_late_disconnects(&self, dispatch: &RefCell<Dispatch>) {
+        const MAX_EVENTS_PER_STEP: usize = 256;
+        let router = self.0;
+        while self.has_late_disconnects() {
+            let events = router.retained.late_disconnects(MAX_EVENTS_PER_STEP);
+            let acks = dispatch.borrow_mut().publish_retained_events(&events);
+            for acks in acks {
+                acks.wait().await;
+            }
+            router.commit_now(router.last_recorded_log_position()).await;
+            router.retained.remove_late_disconnects(&events);
+            tokio::task::yield_now().await;
+        }
+    }
+
     /// Sets the time and sequence number in the record of a new connection, and saves a backup of the record on another
     /// node. Returns the confirmations that [`Dispatch::report_online`] must wait for.
     pub fn prepare_connect_record(
@@ -70,19 +98,13 @@ impl Presence<'_> {
             .map_or(now_ms, |previous| previous.timestamp_for_next_event(now_ms));
         record.ts = record.connected_at;
         record.connected = true;
-        let node_counts = self
-            .0
-            .cluster()
-            .map(|cluster| cluster.total_and_live_node_counts());
-        if node_counts.is_some_and(|(total, live)| live < total) {
-            record.previous_seq = Some(previous.as_ref().map_or(0, |previous| previous.seq));
-        }
+        record.previous_seq = self.0.retained.previous_seq(&session.client_id);
         // The current time is a lower bound for the sequence number, so that the numbers keep growing after the
         // client's retained state has expired. One number is skipped, because the previous connection's disconnect
         // event may still be published with it.
         record.seq = previous
             .map_or(0, |previous| previous.seq.saturating_add(2))
-            .max(record.ts.saturating_mul(1000));
+            .max(record.ts.saturating_mul(SEQS_PER_MILLISECOND));
         record.is_connect_pending = true;
         self.save(session, record)
     }
@@ -212,23 +234,19 @@ impl Dispatch {
         }
     }
 
-    /// Publishes late disconnect events for some connections that a later connection of their client didn't know,
-    /// because all nodes with their state were down. The states stay as they are, because they describe the later
-    /// connections. No rules apply, because their results would be outdated.
-    pub fn report_overlooked_connections(&mut self) {
-        const MAX_EVENTS_PER_CALL: usize = 256;
-        let router = self.router().clone();
-        let overlooked = router
-            .retained
-            .lock()
-            .take_overlooked_connections(MAX_EVENTS_PER_CALL);
-        for record in overlooked {
-            let record = record.ended(NODE_DOWN, router.system_ms());
+    /// Publishes the events that are the payloads of these messages. Returns the confirmations of other nodes.
+    fn publish_retained_events(&mut self, retained: &[Message]) -> Vec<Arc<PendingAcks>> {
+        let mut acks = Vec::new();
+        for record in retained
+            .iter()
+            .filter_map(|message| PresenceRecord::decode(message.payload()))
+        {
             let [event, _] = self.presence_messages(&record, SessionId::SERVER);
             self.publish_unless_repeated(&record, &[event]);
-            drop(self.take_pending_acks());
-            self.flush();
+            acks.extend(self.take_pending_acks());
         }
+        self.flush();
+        acks
     }
 
     /// Publishes the disconnect event for a presence record that was given to

@@ -113,7 +113,7 @@ impl DrainStep {
         dispatch: &mut Dispatch,
     ) -> Self {
         let router = dispatch.router().clone();
-        let groups = router.subscriptions.groups.by_identifier();
+        let groups = &router.subscriptions.groups;
         let fan_out = dispatch.fan_out();
         let mut step = DrainStep::default();
         let mut dropped = 0;
@@ -123,9 +123,13 @@ impl DrainStep {
                 dropped += 1;
                 return true;
             };
-            let local = groups.find(group, delivery.message.topic());
-            if fan_out.queue_stored_message_for_any_member(&router, group, local, &delivery.message)
-            {
+            let local = groups.find_by_identifier(group, delivery.message.topic());
+            if fan_out.queue_stored_message_for_any_member(
+                &router,
+                group,
+                local.as_ref(),
+                &delivery.message,
+            ) {
                 deadlines.remove(&group);
                 return true;
             }

@@ -55,6 +55,17 @@ impl<'r> RepeatFilter<'r> {
         event.reason.as_deref() == Some(NODE_DOWN)
             && !self.lock().has_seen_matching_connect_event(event)
             && self.subscribers_saw_client_offline(&event.client_id())
+            && !self.may_be_overlooked(event)
+    }
+
+    /// Returns whether the client's state is that of a later connection, which may not have known the event's connection.
+    fn may_be_overlooked(&self, event: &PresenceRecord) -> bool {
+        let topic = topics::state_topic(&event.client_id());
+        let state = TopicName::new(&topic)
+            .ok()
+            .and_then(|topic| self.router.retained_message(topic));
+        let state = state.and_then(|state| PresenceRecord::decode(state.payload()));
+        state.is_some_and(|state| state.may_have_overlooked(event))
     }
 
     fn subscribers_saw_client_offline(&self, client_id: &str) -> bool {

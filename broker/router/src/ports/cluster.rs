@@ -30,14 +30,25 @@ pub trait Cluster: Send + Sync + 'static {
 
     /// Announces a local subscription to the other nodes. The client may get SUBACK once all nodes have applied the
     /// announcements up to the returned barrier: from then on they forward matching messages to this node.
+    /// `client_id` is empty for an observer.
     fn subscribed(
         &self,
+        client_id: &str,
         subscription: &SubscriptionBuf,
         interest: LocalSubscriptionAnnouncement,
     ) -> Barrier;
 
     /// Withdraws a subscription that was announced with [`Cluster::subscribed`].
-    fn unsubscribed(&self, subscription: &SubscriptionBuf, is_persistent: bool);
+    fn unsubscribed(&self, client_id: &str, subscription: &SubscriptionBuf, is_persistent: bool);
+
+    /// Tells the other nodes whether this node has the session of a partition.
+    fn announce_partition(&self, client_id: &str, is_here: bool);
+
+    /// Returns the client IDs of the partitions on other nodes that begin with `prefix`.
+    fn remote_partitions(&self, prefix: &str) -> Vec<Arc<str>>;
+
+    /// Returns whether any node has a persistent session with this client ID, even if that node is down.
+    fn has_session(&self, client_id: &str) -> bool;
 
     /// Announces that a client's session has ended. `is_persistent` is set if the session would have survived a
     /// restart. The client has no other session on this node, except that a persistent session may have been replaced

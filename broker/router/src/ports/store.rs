@@ -1,11 +1,11 @@
 //! Interface to durable storage.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::task::Waker;
 
 use dunlin_journal::{
-    Amount, Arrivals, Change, EncodedDeliveries, Excerpt, FormatVersion, Page, Progress,
+    Amount, Arrivals, Change, EncodedDeliveries, Excerpt, FilePin, FormatVersion, Page, Progress,
     QueueEntry, QueueSnapshot, QueuedDelivery, SessionRecord, StreamName,
 };
 use dunlin_session::{Delivery, SessionId};
@@ -126,6 +126,20 @@ pub trait Store: Send + Sync + 'static {
     fn prepend(&self, _session: SessionId, _deliveries: Vec<Delivery>) -> Amount {
         Amount::default()
     }
+
+    /// Writes a file with one page for each list of messages, none of which may be empty. The file belongs to no backlog, and
+    /// stays until [`Store::adopt_files`] or a restart.
+    fn write_loose_pages(&self, _pages: Vec<Vec<Delivery>>) -> Vec<Page> {
+        Vec::new()
+    }
+
+    /// Lets the store delete files from [`Store::write_loose_pages`] once the guard is dropped and no backlog uses them.
+    fn adopt_files(&self, _files: BTreeSet<u64>) -> FilePin {
+        FilePin::default()
+    }
+
+    /// Puts pages of [adopted files](Store::adopt_files) in front of a backlog, like [`Store::prepend`].
+    fn prepend_pages(&self, _session: SessionId, _pages: &[Page]) {}
 
     /// Returns the bytes by which backlogs can grow before the disk budget is used up.
     fn remaining_backlog_budget_bytes(&self) -> u64 {

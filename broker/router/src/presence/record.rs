@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 /// Reason of a disconnect that the connection's own process could not report.
 pub(crate) const NODE_DOWN: &str = "node_down";
 
+/// Factor from the time of a connect, in milliseconds, to the lowest `seq` that it can have.
+pub(crate) const SEQS_PER_MILLISECOND: u64 = 1000;
+
 /// Description of one connection. The fields up to `ts` match the payload of EMQX's connect and disconnect events.
 /// Times are milliseconds since 1970.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,8 +37,7 @@ pub struct PresenceRecord {
     /// Sequence number that grows with each event of the client ID. A disconnect has the number of its connect plus
     /// one.
     pub seq: u64,
-    /// `seq` of the client's last state that the node of this connection knew, or 0. Only set if another node was down
-    /// at the connect, because that node may have a later state.
+    /// Only set if the node of this connection may have lacked states of the client. It knew all states up to this `seq`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub previous_seq: Option<u64>,
     pub node: String,
@@ -64,9 +66,18 @@ impl PresenceRecord {
             return None;
         }
         let earlier = Self::decode(earlier).filter(|earlier| earlier.connected)?;
-        let later = Self::decode(later)?.to_connect_record();
-        let is_overlooked = later.previous_seq? < earlier.seq && earlier.seq < later.seq;
+        let is_overlooked = Self::decode(later)?.may_have_overlooked(&earlier);
         is_overlooked.then_some(earlier)
+    }
+
+    /// Returns whether this connection may have begun without knowing of an earlier one.
+    pub(crate) fn may_have_overlooked(&self, earlier: &Self) -> bool {
+        let earlier = earlier.connect_seq();
+        self.previous_seq.is_some_and(|known| known < earlier) && earlier < self.connect_seq()
+    }
+
+    fn connect_seq(&self) -> u64 {
+        self.seq.saturating_sub(u64::from(!self.connected))
     }
 
     /// Returns the client ID under which the broker knows the client.
@@ -84,7 +95,7 @@ impl PresenceRecord {
             reason: None,
             ts: self.connected_at,
             connected: true,
-            seq: self.seq.saturating_sub(u64::from(!self.connected)),
+            seq: self.connect_seq(),
             is_connect_pending: false,
             ..self.clone()
         }

@@ -9,6 +9,7 @@ use dunlin_topic::tenant;
 pub const STATE_FILTERS: [&str; 2] = ["$SYS/clients/+/state", "$tenant/+/clients/+/state"];
 const EVENT_TOPIC_PREFIX: &str = "$SYS/brokers/";
 const STATE_TOPIC_PREFIX: &str = "$SYS/clients/";
+const LATE_DISCONNECT_SUFFIX: &str = "/late";
 /// Maximum bytes of a client ID in a topic. A checksum stands for the rest of a longer one.
 const MAX_ID_BYTES: usize = 1024;
 
@@ -28,6 +29,17 @@ pub fn event_topic(node: &str, client_id: &str, is_connected: bool) -> String {
 
 pub fn state_topic(client_id: &str) -> String {
     client_topic(client_id, |id| format!("{STATE_TOPIC_PREFIX}{id}/state"))
+}
+
+/// Returns the topic on which the disconnect event with this `seq` is retained until it is published.
+pub fn late_disconnect_topic(client_id: &str, seq: u64) -> String {
+    client_topic(client_id, |id| {
+        format!("{STATE_TOPIC_PREFIX}{id}/{seq}{LATE_DISCONNECT_SUFFIX}")
+    })
+}
+
+pub fn is_late_disconnect(topic: &str) -> bool {
+    topic.ends_with(LATE_DISCONNECT_SUFFIX) && is_state(topic)
 }
 
 pub fn is_state(topic: &str) -> bool {

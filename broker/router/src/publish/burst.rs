@@ -75,7 +75,7 @@ pub(super) fn is_possible(router: &Router, plan: &Plan<'_>) -> bool {
                     target.flags.needs_access_check(),
                 )
         }
-        Target::Group(_) | Target::Observer(_) => false,
+        Target::Partition(_) | Target::Group(_) | Target::Observer(_) => false,
     };
     !plan.is_sliced
         && plan.remote.is_none()

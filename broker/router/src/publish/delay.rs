@@ -86,6 +86,7 @@ impl FanOut {
     ) -> Option<NotAdmitted> {
         let may_be_full = |target: &Target| match target {
             Target::Session(target) => target.session.is_congested(),
+            Target::Partition(target) => target.subscriber.session.is_congested(),
             Target::Group(group) => group.may_be_full(),
             Target::Observer(_) => false,
         };

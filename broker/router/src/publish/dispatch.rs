@@ -20,6 +20,7 @@ use super::slices::SliceOutcome;
 use crate::acceptance::ProvenanceGenerator;
 use crate::ports::{Commit, OfflineDestination, PendingAcks};
 use crate::publication::{Origin, Publication, Published, Sender};
+use crate::publish::keyless::prefer_local_partition;
 use crate::queues::overflow::QueueFillLevel;
 use crate::retained::scan::{ScanOutcome, ScanTurn};
 use crate::retained::values::is_local_sys_message;
@@ -152,6 +153,10 @@ impl Dispatch {
             let expiry = &router.settings().message_expiry;
             if expiry.is_set() && !is_local_sys_message(&parts) {
                 parts.expires = expiry.expiry_time_for(&parts, acceptor.cached_wall_time());
+            }
+            if router.subscriptions.partitions.may_have_keyless() {
+                let matches = router.subscriptions.index.lookup(publication.topic, cache);
+                prefer_local_partition(router, matches, acceptor);
             }
             parts.provenance = acceptor.encode_next_provenance(sender.client_id, sender.user_name);
         } else if let Origin::Node { .. } = publication.origin {
@@ -446,7 +451,7 @@ impl Dispatch {
         &mut self,
         deliveries: Vec<Delivery>,
         left_groups: &[Arc<Group>],
-        removal: Change<'static>,
+        removal: Vec<Change<'static>>,
     ) {
         let router = &self.router;
         self.fan_out

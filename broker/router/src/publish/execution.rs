@@ -48,7 +48,7 @@ impl FanOut {
         published.is_retained = plan.retained.changes_retained_message();
         let change = if published.is_retained {
             self.plugin_time.set_thread_holds_shared_lock(true);
-            router.retained.lock().set(plan.topic, message)
+            router.retained.set(plan.topic, message)
         } else {
             RetainedChange::Untouched
         };

@@ -177,7 +177,8 @@ impl MemberChoice<'_> {
     #[inline(always)]
     fn check(&mut self, member: &SessionTarget) -> Option<(ReadDecision, Delivery)> {
         let options = DeliveryOptions::new(member, self.message.into())?;
-        let mut delivery = options.into_delivery(self.message.clone(), Some(self.group.number()));
+        let mut delivery =
+            options.into_delivery(self.message.clone(), Some(self.group.identifier()));
         let decision = if access::needs_read_permission_check(&member.session, delivery.unchecked) {
             access::check(&member.session, &mut delivery, self.plugin_time)
         } else {

@@ -8,6 +8,7 @@ use dunlin_session::MessageParts;
 use dunlin_topic::{MatchCache, Matches, Target as _, TopicName};
 
 use super::delivery_options::{DeliveryOptions, MessageFlags};
+use crate::partitions::PartitionCache;
 use crate::ports::recipients::Recipients;
 use crate::ports::{Forwarder, LocalMembers, PlanRequest, RemotePlan};
 use crate::publication::Origin;
@@ -21,7 +22,7 @@ use crate::subscriptions::groups::Group;
 use crate::subscriptions::observer::Observer;
 use crate::subscriptions::replaced::ReplacedGroups;
 use crate::subscriptions::strategy::ShareStrategy;
-use crate::subscriptions::target::Target;
+use crate::subscriptions::target::{PartitionTarget, Target};
 
 /// Decision about one message: which sessions on this node get it, which other nodes get it now or later, and what is
 /// retained.
@@ -233,6 +234,7 @@ impl<'m> Plan<'m> {
         self.matches.unlisted > 0
             || self.matches.iter().any(|target| match target {
                 Target::Session(target) => target.session.is_stored(),
+                Target::Partition(target) => target.subscriber.session.is_stored(),
                 Target::Group(group) => group.is_stored(),
                 Target::Observer(_) => false,
             })
@@ -242,7 +244,7 @@ impl<'m> Plan<'m> {
     fn groups(&self) -> impl Iterator<Item = &'m Arc<Group>> {
         self.matches.iter().filter_map(|target| match target {
             Target::Group(group) => Some(group),
-            Target::Session(_) | Target::Observer(_) => None,
+            Target::Session(_) | Target::Partition(_) | Target::Observer(_) => None,
         })
     }
 
@@ -279,8 +281,10 @@ impl<'m> Plan<'m> {
         if self.matches.has_duplicates {
             return self.for_each_recipient_deduplicated(exact, wildcard, message, visit);
         }
+        let partitions = PartitionCache::default();
         for target in exact.iter().chain(wildcard) {
             let local = match target {
+                Target::Partition(target) => self.partition_delivery(target, &partitions),
                 Target::Session(target) => {
                     self.session_delivery(&target.session, || DeliveryOptions::new(target, message))
                 }
@@ -304,14 +308,18 @@ impl<'m> Plan<'m> {
         let mut all: Vec<&Target> = exact.iter().chain(wildcard).collect();
         all.sort_by_key(|target| target.key());
         for targets_of_session in all.chunk_by(|one, other| one.key() == other.key()) {
+            let merged = || {
+                let subscribers = targets_of_session
+                    .iter()
+                    .filter_map(|target| target.subscriber());
+                DeliveryOptions::merge(subscribers, message)
+            };
             let local = match targets_of_session[0] {
-                Target::Session(first) => self.session_delivery(&first.session, || {
-                    let targets = targets_of_session.iter().filter_map(|target| match target {
-                        Target::Session(target) => Some(target),
-                        Target::Group(_) | Target::Observer(_) => None,
-                    });
-                    DeliveryOptions::merge(targets, message)
-                }),
+                Target::Session(first) => self.session_delivery(&first.session, merged),
+                Target::Partition(first) if first.partition.accepts(self.message) => {
+                    self.session_delivery(&first.subscriber.session, merged)
+                }
+                Target::Partition(_) => None,
                 Target::Group(group) => self.group_delivery(group),
                 Target::Observer(observer) => self.observer_delivery(observer),
             };
@@ -347,6 +355,20 @@ impl<'m> Plan<'m> {
         let options =
             options().filter(|options| !may_be_duplicate || options.qos != Qos::AtMostOnce);
         Some(LocalDelivery::Session(session, options))
+    }
+
+    /// Returns the delivery to a partition, or `None` if the message belongs to another one.
+    #[inline(never)]
+    fn partition_delivery(
+        &self,
+        target: &'m PartitionTarget,
+        cache: &PartitionCache<'m>,
+    ) -> Option<LocalDelivery<'m>> {
+        if !cache.accepts(&target.partition, self.message) {
+            return None;
+        }
+        let options = || DeliveryOptions::new(&target.subscriber, self.message.into());
+        self.session_delivery(&target.subscriber.session, options)
     }
 
     /// Returns the delivery to a member of a shared subscription on this node, or `None` if no member here gets the

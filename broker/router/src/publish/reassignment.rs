@@ -20,6 +20,7 @@ use crate::router::Router;
 use crate::sessions::access::SessionAccess;
 use crate::sessions::session::Session;
 use crate::stored_originals::SharedMessageOnDisk;
+use crate::subscriptions::delivery_group::{group_of, possible_groups};
 use crate::subscriptions::groups::Group;
 use crate::subscriptions::subscriber::SessionTarget;
 
@@ -35,9 +36,10 @@ impl FanOut {
         if let Some(permissions) = SessionAccess::of(session) {
             permissions.clear_cache();
         }
-        let group = delivery
-            .group
-            .and_then(|number| router.subscriptions.groups.get(number));
+        let group = local_group_of(router, delivery).or_else(|| {
+            let groups = router.subscriptions.groups_of(session);
+            possible_groups(delivery, &groups).next().cloned()
+        });
         let location = MessageLocation::of(router, delivery);
         if let Some(group) = group {
             let message = &delivery.message;
@@ -94,12 +96,11 @@ impl FanOut {
         router: &Router,
         deliveries: Vec<Delivery>,
         left_groups: &[Arc<Group>],
-        removal: Change<'static>,
+        removal: Vec<Change<'static>>,
     ) {
         let mut for_local_members = Vec::new();
         for delivery in deliveries {
-            let mut groups = left_groups.iter();
-            let Some(group) = groups.find(|group| delivery.group == Some(group.number())) else {
+            let Some(group) = group_of(&delivery, left_groups) else {
                 continue;
             };
             if has_remote_member(router, group) {
@@ -110,7 +111,7 @@ impl FanOut {
                 for_local_members.push(delivery);
             }
         }
-        self.redistribute(router, for_local_members, left_groups, vec![removal]);
+        self.redistribute(router, for_local_members, left_groups, removal);
     }
 
     /// Moves a delivery from its current member to `member`, or to a member on another node if that is `None`. Returns
@@ -224,16 +225,12 @@ impl FanOut {
     ) -> Vec<Change<'static>> {
         let mut dropped = 0;
         let is_from_node = self.is_for_peers;
-        let find = |number| {
-            let find_left = || left_groups.iter().find(|group| group.number() == number);
-            let known = router.subscriptions.groups.get(number);
-            known.or_else(|| find_left().cloned())
-        };
         let mut removals = Vec::new();
         let mut unplaced = Vec::new();
         for delivery in deliveries {
             let message = &delivery.message;
-            let group = delivery.group.and_then(find);
+            let find_left = || possible_groups(&delivery, left_groups).next().cloned();
+            let group = local_group_of(router, &delivery).or_else(find_left);
             if let Some(original) = router.originals.take_original_of(&delivery) {
                 let is_finished = match &group {
                     Some(group) if !has_members(router, group) => {
@@ -266,7 +263,11 @@ impl FanOut {
                     dropped += 1;
                 }
             } else {
-                dropped += 1;
+                // The last local member may have left just after it was chosen for the message.
+                let is_queued = delivery.group.is_some_and(|identifier| {
+                    self.queue_for_remote_member(router, identifier, message, false)
+                });
+                dropped += u64::from(!is_queued);
             }
             self.remember_message_of_new_entries(message);
         }
@@ -369,4 +370,10 @@ impl FanOut {
         }
         self.enqueue_stored_deliveries(router);
     }
+}
+
+/// Returns the shared subscription of a delivery, if it has members on this node.
+fn local_group_of(router: &Router, delivery: &Delivery) -> Option<Arc<Group>> {
+    let groups = &router.subscriptions.groups;
+    groups.find_by_identifier(delivery.group?, delivery.message.topic())
 }

@@ -10,6 +10,7 @@ use dunlin_topic::TopicName;
 use super::store::Retained;
 use super::values::{is_retained_durably, order_key};
 use crate::ports::Urgency;
+use crate::presence::topics;
 
 /// Differences between the retained messages of this node and a page from another node.
 pub struct MergedRetained {
@@ -27,7 +28,7 @@ impl Retained {
         let retained = self.lock();
         let all = retained.between(topic_name(after), None);
         let mut size = 0;
-        all.filter(|message| is_retained_durably(message))
+        all.filter(|message| is_synchronized(message))
             .take_while(|message| {
                 let is_first = size == 0;
                 size += message.memory_bytes();
@@ -49,7 +50,7 @@ impl Retained {
         let remote: HashMap<_, _> = remote.collect();
         let is_newer = |local: &&Message| {
             let counterpart = remote.get(local.topic());
-            is_retained_durably(local)
+            is_synchronized(local)
                 && counterpart.is_none_or(|remote| order_key(remote) < order_key(local))
         };
         let retained = self.lock();
@@ -69,6 +70,7 @@ impl Retained {
             let Some(topic) = topic_name(message.topic()) else {
                 continue;
             };
+            self.retain_late_disconnect(&mut retained, topic, message);
             let change = retained.set_without_delivery(topic, message);
             if change != RetainedChange::Untouched {
                 newer.push(message.clone());
@@ -102,6 +104,11 @@ impl Retained {
         self.record_cleared(&purged);
         more
     }
+}
+
+/// Returns whether all nodes should have a retained message.
+fn is_synchronized(message: &Message) -> bool {
+    is_retained_durably(message) && !topics::is_late_disconnect(message.topic())
 }
 
 fn topic_name(topic: &str) -> Option<TopicName<'_>> {

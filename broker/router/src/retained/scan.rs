@@ -14,6 +14,7 @@ use dunlin_time::WallTime;
 use dunlin_topic::{Cursor, TopicName};
 
 use super::store::Retained;
+use crate::partitions::Partition;
 use crate::ports::{PluginTime, Urgency};
 use crate::queues::backlogs::QueueMemory;
 use crate::queues::capacity::Capacity;
@@ -120,10 +121,14 @@ impl Retained {
             .scan_for_subscriber(filter, scan.from.as_ref(), names);
         scan.from = step.next;
         let matched = step.matches.len();
+        let partition = Partition::from_client_id(&session.client_id);
         for (_, message) in step.matches {
             let is_expired = message.expires().is_some_and(|at| at <= turn.wall);
             let is_own = scan.flags.no_local() && is_published_by(&message, session);
-            if is_expired || is_own {
+            let is_for_other_partition = partition
+                .as_ref()
+                .is_some_and(|partition| !partition.accepts(&message.parts()));
+            if is_expired || is_own || is_for_other_partition {
                 continue;
             }
             if queue_room_for_retained_messages(session, limits) == 0

@@ -17,9 +17,9 @@ use dunlin_session::{Message, MessageParts, SessionId};
 use dunlin_time::{Clock, WallTime};
 use dunlin_topic::{Cursor, NameTree, ScanPage, TopicFilter, TopicName};
 
+use super::client_states::ClientStates;
 use super::limits::RetainedLimit;
 use super::withholding::{RetainedEntry, RetainedVisibilityFilter, WithholdCheck};
-use crate::presence::record::PresenceRecord;
 use crate::presence::topics;
 use crate::settings::RetainedLimits;
 use crate::tenants::{TenantAccount, Tenants};
@@ -28,11 +28,11 @@ use crate::tenants::{TenantAccount, Tenants};
 pub(crate) const MAX_TOPICS_PER_LOCK: usize = 1000;
 
 /// Number of different stamps that retained messages can get within a millisecond.
-const RETAINED_VERSION_STAMPS_PER_MILLISECOND: u64 = 1 << 10;
+pub(super) const RETAINED_VERSION_STAMPS_PER_MILLISECOND: u64 = 1 << 10;
 
 pub(crate) struct RetainedMessages {
     limits: RetainedLimits,
-    clock: Clock,
+    pub(super) clock: Clock,
     /// Retained messages, and in a cluster also tombstones.
     values: NameTree<RetainedEntry>,
     /// Memory use of `values` in bytes.
@@ -49,15 +49,7 @@ pub(crate) struct RetainedMessages {
     /// All nodes have the same retained messages up to this stamp. `None` outside a cluster.
     synchronized_until: Option<u64>,
     withholding: RetainedVisibilityFilter,
-    /// Number and bytes of the retained presence states of clients. The limits apply to the states separately, so that
-    /// they don't take the space of other retained messages.
-    states: (usize, usize),
-    /// State topics of clients whose "offline" state was [set without delivery](Self::set_without_delivery), so that
-    /// the subscribers on this node have not received it. A subset of `values`.
-    unannounced: BTreeSet<Box<str>>,
-    /// Connections whose "online" state was replaced by that of a connection which didn't know of them, and whose
-    /// disconnect events must still be published. At most `limits.messages`.
-    overlooked_connections: Vec<PresenceRecord>,
+    pub(super) states: ClientStates,
     /// Topics of tenants' expired retained messages, which no longer count towards a quota. A subset of `values`. An
     /// expired message is only removed once it is replicated to all nodes, because a node with an older message for the
     /// topic would otherwise bring that one back.
@@ -81,9 +73,7 @@ impl RetainedMessages {
             newest: 0,
             synchronized_until: None,
             withholding: RetainedVisibilityFilter::default(),
-            states: (0, 0),
-            unannounced: BTreeSet::new(),
-            overlooked_connections: Vec::new(),
+            states: ClientStates::default(),
             uncharged: BTreeSet::new(),
             downtime: (0, Duration::ZERO),
             tenants,
@@ -139,7 +129,8 @@ impl RetainedMessages {
         if message.payload.is_empty() || is_local_sys_message(message) {
             return Ok(());
         }
-        let (count, used_bytes) = self.states;
+        let count = self.states.count;
+        let used_bytes = self.states.bytes;
         if topics::is_state(message.topic) {
             // Retained presence messages (a client is online or offline) are counted separately. Only "offline"
             // messages, which have an expiry, can be refused: the number of "online" messages is already bounded by the
@@ -246,15 +237,6 @@ impl RetainedMessages {
         let entry = self.withholding.new_visible_entry(message.clone());
         if let Some(earlier) = self.values.insert(topic, entry) {
             self.subtract(topic, &earlier.message);
-            if topics::is_state(topic.as_str())
-                && self.overlooked_connections.len() < self.limits.messages
-            {
-                let overlooked = PresenceRecord::overlooked_connection(
-                    earlier.message.payload(),
-                    message.payload(),
-                );
-                self.overlooked_connections.extend(overlooked);
-            }
         }
         if is_tombstone {
             self.tombstones.insert(tombstone_entry(message));
@@ -262,11 +244,7 @@ impl RetainedMessages {
             self.system_count += 1;
             self.own_count += usize::from(is_local_sys_message(&message.parts()));
             if topics::is_state(topic.as_str()) {
-                self.states = (self.states.0 + 1, self.states.1 + message.memory_bytes());
-                if let Some(account) = self.tenants.owner_of(topic.as_str()) {
-                    account.states.add(1);
-                    account.state_bytes.add(message.memory_bytes() as u64);
-                }
+                self.states.add(message, &self.tenants);
             } else if let Some(account) = self.tenants.owner_of(topic.as_str()) {
                 account.retained_messages.add(1);
                 account.retained_bytes.add(message.memory_bytes() as u64);
@@ -291,7 +269,7 @@ impl RetainedMessages {
             && message.expires().is_some()
             && !message.payload().is_empty()
         {
-            self.unannounced.insert(topic.as_str().into());
+            self.states.unannounced.insert(topic.as_str().into());
         }
         change
     }
@@ -301,16 +279,10 @@ impl RetainedMessages {
     pub fn subscribers_saw_client_online(&self, topic: TopicName<'_>) -> bool {
         self.get(topic)
             .is_some_and(|state| state.expires().is_none())
-            || self.unannounced.contains(topic.as_str())
+            || self.states.unannounced.contains(topic.as_str())
     }
 
-    /// Removes and returns up to `limit` connections that a later connection of their client has overlooked.
-    pub fn take_overlooked_connections(&mut self, limit: usize) -> Vec<PresenceRecord> {
-        let kept = self.overlooked_connections.len().saturating_sub(limit);
-        self.overlooked_connections.split_off(kept)
-    }
-
-    fn remove(&mut self, topic: TopicName<'_>) -> bool {
+    pub(super) fn remove(&mut self, topic: TopicName<'_>) -> bool {
         let Some(removed) = self.values.remove(topic) else {
             return false;
         };
@@ -331,12 +303,7 @@ impl RetainedMessages {
             self.system_count -= 1;
             self.own_count -= usize::from(is_local_sys_message(&message.parts()));
             if topics::is_state(topic.as_str()) {
-                self.states = (self.states.0 - 1, self.states.1 - message.memory_bytes());
-                self.unannounced.remove(topic.as_str());
-                if let Some(account) = self.tenants.owner_of(topic.as_str()) {
-                    account.states.subtract(1);
-                    account.state_bytes.subtract(message.memory_bytes() as u64);
-                }
+                self.states.remove(message, &self.tenants);
             } else if let Some(account) = self.tenants.owner_of(topic.as_str()) {
                 let (count, bytes) = if self.uncharged.remove(topic.as_str()) {
                     (&account.expired_messages, &account.expired_bytes)
@@ -367,7 +334,7 @@ impl RetainedMessages {
     }
 
     /// Returns the retained message or tombstone of a topic.
-    fn find(&self, topic: TopicName<'_>) -> Option<&Message> {
+    pub(super) fn find(&self, topic: TopicName<'_>) -> Option<&Message> {
         self.values.get(topic).map(|entry| &entry.message)
     }
 
@@ -403,14 +370,15 @@ impl RetainedMessages {
         limit: usize,
     ) -> ScanPage<Message> {
         messages_of(self.values.scan(filter, from, limit), |copy| {
-            !self
-                .withholding
-                .is_hidden_from_new_subscribers(copy, |verdict| {
-                    let topic = TopicName::new_bounded(copy.message.topic(), usize::MAX);
-                    if let Some(entry) = topic.ok().and_then(|topic| self.values.get(topic)) {
-                        entry.verdict.set(verdict);
-                    }
-                })
+            !topics::is_late_disconnect(copy.message.topic())
+                && !self
+                    .withholding
+                    .is_hidden_from_new_subscribers(copy, |verdict| {
+                        let topic = TopicName::new_bounded(copy.message.topic(), usize::MAX);
+                        if let Some(entry) = topic.ok().and_then(|topic| self.values.get(topic)) {
+                            entry.verdict.set(verdict);
+                        }
+                    })
         })
     }
 

@@ -47,15 +47,4 @@ impl Session {
     pub fn has_shared_subscriptions(&self) -> bool {
         self.subscriptions.lock().shared().next().is_some()
     }
-
-    /// Returns whether a topic can match two of the session's shared subscriptions.
-    pub fn has_overlapping_shared_subscriptions(&self) -> bool {
-        let subscriptions = self.subscriptions.lock();
-        let shared = subscriptions.shared();
-        let filters = Vec::from_iter(shared.map(|shared| shared.as_subscription().filter));
-        (0..filters.len()).any(|at| {
-            let mut earlier = filters[..at].iter();
-            earlier.any(|other| other.overlaps(filters[at]))
-        })
-    }
 }

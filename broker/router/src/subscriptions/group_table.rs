@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use dunlin_session::SessionId;
-use dunlin_topic::{Subscription, TopicName};
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
@@ -16,7 +15,7 @@ use super::subscriber::SessionTarget;
 use super::uneven::GroupsToRebalance;
 use crate::ports::LocalMembers;
 
-/// All shared subscriptions with members on this node, by text and by number.
+/// All shared subscriptions with members on this node, by text, number and identifier.
 pub(crate) struct Groups {
     next_unique_id: AtomicU32,
     // Locked to look up, join or leave a shared subscription.
@@ -29,6 +28,8 @@ pub(crate) struct Groups {
 struct GroupTables {
     by_subscription: HashMap<Box<str>, Arc<Group>, RandomState>,
     by_number: HashMap<NonZeroU32, Arc<Group>, RandomState>,
+    /// Subscriptions with different filters can have the same identifier.
+    by_identifier: HashMap<NonZeroU32, Vec<Arc<Group>>, RandomState>,
 }
 
 impl Groups {
@@ -57,14 +58,14 @@ impl Groups {
         all
     }
 
-    /// Returns all shared subscriptions by their identifiers. Subscriptions with different filters can have the same
-    /// identifier.
-    pub(crate) fn by_identifier(&self) -> GroupsByIdentifier {
-        let mut groups = GroupsByIdentifier::default();
-        for group in self.all() {
-            groups.0.entry(group.identifier()).or_default().push(group);
-        }
-        groups
+    /// Returns the shared subscription with this identifier whose filter matches the topic.
+    pub fn find_by_identifier(&self, identifier: NonZeroU32, topic: &str) -> Option<Arc<Group>> {
+        let groups = self.groups.lock();
+        let candidates = groups.by_identifier.get(&identifier)?;
+        candidates
+            .iter()
+            .find(|group| group.matches(topic))
+            .cloned()
     }
 
     /// Adds or replaces a member of the shared subscription `$share/name/filter`. Calls `on_first` under the lock if
@@ -92,10 +93,7 @@ impl Groups {
             self.uneven.clone(),
         ));
         group.insert(target);
-        groups
-            .by_subscription
-            .insert(subscription.into(), group.clone());
-        groups.by_number.insert(group.number(), group.clone());
+        groups.insert(&group);
         on_first(&group);
     }
 
@@ -107,45 +105,34 @@ impl Groups {
         };
         group.remove(session);
         if group.availability() == LocalMembers::None {
-            groups.by_subscription.remove(subscription);
-            groups.by_number.remove(&group.number());
+            groups.remove(&group);
             on_last(&group);
         }
     }
 
-    /// Puts a shared subscription back into the table after its last member has left, and calls `on_first` under the
-    /// lock. Does nothing if the subscription was created again meanwhile. The subscription keeps its number, because
-    /// queued deliveries refer to it. It has no members yet, so call [`Groups::join`] next.
-    pub fn reopen(&self, group: &Arc<Group>, on_first: impl FnOnce()) {
-        let mut groups = self.groups.lock();
-        if !groups.by_subscription.contains_key(group.subscription()) {
-            groups
-                .by_subscription
-                .insert(group.subscription().into(), group.clone());
-            groups.by_number.insert(group.number(), group.clone());
-            group.clear_rebalancing_request();
-            on_first();
-        }
-    }
-
-    /// Returns the shared subscription with this node-local ID ([`Group::number`], as found in `Delivery::group`), or
-    /// `None` if its last member has left.
+    /// Returns the shared subscription with this [`Group::number`], or `None` if its last member has left.
     pub fn get(&self, number: NonZeroU32) -> Option<Arc<Group>> {
         self.groups.lock().by_number.get(&number).cloned()
     }
 }
 
-/// The shared subscriptions of this node at one moment.
-#[derive(Default)]
-pub(crate) struct GroupsByIdentifier(HashMap<NonZeroU32, Vec<Arc<Group>>, RandomState>);
+impl GroupTables {
+    fn insert(&mut self, group: &Arc<Group>) {
+        self.by_subscription
+            .insert(group.subscription().into(), group.clone());
+        self.by_number.insert(group.number(), group.clone());
+        let candidates = self.by_identifier.entry(group.identifier()).or_default();
+        candidates.push(group.clone());
+    }
 
-impl GroupsByIdentifier {
-    /// Returns the shared subscription with this identifier whose filter matches the topic.
-    pub(crate) fn find(&self, identifier: NonZeroU32, topic: &str) -> Option<&Arc<Group>> {
-        let topic = TopicName::new_bounded(topic, usize::MAX).ok()?;
-        self.0.get(&identifier)?.iter().find(|group| {
-            let subscription = Subscription::new_bounded(group.subscription(), usize::MAX);
-            subscription.is_ok_and(|subscription| subscription.filter.matches(topic))
-        })
+    fn remove(&mut self, group: &Arc<Group>) {
+        self.by_subscription.remove(group.subscription());
+        self.by_number.remove(&group.number());
+        if let Some(candidates) = self.by_identifier.get_mut(&group.identifier()) {
+            candidates.retain(|other| !Arc::ptr_eq(other, group));
+            if candidates.is_empty() {
+                self.by_identifier.remove(&group.identifier());
+            }
+        }
     }
 }

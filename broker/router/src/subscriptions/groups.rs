@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use dunlin_session::{Message, MessageParts, SessionId};
+use dunlin_topic::{Subscription, TopicName};
 use parking_lot::Mutex;
 
 use super::strategy::{ShareKey, ShareStrategy};
@@ -21,6 +22,7 @@ pub(crate) const FIRST_GROUP_KEY: u64 = 1 << 63;
 /// Shared subscription: the sessions that subscribed to one filter with one share name.
 pub struct Group {
     number: NonZeroU32,
+    identifier: NonZeroU32,
     subscription: Box<str>,
     // Locked to add, remove and choose members, and when a member connects or disconnects.
     members: Mutex<Members>,
@@ -54,7 +56,7 @@ struct RoundRobin {
     last: SessionId,
 }
 
-/// Returns the Subscription Identifier by which cluster nodes name a shared subscription in queued messages. It is a
+/// Returns the identifier by which queued messages name a shared subscription, also on disk and between nodes. It is a
 /// hash of the text `$share/name/filter`, so all nodes compute the same one. Two shared subscriptions that match the
 /// same topic collide with a probability below one in 200 million.
 pub fn group_identifier(subscription: &str) -> NonZeroU32 {
@@ -80,6 +82,7 @@ impl Group {
     ) -> Self {
         Group {
             number,
+            identifier: group_identifier(subscription),
             subscription: subscription.into(),
             members: Mutex::default(),
             may_be_full: AtomicBool::new(false),
@@ -103,7 +106,7 @@ impl Group {
         self.request_rebalancing();
     }
 
-    /// Returns the number that identifies this shared subscription in deliveries.
+    /// Returns a number that no other shared subscription has in this process.
     pub fn number(&self) -> NonZeroU32 {
         self.number
     }
@@ -209,8 +212,18 @@ impl Group {
         self.request_rebalancing();
     }
 
+    /// Returns the [`group_identifier`], by which deliveries name this shared subscription.
     pub(crate) fn identifier(&self) -> NonZeroU32 {
-        group_identifier(&self.subscription)
+        self.identifier
+    }
+
+    /// Returns whether the filter of this shared subscription matches a topic.
+    pub(crate) fn matches(&self, topic: &str) -> bool {
+        let Ok(topic) = TopicName::new_bounded(topic, usize::MAX) else {
+            return false;
+        };
+        let subscription = Subscription::new_bounded(&self.subscription, usize::MAX);
+        subscription.is_ok_and(|subscription| subscription.filter.matches(topic))
     }
 
     pub(crate) fn key(&self) -> u64 {

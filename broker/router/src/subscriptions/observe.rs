@@ -35,7 +35,7 @@ impl ObserverHandle {
                 is_persistent: false,
                 replaces: false,
             };
-            cluster.subscribed(&subscription, interest);
+            cluster.subscribed("", &subscription, interest);
         }
         ObserverHandle {
             subscriptions,
@@ -57,7 +57,7 @@ impl Drop for ObserverHandle {
             .index
             .remove(filter, &self.observer.key());
         if let Some(cluster) = self.subscriptions.cluster() {
-            cluster.unsubscribed(&self.subscription, false);
+            cluster.unsubscribed("", &self.subscription, false);
         }
     }
 }

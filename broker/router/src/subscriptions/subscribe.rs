@@ -14,6 +14,7 @@ use super::replaced::ReplacedGroups;
 use super::sorted::SortedSubscriptions;
 use super::subscriber::{EnumLayoutNiche, SessionTarget};
 use super::target::Target;
+use crate::partitions::Partition;
 use crate::ports::{Barrier, Cluster, LocalSubscriptionAnnouncement, RemoteMembers};
 use crate::sessions::leftovers::CleanupQueue;
 use crate::sessions::memory_limit::{SessionMemory, filter_bytes};
@@ -21,6 +22,8 @@ use crate::sessions::session::Session;
 use crate::sessions::subscriptions::{RetainedScan, SessionSubscriptions};
 use crate::settings::Settings;
 use crate::store_log::StoreLog;
+use crate::subscriptions::local_partitions::LocalPartitions;
+use crate::subscriptions::target::PartitionTarget;
 
 /// Request to subscribe to one topic filter. The caller has already checked the access rules.
 #[derive(Clone, Debug)]
@@ -62,6 +65,7 @@ pub(crate) struct Subscriptions {
     pub index: SubscriptionIndex<Target>,
     pub groups: Groups,
     pub replaced: ReplacedGroups,
+    pub partitions: LocalPartitions,
     pub sorted: SortedSubscriptions,
     /// Subscriptions of ended sessions that are still in the topic index.
     leftovers: CleanupQueue<(Arc<Session>, SubscriptionBuf)>,
@@ -79,6 +83,7 @@ impl Subscriptions {
             index: SubscriptionIndex::new(),
             groups: Groups::new(settings.share_strategy),
             replaced: ReplacedGroups::default(),
+            partitions: LocalPartitions::default(),
             sorted: SortedSubscriptions::new(),
             leftovers: CleanupQueue::new(),
             cluster: OnceLock::new(),
@@ -153,6 +158,7 @@ impl Subscriptions {
             flags,
             niche: EnumLayoutNiche::Value,
         };
+        self.register_if_partition(session);
         self.add_target(&subscription, target);
         let mut barrier = Barrier::default();
         if let Some(cluster) = self.cluster() {
@@ -161,7 +167,7 @@ impl Subscriptions {
                 is_persistent: session.is_stored(),
                 replaces: existed,
             };
-            barrier = cluster.subscribed(&subscription, interest);
+            barrier = cluster.subscribed(&session.client_id, &subscription, interest);
         }
         let sends_retained = match options.retain_handling {
             _ if subscription.as_subscription().share.is_some() => false,
@@ -175,6 +181,14 @@ impl Subscriptions {
         SubscribeOutcome::Done(barrier)
     }
 
+    /// Lists the session of a partition on all nodes until it ends, even if it loses its subscriptions.
+    pub fn register_if_partition(&self, session: &Session) {
+        let is_new = self.partitions.insert(&session.client_id);
+        if is_new && let Some(cluster) = self.cluster() {
+            cluster.announce_partition(&session.client_id, true);
+        }
+    }
+
     /// Adds a subscriber to the topic index, or to the shared subscription that it joins.
     pub fn add_target(&self, subscription: &SubscriptionBuf, target: SessionTarget) {
         let filter = subscription.as_subscription().filter;
@@ -183,7 +197,14 @@ impl Subscriptions {
                 self.index.insert(filter, Target::Group(group.clone()));
             }),
             None => {
-                self.index.insert(filter, Target::Session(target));
+                let target = match Partition::from_client_id(&target.session.client_id) {
+                    Some(partition) => Target::Partition(Arc::new(PartitionTarget {
+                        subscriber: target,
+                        partition,
+                    })),
+                    None => Target::Session(target),
+                };
+                self.index.insert(filter, target);
             }
         }
     }
@@ -254,13 +275,13 @@ impl Subscriptions {
                 .groups
                 .find(subscription.as_str())?
                 .member(session.id)?,
-            None => match self
-                .index
-                .get(subscription.as_subscription().filter, &session.id.get())?
-            {
-                Target::Session(target) => target,
-                Target::Group(_) | Target::Observer(_) => return None,
-            },
+            None => {
+                let filter = subscription.as_subscription().filter;
+                self.index
+                    .get(filter, &session.id.get())?
+                    .subscriber()?
+                    .clone()
+            }
         };
         let flags = target.flags;
         let identifier = target.identifier;
@@ -287,6 +308,10 @@ impl Subscriptions {
             self.remove_target(session, &shared);
         }
         session.set_ended();
+        let was_partition = self.partitions.remove(&session.client_id);
+        if was_partition && let Some(cluster) = self.cluster() {
+            cluster.announce_partition(&session.client_id, false);
+        }
         let defers = may_defer && all.len() > MAX_SUBSCRIPTIONS_REMOVED_AT_ONCE;
         let session = session.clone();
         let others = all.into_iter().map(move |filter| (session.clone(), filter));
@@ -313,7 +338,7 @@ impl Subscriptions {
     fn remove_target(&self, session: &Arc<Session>, subscription: &SubscriptionBuf) {
         self.sorted.remove(session, subscription);
         if let Some(cluster) = self.cluster() {
-            cluster.unsubscribed(subscription, session.is_stored());
+            cluster.unsubscribed(&session.client_id, subscription, session.is_stored());
         }
         let filter = subscription.as_subscription().filter;
         match subscription.as_subscription().share {

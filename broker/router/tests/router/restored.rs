@@ -1,8 +1,12 @@
 //! Sessions restored from the store after a restart.
 
+mod late_disconnects;
+mod moving_members;
+mod overlapping_groups;
+
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::num::{NonZeroU16, NonZeroU32};
+use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
@@ -274,7 +278,7 @@ async fn mqtt_4_8_2_restored_messages_keep_their_shared_subscription() {
     let mut leaving = broker.session("leaves", 1);
     leaving.subscriptions = vec![subscription("$share/g/t/+")];
     let shared = |payload| Delivery {
-        group: Some(NonZeroU32::MAX),
+        group: Some(Delivery::UNKNOWN_GROUP),
         ..delivery("t/1", payload)
     };
     leaving.queue = vec![shared(b"waits")];

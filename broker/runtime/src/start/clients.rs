@@ -7,6 +7,7 @@ use dunlin_config::LoadedConfig;
 use dunlin_subsystems::bridges::{self, StartingBridges};
 use dunlin_subsystems::feeds::wait_for_feeds;
 use dunlin_subsystems::managed_access::deletions;
+use dunlin_subsystems::partitions;
 use dunlin_subsystems::process::pid_file::PidFile;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
@@ -35,7 +36,13 @@ pub async fn serve_clients(
         .borrow()
         .prepare_listeners(config, &plugins, &files)?;
     let generation = listeners.borrow().generation() + 1;
-    let prepared = bridges::prepare(config, &plugins, &files, generation)?;
+    let prepared = bridges::prepare(
+        config,
+        &plugins,
+        &files,
+        generation,
+        Some(&parts.core.router),
+    )?;
     // Restored sessions need their read permissions before bridges and other nodes publish to them.
     wait_until_access_applied(parts).await;
     let starting = parts.bridges.borrow_mut().apply(config, &plugins, prepared);
@@ -87,6 +94,9 @@ async fn become_ready(
     parts.listeners.borrow_mut().review_restored_logins();
     wait_until_access_applied(parts).await;
     // Bridges, queues and streams must be subscribed before clients can publish, or they would miss messages.
+    for change in partitions::refused_changes(&loaded.config, &core.router) {
+        tracing::warn!("{change}");
+    }
     start_feeds(core)?;
     spawn_local(deletions::retry_pending_deletions(
         parts.access.clone(),
@@ -103,10 +113,14 @@ async fn wait_until_access_applied(parts: &Parts) {
     review.wait().await;
 }
 
-/// Starts the thread that runs the queues and streams.
+/// Starts the threads that run the queues and streams.
 fn start_feeds(core: &Core) -> Result<(), Error> {
-    let router = core.router.clone();
-    let cluster = core.cluster.clone();
-    let supervise = async move |feeds| cluster.supervise_feeds(feeds, router).await;
-    core.feeds.start(supervise).map_err(Error::Workers)
+    const MAX_THREADS: u16 = 8;
+    for _ in 0..core.router.settings().workers.min(MAX_THREADS) {
+        let router = core.router.clone();
+        let cluster = core.cluster.clone();
+        let supervise = async move |feeds| cluster.supervise_feeds(feeds, router).await;
+        core.feeds.start(supervise).map_err(Error::Workers)?;
+    }
+    Ok(())
 }

@@ -153,7 +153,8 @@ fn missing_directories_for_pid_file_and_log_are_created() {
     let program = Program::start(command.current_dir(&directory));
     let [pid, log] = ["run/m/pid", "log/m/log"].map(|file| directory.path().join(file));
     let until = Instant::now() + Duration::from_secs(60);
-    while !pid.exists() && Instant::now() < until {
+    // The file is empty between its creation and the write.
+    while !pid.metadata().is_ok_and(|file| file.len() > 0) && Instant::now() < until {
         thread::sleep(Duration::from_millis(10));
     }
     let written = std::fs::read_to_string(pid).expect("the process id");

@@ -1,7 +1,9 @@
 //! Backlogs on disk in replicas, failovers and moves.
 
-use dunlin_codec::{Qos, ReasonCode};
-use dunlin_testkit::backlog::{drain, fill, offer};
+use std::time::Duration;
+
+use dunlin_codec::{Packet, Qos, ReasonCode};
+use dunlin_testkit::backlog::{drain, drain_unordered, fill, offer};
 use dunlin_testkit::{Daemon, Wait};
 
 use crate::failover::{create_session, expect_even_replicas, follower, instances, resume};
@@ -63,7 +65,9 @@ fn the_backlog_of_a_removed_node_moves_with_its_session() {
 }
 
 /// Number of messages that exceed a quarter of the memory of [`with_small_memory`], so that no node loads them.
-const BEYOND_MEMORY: u32 = 4500;
+const BEYOND_MEMORY: u32 = 5000;
+/// Number of messages that are loaded for a move. Memory then gets short, which often cancels the first attempt.
+const WITHIN_MEMORY: u32 = 4400;
 
 fn with_small_memory() -> [Daemon; 3] {
     let settings =
@@ -74,15 +78,15 @@ fn with_small_memory() -> [Daemon; 3] {
 }
 
 /// Removes the first node, and publishes further messages until its store is gone. Returns the number of all messages.
-fn remove_while_publishing(nodes: &[Daemon; 3]) -> u32 {
+fn remove_while_publishing(nodes: &[Daemon; 3], backlog: u32) -> u32 {
     let mut publisher = nodes[1].client("publisher");
-    fill(&mut publisher, 0..BEYOND_MEMORY);
+    fill(&mut publisher, 0..backlog);
     cluster_command(&nodes[1], &["remove", "n0"]);
-    let mut end = BEYOND_MEMORY;
+    let mut end = backlog;
     Wait::seconds(90).until("the session has moved", || {
         fill(&mut publisher, end..end + 1);
         end += 1;
-        let has_session = |node: &Daemon| node.metric("queued_messages") >= BEYOND_MEMORY.into();
+        let has_session = |node: &Daemon| node.metric("queued_messages") >= backlog.into();
         nodes[1..].iter().any(has_session)
             && nodes[1..].iter().all(|node| instances(node).is_empty())
     });
@@ -94,7 +98,7 @@ fn a_backlog_that_does_not_fit_into_memory_leaves_a_removed_node_in_order() {
     let _load = lock_load();
     let nodes = with_small_memory();
     create_session(&nodes[0], "away");
-    let end = remove_while_publishing(&nodes);
+    let end = remove_while_publishing(&nodes, BEYOND_MEMORY);
     let mut client = resume(&nodes[1], "away");
     drain(&mut client, 0..end);
     client.ping();
@@ -102,22 +106,80 @@ fn a_backlog_that_does_not_fit_into_memory_leaves_a_removed_node_in_order() {
 
 #[test]
 fn a_removed_node_passes_on_the_long_backlog_of_a_member_once() {
+    expect_each_shared_message_once(BEYOND_MEMORY);
+}
+
+#[test]
+fn a_member_loses_nothing_if_its_move_fills_the_memory() {
+    expect_each_shared_message_once(WITHIN_MEMORY);
+}
+
+fn expect_each_shared_message_once(backlog: u32) {
     let _load = lock_load();
     let nodes = with_small_memory();
     let (mut member, _) = connect_persistent(&nodes[0], "away");
     member.subscribe("$share/group/t", Qos::AtLeastOnce);
     member.disconnect();
-    let end = remove_while_publishing(&nodes);
+    let end = remove_while_publishing(&nodes, backlog);
     let mut member = resume(&nodes[1], "away");
-    let mut numbers = Vec::from_iter((0..end).map(|_| {
-        let frame = member.receive();
-        let publish = frame.publish();
-        member.puback(publish.packet_id.expect("QoS 1"));
-        u32::from_be_bytes(*publish.payload.first_chunk().expect("a number"))
-    }));
+    drain_unordered(&mut member, 0..end);
     member.ping();
-    numbers.sort_unstable();
-    assert!(numbers.into_iter().eq(0..end));
+}
+
+#[test]
+fn overlapping_shared_subscriptions_keep_their_own_messages_when_a_node_is_removed() {
+    const GROUPS: [&str; 2] = ["$share/a/t", "$share/b/t"];
+    let _load = lock_load();
+    let nodes = with_small_memory();
+    let (mut member, _) = connect_persistent(&nodes[0], "away");
+    for group in GROUPS {
+        member.subscribe(group, Qos::AtLeastOnce);
+    }
+    member.disconnect();
+    let end = remove_while_publishing(&nodes, BEYOND_MEMORY);
+    // The messages must cross nodes once more to reach the new members.
+    let other = nodes[1..]
+        .iter()
+        .min_by_key(|node| node.metric("queued_messages"))
+        .expect("two nodes");
+    let mut members = GROUPS.map(|group| {
+        let (mut member, _) = connect_persistent(other, &group.replace(['$', '/'], ""));
+        member.subscribe(group, Qos::AtLeastOnce);
+        member
+    });
+    std::thread::scope(|scope| {
+        for member in &mut members {
+            scope.spawn(|| drain_unordered(member, 0..end));
+        }
+    });
+}
+
+#[test]
+fn a_connected_client_that_does_not_catch_up_leaves_a_removed_node() {
+    // With more than 128 MiB, the connection can't move with the session.
+    const MESSAGES: u32 = 10_000;
+    let _load = lock_load();
+    let mut nodes = with_backlog(MESSAGES);
+    // After a crash, the client can connect to the failover instance before the removal begins.
+    nodes[0].crash();
+    let mut client = resume(&nodes[1], "away");
+    client.set_timeout(Duration::from_secs(90));
+    let reader = std::thread::spawn(move || {
+        loop {
+            if let Packet::Disconnect(disconnect) = client.receive().packet() {
+                break disconnect.reason;
+            }
+        }
+    });
+    cluster_command(&nodes[1], &["remove", "n0"]);
+    assert_eq!(
+        reader.join().expect("a DISCONNECT"),
+        ReasonCode::UseAnotherServer
+    );
+    Wait::seconds(120).until("the session has moved", || {
+        nodes[1..].iter().all(|node| instances(node).is_empty())
+    });
+    drain(&mut resume(&nodes[1], "away"), 0..MESSAGES);
 }
 
 #[test]

@@ -1,6 +1,7 @@
-//! Declared queues and streams. The first node of a cluster has them, because it starts before the others.
+//! Declared queues and streams. A single one stays on the first node of a cluster, which starts before the others.
 
 mod operations;
+mod partitions;
 mod streams;
 mod workers;
 

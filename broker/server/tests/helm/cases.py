@@ -152,7 +152,7 @@ def mistakes():
         ({"access.users": {"ada": "é" * 37}}, "up to 72 bytes, but this one has 74"),
         ({"queues": [{"name": "jobs"}]}, "topics is required"),
         ({"queues": [{"name": "jobs", "topics": ["a"], "ack_timeout": "soon"}]}, "ack_timeout"),
-        ({"streams": [{"name": "log", "topics": ["a"], "key": "topic"}]}, "key is not allowed"),
+        ({"streams": [{"name": "log", "topics": ["a"], "ack_timeout": "1s"}]}, "ack_timeout is not allowed"),
         ({"files.users": {}}, "files"),
     ]
     for values, part in wrong:

@@ -3,6 +3,7 @@
 mod access;
 mod consumer;
 mod memory;
+mod partitions;
 mod prefetch;
 mod presence;
 mod queues;

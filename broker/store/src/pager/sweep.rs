@@ -75,7 +75,7 @@ impl Pager {
         self.store.reclaim_files();
         let follower_room = self.rewrite_limit_bytes_for_full_followers();
         let has_expired = self.store.journal.lock().state.files.has_expired(now.wall);
-        let used = self.used_files();
+        let used = self.used_bytes_by_file();
         let log = &self.store.log;
         let sweep = &mut self.sweep;
         let before = std::mem::take(&mut sweep.candidates);
@@ -127,7 +127,7 @@ impl Pager {
     }
 
     /// Returns the files with pages, and the bytes that these use.
-    fn used_files(&self) -> Vec<(u64, u64)> {
+    fn used_bytes_by_file(&self) -> Vec<(u64, u64)> {
         let mut used = Vec::new();
         loop {
             let before = used.len();

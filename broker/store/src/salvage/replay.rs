@@ -5,7 +5,7 @@
 //! instead of by index, so the state can apply them as usual.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::io;
 
 use dunlin_journal::{
@@ -14,7 +14,7 @@ use dunlin_journal::{
 };
 use dunlin_log::{DamagedPart, Disk, LogSalvage, Salvaged};
 use dunlin_router::STREAM_CLIENT_ID_PREFIX;
-use dunlin_session::{Message, MessageId, SessionId};
+use dunlin_session::{Delivery, Message, MessageId, SessionId};
 
 use super::numbering::Numbering;
 use super::pages::PageSource;
@@ -204,10 +204,11 @@ impl<'a> Replay<'a> {
             (None, Some(backlog)) => &backlog.tail,
             (None, None) => return,
         };
+        // Each entry is used once, because a message can be queued for several subscriptions.
+        let mut unused = VecDeque::from_iter(tail);
         let find = |id: &MessageId| {
-            tail.iter()
-                .find(|entry| entry.message == Some(*id))
-                .cloned()
+            let at = unused.iter().position(|entry| entry.message == Some(*id))?;
+            unused.remove(at).cloned()
         };
         let from_pages = (page.messages as usize).saturating_sub(from_tail.len());
         if !from_tail.is_empty() {
@@ -280,7 +281,10 @@ impl<'a> Replay<'a> {
                 self.result.state.apply([stored], PLACEHOLDER_SEGMENT);
             }
             Change::Dequeued { entry, .. } => {
-                backlog.delivered.insert((entry.message, entry.shared));
+                backlog.delivered.insert((entry.message, entry.group));
+                // The entry may be in an older format than its removal.
+                let unknown = entry.group.and(Some(Delivery::UNKNOWN_GROUP));
+                backlog.delivered.insert((entry.message, unknown));
             }
             Change::Progressed {
                 change: ProgressChange::Consumed(messages),
@@ -288,7 +292,7 @@ impl<'a> Replay<'a> {
             } => {
                 backlog
                     .delivered
-                    .extend(messages.iter().map(|id| (Some(*id), false)));
+                    .extend(messages.iter().map(|id| (Some(*id), None)));
             }
             _ => {}
         }
@@ -462,14 +466,14 @@ fn add_copied_state(record: &mut SessionRecord, copy: &SessionRecord) {
                 .insert(index, (filter.clone(), *subscription));
         }
     }
-    for (filter, position) in copy
+    for (reader, position) in copy
         .progress
         .iter()
         .flat_map(|progress| &progress.positions)
     {
         let positions = &mut record.progress.get_or_insert_default().positions;
         positions
-            .entry(filter.clone())
+            .entry(reader.clone())
             .or_insert_with(|| position.clone());
     }
 }

@@ -4,6 +4,7 @@
 //! it can be identified. If in doubt, the page is kept, and its messages may be delivered twice.
 
 use std::collections::{HashMap, HashSet, VecDeque};
+use std::num::NonZeroU32;
 use std::ops::Range;
 
 use dunlin_journal::{Page, QueueEntry, SessionRecord};
@@ -25,9 +26,8 @@ pub(super) struct UncertainBacklog {
     /// Whether the page indices in all replayed log records have matched the positions of the pages in `body`. Once
     /// they differ, records were lost, and pages are no longer removed by index.
     is_aligned: bool,
-    /// Messages that were delivered and removed from the queue, each as a pair of its ID and its [`QueueEntry::shared`]
-    /// flag.
-    pub delivered: HashSet<(Option<MessageId>, bool)>,
+    /// Messages that were delivered and removed from the queue, each as a pair of its ID and its [`QueueEntry::group`].
+    pub delivered: HashSet<(Option<MessageId>, Option<NonZeroU32>)>,
     pub numbering: Option<Numbering>,
 }
 
@@ -227,7 +227,7 @@ impl UncertainBacklog {
     /// page of messages.
     pub fn into_parts(self, mut queue: VecDeque<QueueEntry>) -> Vec<Part> {
         let is_needed = |part: &Part| match part {
-            Part::Entry(entry) => !self.delivered.contains(&(entry.message, entry.shared)),
+            Part::Entry(entry) => !self.delivered.contains(&(entry.message, entry.group)),
             Part::Page(_) => true,
         };
         let mut parts = Vec::new();

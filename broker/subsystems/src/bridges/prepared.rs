@@ -8,7 +8,8 @@ use std::time::SystemTime;
 use dunlin_auth::{AccessPolicy, AllowAnonymous};
 use dunlin_bridge::{RemoteSystem, SettingsError, SystemSettings};
 use dunlin_config::Config;
-use dunlin_config::remote_systems::{SessionLimits, SystemConfig, SystemError};
+use dunlin_config::remote_systems::{SessionLimits, SystemConfig, SystemError, local_client_id};
+use dunlin_router::{Partition, Router};
 
 use super::replaceable::ReplaceableMapper;
 use crate::plugins::{PluginError, Plugins};
@@ -41,11 +42,14 @@ enum Cause {
 pub struct SystemSpec {
     /// Name of the remote system in the configuration.
     pub name: String,
+    pub partition: Option<Partition>,
+    /// Whether the system is a webhook or connector.
+    pub(super) may_have_partitions: bool,
     /// Address of the remote system, without secrets.
     pub address: String,
     /// Topic on which skipped messages are published.
     pub dead_letter_topic: Option<String>,
-    settings: Box<dyn SystemSettings>,
+    pub(super) settings: Arc<dyn SystemSettings>,
     /// Modification times of the files that the settings refer to.
     files: Vec<Option<SystemTime>>,
 }
@@ -57,6 +61,11 @@ impl PartialEq for SystemSpec {
 }
 
 impl SystemSpec {
+    /// Returns the name with the partition, which identifies the session.
+    pub fn session_name(&self) -> String {
+        Partition::append_to(&self.name, self.partition.as_ref())
+    }
+
     /// Copies the settings from `next` that can change without restarting the remote system. `next` must equal `self`.
     pub fn update(&mut self, next: &SystemSpec) {
         self.settings.update(&*next.settings);
@@ -91,7 +100,8 @@ pub struct SystemInstance {
     pub mapper: Arc<ReplaceableMapper>,
 }
 
-/// Checks the configured remote systems and reads their files. Starts nothing.
+/// Checks the configured remote systems and reads their files. Starts nothing. The result has one entry for each
+/// partition. Systems whose sessions `router` knows keep their partitioning.
 ///
 /// # Errors
 /// A remote system cannot run with its settings.
@@ -100,22 +110,36 @@ pub fn prepare(
     plugins: &Plugins,
     files: &AccessFiles,
     generation: u32,
+    router: Option<&Router>,
 ) -> Result<Vec<PreparedSystem>, BridgeError> {
-    let systems = config.remote_systems.iter();
-    let prepared = systems.map(|(_, system)| {
-        let prepared = PreparedSystem::new(system, config, plugins, files, generation);
-        prepared.map_err(|cause| BridgeError {
+    let mut prepared = Vec::new();
+    for (_, system) in config.remote_systems.iter() {
+        let describe = |cause: Cause| BridgeError {
             kind: system.kind(),
             name: system.name().into(),
             cause: cause.into(),
-        })
-    });
-    prepared.collect()
+        };
+        let configured = system
+            .partitioning()
+            .map_err(|error| describe(Cause::Section(error.into())))?;
+        let stored =
+            router.and_then(|router| router.stored_partitioning(&local_client_id(system.name())));
+        // An MQTT bridge has no partitions, even if it reuses the name of a system that had some.
+        let stored = stored.filter(|_| system.session_limits().is_some());
+        for partition in stored.unwrap_or(configured).partitions() {
+            prepared.push(
+                PreparedSystem::new(system, partition, config, plugins, files, generation)
+                    .map_err(describe)?,
+            );
+        }
+    }
+    Ok(prepared)
 }
 
 impl PreparedSystem {
     fn new(
         system: &dyn SystemConfig,
+        partition: Option<Partition>,
         config: &Config,
         plugins: &Plugins,
         files: &AccessFiles,
@@ -139,7 +163,9 @@ impl PreparedSystem {
                     .iter()
                     .map(modification_time)
                     .collect(),
-                settings,
+                settings: settings.into(),
+                partition,
+                may_have_partitions: system.session_limits().is_some(),
             },
         };
         let access = access_policy(config, files, system.local_username(), generation)?;

@@ -1,33 +1,28 @@
 //! Running remote systems, each on its own thread.
 
-use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
-use std::time::Duration;
 
 use dunlin_auth::ManagedAccess;
-use dunlin_bridge::{RemoteSystem, SkipOutcome, StatusSnapshot, SystemStatus};
+use dunlin_bridge::{SkipOutcome, StatusSnapshot};
 use dunlin_config::Config;
+use dunlin_router::Partition;
 use tokio::runtime::Builder;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::sleep;
 
 use super::prepared::{SystemInstance, SystemSpec};
-use super::replaceable::ReplaceableMapper;
+use super::runner::Runner;
 use super::session::SystemSession;
 use crate::internal_connections::{Connector, RemoteSystemConnectionSettings};
 use crate::ports::BridgePlacement;
-
-/// Interval at which a remote system checks whether this node may run it, while it waits for another node of the
-/// cluster.
-const CLAIM_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Current statistics of a remote system.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BridgeStats {
     /// Name of the remote system in the configuration.
     pub name: String,
+    /// Partition to which the statistics belong, if the system has partitions.
+    pub partition: Option<Partition>,
     /// Kind of the remote system, such as `webhook`.
     pub kind: &'static str,
     /// Address of the remote system, without secrets.
@@ -40,16 +35,18 @@ pub struct BridgeStats {
     pub status: StatusSnapshot,
 }
 
+impl BridgeStats {
+    /// Returns the name with the partition, which identifies the session.
+    pub fn session_name(&self) -> String {
+        Partition::append_to(&self.name, self.partition.as_ref())
+    }
+}
+
 /// A remote system that was started on this node. Dropping it stops the remote system.
 pub struct RunningSystem {
     pub spec: SystemSpec,
     connector: Arc<Connector>,
-    mapper: Arc<ReplaceableMapper>,
-    status: Arc<SystemStatus>,
-    /// Whether this node of the cluster runs the remote system, and not another node.
-    runs_here: Arc<AtomicBool>,
-    /// Whether the thread has ended with [`Ending::MoveFailed`], or is about to.
-    has_move_failed: Arc<AtomicBool>,
+    runner: Arc<Runner>,
     thread: JoinHandle<()>,
     /// Whether the next reload of the configuration restarts the remote system, even if its settings are unchanged.
     pub needs_restart: bool,
@@ -60,8 +57,8 @@ pub struct RunningSystem {
 impl RunningSystem {
     /// Starts a remote system after the thread `earlier`, which uses the same session, has ended. `connector` opens the
     /// connections of `session`. The returned receiver completes when the remote system has subscribed on the local
-    /// broker, has ended, or waits for another node. `restart` is notified if the system has stopped in order to move to
-    /// another node, but must continue here.
+    /// broker, has ended, or waits for another node. `restart` is notified if the system must be prepared again,
+    /// because it has other partitions in the cluster.
     ///
     /// # Errors
     /// The thread cannot be started.
@@ -80,23 +77,21 @@ impl RunningSystem {
         } = instance;
         let subscribed = session.subscribed_signal();
         let (stop, stopped) = oneshot::channel::<()>();
-        let runs_here = Arc::new(AtomicBool::new(false));
-        let has_move_failed = Arc::new(AtomicBool::new(false));
-        let (status, name) = (system.status(), spec.name.clone());
+        let runner = Arc::new(Runner::new(&spec, mapper));
+        let name = spec.session_name();
         let thread = std::thread::Builder::new().name("bridge".into()).spawn({
-            let (runs_here, has_move_failed) = (runs_here.clone(), has_move_failed.clone());
+            let runner = runner.clone();
             move || {
                 // Wait for the previous instance of the remote system to end, because both use the same session.
                 let _ = earlier.map(JoinHandle::join);
                 let session = Arc::new(session);
-                let run = run(system, session.clone(), &*placement, &runs_here, stopped);
+                let run = runner.run(system, session.clone(), &*placement, stopped);
                 let ended = match Builder::new_current_thread().enable_all().build() {
                     Ok(runtime) => runtime.block_on(run),
                     Err(error) => Err(error.to_string()),
                 };
                 placement.unpin_bridge_session(session.client_id());
-                if ended == Ok(Ending::MoveFailed) {
-                    has_move_failed.store(true, Ordering::Relaxed);
+                if runner.has_wrong_partition() {
                     restart.notify_one();
                 }
                 if let Err(error) = ended {
@@ -112,10 +107,7 @@ impl RunningSystem {
         let running = RunningSystem {
             spec,
             connector,
-            mapper,
-            status,
-            runs_here,
-            has_move_failed,
+            runner,
             thread,
             needs_restart: false,
             _stop: stop,
@@ -125,7 +117,7 @@ impl RunningSystem {
 
     /// Whether the remote system can continue after a reload of the configuration, instead of being replaced by `next`.
     pub fn can_continue_as(&self, next: &SystemInstance) -> bool {
-        let has_ended = self.thread.is_finished() || self.has_move_failed.load(Ordering::Relaxed);
+        let has_ended = self.thread.is_finished() || self.runner.has_wrong_partition();
         !self.needs_restart && !has_ended && self.spec == next.spec
     }
 
@@ -137,7 +129,7 @@ impl RunningSystem {
         next: &SystemInstance,
     ) {
         self.connector.apply_config_to_connections(config, terms);
-        self.mapper.replace(&next.mapper);
+        self.runner.mapper.replace(&next.mapper);
         self.spec.update(&next.spec);
     }
 
@@ -148,93 +140,30 @@ impl RunningSystem {
 
     /// Tells the remote system to stop. Returns its name and its thread.
     pub fn stop(self) -> (String, JoinHandle<()>) {
-        (self.spec.name, self.thread)
+        (self.spec.session_name(), self.thread)
     }
 
     /// Asks the remote system to skip the message that blocks it. Returns `None` if it doesn't run on this node.
     pub fn request_skip_of_blocking_message(&self) -> Option<oneshot::Receiver<SkipOutcome>> {
-        let is_running = self.runs_here.load(Ordering::Relaxed) && !self.thread.is_finished();
-        is_running.then(|| self.status.request_skip())
+        let status = self
+            .runner
+            .status()
+            .filter(|_| !self.thread.is_finished())?;
+        Some(status.request_skip())
     }
 
     /// Returns the statistics of the remote system, or `None` if another node runs it.
     pub fn stats(&self) -> Option<BridgeStats> {
-        if !self.runs_here.load(Ordering::Relaxed) {
-            return None;
-        }
-        let mut status = self.status.snapshot();
+        let mut status = self.runner.status()?.snapshot();
         status.connected &= !self.thread.is_finished();
         Some(BridgeStats {
             name: self.spec.name.clone(),
+            partition: self.spec.partition.clone(),
             kind: self.spec.kind(),
             address: self.spec.address.clone(),
             topics: self.spec.topics(),
             dead_letter_topic: self.spec.dead_letter_topic.clone(),
             status,
         })
-    }
-}
-
-/// Regular end of a remote system's thread.
-#[derive(PartialEq, Eq)]
-enum Ending {
-    Stopped,
-    /// The system has stopped in order to move to another node, but its session is still here.
-    MoveFailed,
-}
-
-/// Waits until this node may run a remote system. Then runs the system until `stopped` completes or the system moves to
-/// another node.
-///
-/// # Errors
-/// The remote system gave up.
-async fn run(
-    system: RemoteSystem,
-    session: Arc<SystemSession>,
-    placement: &dyn BridgePlacement,
-    runs_here: &AtomicBool,
-    mut stopped: oneshot::Receiver<()>,
-) -> Result<Ending, String> {
-    tokio::select! {
-        () = wait_until_bridge_may_run_here(placement, &session) => {}
-        _ = &mut stopped => return Ok(Ending::Stopped),
-    }
-    runs_here.store(true, Ordering::Relaxed);
-    let (stop, must_stop) = oneshot::channel::<()>();
-    let mut run = pin!(system.run(session.clone(), async { drop(must_stop.await) }));
-    let client_id = session.client_id();
-    let is_wanted = tokio::select! {
-        ended = &mut run => return ended.map(|()| Ending::Stopped).map_err(|it| it.to_string()),
-        _ = &mut stopped => false,
-        () = placement.wait_until_bridge_must_move(client_id) => true,
-    };
-    drop(stop);
-    run.await.map_err(|gave_up| gave_up.to_string())?;
-    if !is_wanted {
-        return Ok(Ending::Stopped);
-    }
-    runs_here.store(false, Ordering::Relaxed);
-    placement.unpin_bridge_session(client_id);
-    tokio::select! {
-        false = placement.wait_until_bridge_has_moved(client_id) => Ok(Ending::MoveFailed),
-        _ = stopped => Ok(Ending::Stopped),
-    }
-}
-
-/// Waits until this node may run the remote system. Usually, a wait means that another node of the cluster runs the system
-/// or still has its queued messages. If this node has to wait, the broker's startup continues without the system.
-async fn wait_until_bridge_may_run_here(placement: &dyn BridgePlacement, session: &SystemSession) {
-    let client_id = session.client_id();
-    if placement.claim_bridge(client_id).await {
-        return;
-    }
-    tracing::info!(
-        client_id,
-        "bridge is on standby on this node, which checks every second whether it may take over; this is normal if \
-         another node runs the bridge or still stores its queued messages"
-    );
-    session.stop_delaying_startup();
-    while !placement.claim_bridge(client_id).await {
-        sleep(CLAIM_INTERVAL).await;
     }
 }

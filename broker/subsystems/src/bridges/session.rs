@@ -9,7 +9,7 @@ use dunlin_bridge::{LocalBroker, MessageError, PendingCommit, TransitMessage};
 use dunlin_codec::{Connect, Disconnect, Packet, Qos, Version, encode};
 use dunlin_config::remote_systems::local_client_id;
 use dunlin_connection::BRIDGE_CLIENT_ID_PREFIX;
-use dunlin_router::Router;
+use dunlin_router::{Partition, Partitioning, Router};
 use dunlin_sdk::sparkplug::LazyBirth;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -59,6 +59,18 @@ impl SystemSession {
         &self.client_id
     }
 
+    /// Returns whether the remote system already has sessions with another partitioning.
+    pub fn has_other_partitioning(&self) -> bool {
+        let partition = Partition::from_client_id(&self.client_id);
+        let own = partition
+            .as_ref()
+            .map_or(&Partitioning::NONE, Partition::partitioning);
+        let stored = self
+            .router
+            .stored_partitioning(Partition::strip_from(&self.client_id));
+        stored.is_some_and(|stored| stored != *own)
+    }
+
     /// Returns a receiver that completes when the remote system has subscribed, or needn't be waited for.
     pub fn subscribed_signal(&self) -> oneshot::Receiver<()> {
         let (sender, receiver) = oneshot::channel();
@@ -106,6 +118,10 @@ impl SystemSession {
 impl LocalBroker for SystemSession {
     fn connect(&self) -> io::Result<UnixStream> {
         self.connector.open()
+    }
+
+    fn client_id_of_partition(&self) -> Option<String> {
+        Partition::from_client_id(&self.client_id).map(|_| self.client_id.clone())
     }
 
     fn subscriptions(&self) -> Vec<String> {

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_router::{Dispatch, OnlineScan, Router};
+use dunlin_router::{Dispatch, OnlineScan, Presence, Router};
 use tokio::task::yield_now;
 use tokio::time::{Interval, MissedTickBehavior, interval, sleep};
 
@@ -44,6 +44,8 @@ pub async fn report_clients_offline_after_crash(
     if router.cluster().is_some() {
         return;
     }
+    // A store that was restored from the backup of a cluster can have such events.
+    Presence(&router).publish_late_disconnects(&dispatch).await;
     let mut scan = OnlineScan::default();
     while let Some(clients) = scan.next_page(&router) {
         clients.iter().for_each(|it| {

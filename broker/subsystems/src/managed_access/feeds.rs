@@ -34,6 +34,14 @@ impl ManagedFeeds {
         self.0.get(&key_of(id))
     }
 
+    /// Returns whether a definition has a setting for partitions, which release 0.3.0 would reject.
+    pub(super) fn uses_partitions(&self) -> bool {
+        self.0.iter().any(|(key, settings)| {
+            settings.contains_key("partitions")
+                || key.starts_with("stream/") && settings.contains_key("key")
+        })
+    }
+
     pub(super) fn insert(&mut self, id: &FeedId, settings: FeedSettings) {
         self.0.insert(key_of(id), settings);
     }

@@ -260,6 +260,9 @@ impl AccessStore {
             next.tenants = tenants;
         }
         if let Some(log) = self.log.as_deref() {
+            if next.feeds.uses_partitions() {
+                log.ensure_cluster_supports_partitions().await?;
+            }
             if !next.feeds.is_empty() {
                 log.ensure_cluster_supports_queues().await?;
             }
@@ -471,6 +474,9 @@ impl AccessStore {
         let own = self.document();
         if own.version == 0 || log.version() > 0 {
             return Ok(());
+        }
+        if own.feeds.uses_partitions() {
+            log.ensure_cluster_supports_partitions().await?;
         }
         if !own.feeds.is_empty() {
             log.ensure_cluster_supports_queues().await?;

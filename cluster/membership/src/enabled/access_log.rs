@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_node::{AccessDocument, Command, Node, ProposeError, Refusal};
+use dunlin_router::PARTITIONS_VERSION;
 use dunlin_subsystems::ports::{CommitError, Entries, LocalFuture, ManagedAccessLog};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -142,6 +143,10 @@ impl ManagedAccessLog for NodeAccessLog {
 
     fn ensure_cluster_supports_queues(&self) -> LocalFuture<'_, Result<(), CommitError>> {
         Box::pin(self.ensure_cluster_version(FEEDS_VERSION, "queues and streams"))
+    }
+
+    fn ensure_cluster_supports_partitions(&self) -> LocalFuture<'_, Result<(), CommitError>> {
+        Box::pin(self.ensure_cluster_version(PARTITIONS_VERSION, "partitions"))
     }
 
     fn ensure_cluster_supports_tenants(&self) -> LocalFuture<'_, Result<(), CommitError>> {

@@ -7,12 +7,19 @@ use dunlin_subsystems::ports::{BridgePlacement, LocalFuture};
 use super::membership::Cluster;
 
 impl BridgePlacement for Cluster {
+    fn wait_until_sessions_are_known(&self) -> LocalFuture<'_, bool> {
+        Box::pin(async move {
+            match self.node() {
+                Some(node) => node.wait_until_ready().await.is_ok(),
+                None => true,
+            }
+        })
+    }
+
     fn claim_bridge<'a>(&'a self, client_id: &'a str) -> LocalFuture<'a, bool> {
         Box::pin(async move {
             match self.node() {
-                Some(node) => {
-                    node.wait_until_ready().await.is_ok() && node.claim_bridge(client_id).await
-                }
+                Some(node) => node.claim_bridge(client_id).await,
                 None => true,
             }
         })
@@ -40,11 +47,10 @@ impl BridgePlacement for Cluster {
             .inspect(|node| node.moves().unpin_bridge_session(client_id));
     }
 
-    fn wait_until_bridge_has_moved<'a>(&'a self, client_id: &'a str) -> LocalFuture<'a, bool> {
+    fn wait_until_move_has_ended<'a>(&'a self, client_id: &'a str) -> LocalFuture<'a, ()> {
         Box::pin(async move {
-            match self.node() {
-                Some(node) => dunlin_node::wait_until_session_moved_away(node, client_id).await,
-                None => true,
+            if let Some(node) = self.node() {
+                dunlin_node::wait_until_session_moved_away(node, client_id).await;
             }
         })
     }

@@ -15,6 +15,8 @@ pub struct Interest {
 /// Topic filters that the sessions of one session store subscribe to, each with the highest subscribed QoS. Sorted by
 /// hash.
 ///
+/// The filter of a partition is listed under its [`RouteName`](crate::RouteName).
+///
 /// Clones share their data, so cloning is much faster than building the same map again.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Routes {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use dunlin_meta::wire::Reader;
 use dunlin_meta::{
     ClientHash, ClusterState, Command, Epoch, Generation, Incarnation, Interest, Proposal,
-    RaftRole, RetainedState, SnapshotDecoder, UnixTime,
+    RaftRole, RetainedState, SnapshotDecoder, StoreId, UnixTime,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -214,6 +214,18 @@ fn commands() -> Vec<(Command, &'static str)> {
         ),
         (Command::NameStream { name: 300 }, "30 ac 02"),
         (
+            Command::PartitionRoute {
+                store: StoreId::new(2).expect("not 0"),
+                partition: "p".into(),
+                filter: "a/+".into(),
+                interest: Interest {
+                    clean: Some(0),
+                    persistent: Some(2),
+                },
+            },
+            "31 02 'p' 'a/+' 0d",
+        ),
+        (
             Command::SetCopies {
                 store,
                 clients: vec![client],
@@ -401,7 +413,7 @@ fn snapshots_of_a_failover_have_the_bytes_of_version_1() {
     expect_numbers(
         (1..=10)
             .chain(40..=44)
-            .chain([50, 55, 60, 61, 68])
+            .chain([50, 55, 60, 61, 68, 69])
             .collect(),
         |kind| SnapshotDecoder::default().add(&[1, 0, kind]),
     );

@@ -14,7 +14,9 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::spread::SpreadSessions;
 use crate::clients::attaching::AttachingClients;
+use crate::clients::forced_moves::ForcedMoves;
 
 /// Time for which sessions move to the nodes of their clients without the usual delay, after clients were sent to other
 /// nodes.
@@ -23,6 +25,7 @@ const IMMEDIATE_MOVES_DURATION: Duration = Duration::from_secs(60);
 /// Moves of persistent sessions from and to this node.
 pub struct SessionMoves {
     pub(crate) relays: Arc<Relays>,
+    pub(crate) spread: SpreadSessions,
     /// Number of sessions that have moved to this node.
     pub arrived: AtomicU64,
     /// Number of sessions that have moved to other nodes.
@@ -39,9 +42,7 @@ pub struct SessionMoves {
 #[derive(Default)]
 struct State {
     moving: HashSet<Arc<str>>,
-    /// IDs of the clients that were disconnected so that their sessions could move. The size of the set is limited by
-    /// the number of sessions in the store of one removed node.
-    disconnected: HashSet<Arc<str>>,
+    forced: ForcedMoves,
     /// Bridges that run on this node, each with the signal that asks it to stop.
     running_bridges: HashMap<Arc<str>, Arc<Notify>>,
     /// Bridges that are configured on this node, but whose sessions were on another node at the last check.
@@ -75,6 +76,7 @@ impl SessionMoves {
     pub(crate) fn new(random: u64) -> Self {
         SessionMoves {
             relays: Arc::new(Relays::new(random)),
+            spread: SpreadSessions::default(),
             arrived: AtomicU64::new(0),
             departed: AtomicU64::new(0),
             cancelled: AtomicU64::new(0),
@@ -183,13 +185,21 @@ impl SessionMoves {
         (!attaching.has_guard_for(client_id)).then_some(guard)
     }
 
-    /// Records that this process disconnects a client to move its session.
-    pub(crate) fn record_disconnect(&self, client_id: &Arc<str>) {
-        self.state.lock().disconnected.insert(client_id.clone());
+    /// Records that this process disconnects a client to move its session. `long_queue_bytes` is `None` if its queue
+    /// is short.
+    pub(crate) fn record_disconnect(&self, client_id: &Arc<str>, long_queue_bytes: Option<u64>) {
+        let forced = &mut self.state.lock().forced;
+        forced.record_disconnect(client_id, long_queue_bytes, Instant::now());
     }
 
     pub(crate) fn was_disconnected(&self, client_id: &str) -> bool {
-        self.state.lock().disconnected.contains(client_id)
+        self.state.lock().forced.was_disconnected(client_id)
+    }
+
+    /// Returns whether a client doesn't shorten its long queue quickly. `bytes` is the size of the queue.
+    pub(crate) fn is_slow_to_catch_up(&self, client_id: &Arc<str>, bytes: u64) -> bool {
+        let forced = &mut self.state.lock().forced;
+        forced.is_slow(client_id, bytes, Instant::now())
     }
 
     /// Returns whether no session is moving from or to this node.
@@ -215,7 +225,8 @@ impl SessionMoves {
     /// Keeps the session of a bridge on this node until [`SessionMoves::unpin_bridge_session`]. Returns `false` if it is moving.
     pub(crate) fn try_pin_bridge_session(&self, client_id: &str) -> bool {
         let mut state = self.state.lock();
-        let is_free = !state.moving.contains(client_id);
+        let is_free = !state.moving.contains(client_id) && !self.spread.is_stopping(client_id);
+        self.spread.note_claim(client_id, is_free);
         if is_free {
             state.running_bridges.entry(client_id.into()).or_default();
         }
@@ -225,6 +236,7 @@ impl SessionMoves {
     /// Reports that a bridge that this node has claimed doesn't run any more.
     pub fn unpin_bridge_session(&self, client_id: &str) {
         self.state.lock().running_bridges.remove(client_id);
+        self.spread.note_claim(client_id, false);
     }
 
     /// Waits until another node asks for the session of a bridge that runs on this node. The bridge must then stop, so
@@ -234,11 +246,14 @@ impl SessionMoves {
         signal.unwrap_or_default().notified().await;
     }
 
-    /// Asks a bridge to stop if it runs on this node.
-    pub(crate) fn stop_bridge(&self, client_id: &str) {
-        if let Some(signal) = self.state.lock().running_bridges.get(client_id) {
-            signal.notify_one();
-        }
+    /// Asks a bridge to stop if it runs on this node. Returns whether it does.
+    pub(crate) fn stop_bridge(&self, client_id: &str) -> bool {
+        let state = self.state.lock();
+        let Some(signal) = state.running_bridges.get(client_id) else {
+            return false;
+        };
+        signal.notify_one();
+        true
     }
 
     /// Records that a bridge is configured on this node, but that its session is on another node.

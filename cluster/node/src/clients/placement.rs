@@ -1,10 +1,13 @@
 //! Choice of the node that serves a client.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dunlin_connection::SessionRequest;
 use dunlin_meta::{ClientHash, Command, Generation, NodeId, PersistentSession, StoreId};
+use tokio::time::sleep;
 
+use super::spread::is_spread;
 use crate::clients::attaching::ClaimGuard;
 use crate::clients::claims::Claims;
 use crate::clients::moves::SessionMoves;
@@ -14,6 +17,9 @@ use crate::metadata::handle::MetadataHandle;
 
 /// Maximum number of attempts to find a session that is moving between nodes.
 const MAX_ATTEMPTS: usize = 3;
+
+/// Time for which only the designated node creates the session of a queue, stream or partition.
+const HEAD_START: Duration = Duration::from_millis(300);
 
 /// Location of a client's session.
 pub enum SessionPlacement {
@@ -173,6 +179,9 @@ impl SessionPlacer {
         if !self.moves.try_pin_bridge_session(client_id) {
             return false;
         }
+        if sessions.session(client).is_none() && is_spread(client_id) {
+            self.let_designated_node_go_first(client_id, store).await;
+        }
         let is_here = match sessions.session(client) {
             Some(session) => session.store == store,
             None => {
@@ -203,6 +212,22 @@ impl SessionPlacer {
             && Some(session.store) == sessions.own_store()
         {
             self.end_session(client, session).await;
+        }
+    }
+
+    /// Delays the creation of a session unless it is the turn of `store`, so that new queues and partitions rarely have to
+    /// move. The delay is short, because the other node may lack their configuration.
+    async fn let_designated_node_go_first(&self, client_id: &str, store: StoreId) {
+        let stores = self.moves.cluster_session_stores().permanent;
+        if stores.len() < 2 {
+            return;
+        }
+        // The other sessions of the same configuration are being claimed right now.
+        sleep(HEAD_START / 20).await;
+        let runnable = self.moves.spread.runnable();
+        let rank = runnable.iter().position(|other| **other == *client_id);
+        if runnable.len() > 1 && rank.is_some_and(|rank| stores[rank % stores.len()] != store) {
+            sleep(HEAD_START).await;
         }
     }
 

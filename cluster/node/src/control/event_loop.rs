@@ -28,6 +28,7 @@ use crate::metadata::leader::LeaderTasks;
 use crate::metadata::lease::Lease;
 use crate::metadata::reachability::Reachability;
 use crate::metadata::roster::RosterFile;
+use crate::metadata::rounds::Rounds;
 use crate::metadata::slow_disks::SlowDisks;
 use crate::metadata::view::ClusterView;
 use crate::names::name_of_node;
@@ -59,6 +60,7 @@ pub struct Metadata {
     conditions: Conditions,
     exits: PendingNodeExits,
     leader_tasks: LeaderTasks,
+    rounds: Rounds,
     reachability: Reachability,
     slow_disks: SlowDisks,
     lease: Lease,
@@ -111,6 +113,7 @@ impl Metadata {
             peer_info,
             transport,
             leader_tasks: LeaderTasks::default(),
+            rounds: Rounds::default(),
             reachability: Reachability::default(),
             slow_disks: SlowDisks::default(),
             lease: Lease::new(lease),
@@ -135,7 +138,11 @@ impl Metadata {
     /// Runs the metadata thread until the node is stopped. After an error, the process must exit.
     pub(crate) fn run(&mut self) -> Result<(), MetadataError> {
         while self.turn_with(Instant::now)? {
-            let next = self.next_tick.unwrap_or_else(Instant::now);
+            let tick = self.next_tick.unwrap_or_else(Instant::now);
+            let next = self
+                .rounds
+                .next_check()
+                .map_or(tick, |round| round.min(tick));
             let wait = next.saturating_duration_since(Instant::now());
             match self.events.recv_timeout(wait) {
                 Ok(event) => self.handle(event, Instant::now()),
@@ -216,8 +223,8 @@ impl Metadata {
         let next = self.member.proposals.next_to_send(now);
         if let Some(proposal) = next.or_else(|| self.member.lost_members.next_to_send(now)) {
             self.propose(proposal, now);
-            self.consensus.run(&mut self.member)?;
         }
+        self.append_due_proposals(now)?;
         let (voters, _) = self.consensus.voters_and_learners();
         self.peer_info.update_voters(voters);
         self.renew_leases();
@@ -416,18 +423,39 @@ impl Metadata {
         }
     }
 
-    /// Appends a proposal to the metadata log if this node is the leader, and otherwise sends it to
-    /// the leader.
+    /// Adds a proposal to the next round if this node is the leader, and otherwise sends it to the leader.
     fn propose(&mut self, proposal: Vec<u8>, now: Instant) {
         if self.consensus.is_leader() {
-            let me = self.member.node_id();
-            let state = self.member.state_machine.state();
-            self.leader_tasks
-                .propose(proposal, &mut self.consensus, state, me, now);
+            self.rounds.add(self.member.node_id(), proposal, now);
         } else if let Some(leader) = self.consensus.leader() {
             self.channel
                 .send(leader, &ControlFrame::Propose { proposal });
         }
+    }
+
+    /// Appends the next round of proposals to the metadata log. A former leader drops them, because nodes repeat their
+    /// proposals for a new leader.
+    fn append_due_proposals(&mut self, now: Instant) -> Result<(), MetadataError> {
+        // Entries without a proposal aren't reported, so the peers are compared with this node's state.
+        let applied = self.member.state_machine.state().last_applied();
+        let is_applied_by_all = || {
+            self.consensus.applied_index() >= self.consensus.last_index()
+                && self
+                    .member
+                    .live_peers()
+                    .all(|node| self.member.reports.applied_by(node) >= applied)
+        };
+        let proposals = self.rounds.take_due(now, is_applied_by_all);
+        if proposals.is_empty() || !self.consensus.is_leader() {
+            return Ok(());
+        }
+        let me = self.member.node_id();
+        let state = self.member.state_machine.state();
+        for proposal in proposals {
+            self.leader_tasks
+                .propose(proposal, &mut self.consensus, state, me, now);
+        }
+        self.consensus.run(&mut self.member)
     }
 
     /// Starts the shutdown of this node. Proposes to mark it as down, so that other nodes do not

@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 use dunlin_codec::ReasonCode;
 use dunlin_meta::{
     AccessDocument, Change, ClusterState, Command, DecodeError, MemberStatus, NodeId, Proposal,
-    Refusal, StoreId, UnixTime,
+    Refusal, RouteName, StoreId, UnixTime,
 };
 use dunlin_peer::{REMOVED_MESSAGE, Transport};
-use dunlin_router::{NODE_ISOLATED, Router};
+use dunlin_router::{NODE_ISOLATED, PARTITIONS_VERSION, Router};
 use dunlin_time::{ClockSample, Monotonic};
 use tokio::sync::watch;
 
@@ -64,6 +64,8 @@ pub(crate) struct LocalMember {
     pub confirmed_rounds: Vec<u64>,
     /// Index of the last log entry that this node has reported to other nodes as applied.
     reported_index: u64,
+    /// Whether routes wait for the cluster version. A store with partitions can become the first node of a new cluster.
+    has_withheld_partitions: bool,
 }
 
 impl LocalMember {
@@ -94,6 +96,7 @@ impl LocalMember {
             digests: BTreeMap::new(),
             confirmed_rounds: Vec::new(),
             reported_index: 0,
+            has_withheld_partitions: false,
         }
     }
 
@@ -234,13 +237,32 @@ impl LocalMember {
             let digests = self.digests.clone();
             self.proposals.push(Command::Digests { digests }, None);
         }
+        let has_partitions = state.version() >= PARTITIONS_VERSION;
+        if has_partitions && self.has_withheld_partitions {
+            self.has_withheld_partitions = false;
+            self.effects.interests.announce_all();
+        }
         let (barrier, changed) = self.effects.interests.take_changes(MAX_FILTERS);
         if !changed.is_empty() {
-            for (filter, interest) in changed {
-                let route = Command::Route {
-                    store,
-                    filter,
-                    interest,
+            for (name, interest) in changed {
+                let RouteName { filter, partition } = RouteName::parse(&name);
+                let filter = filter.into();
+                let route = match partition.map(Box::from) {
+                    None => Command::Route {
+                        store,
+                        filter,
+                        interest,
+                    },
+                    Some(partition) if has_partitions => Command::PartitionRoute {
+                        store,
+                        partition,
+                        filter,
+                        interest,
+                    },
+                    Some(_) => {
+                        self.has_withheld_partitions = true;
+                        continue;
+                    }
                 };
                 self.proposals.push(route, None);
             }

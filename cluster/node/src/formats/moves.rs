@@ -79,11 +79,29 @@ fn move_frames_have_fixed_bytes() {
             "50 ac 02 01 07 09 02 01 'b' 05",
         ),
         (MoveFrame::HasBacklog {}, "51"),
+        (
+            MoveFrame::Reserve {
+                client_ids: vec!["q".into()],
+                free_bytes: 5,
+            },
+            "52 01 'q' 05",
+        ),
+        (MoveFrame::TooLarge {}, "58"),
+        (MoveFrame::Busy {}, "53"),
+        (MoveFrame::Precopy { session: 1 }, "54 01"),
+        (MoveFrame::Page { entries: vec![7] }, "55 01 07"),
+        (MoveFrame::Stop {}, "56"),
+        (
+            MoveFrame::Precopied {
+                numbers: vec![3, 2],
+            },
+            "57 02 03 02",
+        ),
     ]);
 }
 
 #[test]
-fn queue_entries_have_the_bytes_of_version_4() {
+fn queue_entries_have_the_bytes_of_versions_4_and_5() {
     let parts = MessageParts {
         publisher: SessionId::new(0, 5),
         qos: Qos::ExactlyOnce,
@@ -104,11 +122,25 @@ fn queue_entries_have_the_bytes_of_version_4() {
         stored: true,
     };
     let mut bytes = Vec::new();
+    put_entry(
+        &MovedEntry::Pending(delivery.clone()),
+        5,
+        WallTime(1_000),
+        &mut bytes,
+    );
+    assert_eq!(bytes, golden("00 7d 01 01 01 0a 05 ac 02 't' 00 'p'"));
+    let entries = read_entries(&bytes, WallTime(0)).expect("a valid entry");
+    assert_eq!(
+        entries[0].delivery().expect("a message").group,
+        delivery.group
+    );
+
+    bytes.clear();
     for entry in [
         MovedEntry::Sent(PacketId::new(9).expect("not 0"), None),
         MovedEntry::Pending(delivery),
     ] {
-        put_entry(&entry, WallTime(1_000), &mut bytes);
+        put_entry(&entry, 4, WallTime(1_000), &mut bytes);
     }
     assert_eq!(bytes, golden("09 00 00 3d 01 01 0a 05 ac 02 't' 00 'p'"));
     let entries = read_entries(&bytes, WallTime(5_000)).expect("valid entries");
@@ -119,6 +151,6 @@ fn queue_entries_have_the_bytes_of_version_4() {
         (packet_id.get(), read.qos, read.message.expires()),
         (9, Qos::AtLeastOnce, Some(WallTime(5_300)))
     );
-    assert!(read.retain && read.stored && read.group.is_some());
+    assert!(read.retain && read.stored && read.group == Some(Delivery::UNKNOWN_GROUP));
     assert!(read_entries(&[0, 0], WallTime(0)).is_err());
 }

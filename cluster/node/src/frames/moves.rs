@@ -34,7 +34,8 @@ pub(crate) enum MoveFrame {
     Session {
         session: FrozenSessionState,
     },
-    /// Asks the node that the sessions are leaving to take them out of their shared subscriptions.
+    /// Asks a source with release 0.3.0 to take the sessions out of their shared subscriptions, which it needs for the
+    /// export. Later releases ignore the request.
     LeaveGroups {},
     /// Asks the node that the sessions are leaving for their message queues. After this request, the target node may
     /// assign the sessions to itself in the metadata log.
@@ -67,6 +68,31 @@ pub(crate) enum MoveFrame {
     Damaged {
         /// Numbers that identify the damaged messages in the session's backlog, see
         /// [`BacklogPart::damaged`](dunlin_router::BacklogPart::damaged).
+        numbers: Vec<u64>,
+    },
+    /// Asks the source to reserve the sessions of a queue, stream or partition for the `HoldWithBacklogs` that follows.
+    /// `free_bytes` is the rest of the target's disk budget.
+    Reserve {
+        client_ids: Vec<String>,
+        free_bytes: u64,
+    },
+    /// Refuses `Reserve`, because the backlogs would leave the target too little room.
+    TooLarge {},
+    /// Refuses `Reserve`, because the source is giving other sessions away, or doesn't have these.
+    Busy {},
+    /// Asks for further pages of the reserved session with this index. The response has none once the rest is short.
+    Precopy {
+        session: u64,
+    },
+    /// Messages of one page, encoded by [`put_entry`].
+    Page {
+        entries: Vec<u8>,
+    },
+    /// Asks the source to stop serving the reserved sessions.
+    Stop {},
+    /// Lists the pages that belong to the `Part` that follows this frame, see
+    /// [`BacklogPart::precopied`](dunlin_router::BacklogPart::precopied).
+    Precopied {
         numbers: Vec<u64>,
     },
 }
@@ -130,6 +156,13 @@ wire_enum! {
         68 Damaged { numbers } since 5
         80 HoldWithBacklogs { request free_bytes } since 5
         81 HasBacklog {} since 5
+        82 Reserve { client_ids free_bytes } since 5
+        83 Busy {} since 5
+        84 Precopy { session } since 5
+        85 Page { entries } since 5
+        86 Stop {} since 5
+        87 Precopied { numbers } since 5
+        88 TooLarge {} since 5
     }
 }
 
@@ -145,9 +178,14 @@ const RETAIN: u8 = 4;
 const SHARED: u8 = 8;
 const STORED: u8 = 16;
 const HAS_MESSAGE: u8 = 32;
+/// The identifier of the shared subscription follows the flags.
+const HAS_GROUP: u8 = 64;
+/// First cluster version with [`HAS_GROUP`].
+const GROUP_VERSION: u16 = 5;
 
-/// Appends a queue entry: its packet ID or 0, flags, and possibly subscription identifiers and a message.
-pub(crate) fn put_entry(entry: &MovedEntry, now: WallTime, out: &mut Vec<u8>) {
+/// Appends a queue entry: its packet ID or 0, flags, and possibly a shared subscription, subscription identifiers and
+/// a message. `version` is the cluster version.
+pub(crate) fn put_entry(entry: &MovedEntry, version: u16, now: WallTime, out: &mut Vec<u8>) {
     match entry {
         MovedEntry::Pending(_) => 0,
         MovedEntry::Sent(packet_id, _) => packet_id.get(),
@@ -156,10 +194,15 @@ pub(crate) fn put_entry(entry: &MovedEntry, now: WallTime, out: &mut Vec<u8>) {
     let Some(delivery) = entry.delivery() else {
         return out.push(0);
     };
+    let group = delivery.group.filter(|_| version >= GROUP_VERSION);
     let flags = (u8::from(delivery.retain) * RETAIN)
+        | (u8::from(group.is_some()) * HAS_GROUP)
         | (u8::from(delivery.group.is_some()) * SHARED)
         | (u8::from(delivery.stored) * STORED);
     out.push(HAS_MESSAGE | flags | delivery.qos as u8);
+    if let Some(group) = group {
+        u64::from(group.get()).put(out);
+    }
     let identifiers = delivery.identifiers.as_slice().iter();
     Vec::from_iter(identifiers.map(|it| u64::from(it.get()))).put(out);
     put_message(&delivery.message.parts(), Envelope::default(), now, out);
@@ -187,19 +230,27 @@ fn read_delivery(
     now: WallTime,
     scratch: &mut Vec<u8>,
 ) -> Result<Delivery, DecodeError> {
+    let mut group = (flags & SHARED != 0).then_some(Delivery::UNKNOWN_GROUP);
+    if flags & HAS_GROUP != 0 {
+        let identifier = to_identifier(input.read()?);
+        group = Some(identifier.ok_or(DecodeError("invalid shared subscription"))?);
+    }
     let identifiers = input.read::<Vec<u64>>()?.into_iter();
-    let identifiers = identifiers.map(|it| NonZeroU32::new(it.try_into().ok()?));
+    let identifiers = identifiers.map(to_identifier);
     let identifiers: Option<Vec<_>> = identifiers.collect();
     Ok(Delivery {
         identifiers: identifiers
             .ok_or(DecodeError("invalid subscription identifier"))?
             .into(),
         message: Message::new(read_message(input, now)?.0, scratch),
-        // Placeholder for the shared subscription, which the router fills in.
-        group: (flags & SHARED != 0).then_some(NonZeroU32::MAX),
+        group,
         qos: Qos::from_u8(flags & 3).ok_or(DecodeError("invalid QoS"))?,
         retain: flags & RETAIN != 0,
         unchecked: true,
         stored: flags & STORED != 0,
     })
+}
+
+fn to_identifier(number: u64) -> Option<NonZeroU32> {
+    NonZeroU32::new(number.try_into().ok()?)
 }

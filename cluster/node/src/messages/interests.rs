@@ -1,5 +1,6 @@
 //! Subscriptions on this node, and changes to be announced to other nodes.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -7,9 +8,10 @@ use dashmap::DashMap;
 use dashmap::mapref::entry::Entry;
 use dunlin_codec::Qos;
 use dunlin_log::Watermark;
-use dunlin_meta::Interest;
-use dunlin_router::Router;
+use dunlin_meta::{Interest, RouteName};
 use dunlin_router::ports::{Barrier, LocalSubscriptionAnnouncement};
+use dunlin_router::{Partition, Router};
+use dunlin_topic::SubscriptionBuf;
 use foldhash::fast::RandomState;
 use parking_lot::Mutex;
 
@@ -87,14 +89,32 @@ impl InterestTable {
     /// other nodes.
     pub fn restore(&self, router: &Router) {
         for session in router.list_sessions(usize::MAX) {
+            if Partition::from_client_id(&session.client_id).is_some() {
+                self.set_has_partition(&session.client_id, true);
+            }
             for subscription in router.subscriptions_of(&session) {
                 let interest = LocalSubscriptionAnnouncement {
                     qos: Qos::ExactlyOnce,
                     is_persistent: session.is_stored(),
                     replaces: false,
                 };
-                self.add(subscription.as_str(), interest);
+                self.add(&route_name(&session.client_id, &subscription), interest);
             }
+        }
+    }
+
+    /// Adds or removes the route that says that this node has the session of a partition.
+    pub fn set_has_partition(&self, client_id: &str, is_here: bool) {
+        let name = RouteName::of_partition("", client_id);
+        if is_here {
+            let interest = LocalSubscriptionAnnouncement {
+                qos: Qos::AtMostOnce,
+                is_persistent: true,
+                replaces: false,
+            };
+            self.add(&name, interest);
+        } else {
+            self.remove(&name, true);
         }
     }
 
@@ -184,6 +204,14 @@ impl InterestTable {
             (filter, interest)
         });
         (barrier, each.collect())
+    }
+}
+
+/// Returns the [name](RouteName) of the route for a subscription of a session.
+pub(crate) fn route_name<'s>(client_id: &str, subscription: &'s SubscriptionBuf) -> Cow<'s, str> {
+    match Partition::from_client_id(client_id) {
+        Some(_) => RouteName::of_partition(subscription.as_str(), client_id).into(),
+        None => subscription.as_str().into(),
     }
 }
 

@@ -8,7 +8,7 @@ use dunlin_router::ports::{
     GroupDelivery, GroupDestination, LocalMembers, MemberCounts, OfflineDestination, PlanRequest,
     RemoteMembers, RemotePlan, StoreAction, StoreDelivery,
 };
-use dunlin_router::{Recipients, ShareStrategy};
+use dunlin_router::{PartitionCache, Recipients, ShareStrategy};
 use dunlin_topic::MatchCache;
 
 use crate::messages::groups::RemoteGroup;
@@ -28,21 +28,27 @@ pub(crate) fn plan(
     if routing.routes.is_empty() {
         return plan;
     }
+    let partitions = PartitionCache::default();
     for route in routing.routes.lookup(request.topic, cache).iter() {
-        match route {
-            Route::Group(group) => plan.groups.extend(plan_group(routing, group, request)),
-            Route::Store(route) if request.group.is_none() => {
-                // Several filters with subscribers in this store may match. Each one can raise the QoS, and thereby
-                // change whether the message is sent, queued or dropped.
-                let store = find_or_add(&mut plan.stores, route);
-                let qos = |subscribed| delivery_qos(subscribed, request.message.qos);
-                store.clean = store.clean.max(qos(route.interest.clean));
-                store.persistent = store.persistent.max(qos(route.interest.persistent));
-                store.action =
-                    choose_delivery_to_store(routing, store, &route.link, thread, request);
+        let route = match route {
+            Route::Group(group) => {
+                plan.groups.extend(plan_group(routing, group, request));
+                continue;
             }
-            Route::Store(_) => {}
-        }
+            _ if request.group.is_some() => continue,
+            Route::Store(route) => route,
+            Route::Partition(route) if partitions.accepts(&route.partition, request.message) => {
+                &route.store
+            }
+            Route::Partition(_) => continue,
+        };
+        // Several filters with subscribers in this store may match. Each one can raise the QoS, and thereby
+        // change whether the message is sent, queued or dropped.
+        let store = find_or_add(&mut plan.stores, route);
+        let qos = |subscribed| delivery_qos(subscribed, request.message.qos);
+        store.clean = store.clean.max(qos(route.interest.clean));
+        store.persistent = store.persistent.max(qos(route.interest.persistent));
+        store.action = choose_delivery_to_store(routing, store, &route.link, thread, request);
     }
     plan
 }

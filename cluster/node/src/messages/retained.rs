@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use dunlin_meta::wire::{DecodeError, Reader};
 use dunlin_meta::{ClusterState, Command, Epoch, MemberStatus, NodeId, RetainedState};
 use dunlin_peer::{Channel, SendError, Transport};
-use dunlin_router::{MergedRetained, Router};
+use dunlin_router::{MergedRetained, Presence, Router};
 use dunlin_session::Message;
 
 use crate::frames::control::BulkFrame;
@@ -116,6 +116,7 @@ impl RetainedSync {
             let (router, transport) = (self.router.clone(), self.transport.clone());
             *self = RetainedSync::new(router, transport);
             self.epoch = member.epoch;
+            Presence(&self.router).set_may_lack_states(true);
         }
         self.proposed_state = self
             .proposed_state
@@ -128,7 +129,7 @@ impl RetainedSync {
         let is_done = match (known, self.missed.is_empty()) {
             (RetainedState::Ready, true) => {
                 self.copied_nodes.clear();
-                self.purge_tombstones(state, now);
+                self.follow_other_stores(state, now);
                 true
             }
             (RetainedState::Ready, false) => {
@@ -378,13 +379,16 @@ impl RetainedSync {
         }
     }
 
-    /// Deletes tombstones (records of deleted retained messages) once all nodes have had them for
-    /// long enough.
-    fn purge_tombstones(&mut self, state: &ClusterState, now: Instant) {
+    /// Reports when all session stores have the same retained messages, and deletes tombstones (records of deleted retained
+    /// messages) once that has lasted long enough.
+    fn follow_other_stores(&mut self, state: &ClusterState, now: Instant) {
         let mut stores = state.stores();
         if !stores.all(|(_, store)| store.retained == RetainedState::Ready) {
             self.ready_since = None;
             return;
+        }
+        if self.ready_since.is_none() {
+            Presence(&self.router).set_may_lack_states(false);
         }
         let newest = || (now, self.router.newest_retained_stamp());
         let (since, until) = *self.ready_since.get_or_insert_with(newest);

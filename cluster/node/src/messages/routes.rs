@@ -1,8 +1,10 @@
 //! Index of subscriptions on other nodes.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use dunlin_meta::{Interest, StoreId};
+use dunlin_meta::{Interest, RouteName, StoreId};
+use dunlin_router::Partition;
 use dunlin_topic::{SubscriptionBuf, SubscriptionIndex, Target};
 
 use crate::messages::groups::{GroupChange, RemoteGroup, RemoteGroups};
@@ -12,6 +14,8 @@ use crate::messages::link::Link;
 #[derive(Clone)]
 pub(crate) enum Route {
     Store(StoreRoute),
+    /// Message goes to the store only if it belongs to the partition.
+    Partition(Arc<PartitionRoute>),
     /// Message goes to one member of a shared subscription.
     Group(Arc<RemoteGroup>),
 }
@@ -26,7 +30,21 @@ pub(crate) struct StoreRoute {
     pub interest: Interest,
 }
 
+/// Partition on another node that subscribes to a filter.
+pub(crate) struct PartitionRoute {
+    pub store: StoreRoute,
+    pub partition: Partition,
+    key: u64,
+}
+
 impl Route {
+    /// Returns the key in the subscription index for a partition in a store. The highest bit sets it apart from other routes.
+    fn index_key_of_partition(store: StoreId, client_id: &str) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        (store, client_id).hash(&mut hasher);
+        1 << 63 | hasher.finish()
+    }
+
     /// Returns the key in the subscription index for the shared subscription with this number.
     pub fn index_key_of_shared_subscription(number: u32) -> u64 {
         1 << 32 | u64::from(number)
@@ -39,6 +57,7 @@ impl Target for Route {
     fn key(&self) -> u64 {
         match self {
             Route::Store(route) => route.store.get().into(),
+            Route::Partition(route) => route.key,
             Route::Group(group) => Route::index_key_of_shared_subscription(group.number),
         }
     }
@@ -51,11 +70,11 @@ pub(crate) fn set_route(
     groups: &RemoteGroups,
     store: StoreId,
     link: &Arc<Link>,
-    filter: &str,
+    name: RouteName<'_>,
     interest: Interest,
 ) {
     // The filter was validated when a client subscribed, so this never fails.
-    let Ok(subscription) = SubscriptionBuf::new(filter) else {
+    let Ok(subscription) = SubscriptionBuf::new(name.filter) else {
         return;
     };
     let filter = subscription.as_subscription().filter;
@@ -77,6 +96,27 @@ pub(crate) fn set_route(
                 }
             },
         );
+    } else if let Some(client_id) = name.partition
+        && let Some(partition) = Partition::from_client_id(client_id)
+    {
+        let key = Route::index_key_of_partition(store, client_id);
+        if interest == Interest::default() {
+            index.remove(filter, &key);
+        } else {
+            let store = StoreRoute {
+                store,
+                link: link.clone(),
+                interest,
+            };
+            index.insert(
+                filter,
+                Route::Partition(Arc::new(PartitionRoute {
+                    store,
+                    partition,
+                    key,
+                })),
+            );
+        }
     } else if interest == Interest::default() {
         index.remove(filter, &store.get().into());
     } else {

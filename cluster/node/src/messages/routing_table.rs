@@ -1,11 +1,13 @@
 //! Data for forwarding messages to other nodes, shared by all threads that publish.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-use dunlin_meta::{Interest, NodeId, StoreId};
+use dunlin_meta::{Interest, NodeId, RouteName, StoreId};
 use dunlin_time::Clock;
 use dunlin_topic::SubscriptionIndex;
+use parking_lot::Mutex;
 
 use crate::clients::queued::QueuedClients;
 use crate::messages::groups::RemoteGroups;
@@ -23,6 +25,8 @@ pub(crate) struct RoutingTable {
     pub groups: RemoteGroups,
     /// Publishers with messages in the queues for other nodes.
     pub queued: Arc<QueuedClients>,
+    /// Client IDs of the partitions on other nodes, each with its store.
+    partitions: Mutex<BTreeSet<(Arc<str>, u16)>>,
     version: AtomicU16,
 }
 
@@ -35,6 +39,7 @@ impl RoutingTable {
             routes: SubscriptionIndex::new(),
             groups: RemoteGroups::new(clock),
             queued,
+            partitions: Mutex::default(),
             version: AtomicU16::new(0),
         }
     }
@@ -59,7 +64,32 @@ impl RoutingTable {
 
     /// Sets the highest QoS with which sessions in another node's store subscribe to a filter. An
     /// empty interest removes the store from the index.
-    pub fn set_route(&self, store: StoreId, link: &Arc<Link>, filter: &str, interest: Interest) {
-        set_route(&self.routes, &self.groups, store, link, filter, interest);
+    pub fn set_route(&self, store: StoreId, link: &Arc<Link>, name: &str, interest: Interest) {
+        let name = RouteName::parse(name);
+        let RouteName {
+            filter: "",
+            partition: Some(client_id),
+        } = name
+        else {
+            return set_route(&self.routes, &self.groups, store, link, name, interest);
+        };
+        let entry = (client_id.into(), store.get());
+        if interest == Interest::default() {
+            self.partitions.lock().remove(&entry);
+        } else {
+            self.partitions.lock().insert(entry);
+        }
+    }
+
+    /// Returns the client IDs of the partitions on other nodes that begin with `prefix`.
+    pub fn partitions_with_prefix(&self, prefix: &str) -> Vec<Arc<str>> {
+        let all = self.partitions.lock();
+        let following = all
+            .range((prefix.into(), 0)..)
+            .map(|(client_id, _)| client_id);
+        following
+            .take_while(|client_id| client_id.starts_with(prefix))
+            .cloned()
+            .collect()
     }
 }

@@ -8,6 +8,7 @@
 //!
 //! A leader sends its messages before it has synced its own entries. Other nodes send theirs after the sync.
 
+mod appends;
 #[cfg(test)]
 mod bytes;
 mod catch_up;
@@ -459,7 +460,7 @@ impl Consensus {
 }
 
 fn send(messages: Vec<Message>, handler: &mut impl ConsensusHandler) {
-    for message in messages {
+    for message in appends::merge(messages) {
         let Some(to) = NonZeroU64::new(message.to) else {
             continue;
         };

@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_meta::DecodeError;
-use dunlin_router::{BacklogExport, BacklogImport, BacklogPart, MovedEntry, Router, Session};
-use tokio::time::timeout;
+use dunlin_router::{
+    BacklogExport, BacklogImport, BacklogPart, MovedEntry, PrecopyWriter, Router, Session,
+};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::stream::{MoveError, MoveStream};
 use crate::frames::moves::{MoveFrame, put_entry, read_entries};
@@ -19,6 +21,7 @@ const MAX_OFFSET: u64 = u64::MAX / 2;
 /// Answers a [`MoveFrame::Fetch`], except for its `Done`.
 pub(super) async fn send_part(
     router: &Router,
+    cluster_version: u16,
     export: &mut BacklogExport,
     stream: &mut MoveStream,
 ) -> Result<(), MoveError> {
@@ -27,11 +30,20 @@ pub(super) async fn send_part(
     };
     let (mut entries, now, first_offset) = (Vec::new(), router.now().wall, part.first_offset);
     for delivery in part.deliveries {
-        put_entry(&MovedEntry::Pending(delivery), now, &mut entries);
+        put_entry(
+            &MovedEntry::Pending(delivery),
+            cluster_version,
+            now,
+            &mut entries,
+        );
     }
     if !part.damaged.is_empty() {
         let numbers = part.damaged;
         stream.send(MoveFrame::Damaged { numbers }).await?;
+    }
+    if !part.precopied.is_empty() {
+        let numbers = part.precopied;
+        stream.send(MoveFrame::Precopied { numbers }).await?;
     }
     let frame = MoveFrame::Part {
         entries,
@@ -41,20 +53,28 @@ pub(super) async fn send_part(
 }
 
 /// Fetches a moving session's backlog from the source node, part by part, and writes it to `copy`, the session's copy
-/// on this node. `position` is the session's index in the move. Fails as soon as `has_room` returns `false`.
+/// on this node. `position` is the session's index in the move. Fails if `has_room` keeps returning `false`.
 pub(super) async fn fetch(
     router: &Arc<Router>,
     (position, copy): (u64, &Arc<Session>),
+    mut precopy: Option<PrecopyWriter>,
     source: &mut MoveStream,
     has_room: impl Fn() -> bool,
 ) -> Result<(), MoveError> {
     let import = timeout(PART_TIMEOUT, BacklogImport::new(router, copy)).await??;
-    while has_room() {
+    while wait_for_room(&has_room).await {
         source.send(MoveFrame::Fetch { session: position }).await?;
         let mut frame = source.receive(PART_TIMEOUT).await?;
         let mut damaged = Vec::new();
         if let MoveFrame::Damaged { numbers } = frame {
             damaged = numbers;
+            frame = source.receive(PART_TIMEOUT).await?;
+        }
+        let mut precopied = Vec::new();
+        if let MoveFrame::Precopied { numbers } = frame {
+            let writer = precopy.as_mut().ok_or(MoveError::UnexpectedFrame)?;
+            writer.prepend(copy, &numbers)?;
+            precopied = numbers;
             frame = source.receive(PART_TIMEOUT).await?;
         }
         let (entries, first_offset) = match frame {
@@ -72,6 +92,7 @@ pub(super) async fn fetch(
             deliveries: deliveries.collect(),
             first_offset,
             damaged,
+            precopied,
         })?;
         timeout(
             PART_TIMEOUT,
@@ -80,6 +101,21 @@ pub(super) async fn fetch(
         .await?;
     }
     Err(MoveError::Unavailable)
+}
+
+/// Waits until `has_room` returns `true`, because a brief shortage of memory shouldn't repeat the whole transfer. Returns
+/// `false` before the source would stop waiting.
+pub(super) async fn wait_for_room(has_room: impl Fn() -> bool) -> bool {
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    const INTERVAL: Duration = Duration::from_millis(50);
+    let deadline = Instant::now() + TIMEOUT;
+    while !has_room() {
+        if Instant::now() >= deadline {
+            return false;
+        }
+        sleep(INTERVAL).await;
+    }
+    true
 }
 
 fn check_offsets(first: u64, damaged: &[u64]) -> Result<(), DecodeError> {

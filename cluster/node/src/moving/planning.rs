@@ -7,31 +7,32 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_meta::{ClusterState, NodeId, StoreId};
-use dunlin_router::{Dispatch, Session};
+use dunlin_router::{Dispatch, PARTITIONS_VERSION, Session};
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
 use super::source::{FORCED_MOVE_DELAY, MAX_SESSIONS};
+use super::spreading;
 use super::stream::MoveStream;
 use super::target::{SessionsToMoveHere, Target};
 use crate::clients::moves::Stores;
+use crate::clients::spread::is_spread;
 use crate::frames::moves::MoveFrame;
 use crate::node::Node;
+
+pub use super::spreading::BRIDGE_DELAY;
 
 /// Interval between checks for sessions to move.
 const TICK: Duration = Duration::from_millis(100);
 /// Pause after a batch that has moved sessions, unless moves are hurried, and after a batch that has failed.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Time for which bridges stay in the store of a removed node, so that the sessions of clients move first.
-pub const BRIDGE_DELAY: Duration = Duration::from_secs(3);
-
 /// Moves persistent sessions to this node. Never returns. Must run on the thread of
 /// [`serve_peers`](crate::serve_peers).
 ///
 /// A client's session moves here once this node has relayed the client for the duration that `relay_time_before_move`
 /// returns. If that is `None`, sessions only follow their clients after [`expedite_session_moves`] or the removal of a node.
 /// This node also takes its share of the sessions of removed nodes. `prepare` must apply this node's access rules to a
-/// new session.
+/// new session. Unless the duration is `None`, this node also takes queues, streams and partitions from nodes with more.
 pub async fn move_sessions_here(
     node: Arc<Node>,
     dispatch: Rc<RefCell<Dispatch>>,
@@ -45,10 +46,20 @@ pub async fn move_sessions_here(
         dispatch,
         prepare: Box::new(prepare),
     });
+    tokio::select! {
+        biased;
+        () = move_batches(&target, &relay_time_before_move) => {}
+        () = spreading::take_share(&target, || relay_time_before_move().is_some()) => {}
+    }
+}
+
+/// Moves the sessions of clients and bridges.
+async fn move_batches(target: &Rc<Target>, relay_time_before_move: impl Fn() -> Option<Duration>) {
+    let node = &target.node;
     loop {
         sleep(TICK).await;
         let mut needs_pause = false;
-        let batches = choose_sessions_to_move_here(&target, relay_time_before_move())
+        let batches = choose_sessions_to_move_here(target, relay_time_before_move())
             .await
             .into_iter()
             .map(|(from, wanted)| {
@@ -102,10 +113,11 @@ async fn choose_sessions_to_move_here(
     relay_time_before_move: Option<Duration>,
 ) -> BTreeMap<NodeId, SessionsToMoveHere> {
     let (node, moves) = (&target.node, target.node.moves());
-    let (stores, bridges) = (
-        moves.cluster_session_stores(),
-        moves.take_bridges_to_move_here(),
-    );
+    let stores = moves.cluster_session_stores();
+    let mut bridges = moves.take_bridges_to_move_here();
+    if node.cluster_version() >= PARTITIONS_VERSION {
+        bridges.retain(|client_id| !is_spread(client_id));
+    }
     let mut batches = BTreeMap::<_, SessionsToMoveHere>::new();
     let Some(own) = node.store_id().filter(|it| stores.permanent.contains(it)) else {
         return batches;

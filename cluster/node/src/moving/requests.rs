@@ -8,6 +8,7 @@ use dunlin_peer::LinkStream;
 use dunlin_router::Dispatch;
 
 use super::flush::wait_until_published_messages_delivered;
+use super::precopy::Reserved;
 use super::source::{TARGET_TIMEOUT, give_sessions};
 pub use super::stream::MOVE_LISTENER;
 use super::stream::{MoveError, MoveStream};
@@ -27,22 +28,43 @@ async fn serve(
     mut stream: MoveStream,
 ) -> Result<(), MoveError> {
     let router = dispatch.borrow().router().clone();
+    let mut reserved = None;
     loop {
         // The timeout is long, because a stream that only carries `Flush` requests is idle while the target receives
         // long queues from another node.
-        match stream.receive(60 * TARGET_TIMEOUT).await? {
+        let time = if reserved.is_some() {
+            2 * TARGET_TIMEOUT
+        } else {
+            60 * TARGET_TIMEOUT
+        };
+        match stream.receive(time).await? {
             MoveFrame::Flush { index } => {
                 wait_until_published_messages_delivered(node, &router, index).await?
             }
             MoveFrame::Hurry {} => node.moves().suspend_move_delay(),
+            MoveFrame::Reserve {
+                client_ids,
+                free_bytes,
+            } => match Reserved::new(node, &router, client_ids, free_bytes) {
+                Ok(accepted) => reserved = Some(accepted),
+                Err(refusal) => stream.send(refusal).await?,
+            },
+            MoveFrame::Precopy { session } => {
+                let reserved = reserved.as_mut().ok_or(MoveError::UnexpectedFrame)?;
+                reserved.send_pages(session, &router, &mut stream).await?;
+            }
+            MoveFrame::Stop {} => {
+                let reserved = reserved.as_ref().ok_or(MoveError::UnexpectedFrame)?;
+                reserved.stop(&router).await?;
+            }
             MoveFrame::Hold { request } => {
-                return give_sessions(node, dispatch, stream, request, 0).await;
+                return give_sessions(node, dispatch, stream, request, 0, None).await;
             }
             MoveFrame::HoldWithBacklogs {
                 request,
                 free_bytes,
             } => {
-                return give_sessions(node, dispatch, stream, request, free_bytes).await;
+                return give_sessions(node, dispatch, stream, request, free_bytes, reserved).await;
             }
             _ => return Err(MoveError::UnexpectedFrame),
         }

@@ -13,14 +13,16 @@ use dunlin_journal::{Change, FormatVersion};
 use dunlin_meta::{ClientHash, StoreId};
 use dunlin_metrics::Counter;
 use dunlin_router::{
-    BacklogExport, BacklogTransfer, DepartingSession, Dispatch, Router, Session, is_feed_client_id,
+    BacklogExport, BacklogTransfer, DepartingSession, Dispatch, PrecopyReader, Router, Session,
+    is_feed_client_id,
 };
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::backlogs::send_part;
+use super::precopy::Reserved;
 use super::settling::{assign_sessions_to_store, unregister_deleted_session_copies};
 use super::stream::{MoveError, MoveStream, STEP_TIMEOUT};
-use super::transfer::BatchSize;
+use super::transfer::{BatchSize, queued_bytes};
 use crate::clients::moves::MoveGuard;
 use crate::frames::moves::{
     FreezeSessionsRequest, FrozenSessionState, MoveFrame, TopicAlias, put_entry,
@@ -42,7 +44,7 @@ const FRAME_BYTES: usize = 256 << 10;
 /// Maximum time for a connection to handle its last packets, or to close.
 const PARK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum backlog with which the session of a connected client moves. A relay only pauses for some seconds, so a client
-/// with a longer backlog stays and shortens it.
+/// with a longer backlog must shorten it, or is disconnected for the move.
 const MAX_CONNECTED_BACKLOG_BYTES: u64 = 128 << 20;
 
 struct Source<'a> {
@@ -55,6 +57,8 @@ struct Source<'a> {
     /// Readers for the backlogs that are sent from disk in parts, without loading them. The key is the session's index
     /// in `held`.
     backlogs: BTreeMap<u64, BacklogExport>,
+    /// Pages that were sent before the move, by client ID.
+    precopied: BTreeMap<String, PrecopyReader>,
     /// Whether the target has requested the sessions' queues. From then on, it can take ownership of the sessions in
     /// the metadata log at any time.
     has_exported: bool,
@@ -75,6 +79,7 @@ pub(super) async fn give_sessions(
     mut stream: MoveStream,
     request: FreezeSessionsRequest,
     free_bytes: u64,
+    mut reserved: Option<Reserved<'_>>,
 ) -> Result<(), MoveError> {
     let mut source = Source {
         node,
@@ -84,10 +89,18 @@ pub(super) async fn give_sessions(
         held: Vec::new(),
         size: BatchSize::new(free_bytes),
         backlogs: BTreeMap::new(),
+        precopied: BTreeMap::new(),
         has_exported: false,
     };
     source.hold_connected(&request).await;
-    if let Some(time) = node.moves().time_movable_after_node_removal(source.store) {
+    if let Some(reserved) = &mut reserved {
+        source.precopied = std::mem::take(&mut reserved.readers);
+        for client_id in &reserved.client_ids {
+            source
+                .hold_internal_session(client_id, BacklogTransfer::ByPages)
+                .await;
+        }
+    } else if let Some(time) = node.moves().time_movable_after_node_removal(source.store) {
         let is_bridge = |it: &str| it.starts_with(BRIDGE_CLIENT_ID_PREFIX);
         source
             .hold_internal_sessions(&request.bridges, is_bridge)
@@ -147,11 +160,9 @@ impl Source<'_> {
                 client_id = &*session.client_id,
                 backlog_bytes = session.backlog_bytes(),
                 free_bytes = self.size.target_free_bytes(),
-                has_overlapping_shared_subscriptions =
-                    session.has_overlapping_shared_subscriptions(),
                 "cannot move a session from the store of a removed node, retrying later: its backlog exceeds a \
-                 quarter of limits.memory, so all nodes must be updated, another node needs room for it in \
-                 limits.disk, and its shared subscriptions must not overlap"
+                 quarter of limits.memory, so all nodes must be updated, and another node needs room for it in \
+                 limits.disk"
             );
         }
         transfer
@@ -229,13 +240,19 @@ impl Source<'_> {
     }
 
     /// Freezes up to `count` sessions of offline clients for the move, in addition to those that the target has named.
-    /// If the move `is_overdue`, also disconnects clients with short queues and freezes their sessions.
+    /// If the move `is_overdue`, also disconnects clients and freezes their sessions.
     async fn freeze_additional_sessions(&mut self, count: usize, is_overdue: bool) {
         let moves = self.node.moves();
-        // A move can fail repeatedly, so each client is disconnected only once. A client with a long queue stays
-        // connected: it keeps consuming the queue, and the move of a shorter queue is more likely to succeed.
+        // A move can fail repeatedly, so a client with a short queue is disconnected only once. A client that quickly
+        // shortens a long queue stays connected, because it couldn't connect during the long transfer.
         let may_disconnect = |session: &Session| {
-            is_overdue && has_short_queue(session) && !moves.was_disconnected(&session.client_id)
+            if !is_overdue {
+                false
+            } else if has_short_queue(session) {
+                !moves.was_disconnected(&session.client_id)
+            } else {
+                moves.is_slow_to_catch_up(&session.client_id, queued_bytes(session))
+            }
         };
         let is_spare = |session: &Arc<Session>| {
             session.is_stored()
@@ -267,7 +284,8 @@ impl Source<'_> {
             };
             expected.add(session, transfer);
             if session.is_connected() && may_disconnect(session) {
-                moves.record_disconnect(&session.client_id);
+                let long_queue_bytes = (!has_short_queue(session)).then(|| queued_bytes(session));
+                moves.record_disconnect(&session.client_id, long_queue_bytes);
                 session.disconnect(
                     ReasonCode::UseAnotherServer,
                     "the session moves to another node",
@@ -307,17 +325,21 @@ impl Source<'_> {
                 continue;
             };
             self.node.moves().stop_bridge(client_id);
-            let Some(begun) = self.lock_session_for_move(&client_id.as_str().into()) else {
-                continue;
-            };
-            if let Some(departing) =
-                DepartingSession::begin_for_offline_client(&self.router, client_id, transfer)
-            {
-                self.add(begun, departing, None);
-            } else if self.router.session(client_id).is_none() {
-                // The bridge keeps no session, so any node can claim it.
-                self.node.let_other_nodes_run_bridge(client_id).await;
-            }
+            self.hold_internal_session(client_id, transfer).await;
+        }
+    }
+
+    async fn hold_internal_session(&mut self, client_id: &str, transfer: BacklogTransfer) {
+        let Some(begun) = self.lock_session_for_move(&client_id.into()) else {
+            return;
+        };
+        if let Some(departing) =
+            DepartingSession::begin_for_offline_client(&self.router, client_id, transfer)
+        {
+            self.add(begun, departing, None);
+        } else if self.router.session(client_id).is_none() {
+            // The bridge keeps no session, so any node can claim it.
+            self.node.let_other_nodes_run_bridge(client_id).await;
         }
     }
 
@@ -339,17 +361,14 @@ impl Source<'_> {
         loop {
             stream.send(MoveFrame::Done {}).await?;
             match stream.receive(TARGET_TIMEOUT).await? {
-                MoveFrame::LeaveGroups {} => self
-                    .held
-                    .iter_mut()
-                    .for_each(|it| it.departing.leave_groups()),
+                MoveFrame::LeaveGroups {} => {}
                 MoveFrame::Export {} if !self.has_exported => self.export(stream).await?,
                 MoveFrame::Fetch { session } => {
                     let export = self
                         .backlogs
                         .get_mut(&session)
                         .ok_or(MoveError::UnexpectedFrame)?;
-                    send_part(&self.router, export, stream).await?;
+                    send_part(&self.router, self.node.cluster_version(), export, stream).await?;
                 }
                 MoveFrame::Finish {} => return Ok(()),
                 _ => return Err(MoveError::UnexpectedFrame),
@@ -372,7 +391,10 @@ impl Source<'_> {
                     timeout(STEP_TIMEOUT, departing.prepare_export()).await?
                 }
                 BacklogTransfer::ByPages => {
-                    let export = timeout(STEP_TIMEOUT, departing.export_backlog()).await?;
+                    let mut export = timeout(STEP_TIMEOUT, departing.export_backlog()).await?;
+                    if let Some(reader) = self.precopied.remove(&*departing.session().client_id) {
+                        reader.finish(&mut export);
+                    }
                     self.backlogs.insert(position, export);
                 }
             }
@@ -395,7 +417,7 @@ impl Source<'_> {
                 while entries.len() < FRAME_BYTES
                     && let Some(entry) = queue.next()
                 {
-                    put_entry(&entry, now, &mut entries);
+                    put_entry(&entry, self.node.cluster_version(), now, &mut entries);
                 }
                 is_last = queue.as_slice().is_empty();
                 stream
@@ -413,16 +435,9 @@ impl Source<'_> {
     /// Determines which sessions have moved to the target, deletes them here and returns them. Resumes the sessions
     /// that stay on this node.
     async fn delete_moved_and_resume_other_sessions(
-        mut self,
+        self,
         dispatch: &RefCell<Dispatch>,
     ) -> Vec<(ClientHash, MoveGuard)> {
-        // Rejoin shared subscriptions before waiting for the metadata log, which can take long. If the move fails, the
-        // target may delete its copies of the sessions meanwhile, leaving the subscriptions without these members.
-        for held in &mut self.held {
-            if self.node.is_session_local(&held.guard.client_id) == Some(true) {
-                held.departing.rejoin_groups();
-            }
-        }
         let clients: Vec<_> = self.held.iter().map(|it| it.client).collect();
         let staying = if self.has_exported {
             assign_sessions_to_store(self.node, self.store, &clients, self.began_at)

@@ -33,6 +33,10 @@ pub(super) enum MoveError {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(
+        "another node has cancelled the move, usually because it could not deliver its queued messages for other nodes in time"
+    )]
+    Cancelled,
+    #[error(
         "a step of the session move timed out: another node did not respond in time, or this node's disk is slow"
     )]
     Timeout(#[from] Elapsed),
@@ -42,6 +46,12 @@ pub(super) enum MoveError {
         "this node cannot create the sessions: it has reached limits.sessions, or is still deleting earlier sessions of these clients"
     )]
     NoCopies,
+    #[error("the other node is giving another queue, stream or partition away")]
+    Busy,
+    #[error(
+        "its messages would take more than half of the space that this node has left in limits.disk"
+    )]
+    TooLarge,
     #[error("another node has sent an unexpected frame")]
     UnexpectedFrame,
     #[error(transparent)]
@@ -77,8 +87,10 @@ impl MoveStream {
 
     /// Receives a frame that must begin within `time`.
     pub async fn receive(&mut self, time: Duration) -> Result<MoveFrame, MoveError> {
-        let bytes = FRAMING.read_within(Some(time), &mut self.0).await?;
-        Ok(decode(&bytes)?)
+        match FRAMING.read_within(Some(time), &mut self.0).await {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(MoveError::Cancelled),
+            bytes => Ok(decode(&bytes?)?),
+        }
     }
 
     pub async fn expect(&mut self, frame: MoveFrame, time: Duration) -> Result<(), MoveError> {

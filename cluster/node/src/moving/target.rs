@@ -19,6 +19,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::backlogs;
 use super::flush::Flusher;
+use super::precopy::{self, Precopies};
 use super::settling::{assign_sessions_to_store, unregister_deleted_session_copies};
 use super::stream::{MoveError, MoveStream, STEP_TIMEOUT};
 use crate::clients::moves::MoveGuard;
@@ -36,6 +37,9 @@ const DELETION_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// First cluster version with [`MoveFrame::HoldWithBacklogs`].
 const PAGED_SESSIONS_VERSION: u16 = 5;
+
+/// Last cluster version in which a source may need [`MoveFrame::LeaveGroups`].
+const LEAVE_GROUPS_VERSION: u16 = 4;
 
 /// Function that applies the access rules of this node to the copy of a session.
 type Prepare = dyn Fn(&Arc<Session>);
@@ -56,6 +60,8 @@ pub(super) struct SessionsToMoveHere {
     pub spare: u64,
     /// See [`FreezeSessionsRequest::bridges`].
     pub bridges: Vec<String>,
+    /// Client IDs of one queue, stream or partition, with its dead letters. They move without other sessions.
+    pub spread: Vec<String>,
 }
 
 /// One move in progress.
@@ -69,6 +75,7 @@ struct Batch<'a> {
     copies: BTreeMap<u64, Copy>,
     /// Clients for which this node has proposed to record in the metadata log that it has a copy of their session.
     listed: Vec<ClientHash>,
+    precopies: Precopies,
 }
 
 /// Session that the node it is leaving has frozen and offered to this node.
@@ -105,10 +112,8 @@ impl Target {
         let (node, moves) = (&self.node, self.node.moves());
         // Read the applied log index before the owners of the stores. If an owner changes after that index, the
         // metadata log refuses the move, so an outdated list of owners does no harm.
-        let (began_at, owners) = (
-            moves.applied_log_index().reached(),
-            moves.cluster_session_stores().owners,
-        );
+        let mut began_at = moves.applied_log_index().reached();
+        let owners = moves.cluster_session_stores().owners;
         let store = node.store_id().filter(|_| owners.contains(&from));
         let mut batch = Batch {
             target: self,
@@ -118,11 +123,15 @@ impl Target {
             flusher: Flusher::open(node, &owners).await?,
             copies: BTreeMap::new(),
             listed: Vec::new(),
+            precopies: Precopies::new(),
         };
         // The move pauses its clients. So first check that it is likely to succeed quickly: this node's store has a
         // replica, and all nodes deliver their pending messages in time.
         batch.check_replica().await?;
         batch.flush().await?;
+        if !wanted.spread.is_empty() {
+            began_at = batch.precopy_and_stop(&wanted.spread).await?;
+        }
         let offers = batch.request(began_at, wanted).await?;
         let count = offers.len();
         let (result, assigned) = match batch.copy(offers).await {
@@ -193,6 +202,27 @@ impl Batch<'_> {
         self.flusher
             .flush(&self.target.node, &self.target.router)
             .await
+    }
+
+    /// Copies the backlogs of spread sessions while the source serves them, and then makes it stop. Returns the log
+    /// index at which the move itself begins.
+    async fn precopy_and_stop(&mut self, client_ids: &[String]) -> Result<u64, MoveError> {
+        let Target { node, router, .. } = self.target;
+        self.precopies = precopy::fetch(router, client_ids, &mut self.source, || {
+            self.target.has_room()
+        })
+        .await?;
+        // The copy can take so long that idle streams end, and that the first checks say nothing any more.
+        let began_at = node.moves().applied_log_index().reached();
+        let owners = node.moves().cluster_session_stores().owners;
+        if !owners.contains(&self.from) {
+            return Err(MoveError::Unavailable);
+        }
+        self.flusher = Flusher::open(node, &owners).await?;
+        self.check_replica().await?;
+        self.flush().await?;
+        precopy::stop(&mut self.source).await?;
+        Ok(began_at)
     }
 
     /// Fails if the cluster replicates stores, but this node's store has no up-to-date replica. Moved sessions would
@@ -362,7 +392,7 @@ impl Batch<'_> {
         // From now on, all nodes send new messages to the copies, and the original sessions on the source have all
         // earlier messages.
         self.flush().await?;
-        if self.has_shared_subscriptions() {
+        if self.has_shared_subscriptions() && node.cluster_version() <= LEAVE_GROUPS_VERSION {
             self.source.call(MoveFrame::LeaveGroups {}).await?;
             self.flush().await?;
         }
@@ -379,7 +409,15 @@ impl Batch<'_> {
             }
             if is_feed || copy.offer.transfer == BacklogTransfer::ByPages {
                 let has_room = || self.target.has_room();
-                backlogs::fetch(router, (*position, session), &mut self.source, has_room).await?;
+                let precopy = self.precopies.remove(&*session.client_id);
+                backlogs::fetch(
+                    router,
+                    (*position, session),
+                    precopy,
+                    &mut self.source,
+                    has_room,
+                )
+                .await?;
             }
             debug_assert!(
                 self.listed.contains(&copy.offer.client),
@@ -431,6 +469,8 @@ impl Batch<'_> {
                 .await?;
             }
             if !self.target.has_room() {
+                // The source only confirms the end of the move after this response.
+                while self.source.receive(STEP_TIMEOUT).await? != (MoveFrame::Done {}) {}
                 return Err(MoveError::Unavailable);
             }
         }
@@ -439,8 +479,8 @@ impl Batch<'_> {
     /// Ends the move. Activates this node's copies of the sessions that the metadata log has `assigned` to it, and
     /// deletes the copies of all other sessions.
     async fn finish(mut self, target: &Rc<Target>, assigned: &HashSet<ClientHash>) {
-        // This node also has copies of the sessions whose move has failed. The originals must rejoin their shared
-        // subscriptions before these copies are deleted, so that the subscriptions always have a member.
+        // This node also has copies of the sessions whose move has failed. With release 0.3.0, the originals must rejoin
+        // their shared subscriptions before these copies are deleted, so that the subscriptions always have a member.
         let has_source_finished = self.finish_move_on_source_node(assigned).await.is_ok();
         let mut guards = Vec::new();
         for (_, copy) in self
@@ -482,15 +522,21 @@ impl Batch<'_> {
         self.source.expect(MoveFrame::Done {}, time).await
     }
 
-    /// Waits for messages of shared subscriptions that reached the source node after the moved sessions had left, and
+    /// Waits for messages of shared subscriptions that reached the source node after the export of the queues, and
     /// that it forwards to this node. They can then be sorted into the sessions' queues ahead of newer messages.
     async fn wait_for_forwarded_shared_messages(&mut self) {
         // A flush waits until all messages in transit have made one hop. These messages need two: from the publisher's
-        // node to the sessions' old node, and from there to this node. If a flush fails, they still arrive, but
-        // possibly after newer ones.
-        if self.flush().await.is_ok() {
-            let _ = self.flush().await;
+        // node to the sessions' old node, and from there to this node.
+        if self.flush().await.is_ok() && self.flush().await.is_ok() {
+            return;
         }
+        // A third node may have failed, so ask only the source. If that fails too, the messages still arrive, but possibly
+        // after newer ones.
+        let flush_source = async {
+            let mut source = MoveStream::open(&self.target.node, self.from).await?;
+            source.call(MoveFrame::Flush { index: 0 }).await
+        };
+        let _ = timeout(STEP_TIMEOUT, flush_source).await;
     }
 }
 

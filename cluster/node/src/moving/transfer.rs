@@ -47,12 +47,7 @@ impl BatchSize {
             target_disk: self.target_free_bytes,
         };
         let bytes = session.backlog_bytes();
-        let transfer = limits.choose(bytes, || session.has_shared_subscriptions())?;
-        // A stored message doesn't name its shared subscription, so it could be passed on to the wrong one.
-        if transfer == BacklogTransfer::ByPages && session.has_overlapping_shared_subscriptions() {
-            return None;
-        }
-        Some(transfer)
+        limits.choose(bytes, || session.has_shared_subscriptions())
     }
 
     /// Returns the bytes of backlogs that the target still accepts by pages.
@@ -87,7 +82,7 @@ impl BacklogLimits {
     }
 }
 
-fn queued_bytes(session: &Session) -> u64 {
+pub(super) fn queued_bytes(session: &Session) -> u64 {
     session.bytes_in_memory() as u64 + session.backlog_bytes()
 }
 

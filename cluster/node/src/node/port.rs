@@ -17,6 +17,7 @@ use dunlin_topic::SubscriptionBuf;
 use super::Node;
 use crate::frames::messages::encode_members;
 use crate::messages::forwarder::Forwarder;
+use crate::messages::interests::route_name;
 use crate::messages::link::FIRST_WORKER_THREAD;
 use crate::metadata::handle::MetadataEvent;
 
@@ -40,21 +41,41 @@ impl ports::Cluster for Node {
 
     fn subscribed(
         &self,
+        client_id: &str,
         subscription: &SubscriptionBuf,
         interest: LocalSubscriptionAnnouncement,
     ) -> Barrier {
         let interests = &self.interests;
-        let (is_new, barrier) = interests.add(subscription.as_str(), interest);
+        let (is_new, barrier) = interests.add(&route_name(client_id, subscription), interest);
         if is_new && barrier != Barrier::default() {
             self.metadata.send(MetadataEvent::SubscriptionsChanged);
         }
         barrier
     }
 
-    fn unsubscribed(&self, subscription: &SubscriptionBuf, is_persistent: bool) {
-        if self.interests.remove(subscription.as_str(), is_persistent) {
+    fn unsubscribed(&self, client_id: &str, subscription: &SubscriptionBuf, is_persistent: bool) {
+        if self
+            .interests
+            .remove(&route_name(client_id, subscription), is_persistent)
+        {
             self.metadata.send(MetadataEvent::SubscriptionsChanged);
         }
+    }
+
+    fn announce_partition(&self, client_id: &str, is_here: bool) {
+        self.interests.set_has_partition(client_id, is_here);
+        self.metadata.send(MetadataEvent::SubscriptionsChanged);
+    }
+
+    fn remote_partitions(&self, prefix: &str) -> Vec<Arc<str>> {
+        let mut client_ids = self.routing.partitions_with_prefix(prefix);
+        // A crash can leave the route of a partition that has ended.
+        client_ids.retain(|client_id| self.has_session(client_id));
+        client_ids
+    }
+
+    fn has_session(&self, client_id: &str) -> bool {
+        self.is_session_local(client_id).is_some()
     }
 
     fn publisher_ended(&self, client_id: &Arc<str>, publisher: SessionId, is_persistent: bool) {

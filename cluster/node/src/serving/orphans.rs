@@ -5,7 +5,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_router::{Dispatch, OnlineScan, Router};
+use dunlin_router::{Dispatch, OnlineScan, Presence, Router};
+use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{sleep, timeout};
 
 use crate::clients::requests::{ClaimOutcome, ConflictPolicy};
@@ -23,13 +24,22 @@ pub(super) async fn end_orphans(
     router: Arc<Router>,
     dispatch: Rc<RefCell<Dispatch>>,
 ) {
+    let mut late_events = None;
     loop {
         let mut scan = OnlineScan::default();
         while let Some(mut clients) = scan.next_page(&router) {
             clients.retain(|it| must_check_online_state_of(&node, it));
             sleep(PAGE_INTERVAL).await;
-            if node.not_ready_reason().is_none() {
-                dispatch.borrow_mut().report_overlooked_connections();
+            // This has its own task, because it can wait for the disks of other nodes.
+            if node.not_ready_reason().is_none()
+                && late_events.as_ref().is_none_or(JoinHandle::is_finished)
+                && Presence(&router).has_late_disconnects()
+            {
+                let router = router.clone();
+                let dispatch = dispatch.clone();
+                late_events = Some(spawn_local(async move {
+                    Presence(&router).publish_late_disconnects(&dispatch).await
+                }));
             }
             for client_id in clients
                 .iter()

@@ -10,13 +10,20 @@ const MIN_OFFSETS_SKIPPED_AFTER_ROLLBACK: u64 = 100_000;
 impl FeedLog {
     /// Records that a reader has a new connection.
     pub fn reader_connected(&mut self, reader: &'static str) {
-        self.readers.entry(reader).or_default().next_offset = None;
+        self.readers.entry((reader, 0)).or_default();
+        for (_, log) in self.readers.range_mut((reader, 0)..=(reader, u16::MAX)) {
+            log.next_offset = None;
+        }
     }
 
     /// Records that a reader received the stream message at `offset` while its node had an outage. The node may never
     /// get the acknowledgement, so the message may be delivered again.
-    pub fn record_read_during_node_outage(&mut self, reader: &'static str, offset: u64) {
-        let log = self.readers.entry(reader).or_default();
+    pub fn record_read_during_node_outage(
+        &mut self,
+        (reader, partition): (&'static str, u16),
+        offset: u64,
+    ) {
+        let log = self.readers.entry((reader, partition)).or_default();
         log.unconfirmed.get_or_insert(offset);
     }
 
@@ -27,12 +34,12 @@ impl FeedLog {
     /// The job doesn't follow the previous one, or contradicts an earlier delivery.
     pub fn read(
         &mut self,
-        reader: &'static str,
+        (reader, partition): (&'static str, u16),
         number: u64,
         offset: u64,
         has_faults: bool,
     ) -> Result<(), Violation> {
-        let log = self.readers.entry(reader).or_default();
+        let log = self.readers.entry((reader, partition)).or_default();
         let end = log.end;
         log.end = end.max(offset + 1);
         log.jobs.insert(number);
@@ -43,9 +50,9 @@ impl FeedLog {
         }
         let resumed = if may_repeat { offset.min(end) } else { end };
         let expected = log.next_offset.replace(offset + 1).unwrap_or(resumed);
-        let known = *self.offsets.entry(offset).or_insert(number);
+        let known = *self.offsets.entry((partition, offset)).or_insert(number);
         let job = self.job_mut(number)?;
-        let first = *job.offset.get_or_insert(offset);
+        let first = *job.offset.get_or_insert((partition, offset));
         let may_be_repeated = job.may_be_repeated || job.is_rolled_back;
         // Accept a large jump in the offsets, which a fallback to an outdated replica causes on purpose. If the jump
         // also hides missed messages, `check_stream` reports them at the end of the run.
@@ -57,21 +64,24 @@ impl FeedLog {
             (ViolationKind::StreamRepeats, format!("{expected} is next"))
         } else if known != number {
             (ViolationKind::OffsetChanged, format!("job {known} had it"))
-        } else if first != offset && !may_be_repeated {
-            (ViolationKind::StreamRepeats, format!("it had {first}"))
+        } else if first.0 != partition || first.1 != offset && !may_be_repeated {
+            (ViolationKind::StreamRepeats, format!("it had {first:?}"))
         } else {
             return Ok(());
         };
         Err(kind.because(format!(
-            "{reader} got job {number} with offset {offset}, but {cause}"
+            "{reader} got job {number} with offset {offset} in partition {partition}, but {cause}"
         )))
     }
 
     /// Checks the stream after the readers have had time for all jobs.
     pub fn check_stream(&self) -> Result<(), Violation> {
-        for (reader, log) in &self.readers {
+        for &(reader, _) in self.readers.keys().filter(|(_, partition)| *partition == 0) {
+            let logs = self.readers.range((reader, 0)..=(reader, u16::MAX));
             let mut numbers = self.jobs_that_must_be_delivered().map(|(number, _)| number);
-            if let Some(number) = numbers.find(|number| !log.jobs.contains(number)) {
+            if let Some(number) =
+                numbers.find(|number| !logs.clone().any(|(_, log)| log.jobs.contains(number)))
+            {
                 return Err(ViolationKind::StreamGap.because(format!(
                     "job {number} was acknowledged, but {reader} did not get it"
                 )));
@@ -95,12 +105,12 @@ mod tests {
             let mut log = FeedLog::default();
             let jobs =
                 [(); 2].map(|()| log.record_publish("publisher", 0, Qos::ExactlyOnce, false));
-            assert!(log.read("reader", jobs[0], 0, false).is_ok());
-            assert!(log.read("reader", jobs[1], 1, false).is_ok());
-            log.record_read_during_node_outage("reader", 1);
+            assert!(log.read(("reader", 0), jobs[0], 0, false).is_ok());
+            assert!(log.read(("reader", 0), jobs[1], 1, false).is_ok());
+            log.record_read_during_node_outage(("reader", 0), 1);
             for is_excused in [is_excused, false] {
                 log.reader_connected("reader");
-                let read = log.read("reader", jobs[first_again], first_again as u64, false);
+                let read = log.read(("reader", 0), jobs[first_again], first_again as u64, false);
                 assert_eq!(read.is_ok(), is_excused);
             }
         }
@@ -116,14 +126,14 @@ mod tests {
             let mut log = FeedLog::default();
             let job = log.record_publish("publisher", 0, Qos::ExactlyOnce, false);
             log.acknowledged(job, SimTime::from_secs(10));
-            assert!(log.read("reader", job, 0, true).is_ok());
+            assert!(log.read(("reader", 0), job, 0, true).is_ok());
             log.roll_back(&Rollback {
                 loss: Loss::PacketIds,
                 since: SimTime::from_secs(since),
                 clients: [client.into()].into(),
             });
             assert_eq!(
-                log.read("reader", job, 1, true).is_ok(),
+                log.read(("reader", 0), job, 1, true).is_ok(),
                 is_excused,
                 "{client} {since}"
             );

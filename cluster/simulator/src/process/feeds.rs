@@ -9,7 +9,7 @@ use dunlin_queues::{
     Catalog, Definition, FeedId, FeedKind, Feeds, Key, ManageError, QueueSettings, Settings,
     supervise,
 };
-use dunlin_router::Retention;
+use dunlin_router::{Partitioning, Retention};
 use dunlin_time::Clock;
 use dunlin_topic::SubscriptionBuf;
 use tokio::task::spawn_local;
@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 
 use super::broker::{Broker, Role};
 use crate::bug::Bug;
+use crate::features::Features;
 use crate::feed_log::{JOBS_FILTER, MAX_DELIVERIES, QueueReport};
 
 /// Maximum time for which a starting node waits for its queues and streams, as in the server.
@@ -29,7 +30,11 @@ pub async fn start(broker: &Broker) {
     if features.has_quotas {
         feeds.declare(feed_definitions_for_quota_runs());
     } else if features.has_feeds {
-        feeds.declare(catalog(environment.settings.max_age(), environment.bug));
+        feeds.declare(catalog(
+            features,
+            environment.settings.max_age(),
+            environment.bug,
+        ));
     } else {
         return;
     }
@@ -38,6 +43,7 @@ pub async fn start(broker: &Broker) {
     {
         spawn_local(expire_messages_on_system_clock_jumps(
             feeds.clone(),
+            features,
             broker.clocks.get(),
             max_age,
         ));
@@ -52,17 +58,26 @@ pub async fn start(broker: &Broker) {
 
 /// Simulates the bug that the queue and the stream measure the age of messages with the system clock. Whenever that
 /// clock jumps forward, shortens `max_age` by the size of the jump for two seconds, so that messages expire early.
-async fn expire_messages_on_system_clock_jumps(feeds: Feeds, clock: Clock, max_age: Duration) {
+async fn expire_messages_on_system_clock_jumps(
+    feeds: Feeds,
+    features: Features,
+    clock: Clock,
+    max_age: Duration,
+) {
     loop {
         let before = clock.read();
         sleep(Duration::from_secs(2)).await;
         let step_ms = clock.read().clock_change_since(before).max(0);
         let left = max_age.saturating_sub(Duration::from_millis(step_ms.unsigned_abs()));
-        feeds.declare(catalog(Some(left.max(Duration::from_millis(1))), None));
+        feeds.declare(catalog(
+            features,
+            Some(left.max(Duration::from_millis(1))),
+            None,
+        ));
     }
 }
 
-fn catalog(max_age: Option<Duration>, bug: Option<Bug>) -> Catalog {
+fn catalog(features: Features, max_age: Option<Duration>, bug: Option<Bug>) -> Catalog {
     let mut queue = QueueSettings {
         key: Some(Key::Topic),
         ack_timeout: Duration::from_secs(1),
@@ -87,11 +102,14 @@ fn catalog(max_age: Option<Duration>, bug: Option<Bug>) -> Catalog {
         }
         _ => {}
     }
+    let partitioning = Partitioning::new(features.partitions.unwrap_or(1), Some(Key::Topic))
+        .expect("the count is valid");
     let declare = |(kind, settings)| {
         let definition = Definition {
             id: id(kind),
             topics: vec![SubscriptionBuf::new(JOBS_FILTER).expect("the filter is valid")],
             settings,
+            partitioning: partitioning.clone(),
         };
         (id(kind), Arc::new(definition))
     };
@@ -121,6 +139,7 @@ fn feed_definitions_for_quota_runs() -> Catalog {
             id: id.clone(),
             topics: filters.iter().map(parse).collect(),
             settings,
+            partitioning: Partitioning::NONE,
         };
         catalog.insert(id, Arc::new(definition));
     }

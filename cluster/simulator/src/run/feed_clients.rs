@@ -161,13 +161,22 @@ impl FeedClient {
                     let is_poison = world.feeds.record_delivery_to_worker(number, now)?;
                     self.unanswered.push_back((number, is_poison, ack));
                 }
-                (&ClientEvent::Replayed { number, offset }, _) => {
+                (
+                    &ClientEvent::Replayed {
+                        number,
+                        partition,
+                        offset,
+                    },
+                    _,
+                ) => {
                     world.checker.counts.add("jobs read from the stream");
-                    world.feeds.read(client_id, number, offset, has_faults)?;
+                    world
+                        .feeds
+                        .read((client_id, partition), number, offset, has_faults)?;
                     if world.cluster.nodes[*node].has_outage {
                         world
                             .feeds
-                            .record_read_during_node_outage(client_id, offset);
+                            .record_read_during_node_outage((client_id, partition), offset);
                     }
                 }
                 _ => {}

@@ -154,16 +154,14 @@ async fn run_deletion_pass(call: &Call, name: &str) -> Result<TenantDeleted, Str
         }
     }
     // A queue or stream that is moving between nodes is missing from all replies, so check each declared one.
-    for id in admin
-        .feeds
-        .feeds
-        .catalog()
-        .keys()
-        .filter(|_| admin.router.supports_feeds())
-    {
-        if !feeds.contains_key(&id.to_string()) {
-            let feed = erase::in_feed(admin, id, name).await?;
-            feeds.insert(feed.name, feed.messages);
+    for feed in admin.feeds.feeds.catalog().values() {
+        let may_exist = admin.router.supports_feeds()
+            && (admin.router.supports_partitions() || !feed.partitioning.is_partitioned());
+        if may_exist
+            && (feed.partitioning.is_partitioned() || !feeds.contains_key(&feed.id.to_string()))
+        {
+            let erased = erase::in_feed(admin, &feed.id, name).await?;
+            *feeds.entry(erased.name).or_default() += erased.messages;
         }
     }
     let feeds = feeds

@@ -51,7 +51,7 @@ pub async fn in_feed(admin: &Admin, id: &FeedId, name: &str) -> Result<DeletedMe
         Err(ManageError::NotFound) => 0,
         Err(error) => return Err(format!("{id}: {error}")),
     };
-    let name = id.to_string();
+    let name = id.whole().to_string();
     Ok(DeletedMessages { name, messages })
 }
 

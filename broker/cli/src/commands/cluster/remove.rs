@@ -61,8 +61,8 @@ pub fn remove(
             wait_for_voters(api)?;
         }
         println!(
-            "{name} was removed from the cluster; it can join again with an empty data \
-                  directory"
+            "{name} was removed from the cluster; it can join again with an empty data directory\n\
+             Any sessions that it has left move to the other nodes in the background."
         );
     }
     Ok(())
@@ -193,7 +193,14 @@ fn check_removal(status: &Cluster, node: &Member, with_sessions: bool) -> Result
     // The node may also serve the sessions of failed nodes, in failover instances with names such as "node-2 beside
     // node-1", where node-2 has failed. These sessions are safe if another node has a replica.
     let failover_suffix = format!(" beside {name}");
-    let is_served_here = |it: &&Member| it.id == node.id || it.name.ends_with(&failover_suffix);
+    // After a failover, the node's own sessions are on another node.
+    let failover_prefix = format!("{name} beside ");
+    let is_failed_over = status
+        .nodes
+        .iter()
+        .any(|other| other.name.starts_with(&failover_prefix) && other.status == "ready");
+    let is_served_here =
+        |it: &&Member| it.id == node.id && !is_failed_over || it.name.ends_with(&failover_suffix);
     let served = status.nodes.iter().filter(is_served_here);
     let unreplicated = served.filter(|it| it.copy.is_none()).map(|it| it.sessions);
     let moving = status.moving.iter().filter(|it| it.to == node.name);

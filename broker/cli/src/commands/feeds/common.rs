@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use dunlin_api::feeds::{Deleted, Queue, Summary};
+use dunlin_api::feeds::{Deleted, Partition, Queue, Summary};
 use dunlin_text::display::{capitalize, format_bytes};
 use dunlin_text::percent::encode;
 use dunlin_text::timestamps::unix_millis;
@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use crate::arguments::{Deletion, FeedTarget};
 use crate::commands::api_client::ApiClient;
 use crate::commands::output::{age, cell, count, parse, show};
+use crate::commands::table::{Column, format_items};
 use crate::error::Result;
 
 /// Returns the path of a queue or stream in the API.
@@ -91,7 +92,30 @@ pub fn details(
             out += &line(&name, &Vec::from_iter(values.iter().map(cell)).join(", "));
         }
     }
+    if let Some(partitions) = &summary.partitions {
+        out += "\n";
+        out += &partition_table(partitions);
+    }
     out
+}
+
+fn partition_table(partitions: &[Partition]) -> String {
+    const COLUMNS: [Column<Partition>; 6] = [
+        ("PARTITION", |partition| partition.index.to_string()),
+        ("NODE", |partition| cell(&partition.node)),
+        ("MESSAGES", |partition| cell(partition.messages)),
+        ("SIZE", |partition| format_bytes(partition.bytes)),
+        ("FIRST OFFSET", |partition| cell(partition.first_offset)),
+        ("NEXT OFFSET", |partition| cell(partition.next_offset)),
+    ];
+    if partitions
+        .iter()
+        .any(|partition| partition.next_offset.is_some())
+    {
+        return format_items(COLUMNS, partitions);
+    }
+    let [without_offsets @ .., _, _] = COLUMNS;
+    format_items(without_offsets, partitions)
 }
 
 pub fn size_cell(summary: &Summary) -> String {

@@ -136,6 +136,7 @@ fn definition(topics: &[String], settings: QueueSettings) -> QueueDefinition {
         retry_delay: settings.retry_delay,
         max_retry_delay: settings.max_retry_delay,
         max_inflight: settings.max_inflight,
+        partitions: settings.partitions,
     }
 }
 

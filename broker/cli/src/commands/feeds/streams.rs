@@ -104,6 +104,8 @@ fn definition(topics: &[String], settings: &StreamSettings) -> StreamDefinition 
         topics: topics.into(),
         max_age: settings.max_age.clone(),
         max_bytes: settings.max_bytes.clone(),
+        partitions: settings.partitions,
+        key: settings.key.clone(),
     }
 }
 
@@ -117,11 +119,11 @@ fn stream_table(Streams { streams, missing }: Streams) -> String {
 }
 
 fn describe_stream(stream: Stream) -> String {
-    let figures = [
-        ("skipped", cell(stream.skipped)),
-        ("first offset", cell(stream.first_offset)),
-        ("next offset", cell(stream.next_offset)),
-    ];
+    let mut figures = vec![("skipped", cell(stream.skipped))];
+    if stream.summary.partitions.is_none() {
+        figures.push(("first offset", cell(stream.first_offset)));
+        figures.push(("next offset", cell(stream.next_offset)));
+    }
     let readers = if stream.readers.is_empty() {
         "No readers are connected.\n".to_owned()
     } else {

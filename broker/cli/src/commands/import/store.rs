@@ -298,7 +298,7 @@ fn queue_entry(session: SessionId, qos: u8, retain: bool) -> QueuedDelivery {
             state: dunlin_journal::DeliveryState::Pending,
             qos: Qos::from_u8(qos).unwrap_or(Qos::ExactlyOnce),
             retain,
-            shared: false,
+            group: None,
         },
     }
 }
@@ -340,7 +340,7 @@ fn record_in_flight(
         session,
         entry: EntryKey {
             message: message.id(),
-            shared: false,
+            group: None,
         },
         packet_id,
     };

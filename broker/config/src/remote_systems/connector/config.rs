@@ -38,6 +38,12 @@ section! {
         /// Certificates for the plugin's TLS and HTTPS connections. The plugin's own settings decide
         /// whether it uses TLS.
         pub tls: PluginTls = PluginTls::default(),
+        /// Number of partitions, which spread the connector over nodes and threads. Each has its own
+        /// connections, and an equal share of the queue's limits. Can't be changed later.
+        pub partitions: u16 = 1; 1..=64,
+        /// Messages with the same key share a partition and keep their order: `"topic"`,
+        /// `"level:N"`, `"client_id"` or `"property:NAME"`, as for queues.
+        pub key: String = "topic".into(),
         /// QoS of the subscriptions. With 0, messages may be dropped while the remote system is
         /// unreachable.
         pub qos: u8 = 1; 0..=2,

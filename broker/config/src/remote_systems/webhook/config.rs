@@ -50,6 +50,12 @@ section! {
         pub url: String = String::new(),
         /// Topic filters of the messages to send.
         pub topics: Vec<String> = Vec::new(),
+        /// Number of partitions, which spread the webhook over nodes and threads. Each has its own
+        /// connections, and an equal share of the queue's limits. Can't be changed later.
+        pub partitions: u16 = 1; 1..=64,
+        /// Messages with the same key share a partition and keep their order: `"topic"`,
+        /// `"level:N"`, `"client_id"` or `"property:NAME"`, as for queues.
+        pub key: String = "topic".into(),
         /// QoS of the subscriptions. With 0, messages may be dropped while the server is
         /// unreachable.
         pub qos: u8 = 1; 0..=2,

@@ -68,13 +68,15 @@ pub(super) fn changes_of_progress() -> Vec<(Change<'static>, &'static str)> {
     use crate::gaps::{Gap, Gaps};
     use crate::{Cursor, ProgressChange, StreamPosition};
     let id = |id| MessageId::from_u64(id).unwrap();
-    let at = |cursor| ProgressChange::Positioned {
+    let in_partition = |partition, cursor| ProgressChange::Positioned {
         filter: "f".into(),
+        partition,
         position: StreamPosition {
             start: "1h".into(),
             cursor,
         },
     };
+    let at = |cursor| in_partition(None, cursor);
     let (epoch, offset) = (3, 4);
     let mut arrivals = crate::Arrivals::new(dunlin_time::ClockReading {
         wall: WallTime(5),
@@ -92,6 +94,10 @@ pub(super) fn changes_of_progress() -> Vec<(Change<'static>, &'static str)> {
             "20c801 01 0204",
         ),
         (at(Cursor::Time(5)), "1dc801 0166 023168 000005"),
+        (
+            in_partition(Some(7), Cursor::Time(5)),
+            "25c801 07 0166 023168 000005",
+        ),
         (
             at(Cursor::Offset { epoch, offset }),
             "1dc801 0166 023168 010304",

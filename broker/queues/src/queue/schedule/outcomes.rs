@@ -27,13 +27,14 @@ impl Schedule {
         if outcome == Outcome::Lost {
             // The connection is broken, so only mark the delivery. `Schedule::leave` is called next, and fails all
             // marked deliveries of the consumer together.
-            return consumer.mark_lost(number);
+            consumer.mark_lost(number);
+            return;
         }
         let Some(lease) = consumer.remove(number) else {
             return;
         };
         if outcome.is_from_client() {
-            consumer.note_answer(number);
+            consumer.note_answer(&lease, now);
         }
         let cause = match outcome {
             Outcome::Rejected(reason) if !lease.is_overdue => Some(Cause::Rejected(reason)),

@@ -437,3 +437,20 @@ proptest! {
         prop_assert_eq!(Vec::from_iter(seen), ended);
     }
 }
+
+#[test]
+fn a_draining_queue_keeps_slow_consumers_busy_and_leaves_no_message_with_them() {
+    let mut bench = Bench::new(5);
+    let prefetching = bench.join(64);
+    let other = bench.join(1);
+    bench.add_many(200);
+    while !bench.schedule.continue_draining(bench.now) {
+        bench.step(Duration::ZERO);
+        assert!(bench.held[&prefetching].len() == 1 || bench.held[&other].len() == 1);
+        bench.step(SECOND);
+        bench.answer(prefetching, Outcome::Accepted);
+        bench.answer(other, Outcome::Accepted);
+    }
+    bench.step(SECOND);
+    assert_eq!((bench.delivered.len(), bench.finished.len()), (127, 127));
+}

@@ -128,11 +128,26 @@ impl Cluster for OtherNodes {
         Ok(Box::pin(async {}))
     }
 
-    fn subscribed(&self, _: &SubscriptionBuf, _: LocalSubscriptionAnnouncement) -> Barrier {
+    fn subscribed(
+        &self,
+        _: &str,
+        _: &SubscriptionBuf,
+        _: LocalSubscriptionAnnouncement,
+    ) -> Barrier {
         Barrier::default()
     }
 
-    fn unsubscribed(&self, _: &SubscriptionBuf, _: bool) {}
+    fn unsubscribed(&self, _: &str, _: &SubscriptionBuf, _: bool) {}
+
+    fn announce_partition(&self, _: &str, _: bool) {}
+
+    fn remote_partitions(&self, _: &str) -> Vec<Arc<str>> {
+        Vec::new()
+    }
+
+    fn has_session(&self, _: &str) -> bool {
+        false
+    }
 
     fn session_ended(&self, _: &Arc<str>, _: bool) {}
 

@@ -54,7 +54,11 @@ fn set_changes_only_the_named_settings() {
         ("streams set log --remove-topic b", false, "needs 1 to 64"),
         ("streams set log -t c -t d", true, "b -> c, d"),
         ("streams set log --unset max-bytes", true, "50 GiB -> 1 GiB"),
-        ("streams set log --unset key", false, "max_age, max_bytes"),
+        (
+            "streams set log --unset ack-timeout",
+            false,
+            "max_age, max_bytes",
+        ),
         (
             "streams set log --unset max-age --max-age 1d",
             false,

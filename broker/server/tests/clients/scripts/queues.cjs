@@ -34,7 +34,7 @@ async function declare(page) {
   const { definition } = await api(page, "queues/mail");
   const shown = await page.call(() => [...document.querySelectorAll("dialog .pairs :is(input, select)")]
     .map(({ name, placeholder, value }) => [name, placeholder ?? value]));
-  assert.deepEqual({ topics: ["mail/#"], ...Object.fromEntries(shown) }, { key: "none", ...definition });
+  assert.deepEqual({ topics: ["mail/#"], ...Object.fromEntries(shown) }, { key: "none", partitions: "1", ...definition });
 
   await page.type("jobs");
   await page.enter("Topic filters, one per line", "jobs/#\nurgent/+\n");

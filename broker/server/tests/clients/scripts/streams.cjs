@@ -28,7 +28,8 @@ async function declare(page, sensor) {
   await page.activate("Add");
   await page.shows("They subscribe to $stream/history");
   const { definition } = await (await fetch(url + "api/v1/streams/history")).json();
-  assert.deepEqual({ topics: ["sensors/#"], ...Object.fromEntries(shown) }, definition, "the form shows the defaults");
+  const defaults = { partitions: "1", ...definition };
+  assert.deepEqual({ topics: ["sensors/#"], ...Object.fromEntries(shown) }, defaults, "the form shows the defaults");
 
   for (let i = 0; i < TEMPERATURES; i++) await sensor.publishAsync("sensors/temperature", temperature(i), { qos: 1 });
   await Promise.all(Array.from({ length: VIBRATIONS }, (_, i) => sensor.publishAsync("sensors/vibration", String(i), { qos: 1 })));

@@ -142,7 +142,10 @@ fn a_queue_serves_the_publishers_and_workers_of_all_nodes_from_their_start() {
 fn messages_offsets_and_dead_letters_survive_the_removal_of_their_node_and_a_restore() {
     // The move has several parts. With `DUNLIN_TEST_SCALE=50`, the queue is larger than the memory of a node.
     let messages = scaled(600) as u32;
-    let mut nodes = declaring(&format!("limits.memory = \"400 MiB\"{FEEDS}"));
+    // All feeds stay on the first node until it is removed.
+    let mut nodes = declaring(&format!(
+        "limits.memory = \"400 MiB\"\ncluster.move_after = \"0s\"{FEEDS}"
+    ));
     fill(&mut nodes[1].client("publisher"), 0..messages);
     answer(&nodes[2], "$queue/jobs", 0..1, ReasonCode::UnspecifiedError);
     work(&nodes[2], "$queue/jobs", 1..10);

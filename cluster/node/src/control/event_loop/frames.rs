@@ -47,7 +47,7 @@ impl Metadata {
             ControlFrame::Campaign {} => self.consensus.campaign_as_learner(),
             ControlFrame::Propose { proposal } => {
                 if self.consensus.is_leader() {
-                    self.propose(proposal, now);
+                    self.rounds.add(from, proposal, now);
                 }
             }
             ControlFrame::Applied { index, routes } => {

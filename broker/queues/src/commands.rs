@@ -1,0 +1,221 @@
+//! Sends the commands of operators to the host of a queue or stream, or to those of all its partitions.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::dead_letter;
+use crate::definition::FeedId;
+use crate::feeds::Feeds;
+use crate::link::{FrameToConsumer, Item, Request};
+use crate::management::{Command, DeadLetter, FeedStatus, ManageError, Reply, Selection};
+
+/// Time for which an operator waits for the state of a feed.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Timeout for management requests that may have to read many stored messages, such as purging a queue, listing dead
+/// letters or reading the history of a stream.
+pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Size at which no more dead letters are requested for a list.
+const MAX_LIST_BYTES: usize = 256 << 10;
+
+/// Distance between the [positions](DeadLetter::position) of the first dead letters of two partitions.
+const POSITIONS_PER_PARTITION: u64 = 10_u64.pow(17);
+
+/// Commands of operators, which work on any node.
+///
+/// # Errors
+/// Each fails if the feed doesn't exist, its host is unavailable, or it refuses the command.
+#[allow(clippy::missing_errors_doc, reason = "they are the same for all")]
+impl Feeds {
+    /// Returns the state of a partition, or of a feed with all its partitions.
+    pub async fn status(&self, id: &FeedId) -> Result<FeedStatus, ManageError> {
+        let statuses = self.statuses(id).await?.into_iter();
+        statuses
+            .reduce(FeedStatus::merge)
+            .ok_or(ManageError::NotFound)
+    }
+
+    /// Returns the state of each session that belongs to `id`. There is at least one.
+    pub(crate) async fn statuses(&self, id: &FeedId) -> Result<Vec<FeedStatus>, ManageError> {
+        let mut statuses = Vec::new();
+        for id in self.sessions_of(id) {
+            match self.execute(&id, Command::Status, STATUS_TIMEOUT).await {
+                Ok((Reply::Status(status), _)) => statuses.push(FeedStatus { id, ..*status }),
+                // An undeclared partition disappears when it is empty.
+                Err(ManageError::NotFound) => {}
+                _ => return Err(ManageError::Unavailable),
+            }
+        }
+        if statuses.is_empty() {
+            return Err(ManageError::NotFound);
+        }
+        Ok(statuses)
+    }
+
+    /// Drops all messages of a queue, except those that are in flight to a consumer. Returns the number of dropped
+    /// messages.
+    pub async fn purge(&self, id: &FeedId) -> Result<u64, ManageError> {
+        self.execute_and_count(id, Command::Purge).await
+    }
+
+    /// Deletes a feed that is no longer declared, and returns the number of its messages and dead letters.
+    pub async fn delete(&self, id: &FeedId) -> Result<u64, ManageError> {
+        // The host's node may not have applied the removal of the definition yet.
+        let deadline = Instant::now() + STATUS_TIMEOUT;
+        let mut deleted = None;
+        loop {
+            match self
+                .execute_on_all(id, &Command::Delete, &mut deleted)
+                .await
+            {
+                Err(ManageError::Declared | ManageError::Unavailable)
+                    if Instant::now() < deadline =>
+                {
+                    sleep(STATUS_TIMEOUT / 40).await;
+                }
+                Ok(()) | Err(ManageError::NotFound) => return deleted.ok_or(ManageError::NotFound),
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Returns up to `limit` dead letters from a [position](DeadLetter::position) on, by partition and age. Returns
+    /// fewer if they are large.
+    pub async fn dead_letters(
+        &self,
+        id: &FeedId,
+        from: u64,
+        limit: usize,
+    ) -> Result<Vec<DeadLetter>, ManageError> {
+        let mut letters = Vec::new();
+        let mut bytes = 0;
+        for status in self.statuses(id).await? {
+            let first =
+                u64::from(status.id.partition_index().unwrap_or(0)) * POSITIONS_PER_PARTITION;
+            let mut from = from.saturating_sub(first);
+            // Only an empty list shows that a partition has no more dead letters.
+            while from < POSITIONS_PER_PARTITION && letters.len() < limit && bytes < MAX_LIST_BYTES
+            {
+                let command = Command::ListDeadLetters {
+                    from,
+                    limit: limit - letters.len(),
+                };
+                let (_, items) = self.execute(&status.id, command, COMMAND_TIMEOUT).await?;
+                from = items.last().map_or(u64::MAX, |last| last.number + 1);
+                for item in items {
+                    bytes += item.message.memory_bytes();
+                    letters.push(DeadLetter {
+                        position: first + item.number,
+                        ..dead_letter::describe(&item)
+                    });
+                }
+            }
+        }
+        Ok(letters)
+    }
+
+    /// Moves dead letters to the end of their queue, and returns their number.
+    pub async fn retry_dead_letters(
+        &self,
+        id: &FeedId,
+        selection: Selection,
+    ) -> Result<u64, ManageError> {
+        self.execute_and_count(id, Command::RetryDeadLetters(selection))
+            .await
+    }
+
+    /// Drops dead letters, and returns their number.
+    pub async fn delete_dead_letters(
+        &self,
+        id: &FeedId,
+        selection: Selection,
+    ) -> Result<u64, ManageError> {
+        self.execute_and_count(id, Command::DeleteDeadLetters(selection))
+            .await
+    }
+
+    /// Deletes the messages and dead letters of a tenant, and returns their number. All nodes must have cluster version 5.
+    pub async fn delete_messages_of_tenant(
+        &self,
+        id: &FeedId,
+        tenant: &str,
+    ) -> Result<u64, ManageError> {
+        self.execute_and_count(id, Command::DeleteTenant(tenant.into()))
+            .await
+    }
+
+    /// Returns the declared and the stored partitions of a feed, or only `id` if it is a partition or has none.
+    fn sessions_of(&self, id: &FeedId) -> BTreeSet<FeedId> {
+        let mut ids = BTreeSet::new();
+        if let Some(definition) = self.catalog().get(id) {
+            ids.extend(definition.partitions());
+        }
+        if id.partition().is_none()
+            && let Some(router) = self.router()
+        {
+            let stored = router.stored_partitions(&id.client_id());
+            ids.extend(
+                stored
+                    .into_iter()
+                    .map(|partition| id.with_partition(partition)),
+            );
+        }
+        if ids.is_empty() {
+            ids.insert(id.clone());
+        }
+        ids
+    }
+
+    async fn execute_and_count(&self, id: &FeedId, command: Command) -> Result<u64, ManageError> {
+        let mut total = None;
+        self.execute_on_all(id, &command, &mut total).await?;
+        total.ok_or(ManageError::NotFound)
+    }
+
+    /// Executes a command on each session that belongs to `id`, and adds the numbers of affected messages to `total`.
+    async fn execute_on_all(
+        &self,
+        id: &FeedId,
+        command: &Command,
+        total: &mut Option<u64>,
+    ) -> Result<(), ManageError> {
+        // Ask for the status first, which has a short timeout. Otherwise, the command would wait a long time for a node
+        // that is down.
+        for status in self.statuses(id).await? {
+            match self
+                .execute(&status.id, command.clone(), COMMAND_TIMEOUT)
+                .await
+            {
+                Ok((Reply::Count(count), _)) => *total.get_or_insert(0) += count,
+                Ok(_) => return Err(ManageError::Unavailable),
+                Err(ManageError::NotFound) => {}
+                Err(ManageError::Full(count)) => {
+                    return Err(ManageError::Full(count + total.unwrap_or(0)));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    async fn execute(
+        &self,
+        id: &FeedId,
+        command: Command,
+        time: Duration,
+    ) -> Result<(Reply, Vec<Item>), ManageError> {
+        let mut link = self.link(id, Request::Manage(command));
+        let mut listed = Vec::new();
+        loop {
+            match timeout(time, link.receive_frame()).await {
+                Ok(Some(FrameToConsumer::Messages { items, .. })) => listed.extend(items),
+                Ok(Some(FrameToConsumer::Reply(Reply::Failed(error)))) => return Err(error),
+                Ok(Some(FrameToConsumer::Reply(reply))) => return Ok((reply, listed)),
+                _ => return Err(ManageError::Unavailable),
+            }
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Sessions that are spread evenly over the nodes: those of declared queues and streams, and all partitions.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_router::{
+    DEAD_LETTERS_CLIENT_ID_PREFIX, Partition, QUEUE_CLIENT_ID_PREFIX, is_feed_client_id,
+};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// Time for which a failed claim shows that this node could run a session. Claims are repeated every second or sooner.
+const CLAIM_LIFETIME: Duration = Duration::from_secs(3);
+
+/// Spread sessions that this node can run, and the one that is leaving it.
+#[derive(Default)]
+pub(crate) struct SpreadSessions(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// Time of the last claim of each session, or `None` while it runs here.
+    claimed: BTreeMap<Arc<str>, Option<Instant>>,
+    /// Client IDs that a [`Departure`] has reserved.
+    departing: Vec<String>,
+    /// Whether the sessions in `departing` were told to stop, and must not start again.
+    are_stopping: bool,
+    last_departure: Option<Instant>,
+}
+
+/// Reserves sessions for a move to another node until it is dropped. There is one at a time, so that nodes don't take
+/// more than their share by acting on the same numbers.
+pub(crate) struct Departure<'s>(&'s SpreadSessions);
+
+/// Returns whether the session with this client ID is spread. Dead letters are, together with their queue.
+pub(crate) fn is_spread(client_id: &str) -> bool {
+    is_feed_client_id(client_id) || Partition::from_client_id(client_id).is_some()
+}
+
+/// Returns the client ID of the dead letters of a queue.
+pub(crate) fn dead_letters_of(client_id: &str) -> Option<String> {
+    let name = client_id.strip_prefix(QUEUE_CLIENT_ID_PREFIX)?;
+    Some(format!("{DEAD_LETTERS_CLIENT_ID_PREFIX}{name}"))
+}
+
+impl SpreadSessions {
+    /// Notes that this node runs a session, or is ready to. Ignores dead letters, and sessions that aren't spread.
+    pub fn note_claim(&self, client_id: &str, is_running: bool) {
+        if is_spread(client_id) && !client_id.starts_with(DEAD_LETTERS_CLIENT_ID_PREFIX) {
+            let claimed_at = (!is_running).then(Instant::now);
+            self.0.lock().claimed.insert(client_id.into(), claimed_at);
+        }
+    }
+
+    /// Returns the sorted client IDs of the sessions that this node can run.
+    pub fn runnable(&self) -> Vec<Arc<str>> {
+        let now = Instant::now();
+        let State {
+            claimed, departing, ..
+        } = &mut *self.0.lock();
+        claimed.retain(|client_id, at| {
+            at.is_none_or(|at| now - at < CLAIM_LIFETIME)
+                || departing.iter().any(|other| **other == **client_id)
+        });
+        claimed.keys().cloned().collect()
+    }
+
+    /// Reserves one or more sessions, unless others are reserved.
+    pub fn begin_departure(&self, client_ids: &[String]) -> Option<Departure<'_>> {
+        let mut state = self.0.lock();
+        if !state.departing.is_empty() || client_ids.is_empty() {
+            return None;
+        }
+        state.departing = client_ids.to_vec();
+        Some(Departure(self))
+    }
+
+    /// Returns whether a session has been told to stop for a move that hasn't ended.
+    pub fn is_stopping(&self, client_id: &str) -> bool {
+        let state = self.0.lock();
+        state.are_stopping && state.departing.iter().any(|other| other == client_id)
+    }
+
+    /// Returns whether another node has been taking a session from this one within the last `time`.
+    pub fn had_departure_within(&self, time: Duration) -> bool {
+        let state = self.0.lock();
+        !state.departing.is_empty() || state.last_departure.is_some_and(|at| at.elapsed() < time)
+    }
+}
+
+impl Departure<'_> {
+    pub fn set_stopping(&self) {
+        self.0.0.lock().are_stopping = true;
+    }
+}
+
+impl Drop for Departure<'_> {
+    fn drop(&mut self) {
+        let mut state = self.0.0.lock();
+        state.departing.clear();
+        state.are_stopping = false;
+        state.last_departure = Some(Instant::now());
+    }
+}

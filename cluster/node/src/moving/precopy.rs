@@ -1,0 +1,204 @@
+//! Steps before the move of a queue, stream or partition: reserves it, copies most of its backlog, and stops its host.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_queues::MAX_DRAIN_TIME;
+use dunlin_router::{
+    DEAD_LETTERS_CLIENT_ID_PREFIX, MovedEntry, PrecopyReader, PrecopyWriter, Router,
+};
+use tokio::time::{sleep, timeout};
+
+use super::backlogs::{PART_TIMEOUT, wait_for_room};
+use super::stream::{MoveError, MoveStream, STEP_TIMEOUT};
+use crate::clients::spread::{Departure, is_spread};
+use crate::frames::moves::{MoveFrame, put_entry, read_entries};
+use crate::node::Node;
+
+/// Maximum time for a host to stop, which includes the time for the answers of its consumers.
+const STOP_TIMEOUT: Duration = MAX_DRAIN_TIME.saturating_add(PART_TIMEOUT);
+
+/// Interval between checks whether a host has stopped.
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Pages that the target has received before a move, by client ID.
+pub(super) type Precopies = BTreeMap<String, PrecopyWriter>;
+
+/// Sessions that the source has reserved for a move.
+pub(super) struct Reserved<'n> {
+    node: &'n Node,
+    departure: Departure<'n>,
+    pub client_ids: Vec<String>,
+    /// Readers by client ID. A session that was claimed, but never created, has none.
+    pub readers: BTreeMap<String, PrecopyReader>,
+}
+
+impl<'n> Reserved<'n> {
+    /// Handles [`MoveFrame::Reserve`]. The error is the frame that refuses it.
+    pub fn new(
+        node: &'n Node,
+        router: &Arc<Router>,
+        client_ids: Vec<String>,
+        free_bytes: u64,
+    ) -> Result<Self, MoveFrame> {
+        let is_movable = |client_id: &String| {
+            is_spread(client_id) && node.is_session_local(client_id) == Some(true)
+        };
+        if !client_ids.iter().all(is_movable) {
+            return Err(MoveFrame::Busy {});
+        }
+        // A move that only evens out the load must not cause a shortage. Dead letters alone move because their queue needs them.
+        let is_removed = node.store_id().is_some_and(|store| {
+            node.moves()
+                .time_movable_after_node_removal(store)
+                .is_some()
+        });
+        let is_optional = !is_removed
+            && !client_ids
+                .iter()
+                .all(|client_id| client_id.starts_with(DEAD_LETTERS_CLIENT_ID_PREFIX));
+        let sessions = client_ids
+            .iter()
+            .filter_map(|client_id| router.session(client_id));
+        if is_optional
+            && sessions.map(|session| session.backlog_bytes()).sum::<u64>() > free_bytes / 2
+        {
+            return Err(MoveFrame::TooLarge {});
+        }
+        let open = |client_id: &String| {
+            let reader = PrecopyReader::new(router.clone(), router.session(client_id)?);
+            Some((client_id.clone(), reader))
+        };
+        Ok(Reserved {
+            node,
+            departure: node
+                .moves()
+                .spread
+                .begin_departure(&client_ids)
+                .ok_or(MoveFrame::Busy {})?,
+            readers: client_ids.iter().filter_map(open).collect(),
+            client_ids,
+        })
+    }
+
+    /// Answers [`MoveFrame::Precopy`], except for its `Done`.
+    pub async fn send_pages(
+        &mut self,
+        session: u64,
+        router: &Router,
+        stream: &mut MoveStream,
+    ) -> Result<(), MoveError> {
+        let client_id = self
+            .client_ids
+            .get(session as usize)
+            .ok_or(MoveError::UnexpectedFrame)?;
+        let Some(reader) = self.readers.get_mut(client_id) else {
+            return Ok(());
+        };
+        for page in timeout(PART_TIMEOUT, reader.read()).await?? {
+            let now = router.now().wall;
+            let mut entries = Vec::new();
+            for delivery in page {
+                put_entry(
+                    &MovedEntry::Pending(delivery),
+                    self.node.cluster_version(),
+                    now,
+                    &mut entries,
+                );
+            }
+            stream.send(MoveFrame::Page { entries }).await?;
+        }
+        Ok(())
+    }
+
+    /// Answers [`MoveFrame::Stop`], except for its `Done`.
+    pub async fn stop(&self, router: &Router) -> Result<(), MoveError> {
+        self.departure.set_stopping();
+        let stopped = async {
+            for client_id in &self.client_ids {
+                // The broker notices the end of a connector's connection a little later than the connector.
+                let is_connected = || {
+                    router
+                        .session(client_id)
+                        .is_some_and(|session| session.is_connected())
+                };
+                while self.node.moves().stop_bridge(client_id) || is_connected() {
+                    sleep(STOP_CHECK_INTERVAL).await;
+                }
+            }
+        };
+        Ok(timeout(STOP_TIMEOUT, stopped).await?)
+    }
+}
+
+/// Reserves sessions on the source, and copies their pages. Fails if `has_room` keeps returning `false`.
+pub(super) async fn fetch(
+    router: &Arc<Router>,
+    client_ids: &[String],
+    source: &mut MoveStream,
+    has_room: impl Fn() -> bool,
+) -> Result<Precopies, MoveError> {
+    source
+        .send(MoveFrame::Reserve {
+            client_ids: client_ids.to_vec(),
+            free_bytes: router.remaining_backlog_budget_bytes(),
+        })
+        .await?;
+    match source.receive(STEP_TIMEOUT).await? {
+        MoveFrame::Done {} => {}
+        MoveFrame::Busy {} => return Err(MoveError::Busy),
+        MoveFrame::TooLarge {} => return Err(MoveError::TooLarge),
+        _ => return Err(MoveError::UnexpectedFrame),
+    }
+    let mut precopies = Precopies::new();
+    for (client_id, session) in client_ids.iter().zip(0..) {
+        let mut writer = PrecopyWriter::new(router.clone());
+        while fetch_pages(router, session, source, &mut writer).await? {
+            if !wait_for_room(&has_room).await {
+                return Err(MoveError::Unavailable);
+            }
+        }
+        precopies.insert(client_id.clone(), writer);
+    }
+    Ok(precopies)
+}
+
+/// Makes the source stop serving the reserved sessions.
+pub(super) async fn stop(source: &mut MoveStream) -> Result<(), MoveError> {
+    source.send(MoveFrame::Stop {}).await?;
+    source.expect(MoveFrame::Done {}, STOP_TIMEOUT).await
+}
+
+/// Copies the next pages of a session, and returns whether there were any.
+async fn fetch_pages(
+    router: &Router,
+    session: u64,
+    source: &mut MoveStream,
+    writer: &mut PrecopyWriter,
+) -> Result<bool, MoveError> {
+    source.send(MoveFrame::Precopy { session }).await?;
+    let mut pages = Vec::new();
+    loop {
+        let entries = match source.receive(PART_TIMEOUT).await? {
+            MoveFrame::Page { entries } => read_entries(&entries, router.now().wall)?,
+            MoveFrame::Done {} if pages.is_empty() => return Ok(false),
+            MoveFrame::Done {} => break,
+            _ => return Err(MoveError::UnexpectedFrame),
+        };
+        pages.push(
+            entries
+                .iter()
+                .filter_map(MovedEntry::delivery)
+                .cloned()
+                .collect(),
+        );
+    }
+    writer.write(pages)?;
+    timeout(
+        PART_TIMEOUT,
+        router.commit_now(router.last_recorded_log_position()),
+    )
+    .await?;
+    Ok(true)
+}

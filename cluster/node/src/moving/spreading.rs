@@ -1,0 +1,145 @@
+//! Moves declared queues, streams and partitions to this node, one at a time, until it has its share.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_meta::StoreId;
+use dunlin_router::PARTITIONS_VERSION;
+use tokio::time::{Instant, sleep};
+
+use super::shares::{Shares, Source};
+use super::stream::MoveError;
+use super::target::{SessionsToMoveHere, Target};
+use crate::clients::spread::dead_letters_of;
+use crate::node::Node;
+
+/// Time for which bridges stay in the store of a removed node, so that the sessions of clients move first.
+pub const BRIDGE_DELAY: Duration = Duration::from_secs(3);
+
+/// Interval between checks whether this node has its share.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Pause after a move, and before the next attempt if the source is busy.
+const SHORT_PAUSE: Duration = Duration::from_millis(50);
+
+/// Longest time before a move that only evens out the load is tried again. Each attempt can copy a whole backlog.
+const MAX_BACKOFF: Duration = Duration::from_secs(300);
+
+/// Moves that this node has made to even out the load.
+#[derive(Default)]
+struct History {
+    /// Stores and sessions of the cluster. The history begins again when they change.
+    scope: (Vec<StoreId>, Vec<Arc<str>>),
+    /// Each session is taken once, because nodes with different configurations could pass it back and forth.
+    taken: BTreeSet<String>,
+    failures: u32,
+    retry_at: Option<Instant>,
+}
+
+/// Takes this node's share for as long as it runs. Unless `may_balance`, sessions only move at the request of an
+/// operator, and after the removal of a node.
+pub(super) async fn take_share(target: &Rc<Target>, may_balance: impl Fn() -> bool) {
+    let node = &target.node;
+    let mut history = History::default();
+    let mut pause = CHECK_INTERVAL;
+    loop {
+        sleep(pause).await;
+        pause = CHECK_INTERVAL;
+        if node.cluster_version() < PARTITIONS_VERSION || !target.has_room() {
+            continue;
+        }
+        let may_balance = may_balance() || node.moves().is_move_delay_suspended();
+        let Some(client_id) = choose(node, &mut history, may_balance) else {
+            continue;
+        };
+        let owner = |client_id: &str| node.directory().owner_of_client(client_id);
+        let Some(from) = owner(&client_id) else {
+            continue;
+        };
+        let mut spread = vec![client_id.clone()];
+        spread.extend(
+            dead_letters_of(&client_id).filter(|dead_letters| owner(dead_letters) == Some(from)),
+        );
+        let wanted = SessionsToMoveHere {
+            spread,
+            ..SessionsToMoveHere::default()
+        };
+        match target.take_sessions(from, wanted).await {
+            Ok(0) => history.back_off(),
+            Ok(_) => {
+                tracing::info!(node = %from, client_id, "moved a queue, stream or partition to this node");
+                history.taken.insert(client_id);
+                history.failures = 0;
+                pause = SHORT_PAUSE;
+            }
+            Err(MoveError::Busy) => pause = 4 * SHORT_PAUSE,
+            // A new node gets its replica within seconds.
+            Err(MoveError::NoReplica) => {}
+            Err(error) => {
+                tracing::info!(node = %from, client_id, %error, "cannot move a queue, stream or partition to this node, retrying later");
+                history.back_off();
+                pause = 2 * CHECK_INTERVAL;
+            }
+        }
+    }
+}
+
+/// Returns the client ID of the next session to move here.
+fn choose(node: &Node, history: &mut History, may_balance: bool) -> Option<String> {
+    let stores = node.moves().cluster_session_stores();
+    let own = node
+        .store_id()
+        .filter(|own| stores.permanent.contains(own) && !stores.owners.is_empty())?;
+    let scope = (stores.permanent.clone(), node.moves().spread.runnable());
+    if history.scope != scope {
+        *history = History {
+            scope,
+            ..History::default()
+        };
+    }
+    let store_of = |client_id: &str| {
+        let client = node.directory().client_hash(client_id)?;
+        Some(node.directory().session(client)?.store)
+    };
+    let runnable = &history.scope.1;
+    let placed = Vec::from_iter(
+        runnable
+            .iter()
+            .filter_map(|client_id| Some((&**client_id, store_of(client_id)?))),
+    );
+
+    // A queue can't run without its dead letters, which a failure can leave behind.
+    let here = placed.iter().filter(|(_, store)| *store == own);
+    let mut dead_letters = here.filter_map(|(client_id, _)| dead_letters_of(client_id));
+    if let Some(missing) =
+        dead_letters.find(|client_id| store_of(client_id).is_some_and(|store| store != own))
+    {
+        return Some(missing);
+    }
+
+    // The numbers only count if all sessions exist, and no store is about to return to its node.
+    let is_settled =
+        placed.len() == runnable.len() && stores.owners.len() == stores.permanent.len();
+    let may_balance =
+        may_balance && is_settled && history.retry_at.is_none_or(|at| at <= Instant::now());
+    let source =
+        |client_id: &str, store| match stores.abandoned.iter().find(|(other, _)| *other == store) {
+            Some((_, since)) if since.elapsed() > 2 * BRIDGE_DELAY => Some(Source::RemovedLongAgo),
+            Some((_, since)) => (since.elapsed() > BRIDGE_DELAY).then_some(Source::Removed),
+            None => (may_balance && !history.taken.contains(client_id)).then_some(Source::Member),
+        };
+    let candidates = Shares::new(&placed, stores.permanent.len()).candidates(own, source);
+    // Another one is tried after a failure, because a single backlog may be too large for this node.
+    let turn = (history.failures as usize).checked_rem(candidates.len())?;
+    Some(candidates[turn].into())
+}
+
+impl History {
+    fn back_off(&mut self) {
+        let backoff = CHECK_INTERVAL.saturating_mul(2_u32.saturating_pow(self.failures));
+        self.retry_at = Some(Instant::now() + backoff.min(MAX_BACKOFF));
+        self.failures = self.failures.saturating_add(1);
+    }
+}
