@@ -186,10 +186,10 @@ def unlimited(*limits: str) -> dict[str, object]:
     return {f"limits.{it}": "unlimited" for it in limits}
 
 
-def cluster(binary: str, directory: pathlib.Path, settings: Settings, **options: Any) -> list[Dunlin]:
-    """Returns three nodes that are not started yet. `options` are passed to `Dunlin`."""
-    addresses = {f"node-{number}": f"{HOST}:{free_port()}" for number in range(3)}
-    common = {"cluster.secret": secrets.token_hex(32), "cluster.join": list(addresses.values()), **settings}
+def cluster(binary: str, directory: pathlib.Path, settings: Settings, size: int = 3, **options: Any) -> list[Dunlin]:
+    """Returns nodes that are not started yet. `options` are passed to `Dunlin`."""
+    addresses = {f"node-{number}": f"{HOST}:{free_port()}" for number in range(size)}
+    common = {"cluster.secret": secrets.token_hex(32), "cluster.join": list(addresses.values())[:3], **settings}
     nodes = []
     for name, address in addresses.items():
         own = {"cluster.name": name, "cluster.address": address, "cluster.advertise": [address]}

@@ -48,13 +48,15 @@ def connect(
     receive_maximum: int = 0,
     will_topic: str = "",
 ) -> bytes:
-    """`login` is a user name, optionally with a password. The session is persistent if it has an `expiry` (MQTT 5).
+    """`login` is a user name, optionally with a password. The session is persistent if it has an `expiry`.
 
     A will has QoS 1, and the client ID as its payload.
     """
     flags = (0, 0x80, 0xC0)[len(login)] | (0 if expiry else 0x02) | (0x0C if will_topic else 0)
     properties = b"\x11" + expiry.to_bytes(4) if expiry else b""
     properties += b"\x21" + receive_maximum.to_bytes(2) if receive_maximum else b""
+    if version == 4:
+        properties = b""
     header = string("MQTT") + bytes([version, flags]) + keep_alive.to_bytes(2) + property_list(properties, version)
     will = NO_PROPERTIES[version] + string(will_topic) + string(client_id) if will_topic else b""
     return packet(CONNECT, header + string(client_id) + will + b"".join(map(string, login)))

@@ -10,6 +10,7 @@ The brokers are measured in turn. The table shows the median of all runs.
     benches/speed --runs 1 --seconds 0.3    a quick look
     benches/speed --before old/dunlin       an earlier version as one more column
     benches/speed --before OLD --noise      and once more, to show the noise of the machine
+    benches/speed --count --rows pairs      instructions and system calls per message; needs Valgrind
     benches/speed --table speed,visits,tls  several tables
     benches/speed --only bare,mosquitto --rows pairs
     benches/speed --only dunlin,dunlin-2    one and two workers, using both CPUs
@@ -33,6 +34,7 @@ from .. import command
 from ..brokers import MOSQUITTO, Dunlin
 from ..command import RELEASE, program
 from ..report import Report, Table, median, number, save
+from . import counts
 from .brokers import VARIANTS, Variant
 from .scenarios import FIGURES, TABLES, Rows
 
@@ -51,6 +53,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--seconds", type=float, default=1, help="duration of each measurement")
     runs = os.environ.get("DUNLIN_SPEED_RUNS", "5")
     parser.add_argument("--runs", type=int, default=runs, help="number of runs per scenario and broker")
+    parser.add_argument("--count", action="store_true", help="count instructions and system calls instead of time")
     parser.add_argument("--no-build", action="store_true", help="use the existing binaries")
     parser.add_argument("--no-save", action="store_true", help="write no file to benches/results")
     parser.add_argument("--binary", metavar="PATH", type=program, help="Dunlin, as broker and load generator")
@@ -71,6 +74,8 @@ def parse_options() -> argparse.Namespace:
             parser.error(f"unknown broker: {', '.join(sorted(unknown))}")
         if options.before and VARIANTS[brokers[0]].program != "dunlin":
             parser.error("--before requires that the first broker is Dunlin")
+        if options.count:
+            rows = {name: (row[0], tuple(counts.FIGURES)) for name, row in rows.items() if row[0][0] == "traffic"}
         if matching := {name: row for name, row in rows.items() if options.rows in name}:
             options.tables[table] = brokers, matching
     if not options.tables:
@@ -81,7 +86,7 @@ def parse_options() -> argparse.Namespace:
 
 def measure(variant: Variant, binary: str, arguments: list[str], options: argparse.Namespace) -> Report:
     """Runs the load generator once against a new broker. Returns its report, or its error message."""
-    if arguments[0] == "traffic":
+    if arguments[0] == "traffic" and not options.count:
         # The kernel counts CPU time in steps of 10 ms, and at a fixed rate the broker is mostly idle.
         has_rate = any(argument.startswith("--rate") for argument in arguments)
         arguments = [*arguments, f"--warm-up={WARM_UP}", f"--seconds={options.seconds * (2 if has_rate else 1)}"]
@@ -89,6 +94,8 @@ def measure(variant: Variant, binary: str, arguments: list[str], options: argpar
     RELEASE.parent.mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory(prefix="dunlin-speed-", dir=RELEASE.parent) as directory:
         broker, access = variant.configure(binary, options.binary, pathlib.Path(directory))
+        if options.count:
+            return counts.count(broker, options.binary, [*arguments, *access, "--warm-up=0"], options.seconds)
         with broker:
             broker.wait_until_listening()
             load = ["taskset", "-c", LOAD_CPU, *broker.load_command(options.binary, arguments + access)]
@@ -133,7 +140,7 @@ def measure_table(name: str, brokers: list[str], rows: Rows, options: argparse.N
             medians = {column: median(reports[column], path) for column in columns}
             first = medians[brokers[0]]
             ratios = (f"{first / other:.2f}" if first and other else "-" for other in map(medians.get, references))
-            table.print(row, FIGURES[path], *map(number, medians.values()), *ratios)
+            table.print(row, (FIGURES | counts.FIGURES)[path], *map(number, medians.values()), *ratios)
         for column, report in ((c, r) for c in reports for r in reports[c] if "error" in r):
             print(f"  {column}: {report['error']}")
         yield {"table": name, "row": row, "arguments": arguments, "runs": reports}

@@ -9,7 +9,7 @@ use std::{fs, io, time::Duration};
 pub(crate) const SPARE_FILES: u64 = 64;
 
 /// State of a listening socket in `/proc/net/tcp`.
-const LISTENING: &str = "0A";
+const TCP_STATE_LISTEN: &str = "0A";
 /// State of an unconnected socket in `/proc/net/udp`.
 const UNCONNECTED: &str = "07";
 
@@ -25,7 +25,7 @@ impl Process {
 
     /// Returns the process that listens on this TCP port, if its files in `/proc` are accessible.
     pub fn listening_on(port: u16) -> Option<Process> {
-        Process::with_socket(["/proc/net/tcp", "/proc/net/tcp6"], LISTENING, port)
+        Process::with_socket(["/proc/net/tcp", "/proc/net/tcp6"], TCP_STATE_LISTEN, port)
     }
 
     /// Returns the process that listens on this UDP port, if its files in `/proc` are accessible.
