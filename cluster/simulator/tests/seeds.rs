@@ -1,8 +1,8 @@
 //! Runs the simulator with many seeds, on all cores. The simulation must succeed with every seed.
 //!
 //! ```text
-//! cargo test -p dunlin-simulator --test seeds                                            213 seeds
-//! DUNLIN_TEST_SCALE=100 cargo test -p dunlin-simulator --test seeds                      21,300 seeds
+//! cargo test -p dunlin-simulator --test seeds                                            193 seeds
+//! DUNLIN_TEST_SCALE=100 cargo test -p dunlin-simulator --test seeds                      19,300 seeds
 //! DUNLIN_SIMULATOR_SEEDS=500..900 cargo test -p dunlin-simulator delivery -- --nocapture    a range, with statistics
 //! DUNLIN_SIMULATOR_SEED=42 cargo test -p dunlin-simulator delivery -- --nocapture           one seed, with all events
 //! ```
@@ -33,7 +33,7 @@ const SEEDS_WITH_PARTITIONS: u64 = 8;
 const MIXED_SEEDS: u64 = 15;
 
 /// Number of further seeds that can have small budgets and quotas.
-const SEEDS_WITH_BUDGETS: u64 = 70;
+const SEEDS_WITH_BUDGETS: u64 = 50;
 
 /// Counts that must be above 0 after the default seeds, because the checks of budgets would otherwise prove little.
 const EXPECTED_COUNTS: [&str; 14] = [

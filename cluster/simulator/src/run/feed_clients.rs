@@ -32,7 +32,10 @@ const CLIENTS: [(&str, Role, bool); 7] = [
 
 /// Extra stream readers that acknowledge slowly. They are only added in runs where streams have little memory, to check
 /// that a stalled reader doesn't keep that memory from the other readers.
-const SLOW_READERS: [(&str, Role, bool); 1] = [("reader-slow", Role::SlowReader, true)];
+const SLOW_READERS: [(&str, Role, bool); 2] = [
+    ("reader-slow", Role::SlowReader, true),
+    ("reader-slow-2", Role::SlowReader, true),
+];
 
 /// Sizes by which test messages are padded in runs where declared queues and streams have little memory. The last two
 /// sizes are larger than the batch of messages that a stream reader fetches at once.
