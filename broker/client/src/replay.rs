@@ -49,6 +49,7 @@ struct StreamSubscription {
     /// Like `next`, for each partition of a stream that has partitions.
     next_in_partitions: BTreeMap<u16, u64>,
     began_at: Instant,
+    is_resumed: bool,
 }
 
 impl Replay {
@@ -65,6 +66,7 @@ impl Replay {
             next: None,
             next_in_partitions: BTreeMap::new(),
             began_at: Instant::now(),
+            is_resumed: false,
         };
         let of_filter = |filter: &String| {
             if ["$share/", "$queue/", "$stream/"]
@@ -104,6 +106,14 @@ impl Replay {
         })
     }
 
+    /// Returns the [subscriptions](Self::subscriptions) for a new connection after the first one.
+    pub fn resume(&mut self) -> Option<Vec<String>> {
+        for subscription in &mut self.0 {
+            subscription.is_resumed = true;
+        }
+        self.subscriptions()
+    }
+
     /// Advances the stream position past a received message.
     pub fn advance_stream_offset_past_message(&mut self, topic: &str, properties: Properties<'_>) {
         let mut matching = self.0.iter_mut().filter(|it| it.matches(topic));
@@ -136,9 +146,9 @@ impl StreamSubscription {
         self.next_in_partitions.insert(partition, next);
     }
 
-    /// Returns the start for partitions without a message so far. It must mean the same time as on the first connection.
+    /// Returns the start for streams and partitions without a message so far. It must mean the same time as on the first connection.
     fn original_start(&self) -> Option<String> {
-        if self.next_in_partitions.is_empty() {
+        if !self.is_resumed {
             return self.start.clone();
         }
         let seconds = self.began_at.elapsed().as_secs() + 1;
@@ -206,6 +216,17 @@ mod tests {
             parse_start("2026-01-01T01:00:00+01:00").unwrap(),
             "1767225600000000"
         );
+    }
+
+    #[test]
+    fn a_reader_without_a_message_continues_at_the_time_of_its_start() {
+        let options = ReplayOptions {
+            since: None,
+            stream: Some("log".into()),
+        };
+        let mut replay = Replay::new(&options, &[], |_| unreachable!()).unwrap();
+        assert_eq!(replay.subscriptions().unwrap(), ["$stream/log"]);
+        assert!(replay.resume().unwrap()[0].starts_with("$stream/log@"));
     }
 
     #[test]

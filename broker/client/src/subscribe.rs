@@ -236,7 +236,7 @@ async fn subscribe(
                 // the offsets, and the old and the new subscription would both deliver each message.
                 if let Some(topics) = printer
                     .replay
-                    .subscriptions()
+                    .resume()
                     .filter(|_| !args.connect.keep_session)
                 {
                     requests = Requests::new(args, &topics)?;

@@ -92,20 +92,25 @@ impl FromStr for Starts {
             offsets: parts
                 .map(parse_offset)
                 .collect::<Option<_>>()
-                .ok_or(InvalidStart)?,
+                .ok_or(InvalidStart::OFFSETS)?,
         })
     }
 }
 
-/// Text that is not a [`Start`].
+/// Text that is not a [`Start`]. Contains the cause and the fix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{}", Self::MESSAGE)]
-pub struct InvalidStart;
+#[error("{0}")]
+pub struct InvalidStart(pub &'static str);
 
 impl InvalidStart {
-    pub const MESSAGE: &str = "the start in a stream must be `earliest`, `latest`, `last`, a time ago such as `1h`, \
+    const OFFSETS: Self = Self(
+        "after the start in a stream, each comma must be followed by PARTITION:OFFSET, as in `earliest,0:17,3:42`",
+    );
+    const UNKNOWN: Self = Self(
+        "the start in a stream must be `earliest`, `latest`, `last`, a time ago such as `1h`, \
                                `offset:N`, a date or time such as `2026-01-01` or `2026-01-01T12:00:00Z`, or microseconds \
-                               since 1970 (append 000 to milliseconds, and 000000 to seconds)";
+                               since 1970 (append 000 to milliseconds, and 000000 to seconds)",
+    );
 }
 
 impl Start {
@@ -143,7 +148,7 @@ impl FromStr for Start {
                 .map(Start::Time)
                 .or_else(|| parse_duration(text.strip_prefix('-').unwrap_or(text)).map(Start::Ago)),
         };
-        start.ok_or(InvalidStart)
+        start.ok_or(InvalidStart::UNKNOWN)
     }
 }
 
@@ -226,7 +231,7 @@ mod tests {
             "99999999999999999d",
             "1ü",
         ] {
-            assert_eq!(text.parse::<Start>(), Err(InvalidStart), "{text}");
+            assert_eq!(text.parse::<Start>(), Err(InvalidStart::UNKNOWN), "{text}");
         }
     }
 }

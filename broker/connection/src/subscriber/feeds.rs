@@ -85,8 +85,7 @@ pub(super) fn check(
     let start = text
         .map(|text| text.parse::<Starts>().map(|start| (text.into(), start)))
         .transpose();
-    let start =
-        start.map_err(|InvalidStart| (ReasonCode::TopicFilterInvalid, InvalidStart::MESSAGE))?;
+    let start = start.map_err(|InvalidStart(cause)| (ReasonCode::TopicFilterInvalid, cause))?;
     if let Some((_, starts)) = &start
         && let Some(stream) = turn.worker.feeds.catalog().get(&address.id)
     {
