@@ -13,7 +13,7 @@ use dunlin_router::Partitioning;
 
 use super::system_config::{
     ConnectorPlugins, SessionLimits, SystemConfig, SystemError, inflight_byte_limit_for_batches,
-    local_client_id, system_partitioning,
+    local_client_id, pending_bytes_per_partition, system_partitioning,
 };
 use crate::schema::checker::Checker;
 use crate::sections::feeds::{InvalidFeed, invalid};
@@ -118,7 +118,11 @@ impl ConnectorConfig {
             },
             local_client_id: Some(local_client_id(&self.name)),
             local_username: self.local_username.clone(),
-            pending_bytes: bytes(self.pending_bytes.0),
+            pending_bytes: bytes(pending_bytes_per_partition(
+                self.pending_bytes.0,
+                self.batch_bytes.0,
+                self.partitions,
+            )),
             // Messages that are too large for the plugin must reach the connector to become dead letters.
             max_incoming_packet_bytes: MAX_PACKET_SIZE as u32,
             dead_letter_topic: self.dead_letter_topic.clone(),

@@ -159,3 +159,25 @@ pub enum SystemError {
     )]
     NotBuilt(&'static str),
 }
+
+/// Returns each partition's share of `pending_bytes`. It has room for one batch in flight and one that is being filled.
+pub(super) fn pending_bytes_per_partition(
+    pending_bytes: u64,
+    batch_bytes: u64,
+    partitions: u16,
+) -> u64 {
+    let share = pending_bytes / u64::from(partitions.max(1));
+    share.max(2 * batch_bytes).min(pending_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partitions_share_the_pending_bytes_down_to_two_batches() {
+        let shares = [1, 4, 64].map(|partitions| pending_bytes_per_partition(800, 10, partitions));
+        assert_eq!(shares, [800, 200, 20]);
+        assert_eq!(pending_bytes_per_partition(800, 1000, 4), 800);
+    }
+}

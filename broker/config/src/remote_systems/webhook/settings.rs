@@ -4,7 +4,9 @@ use dunlin_bridge::{BatchSettings, Qos, RestartDelay, WebhookSettings};
 use serde_json::Value;
 
 use super::config::{BodyFormat, HttpMethod, WebhookConfig};
-use crate::remote_systems::system_config::{SystemError, local_client_id};
+use crate::remote_systems::system_config::{
+    SystemError, local_client_id, pending_bytes_per_partition,
+};
 use crate::schema::setting::Setting;
 use crate::schema::tree;
 
@@ -52,7 +54,11 @@ pub fn webhook_settings(config: &WebhookConfig) -> Result<WebhookSettings, Syste
             },
             local_client_id: Some(local_client_id(&config.name)),
             local_username: config.local_username.clone(),
-            pending_bytes: bytes(config.pending_bytes.0),
+            pending_bytes: bytes(pending_bytes_per_partition(
+                config.pending_bytes.0,
+                config.batch_bytes.0,
+                config.partitions,
+            )),
             dead_letter_topic: config.dead_letter_topic.clone(),
             ..BatchSettings::default()
         },
