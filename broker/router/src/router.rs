@@ -17,6 +17,7 @@ pub(crate) mod waiting;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU16;
+use std::time::Duration;
 
 use dunlin_metrics::Registry;
 use dunlin_time::{Clock, ClockReading, Now};
@@ -130,6 +131,13 @@ impl Router {
     /// Returns the current time, for callers that have no [`Now`] yet.
     pub fn now(&self) -> Now {
         self.clock.now()
+    }
+
+    /// Waits until the clock reaches the next multiple of `period`. Periodic tasks that wait in this way share their
+    /// wake-ups, which are most of an idle broker's work.
+    pub async fn next_tick(&self, period: Duration) {
+        let elapsed_ms = self.now().monotonic.0 % period.as_millis().max(1) as u64;
+        tokio::time::sleep(period - Duration::from_millis(elapsed_ms)).await;
     }
 
     /// Returns the time of the system clock, in milliseconds since 1970.

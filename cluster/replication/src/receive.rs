@@ -179,14 +179,20 @@ impl ReplicaStreams {
         let extents = extents.collect();
         respond(&mut stream, &ReplicationResponse::Segments { extents }).await;
         let mut allowance: Option<Allowance> = None;
+        // Whether the disk had room for the last write, so that its sync needs no second check.
+        let mut had_room = false;
         while let Ok(request) = read_frame(&mut stream).await {
             let needed_bytes = match &request {
                 ReplicationRequest::Write { bytes, .. } => Some(bytes.0.len() as u64),
-                ReplicationRequest::Sync {} | ReplicationRequest::SyncUntil { .. } => Some(0),
+                ReplicationRequest::Sync {} | ReplicationRequest::SyncUntil { .. } if !had_room => {
+                    Some(0)
+                }
                 _ => None,
             };
+            had_room = false;
             if let Some(bytes) = needed_bytes {
                 let free_bytes = disk.free_bytes()?;
+                had_room = bytes > 0 && free_bytes >= reserve.saturating_add(bytes);
                 let take = |allowance: &Allowance| {
                     self.reserve_use
                         .try_use_reserved_space(store, bytes, free_bytes, allowance)

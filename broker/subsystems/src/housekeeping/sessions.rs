@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dunlin_router::{Dispatch, OnlineScan, Presence, Router};
 use tokio::task::yield_now;
-use tokio::time::{Interval, MissedTickBehavior, interval, sleep};
+use tokio::time::{Interval, MissedTickBehavior, interval};
 
 /// Interval at which session expiry and delayed wills are processed.
 const SESSION_INTERVAL: Duration = Duration::from_millis(100);
@@ -25,7 +25,7 @@ pub async fn process_due_sessions(router: Arc<Router>, dispatch: Rc<RefCell<Disp
         if more {
             yield_now().await
         } else {
-            sleep(SESSION_INTERVAL).await
+            router.next_tick(SESSION_INTERVAL).await
         }
     }
 }

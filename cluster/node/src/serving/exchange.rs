@@ -40,7 +40,7 @@ pub async fn exchange_queues<S>(
     let connect = Rc::new(connect);
     let connected: Rc<RefCell<HashSet<NodeId>>> = Rc::default();
     loop {
-        sleep(TICK).await;
+        router.next_tick(TICK).await;
         let Some(own) = node.store_id() else {
             continue;
         };

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use dunlin_meta::StoreId;
 use dunlin_router::{Router, TenantUsage};
-use tokio::time::sleep;
 
 use crate::frames::messages::encode_usage;
 use crate::node::Node;
@@ -24,7 +23,7 @@ const MAX_TENANTS_PER_FRAME: usize = 256;
 pub(super) async fn report_usage(node: Arc<Node>, router: Arc<Router>) {
     let mut reported = BTreeMap::<Box<str>, TenantUsage>::new();
     for round in (0..INTERVALS_PER_FULL_REPORT).cycle() {
-        sleep(REPORT_INTERVAL).await;
+        router.next_tick(REPORT_INTERVAL).await;
         let Some(store) = node.store_id() else {
             continue;
         };
