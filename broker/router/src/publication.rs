@@ -1,6 +1,7 @@
 //! Input and result of publishing a message.
 
 use std::future::poll_fn;
+use std::num::NonZeroU16;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -112,6 +113,8 @@ pub enum Origin {
         /// Whether the sending node has stored the message as the retained message of its topic. A limit can prevent
         /// this although the RETAIN flag is set.
         is_retained: bool,
+        /// Session store that keeps the retained message on disk, so that this node needn't record it.
+        stored_in: Option<NonZeroU16>,
     },
     /// Another node, which had queued the message for sessions on this node.
     Node {
@@ -123,6 +126,14 @@ pub enum Origin {
 }
 
 impl Origin {
+    /// Returns the other session store that keeps a retained message on disk, if there is one.
+    pub(crate) fn retained_store(self) -> Option<NonZeroU16> {
+        match self {
+            Origin::Forwarded { stored_in, .. } => stored_in,
+            _ => None,
+        }
+    }
+
     /// Returns whether the store may have to record another change atomically with the message: the packet ID of the
     /// incoming QoS 2 PUBLISH, or the deletion of the stored will that is being published.
     #[inline]

@@ -5,6 +5,7 @@ mod late_disconnects;
 pub mod limits;
 pub mod merge;
 pub mod scan;
+pub mod storage;
 pub mod store;
 pub mod values;
 pub mod withholding;

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::collections::btree_map::Range;
+use std::collections::btree_map::{Entry, Range};
 use std::ops::Bound;
 
 use crate::filter::{MULTI_LEVEL, SINGLE_LEVEL};
@@ -63,6 +63,22 @@ impl<V: Clone> NameTree<V> {
     /// Sets the value of `name` and returns the previous value.
     pub fn insert(&mut self, name: TopicName<'_>, value: V) -> Option<V> {
         self.names.insert(key(name).into_boxed_str(), value)
+    }
+
+    /// Sets the value of `name` to the result of `next`, which gets the current value. Changes nothing if the result is
+    /// `None`. Returns the value that was replaced.
+    pub fn update(
+        &mut self,
+        name: TopicName<'_>,
+        next: impl FnOnce(Option<&V>) -> Option<V>,
+    ) -> Option<V> {
+        match self.names.entry(key(name).into_boxed_str()) {
+            Entry::Occupied(mut entry) => next(Some(entry.get())).map(|value| entry.insert(value)),
+            Entry::Vacant(entry) => {
+                entry.insert(next(None)?);
+                None
+            }
+        }
     }
 
     /// Removes `name` and returns its value.

@@ -62,7 +62,7 @@ impl Failback {
 }
 
 /// Returns whether this node is a failover instance that can end: the node whose session store it serves has a current
-/// replica, or that node was removed from the cluster and neither sessions nor queued messages are left.
+/// replica, or that node was removed from the cluster and neither sessions nor messages are left.
 pub(crate) async fn can_fail_back(view: &ClusterView, router: &Router) -> bool {
     let state = &view.state;
     let (Ok(member), Some(_)) = (state.member(view.me), state.failover_parent(view.me)) else {
@@ -76,6 +76,7 @@ pub(crate) async fn can_fail_back(view: &ClusterView, router: &Router) -> bool {
             if state
                 .sessions()
                 .any(|(_, session)| session.store == member.store)
+                || !view.has_handed_over_retained
                 || router.has_orphaned_backlogs()
                 || router.has_messages_for(SHARED_MESSAGES_ON_DISK_QUEUE_ID)
             {

@@ -72,5 +72,6 @@ pub(crate) fn view_of(state: &ClusterState, node: u64) -> ClusterView {
         is_partitioned: false,
         failover: None,
         has_full_replica: true,
+        has_handed_over_retained: true,
     }
 }

@@ -37,6 +37,12 @@ impl StoreId {
     }
 }
 
+impl From<StoreId> for NonZeroU16 {
+    fn from(store: StoreId) -> Self {
+        store.0
+    }
+}
+
 impl fmt::Display for StoreId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)

@@ -11,6 +11,7 @@ pub(crate) mod link;
 pub(crate) mod links;
 pub(crate) mod pauses;
 pub(crate) mod peers;
+mod pipelining;
 mod planning;
 mod reconnects;
 pub(crate) mod reroute;

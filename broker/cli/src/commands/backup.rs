@@ -129,8 +129,8 @@ fn save_directory(data: &Path, output: &mut dyn Write) -> Result<Manifest> {
     };
     if data.join("cluster").exists() {
         eprintln!(
-            "Warning: this is a node of a cluster, and the backup has only its own sessions. To save those of all \
-             nodes, back up the running cluster."
+            "Warning: this is a node of a cluster, and the backup has only its own sessions and retained messages. To save \
+             those of all nodes, back up the running cluster."
         );
     }
     let (mut encoder, start) = Encoder::start(&manifest);

@@ -110,7 +110,7 @@ impl FanOut {
         let mut found = None;
         if let Some(remote) = &plan.remote {
             let publisher = plan.message.publisher;
-            if may_refuse(plan) && queues.refused.matches_topic(plan.topic) {
+            if may_refuse(plan) && queues.refused.matches(plan.topic, plan.message) {
                 return Some(NotAdmitted::Refuse);
             }
             if level.is_some_and(|level| {

@@ -48,7 +48,9 @@ impl FanOut {
         published.is_retained = plan.retained.changes_retained_message();
         let change = if published.is_retained {
             self.plugin_time.set_thread_holds_shared_lock(true);
-            router.retained.set(plan.topic, message)
+            router
+                .retained
+                .set(plan.topic, message, origin.retained_store())
         } else {
             RetainedChange::Untouched
         };
@@ -226,7 +228,7 @@ impl FanOut {
             payload: &[],
         };
         let clear = Message::new(parts, &mut Vec::new());
-        router.retained.apply(std::slice::from_ref(&clear));
+        router.retained.apply(&[clear.clone().into()]);
         if let Some(forwarder) = &mut self.forwarder {
             forwarder.replace_retained(&parts, clear.stamp());
         }

@@ -3,19 +3,30 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use dunlin_session::MessageParts;
 use dunlin_time::{Clock, Monotonic};
 use dunlin_topic::{TopicFilter, TopicName};
 use parking_lot::RwLock;
+
+use crate::partitions::Partition;
+
+/// Messages that a full queue makes other nodes refuse.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RefusedFilter {
+    pub filter: Box<str>,
+    /// Set if the queue is a partition, and so gets only some of the matching messages.
+    pub partition: Option<Partition>,
+}
 
 /// Topic filters whose messages this node refuses, because a queue on another node is full. Each entry has an expiry
 /// time.
 pub(crate) struct RefusedFilters {
     has_any: AtomicBool,
-    // Topic filters without wildcards whose messages are refused, each with the time at which the entry expires. This
-    // map and `with_wildcards` stay small, because an entry expires soon unless the node with the full queue announces
-    // it again. Only `sweep` holds both locks at once, and it locks `topics` first.
+    // Topic filters without wildcards or a partition, each with the time at which the entry expires. This
+    // map and `patterns` stay small, because an entry expires soon unless the node with the full queue announces
+    // it again. `topics` is locked first.
     topics: RwLock<BTreeMap<Box<str>, Monotonic>>,
-    with_wildcards: RwLock<BTreeMap<Box<str>, Monotonic>>,
+    patterns: RwLock<BTreeMap<RefusedFilter, Monotonic>>,
     clock: Clock,
 }
 
@@ -24,40 +35,46 @@ impl RefusedFilters {
         RefusedFilters {
             has_any: AtomicBool::new(false),
             topics: RwLock::default(),
-            with_wildcards: RwLock::default(),
+            patterns: RwLock::default(),
             clock,
         }
     }
 
     /// Makes this node refuse published messages that match `filter`, until the time `until`.
-    pub fn add(&self, filter: TopicFilter<'_>, until: Monotonic) {
-        let list = if filter.has_wildcards() {
-            &self.with_wildcards
+    pub fn add(&self, filter: TopicFilter<'_>, partition: Option<Partition>, until: Monotonic) {
+        // The lock keeps `sweep` from clearing `has_any` meanwhile.
+        let mut topics = self.topics.write();
+        if filter.has_wildcards() || partition.is_some() {
+            let filter = filter.as_str().into();
+            self.patterns
+                .write()
+                .insert(RefusedFilter { filter, partition }, until);
         } else {
-            &self.topics
-        };
-        let mut list = list.write();
-        list.insert(filter.as_str().into(), until);
+            topics.insert(filter.as_str().into(), until);
+        }
         self.has_any.store(true, Ordering::Relaxed);
     }
 
     #[inline]
-    pub fn matches_topic(&self, topic: TopicName<'_>) -> bool {
-        self.has_any.load(Ordering::Relaxed) && self.matches_topic_slow_path(topic)
+    pub fn matches(&self, topic: TopicName<'_>, message: &MessageParts<'_>) -> bool {
+        self.has_any.load(Ordering::Relaxed) && self.matches_slow_path(topic, message)
     }
 
     #[cold]
-    fn matches_topic_slow_path(&self, topic: TopicName<'_>) -> bool {
+    fn matches_slow_path(&self, topic: TopicName<'_>, message: &MessageParts<'_>) -> bool {
         let now = self.clock.now().monotonic;
         let is_listed = self
             .topics
             .read()
             .get(topic.as_str())
             .is_some_and(|until| now < *until);
-        let matches = |filter| {
+        let matches = |RefusedFilter { filter, partition }: &RefusedFilter| {
             TopicFilter::new_bounded(filter, usize::MAX).is_ok_and(|filter| filter.matches(topic))
+                && partition
+                    .as_ref()
+                    .is_none_or(|partition| partition.accepts(message))
         };
-        let filters = self.with_wildcards.read();
+        let filters = self.patterns.read();
         is_listed
             || filters
                 .iter()
@@ -68,11 +85,11 @@ impl RefusedFilters {
     /// announcing them.
     pub fn sweep(&self, now: Monotonic) {
         if self.has_any.load(Ordering::Relaxed) {
-            let mut lists = [self.topics.write(), self.with_wildcards.write()];
-            for list in &mut lists {
-                list.retain(|_, until| now < *until);
-            }
-            let has_any = lists.iter().any(|list| !list.is_empty());
+            let mut topics = self.topics.write();
+            let mut patterns = self.patterns.write();
+            topics.retain(|_, until| now < *until);
+            patterns.retain(|_, until| now < *until);
+            let has_any = !topics.is_empty() || !patterns.is_empty();
             self.has_any.store(has_any, Ordering::Relaxed);
         }
     }

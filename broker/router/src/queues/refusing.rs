@@ -8,6 +8,8 @@ use dunlin_topic::{TopicFilter, TopicName};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::refused::RefusedFilter;
+use crate::partitions::Partition;
 use crate::sessions::access;
 use crate::sessions::session::Session;
 
@@ -15,7 +17,7 @@ use crate::sessions::session::Session;
 /// full. Messages for further filters aren't refused, and the full queues accept them beyond their limits.
 const MAX_FILTERS: usize = 4096;
 
-type FilterOfSession = (Box<str>, SessionId);
+type FilterOfSession = (RefusedFilter, SessionId);
 
 /// Full queues on this node for which other nodes must refuse new messages. A queue is listed once it had to accept a
 /// message beyond its limits, because the publisher, for example on another node, could no longer be given an error.
@@ -31,7 +33,11 @@ impl RefusingQueues {
     /// matching messages.
     #[cold]
     pub fn add(&self, session: &Arc<Session>, topic: &str) {
-        let key = (topic_filter_to_refuse(session, topic), session.id);
+        let refused = RefusedFilter {
+            filter: topic_filter_to_refuse(session, topic),
+            partition: Partition::from_client_id(&session.client_id),
+        };
+        let key = (refused, session.id);
         let mut all = self.by_filter.lock();
         if all.len() >= MAX_FILTERS {
             return;
@@ -46,7 +52,7 @@ impl RefusingQueues {
     pub fn prune_and_list_refused_filters(
         &self,
         is_refusing: impl Fn(&Session) -> bool,
-    ) -> Vec<Box<str>> {
+    ) -> Vec<RefusedFilter> {
         let mut all = self.by_filter.lock();
         all.retain(|_, session| is_refusing(session));
         let mut filters = Vec::from_iter(all.keys().map(|(filter, _)| filter.clone()));

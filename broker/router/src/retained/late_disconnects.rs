@@ -6,6 +6,7 @@
 //! nodes don't get this retained message.
 
 use std::borrow::Cow;
+use std::num::NonZeroU16;
 use std::time::Duration;
 
 use dunlin_journal::{Change, RetainedChange};
@@ -23,10 +24,17 @@ const LIFETIME: Duration = Duration::from_hours(7 * 24);
 
 impl Retained {
     /// Sets the retained message of a topic, like [`RetainedMessages::set`]. The caller records the change.
-    pub fn set(&self, topic: TopicName<'_>, message: &Message) -> RetainedChange {
+    pub fn set(
+        &self,
+        topic: TopicName<'_>,
+        message: &Message,
+        stored_in: Option<NonZeroU16>,
+    ) -> RetainedChange {
         let mut retained = self.lock();
         self.retain_late_disconnect(&mut retained, topic, message);
-        retained.set(topic, message)
+        retained
+            .set(topic, message, stored_in)
+            .unwrap_or(RetainedChange::Untouched)
     }
 
     /// Retains a disconnect event if `message` is about to replace the state of a connection that it has overlooked.
@@ -46,7 +54,9 @@ impl Retained {
             return;
         };
         let change = Change::Published {
-            retained: retained.set(topic, &event),
+            retained: retained
+                .set(topic, &event, None)
+                .unwrap_or(RetainedChange::Untouched),
             message: Cow::Borrowed(&event),
             queued: Cow::Borrowed(&[]),
         };

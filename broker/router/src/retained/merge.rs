@@ -7,6 +7,7 @@ use dunlin_journal::{Change, RetainedChange};
 use dunlin_session::Message;
 use dunlin_topic::TopicName;
 
+use super::storage::RetainedCopy;
 use super::store::Retained;
 use super::values::{is_retained_durably, order_key};
 use crate::ports::Urgency;
@@ -15,81 +16,82 @@ use crate::presence::topics;
 /// Differences between the retained messages of this node and a page from another node.
 pub struct MergedRetained {
     /// Messages of the other node that were new to this node.
-    pub newer: Vec<Message>,
+    pub newer: Vec<RetainedCopy>,
     /// Messages of this node that are missing or outdated on the other node.
-    pub missing: Vec<Message>,
+    pub missing: Vec<RetainedCopy>,
 }
 
 impl Retained {
     /// Returns a page of retained messages with about `bytes` in total. The page starts after the topic `after`, or at
     /// the first topic if `after` is empty. It is empty if there are no more messages. A message without payload is a
     /// tombstone: the retained message of its topic was cleared.
-    pub fn page_after(&self, after: &str, bytes: usize) -> Vec<Message> {
+    pub fn page_after(&self, after: &str, bytes: usize) -> Vec<RetainedCopy> {
         let retained = self.lock();
-        let all = retained.between(topic_name(after), None);
+        let all = retained.copies_between(topic_name(after), None);
         let mut size = 0;
-        all.filter(|message| is_synchronized(message))
-            .take_while(|message| {
+        all.filter(|copy| is_synchronized(&copy.message))
+            .take_while(|copy| {
                 let is_first = size == 0;
-                size += message.memory_bytes();
+                size += copy.message.memory_bytes();
                 is_first || size <= bytes
             })
-            .cloned()
             .collect()
     }
 
     /// Merges a page of another node's retained messages into those of this node. `remote` contains all messages that
     /// the other node has after the topic `after`, up to the last one in the page. If the page is empty, the other node
     /// has no more messages.
-    pub fn merge(&self, after: &str, remote: &[Message]) -> MergedRetained {
+    pub fn merge(&self, after: &str, remote: &[RetainedCopy]) -> MergedRetained {
         let newer = self.apply(remote);
         let last = remote
             .last()
-            .and_then(|message| topic_name(message.topic()));
-        let remote = remote.iter().map(|message| (message.topic(), message));
+            .and_then(|copy| topic_name(copy.message.topic()));
+        let remote = remote
+            .iter()
+            .map(|copy| (copy.message.topic(), &copy.message));
         let remote: HashMap<_, _> = remote.collect();
-        let is_newer = |local: &&Message| {
+        let is_newer = |local: &RetainedCopy| {
+            let local = &local.message;
             let counterpart = remote.get(local.topic());
             is_synchronized(local)
                 && counterpart.is_none_or(|remote| order_key(remote) < order_key(local))
         };
         let retained = self.lock();
-        let local = retained.between(topic_name(after), last);
-        let missing = local.filter(is_newer).cloned().collect();
+        let local = retained.copies_between(topic_name(after), last);
+        let missing = local.filter(is_newer).collect();
         MergedRetained { newer, missing }
     }
 
     /// Replaces retained messages of this node with newer ones, which usually come from another node, and returns those
-    /// that were newer. Subscribers aren't notified: they got the messages when these were published.
-    pub fn apply(&self, messages: &[Message]) -> Vec<Message> {
+    /// that were newer. Subscribers aren't notified: they got the messages when these were published. A message that
+    /// this node already has can change its store.
+    pub fn apply(&self, messages: &[RetainedCopy]) -> Vec<RetainedCopy> {
         let _topics = self.lock_all_topics();
         let mut retained = self.lock();
         let mut newer = Vec::new();
         let mut changes = Vec::new();
-        for message in messages {
+        for copy in messages {
+            let message = &copy.message;
             let Some(topic) = topic_name(message.topic()) else {
                 continue;
             };
             self.retain_late_disconnect(&mut retained, topic, message);
-            let change = retained.set_without_delivery(topic, message);
-            if change != RetainedChange::Untouched {
-                newer.push(message.clone());
-            }
+            let Some(change) = retained.set_without_delivery(topic, message, copy.stored_in) else {
+                changes.extend(retained.relocate(topic, copy).map(record_of));
+                continue;
+            };
+            newer.push(copy.clone());
             match change {
                 RetainedChange::Untouched => {}
                 RetainedChange::Cleared => changes.push(Change::RetainedCleared {
                     topic: message.topic().into(),
                 }),
-                RetainedChange::Set => changes.push(Change::Published {
-                    message: Cow::Borrowed(message),
-                    retained: RetainedChange::Set,
-                    queued: Cow::Borrowed(&[]),
-                }),
+                RetainedChange::Set => changes.push(record_of(message.clone())),
             }
         }
         // The changes are recorded while the lock is held, because the store must get them in the right order.
         if self.store.is_durable() && !changes.is_empty() {
-            self.store.record(&changes, Urgency::Later);
+            self.store.record(&changes, Urgency::Soon);
         }
         newer
     }
@@ -103,6 +105,14 @@ impl Retained {
         let more = retained.purge_tombstones(stamp, |topic| purged.push(topic.to_owned()));
         self.record_cleared(&purged);
         more
+    }
+}
+
+fn record_of(message: Message) -> Change<'static> {
+    Change::Published {
+        message: Cow::Owned(message),
+        retained: RetainedChange::Set,
+        queued: Cow::Borrowed(&[]),
     }
 }
 

@@ -94,6 +94,10 @@ impl Retained {
         let cleared = |topic: &str| expired_topics.push(topic.to_owned());
         let next = retained.sweep(now.wall, from.as_ref(), cleared);
         self.record_cleared(&expired_topics);
+        if std::mem::take(&mut retained.has_released) {
+            // This node won't record tombstones for these topics, so a power failure must not bring their records back.
+            self.store.expedite(self.store.last_recorded_log_position());
+        }
         next
     }
 
@@ -112,7 +116,7 @@ impl Retained {
     /// accepted before the restart.
     pub fn restore(&self, message: &Message) {
         match TopicName::new_bounded(message.topic(), usize::MAX) {
-            Ok(topic) => drop(self.lock().set(topic, message)),
+            Ok(topic) => drop(self.lock().set(topic, message, None)),
             Err(error) => {
                 tracing::warn!(
                     topic = message.topic(),

@@ -5,10 +5,13 @@
 //! without payload clears its topic. It is kept as a tombstone until all nodes have it: otherwise, a node that was
 //! offline would bring the old message back.
 
+mod admission;
+mod remote;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeSet;
+use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,11 +21,11 @@ use dunlin_time::{Clock, WallTime};
 use dunlin_topic::{Cursor, NameTree, ScanPage, TopicFilter, TopicName};
 
 use super::client_states::ClientStates;
-use super::limits::RetainedLimit;
+use super::storage::Storage;
 use super::withholding::{RetainedEntry, RetainedVisibilityFilter, WithholdCheck};
 use crate::presence::topics;
 use crate::settings::RetainedLimits;
-use crate::tenants::{TenantAccount, Tenants};
+use crate::tenants::Tenants;
 
 /// Maximum number of retained topics that are visited before the lock is released.
 pub(crate) const MAX_TOPICS_PER_LOCK: usize = 1000;
@@ -48,6 +51,12 @@ pub(crate) struct RetainedMessages {
     newest: u64,
     /// All nodes have the same retained messages up to this stamp. `None` outside a cluster.
     synchronized_until: Option<u64>,
+    /// Number of synchronization rounds, in each of which all nodes were up to date for a minute. Wraps around.
+    round: u16,
+    /// Whether the current sweep has given up a record.
+    pub(super) has_released: bool,
+    /// Other session stores that this node relies on to keep their retained messages.
+    remote_stores: Vec<NonZeroU16>,
     withholding: RetainedVisibilityFilter,
     pub(super) states: ClientStates,
     /// Topics of tenants' expired retained messages, which no longer count towards a quota. A subset of `values`. An
@@ -72,6 +81,9 @@ impl RetainedMessages {
             tombstones: BTreeSet::new(),
             newest: 0,
             synchronized_until: None,
+            round: 0,
+            has_released: false,
+            remote_stores: Vec::new(),
             withholding: RetainedVisibilityFilter::default(),
             states: ClientStates::default(),
             uncharged: BTreeSet::new(),
@@ -119,124 +131,47 @@ impl RetainedMessages {
         time.max(self.newest + 1)
     }
 
-    /// Checks the limits for a retained message published on this node. The retained message of a topic may always be
-    /// replaced by one that isn't larger.
-    pub fn check(
-        &self,
-        message: &MessageParts<'_>,
-        accepts_new_topics: bool,
-    ) -> Result<(), RetainedLimit> {
-        if message.payload.is_empty() || is_local_sys_message(message) {
-            return Ok(());
-        }
-        let count = self.states.count;
-        let used_bytes = self.states.bytes;
-        if topics::is_state(message.topic) {
-            // Retained presence messages (a client is online or offline) are counted separately. Only "offline"
-            // messages, which have an expiry, can be refused: the number of "online" messages is already bounded by the
-            // number of connections.
-            let limits = self.limits_for(message.topic, (count, used_bytes), |account| {
-                (account.states.get(), account.state_bytes.get())
-            });
-            return match message.expires {
-                Some(_) if count > limits.messages => Err(RetainedLimit::Messages),
-                Some(_) if used_bytes > limits.bytes => Err(RetainedLimit::Bytes),
-                _ => Ok(()),
-            };
-        }
-        let count = self.len() - self.own_count - count;
-        let used_bytes = self.bytes - used_bytes;
-        let totals = (count, used_bytes + message.memory_bytes());
-        let limits = self.limits_for(message.topic, totals, |account| {
-            (
-                account.retained_messages.get() + account.expired_messages.get(),
-                account.retained_bytes.get() + account.expired_bytes.get(),
-            )
-        });
-        // Below the limits, the message fits even if it replaces nothing, so the lookup of the old message is skipped.
-        if accepts_new_topics
-            && count < limits.messages
-            && used_bytes + message.memory_bytes() <= limits.bytes
-        {
-            return Ok(());
-        }
-        let topic = TopicName::new_bounded(message.topic, usize::MAX).ok();
-        let earlier = topic.and_then(|topic| self.find(topic));
-        let is_new = earlier.is_none_or(|earlier| earlier.payload().is_empty());
-        if is_new && count >= limits.messages {
-            return Err(RetainedLimit::Messages);
-        }
-        let replaced_bytes = earlier.map_or(0, Message::memory_bytes);
-        let bytes = used_bytes - replaced_bytes + message.memory_bytes();
-        if bytes > limits.bytes && bytes > used_bytes {
-            return Err(RetainedLimit::Bytes);
-        }
-        if is_new && !accepts_new_topics {
-            return Err(RetainedLimit::Memory);
-        }
-        Ok(())
-    }
-
-    /// Returns the limits for retained messages that apply to a new message on `topic`. `count` and `bytes` are the
-    /// node's totals, and `usage` returns those of one tenant. If the topic's tenant uses more than a limit divided by
-    /// the number of tenants plus one, that limit is lowered by a tenth, which leaves room for the others.
-    fn limits_for(
-        &self,
-        topic: &str,
-        (count, bytes): (usize, usize),
-        usage: impl Fn(&TenantAccount) -> (u64, u64),
-    ) -> RetainedLimits {
-        let lowered = |limit: usize| limit - limit / 10;
-        let is_near = count >= lowered(self.limits.messages) || bytes >= lowered(self.limits.bytes);
-        if !is_near {
-            return self.limits;
-        }
-        let Some(account) = self.tenants.owner_of(topic) else {
-            return self.limits;
-        };
-        // One share is added for the clients that belong to no tenant.
-        let owners = self.tenants.configured_count() + 1;
-        let limit_with = |own: u64, limit: usize| {
-            if own > (limit / owners) as u64 {
-                lowered(limit)
-            } else {
-                limit
-            }
-        };
-        let (own_count, own_bytes) = usage(&account);
-        RetainedLimits {
-            messages: limit_with(own_count, self.limits.messages),
-            bytes: limit_with(own_bytes, self.limits.bytes),
-        }
-    }
-
     /// Sets the retained message of a topic. In a cluster, an existing message that is newer is kept. An empty payload
     /// clears the topic [MQTT-3.3.1-6]. Call [`RetainedMessages::check`] first, unless another node has accepted the
     /// message.
-    pub fn set(&mut self, topic: TopicName<'_>, message: &Message) -> RetainedChange {
-        if self.synchronized_until.is_some() {
-            if message.stamp() == 0 {
-                message.set_stamp(self.next_stamp());
-            }
-            if message.stamp() <= self.newest
-                && self
-                    .find(topic)
-                    .is_some_and(|earlier| order_key(earlier) >= order_key(message))
+    ///
+    /// `stored_in` is the session store that keeps the message, if that is another one. Returns the change that this node
+    /// must record, or `None` if the existing message is kept.
+    pub fn set(
+        &mut self,
+        topic: TopicName<'_>,
+        message: &Message,
+        stored_in: Option<NonZeroU16>,
+    ) -> Option<RetainedChange> {
+        let is_clustered = self.synchronized_until.is_some();
+        if is_clustered && message.stamp() == 0 {
+            message.set_stamp(self.next_stamp());
+        }
+        let stored_in = self.usable_store(message, stored_in);
+        let mut storage = None;
+        let earlier = self.values.update(topic, |earlier| {
+            if is_clustered
+                && earlier.is_some_and(|earlier| order_key(&earlier.message) >= order_key(message))
             {
-                return RetainedChange::Untouched;
+                return None;
             }
+            let next = Storage::next(
+                earlier.map(|earlier| earlier.storage),
+                stored_in,
+                self.round,
+            );
+            storage = Some(next);
+            Some(self.withholding.new_visible_entry(message.clone(), next))
+        });
+        let storage = storage?;
+        if let Some(earlier) = earlier {
+            self.subtract(topic, &earlier.message);
         }
         self.newest = self.newest.max(message.stamp());
         let is_tombstone = message.payload().is_empty();
-        if is_tombstone {
-            self.remove(topic);
-        }
         if is_tombstone && (message.stamp() == 0 || self.tombstones.len() >= self.limits.messages) {
-            return RetainedChange::Cleared;
-        }
-        let entry = self.withholding.new_visible_entry(message.clone());
-        if let Some(earlier) = self.values.insert(topic, entry) {
-            self.subtract(topic, &earlier.message);
+            self.values.remove(topic);
+            return Some(RetainedChange::Cleared);
         }
         if is_tombstone {
             self.tombstones.insert(tombstone_entry(message));
@@ -251,7 +186,11 @@ impl RetainedMessages {
             }
         }
         self.bytes += message.memory_bytes();
-        RetainedChange::Set
+        if storage.is_recorded() {
+            Some(RetainedChange::Set)
+        } else {
+            Some(RetainedChange::Untouched)
+        }
     }
 
     /// Sets the retained message of a topic like [`set`](Self::set). Use this method for a message that the subscribers
@@ -260,12 +199,13 @@ impl RetainedMessages {
         &mut self,
         topic: TopicName<'_>,
         message: &Message,
-    ) -> RetainedChange {
+        stored_in: Option<NonZeroU16>,
+    ) -> Option<RetainedChange> {
         let was_online =
             topics::is_state(topic.as_str()) && self.subscribers_saw_client_online(topic);
-        let change = self.set(topic, message);
+        let change = self.set(topic, message, stored_in);
         if was_online
-            && change == RetainedChange::Set
+            && change == Some(RetainedChange::Set)
             && message.expires().is_some()
             && !message.payload().is_empty()
         {
@@ -282,12 +222,13 @@ impl RetainedMessages {
             || self.states.unannounced.contains(topic.as_str())
     }
 
+    /// Removes a retained message or tombstone. Returns whether the store has a record of it.
     pub(super) fn remove(&mut self, topic: TopicName<'_>) -> bool {
         let Some(removed) = self.values.remove(topic) else {
             return false;
         };
         self.subtract(topic, &removed.message);
-        true
+        removed.storage.is_recorded()
     }
 
     /// Updates the totals for a message that has left `values`.
@@ -398,9 +339,9 @@ impl RetainedMessages {
         self.downtime = (last_message, downtime);
     }
 
-    /// Removes expired retained messages, in a cluster only those that all nodes have, and passes their topics to
-    /// `removed`. Visits only some topics, starting at `from`. Returns the `from` of the next call, or `None` after the
-    /// last topic.
+    /// Removes expired retained messages, in a cluster only those that all nodes have, and passes the topics whose
+    /// records must be deleted to `removed`. These include topics that another store has taken over. Visits only some
+    /// topics, starting at `from`. Returns the `from` of the next call, or `None` after the last topic.
     pub fn sweep(
         &mut self,
         wall: WallTime,
@@ -408,7 +349,16 @@ impl RetainedMessages {
         mut removed: impl FnMut(&str),
     ) -> Option<Cursor> {
         let step = self.values.list(from, MAX_TOPICS_PER_LOCK);
-        for (name, RetainedEntry { message, .. }) in step.matches {
+        for (
+            name,
+            RetainedEntry {
+                message, storage, ..
+            },
+        ) in step.matches
+        {
+            if self.release(&message, storage) {
+                removed(&name);
+            }
             let is_synchronized = self
                 .synchronized_until
                 .is_none_or(|synchronized_until| message.stamp() <= synchronized_until);
@@ -442,18 +392,21 @@ impl RetainedMessages {
         step.next
     }
 
-    /// Removes some tombstones with stamps up to `until`, which all nodes have received, and passes their topics to
-    /// `removed`. Returns whether there are more to remove.
+    /// Removes some tombstones with stamps up to `until`, which all nodes have received, and passes the topics of
+    /// recorded ones to `removed`. Returns whether there are more to remove. Otherwise, a synchronization round has ended.
     pub fn purge_tombstones(&mut self, until: u64, mut removed: impl FnMut(&str)) -> bool {
         self.synchronized_until = Some(until);
         for _ in 0..MAX_TOPICS_PER_LOCK {
             let first = self.tombstones.first();
             let Some((_, topic)) = first.filter(|(stamp, _)| *stamp <= until).cloned() else {
+                self.round = self.round.wrapping_add(1);
                 return false;
             };
             if let Ok(name) = TopicName::new_bounded(&topic, usize::MAX) {
-                self.remove(name);
-                removed(&topic);
+                let was_recorded = self.remove(name);
+                if was_recorded {
+                    removed(&topic);
+                }
             }
         }
         true

@@ -7,6 +7,8 @@ use std::cell::Cell;
 
 use dunlin_session::Message;
 
+use super::storage::Storage;
+
 /// Returns whether a retained message must be hidden from new subscribers. Runs under the lock of the retained
 /// messages, so it must return within microseconds.
 pub type WithholdCheck = Box<dyn Fn(&Message) -> bool + Send>;
@@ -24,6 +26,7 @@ pub(super) struct RetainedVisibilityFilter {
 #[derive(Clone)]
 pub(super) struct RetainedEntry {
     pub message: Message,
+    pub storage: Storage,
     pub verdict: Cell<Verdict>,
 }
 
@@ -43,12 +46,16 @@ impl RetainedVisibilityFilter {
 
     /// Wraps a newly retained message in an entry. New subscribers get the message without a call of the current
     /// [`WithholdCheck`]; only a callback that is set later can hide it.
-    pub fn new_visible_entry(&self, message: Message) -> RetainedEntry {
+    pub fn new_visible_entry(&self, message: Message, storage: Storage) -> RetainedEntry {
         let verdict = Cell::new(Verdict {
             generation: self.generation,
             is_withheld: false,
         });
-        RetainedEntry { message, verdict }
+        RetainedEntry {
+            message,
+            storage,
+            verdict,
+        }
     }
 
     /// Returns whether a retained message must be hidden from new subscribers, according to the current

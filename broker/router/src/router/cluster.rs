@@ -10,8 +10,10 @@ use dunlin_session::SessionId;
 use dunlin_topic::TopicFilter;
 
 use super::Router;
+use crate::partitions::Partition;
 use crate::ports::{Barrier, Cluster, WorkerLinks};
 use crate::queues::overflow::QueueFillLevel;
+use crate::queues::refused::RefusedFilter;
 
 impl Router {
     /// Makes this router part of a cluster. Must be called before clients connect. Only the first call has an effect.
@@ -83,20 +85,21 @@ impl Router {
     }
 
     /// Refuses messages above QoS 0 that match a filter and go to other nodes, for `duration`. Called because a queue
-    /// on another node is full.
+    /// on another node is full. With a partition, only its messages are refused.
     pub fn refuse_publishes_for_full_remote_queue(
         &self,
         filter: TopicFilter<'_>,
+        partition: Option<Partition>,
         duration: Duration,
     ) {
         self.queues
             .refused
-            .add(filter, self.now().monotonic + duration);
+            .add(filter, partition, self.now().monotonic + duration);
     }
 
     /// Returns the filters that other nodes must [refuse](Router::refuse_publishes_for_full_remote_queue), because a
     /// queue on this node is full.
-    pub fn refused_filters(&self) -> Vec<Box<str>> {
+    pub fn refused_filters(&self) -> Vec<RefusedFilter> {
         self.queues.capacity.refused_filters()
     }
 

@@ -1,5 +1,7 @@
 //! Lookup, limits and synchronization of retained messages.
 
+use std::num::NonZeroU16;
+
 use dunlin_session::{Message, MessageParts};
 use dunlin_time::Now;
 use dunlin_topic::{Cursor, ScanPage, TopicFilter, TopicName};
@@ -7,6 +9,7 @@ use dunlin_topic::{Cursor, ScanPage, TopicFilter, TopicName};
 use super::Router;
 use crate::retained::limits::RetainedLimit;
 use crate::retained::merge::MergedRetained;
+use crate::retained::storage::RetainedCopy;
 use crate::retained::values::MAX_TOPICS_PER_LOCK;
 use crate::retained::withholding::WithholdCheck;
 
@@ -78,20 +81,26 @@ impl Router {
     /// Returns a page of retained messages with about `bytes` in total. The page starts after the topic `after`, or at
     /// the first topic if `after` is empty. It is empty if there are no more messages. A message without payload is a
     /// tombstone: the retained message of its topic was cleared.
-    pub fn retained_after(&self, after: &str, bytes: usize) -> Vec<Message> {
+    pub fn retained_after(&self, after: &str, bytes: usize) -> Vec<RetainedCopy> {
         self.retained.page_after(after, bytes)
     }
 
     /// Merges another node's [page](Self::retained_after) of retained messages, which starts after the topic `after`,
     /// into those of this node.
-    pub fn merge_retained(&self, after: &str, remote: &[Message]) -> MergedRetained {
+    pub fn merge_retained(&self, after: &str, remote: &[RetainedCopy]) -> MergedRetained {
         self.retained.merge(after, remote)
     }
 
     /// Replaces retained messages of this node with newer ones, which usually come from another node, and returns those
     /// that were newer. Subscribers aren't notified: they got the messages when these were published.
-    pub fn apply_retained(&self, messages: &[Message]) -> Vec<Message> {
+    pub fn apply_retained(&self, messages: &[RetainedCopy]) -> Vec<RetainedCopy> {
         self.retained.apply(messages)
+    }
+
+    /// Sets the other session stores that can be relied on to keep their retained messages. This node records all new
+    /// retained messages that are in none of them.
+    pub fn set_remote_retained_stores(&self, stores: &[NonZeroU16]) {
+        self.retained.lock().set_remote_stores(stores);
     }
 
     /// Removes some tombstones with stamps up to `stamp`. Tombstones mark topics whose retained message was cleared,

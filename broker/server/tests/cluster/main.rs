@@ -41,6 +41,7 @@ mod removal;
 mod repair;
 mod replicas;
 mod replication;
+mod retained;
 mod secret;
 mod sessions;
 mod shared;

@@ -72,7 +72,7 @@ pub fn recover(config: &Config, start: &str, recovery: &Recovery) -> Result<Stri
                 .preferred_owner(id)
                 .map_or("a removed node", |it| &it.node.name);
             text += &format!(
-                "  {name}: left out; its sessions are lost unless a node with a copy rejoins\n"
+                "  {name}: left out; its sessions and retained messages are lost unless a node with a copy rejoins\n"
             );
         }
     }

@@ -22,7 +22,7 @@ pub struct SessionStore {
     pub wanted_copies: Option<u16>,
     /// Current incarnation of the store: the period in which its owner continuously serves it.
     pub incarnation: Incarnation,
-    /// Whether the store has all retained messages of the cluster.
+    /// Whether the store's owner has all retained messages of the cluster.
     pub retained: RetainedState,
     /// Topic filters that clean sessions subscribe to. Empty while the store's owner is down.
     pub clean_routes: Routes,
@@ -48,7 +48,7 @@ pub enum RetainedState {
     /// The store may lack retained messages, which its owner copies from other nodes. Every store is in this state when
     /// its owner comes up, unless it is stale.
     Loading,
-    /// The store has all retained messages.
+    /// The store's owner has all retained messages, at least in memory.
     Ready,
     /// Reserved for a store that was unavailable for so long that other nodes no longer know which retained messages
     /// were cleared since. No node proposes this state yet.

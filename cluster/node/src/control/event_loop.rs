@@ -420,6 +420,7 @@ impl Metadata {
             is_partitioned: self.member.proposals.is_partitioned,
             failover: state_machine.failover(),
             has_full_replica: state_machine.has_full_replica(),
+            has_handed_over_retained: self.member.retained_sync.has_handed_over(),
         }
     }
 

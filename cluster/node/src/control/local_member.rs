@@ -26,6 +26,7 @@ use crate::frames::control::ControlFrame;
 use crate::joining::tokens::{admitted_nodes, commands_to_count_token_uses_of_release_0_1};
 use crate::messages::barriers::SubscriptionBarriers;
 use crate::messages::retained::RetainedSync;
+use crate::messages::retained::stores::reliable_own_store;
 use crate::metadata::consensus::{Committed, ConsensusHandler, Outgoing};
 use crate::metadata::deleted_stores::{DeletedStore, DeletedStores, UnreplicatedStores};
 use crate::metadata::error::{MetadataError, Unreadable};
@@ -306,6 +307,9 @@ impl LocalMember {
             return;
         }
         let (state, me) = (self.state_machine.state(), self.proposals.node_id());
+        // This precedes a handover, so that other nodes record the messages that it misses.
+        let store = reliable_own_store(state, me, &self.router);
+        self.effects.routing.set_retained_store(store);
         let command = self
             .retained_sync
             .poll(state, me, &self.reports.applied, now);

@@ -107,7 +107,7 @@ fn control_frames_have_the_bytes_of_version_1() {
 }
 
 #[test]
-fn bulk_frames_have_the_bytes_of_version_1() {
+fn bulk_frames_have_fixed_bytes() {
     let (after, messages) = ("t/1".to_owned(), vec![7, 8]);
     expect_kinds(&[
         (
@@ -130,6 +130,24 @@ fn bulk_frames_have_the_bytes_of_version_1() {
         ),
         (BulkFrame::OfferRetained { messages }, "05 02 07 08"),
         (BulkFrame::MissedRetained {}, "06"),
+        // Only from version 5.
+        (
+            BulkFrame::RetainedPage {
+                after: "t/1".into(),
+                messages: vec![7],
+                is_complete: true,
+            },
+            "07 't/1' 01 07 01",
+        ),
+        (
+            BulkFrame::PushRetained {
+                number: 3,
+                messages: vec![7],
+                is_last: false,
+            },
+            "08 03 01 07 00",
+        ),
+        (BulkFrame::ConfirmRetained { number: 3 }, "09 03"),
     ]);
 }
 

@@ -73,6 +73,16 @@ fn messages() -> [(MessageParts<'static>, Envelope<'static>, &'static str); 6] {
             },
             "4d 03 ac 02 ac 02 't/1' 02 01 01 'on'",
         ),
+        // Only from version 5.
+        (
+            retained,
+            Envelope {
+                stamp: Some(300),
+                stored_in: 7.try_into().ok(),
+                ..none
+            },
+            "8d 03 ac 02 07 ac 02 't/1' 02 01 01 'on'",
+        ),
         (
             shared,
             Envelope {
@@ -196,10 +206,21 @@ fn pauses_have_the_bytes_of_version_4() {
 
 #[test]
 fn refusals_have_the_bytes_of_version_4() {
-    let frame = crate::frames::messages::encode_refusal(&["a/#".into()]);
+    let frame = crate::frames::messages::encode_refusal(&["a/#".into()], None);
     assert_eq!(frame, golden("05 01 03 61 2f 23"));
     let read = read_message_frame(&frame);
-    assert!(matches!(read, Ok(MessageFrame::Refuse { filters }) if filters == ["a/#".into()]));
+    assert!(
+        matches!(read, Ok(MessageFrame::Refuse { filters, partition: None }) if filters == ["a/#".into()])
+    );
+}
+
+#[test]
+fn refusals_for_a_partition_have_the_bytes_of_version_5() {
+    let full = dunlin_router::Partition::parse("3of18:topic");
+    let frame = crate::frames::messages::encode_refusal(&["a/#".into()], full.as_ref());
+    assert_eq!(frame, golden("08 '3of18:topic' 01 'a/#'"));
+    let read = read_message_frame(&frame);
+    assert!(matches!(read, Ok(MessageFrame::Refuse { partition, .. }) if partition == full));
 }
 
 #[test]

@@ -150,6 +150,24 @@ pub(crate) enum BulkFrame {
     /// Reports that the sender dropped retained messages for the receiver because too many were
     /// waiting.
     MissedRetained {},
+    /// Replaces `Retained` from cluster version 5. `is_complete` says whether the sender has the retained messages of all
+    /// stores.
+    RetainedPage {
+        after: String,
+        messages: Vec<u8>,
+        is_complete: bool,
+    },
+    /// Replaces `OfferRetained` from cluster version 5, and is repeated until it is confirmed. With `is_last`, the
+    /// receiver first commits what it has recorded.
+    PushRetained {
+        number: u64,
+        messages: Vec<u8>,
+        is_last: bool,
+    },
+    /// Response to `PushRetained`.
+    ConfirmRetained {
+        number: u64,
+    },
 }
 
 wire_struct! {
@@ -189,5 +207,8 @@ wire_enum! {
         4 Retained { after messages }
         5 OfferRetained { messages }
         6 MissedRetained {}
+        7 RetainedPage { after messages is_complete } since 5
+        8 PushRetained { number messages is_last } since 5
+        9 ConfirmRetained { number } since 5
     }
 }

@@ -1,10 +1,12 @@
 //! Frames on the channel for client messages: batches of messages, and their confirmations.
 
+use std::num::NonZeroU16;
+
 use dunlin_codec::Qos;
 use dunlin_meta::Epoch;
 use dunlin_meta::wire::{DecodeError, Reader, Wire, put_bytes};
 use dunlin_router::ports::MemberCounts;
-use dunlin_router::{QueueFillLevel, Recipients, TenantUsage};
+use dunlin_router::{Partition, QueueFillLevel, Recipients, TenantUsage};
 use dunlin_session::{MessageParts, Provenance, SessionId};
 use dunlin_time::WallTime;
 
@@ -36,6 +38,8 @@ const KIND_REFUSE: u8 = 5;
 const KIND_MEMBERS: u8 = 6;
 /// First byte of [`MessageFrame::Usage`]. Used since cluster version 4.
 const KIND_USAGE: u8 = 7;
+/// First byte of a [`MessageFrame::Refuse`] with a partition. Used since cluster version 5.
+const KIND_REFUSE_PARTITION: u8 = 8;
 const HAS_EXPIRY: u8 = 8;
 const RETAIN: u8 = 4;
 const HAS_SHARED_SUBSCRIPTION: u8 = 16;
@@ -45,6 +49,8 @@ const RETAINED_ONLY: u8 = 64;
 /// Flag of a message that is delivered with RETAIN set, but that the receiving node doesn't store as a retained
 /// message. Used since cluster version 4.
 const RETAIN_FLAG_ONLY: u8 = 128;
+/// Flags of a retained message whose stamp is followed by its store. Used since cluster version 5.
+const RETAIN_WITH_STORE: u8 = RETAIN | RETAIN_FLAG_ONLY;
 
 /// Store number in the session IDs of publishers on other nodes, so that these IDs match no session
 /// on this node.
@@ -74,7 +80,10 @@ pub(crate) enum MessageFrame<'f> {
         publishers: Vec<SessionId>,
     },
     /// Asks the receiver to refuse messages that match these filters, because a queue on the sender is full.
-    Refuse { filters: Vec<Box<str>> },
+    Refuse {
+        filters: Vec<Box<str>>,
+        partition: Option<Partition>,
+    },
     /// Reports the members that shared subscriptions have on the sender.
     Members(Vec<(&'f str, MemberCounts)>),
     /// Frame about the ownership of client IDs.
@@ -121,8 +130,14 @@ pub(crate) fn encode_pause(level: Option<QueueFillLevel>, publishers: &[u64]) ->
     out
 }
 
-pub(crate) fn encode_refusal(filters: &[Box<str>]) -> Vec<u8> {
-    let mut out = vec![KIND_REFUSE];
+pub(crate) fn encode_refusal(filters: &[Box<str>], partition: Option<&Partition>) -> Vec<u8> {
+    let mut out = Vec::new();
+    if let Some(partition) = partition {
+        out.push(KIND_REFUSE_PARTITION);
+        put_bytes(partition.to_string().as_bytes(), &mut out);
+    } else {
+        out.push(KIND_REFUSE);
+    }
     filters.to_vec().put(&mut out);
     out
 }
@@ -177,6 +192,13 @@ pub(crate) fn read_message_frame(frame: &[u8]) -> Result<MessageFrame<'_>, Decod
             Ok(MessageFrame::Pause { level, publishers })
         }
         KIND_REFUSE => Ok(MessageFrame::Refuse {
+            partition: None,
+            filters: input.read()?,
+        }),
+        KIND_REFUSE_PARTITION => Ok(MessageFrame::Refuse {
+            partition: Some(
+                Partition::parse(input.text()?).ok_or(DecodeError("invalid partition"))?,
+            ),
             filters: input.read()?,
         }),
         KIND_MEMBERS => {
@@ -219,6 +241,8 @@ pub(crate) struct Envelope<'f> {
     /// Stamp that orders the retained messages of a topic, so that the newest one wins. `None` if the message is not
     /// retained. A limit can prevent a message from being retained even if its RETAIN flag is set.
     pub stamp: Option<u64>,
+    /// Session store that keeps a retained message on disk. Without one, the receiver records the message.
+    pub stored_in: Option<NonZeroU16>,
     /// Shared subscription of which one member gets the message, and the number of nodes tried
     /// before that had no available member.
     pub shared: Option<(&'f str, u8)>,
@@ -236,7 +260,12 @@ pub(crate) fn put_message(
     out: &mut Vec<u8>,
 ) {
     let expiry = message.expires.map(|at| (at - now).as_millis() as u64);
+    debug_assert!(
+        envelope.stored_in.is_none() || envelope.stamp.is_some(),
+        "only retained messages name a store"
+    );
     let flags = message.qos as u8
+        | (u8::from(envelope.stored_in.is_some()) * RETAIN_WITH_STORE)
         | (u8::from(envelope.stamp.is_some()) * RETAIN)
         | (u8::from(message.retain && envelope.stamp.is_none()) * RETAIN_FLAG_ONLY)
         | (u8::from(envelope.shared.is_some()) * HAS_SHARED_SUBSCRIPTION)
@@ -246,6 +275,9 @@ pub(crate) fn put_message(
     out.push(flags);
     message.publisher.get().put(out);
     envelope.stamp.iter().for_each(|stamp| stamp.put(out));
+    if let Some(store) = envelope.stored_in {
+        store.get().put(out);
+    }
     if let Some((subscription, tries)) = envelope.shared {
         tries.put(out);
         put_bytes(subscription.as_bytes(), out);
@@ -298,6 +330,10 @@ pub(crate) fn read_message<'f>(
         0 => None,
         _ => Some(input.read()?),
     };
+    let stored_in = match flags & RETAIN_WITH_STORE {
+        RETAIN_WITH_STORE => NonZeroU16::new(input.read()?),
+        _ => None,
+    };
     let shared = match flags & HAS_SHARED_SUBSCRIPTION {
         0 => None,
         _ => {
@@ -332,6 +368,7 @@ pub(crate) fn read_message<'f>(
     };
     let envelope = Envelope {
         stamp,
+        stored_in,
         shared,
         recipients,
     };

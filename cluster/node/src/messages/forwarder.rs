@@ -16,6 +16,7 @@ use dunlin_topic::{CacheLimits, MatchCache};
 use crate::frames::messages::{BatchHeader, Envelope, put_message, put_message_before_version_4};
 use crate::messages::groups::RemoteGroup;
 use crate::messages::link::{DeliveryClass, LaneKey, Link};
+use crate::messages::pipelining::Pipelining;
 use crate::messages::planning::{self, offline_destination};
 use crate::messages::routes::Route;
 use crate::messages::routing_table::RoutingTable;
@@ -30,6 +31,7 @@ pub(crate) struct Forwarder {
     retained_acks: Arc<PendingAcks>,
     /// Links to other nodes with unsent messages.
     unsent_links: Vec<Arc<Link>>,
+    pipelining: Pipelining,
 }
 
 impl Forwarder {
@@ -41,6 +43,7 @@ impl Forwarder {
             acks: None,
             retained_acks: Arc::default(),
             unsent_links: Vec::new(),
+            pipelining: Pipelining::default(),
         }
     }
 
@@ -97,7 +100,16 @@ impl Forwarder {
         };
         let put = |out: &mut Vec<u8>| {
             if self.routing.is_cluster_version_at_least_4() {
-                put_message(message, envelope, now, out);
+                let stored_in = envelope.stamp.and_then(|_| self.routing.retained_store());
+                put_message(
+                    message,
+                    Envelope {
+                        stored_in,
+                        ..envelope
+                    },
+                    now,
+                    out,
+                );
             } else {
                 put_message_before_version_4(message, envelope, now, out);
             }
@@ -239,6 +251,7 @@ impl ports::Forwarder for Forwarder {
         stamp: Option<u64>,
         plan: &RemotePlan,
     ) -> Forwarded {
+        self.pipelining.add(message.publisher);
         let mut forwarded = Forwarded::default();
         let routing = self.routing.clone();
         let links = routing.links.load();
@@ -383,9 +396,14 @@ impl ports::Forwarder for Forwarder {
     }
 
     fn flush(&mut self) {
-        let thread = self.thread;
-        self.unsent_links
-            .drain(..)
-            .for_each(|link| link.flush(thread));
+        let pipelining = std::mem::take(&mut self.pipelining);
+        let may_wait = self.unsent_links.len() > 1 && pipelining.has_only_bursts();
+        for link in self.unsent_links.drain(..) {
+            if may_wait {
+                link.flush_or_defer(self.thread);
+            } else {
+                link.flush(self.thread);
+            }
+        }
     }
 }

@@ -188,6 +188,7 @@ impl Incoming {
                         let origin = Origin::Forwarded {
                             recipients: envelope.recipients,
                             is_retained: envelope.stamp.is_some(),
+                            stored_in: envelope.stored_in,
                         };
                         state.publish(message, envelope.stamp, origin)?
                     }

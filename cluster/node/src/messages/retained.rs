@@ -1,5 +1,5 @@
-//! Synchronization of retained messages. Every node has all of them, and a node that was
-//! unavailable copies those that it has missed.
+//! Synchronization of retained messages. Every node has all of them in memory, but only a part in its store
+//! (decision 087). A node that comes up copies those that it lacks.
 //!
 //! ```text
 //!  Loading ──▶ other nodes send new messages ──▶ this node copies older ones, page by page ──▶ Ready
@@ -10,28 +10,36 @@
 //! The metadata log contains the state of each node. If two nodes have different messages for a
 //! topic, the newer one wins. Messages that only this node has are sent to the others.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+mod offers;
+mod pages;
+pub(crate) mod stores;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dunlin_meta::wire::{DecodeError, Reader};
-use dunlin_meta::{ClusterState, Command, Epoch, MemberStatus, NodeId, RetainedState};
-use dunlin_peer::{Channel, SendError, Transport};
-use dunlin_router::{MergedRetained, Presence, Router};
-use dunlin_session::Message;
+use dunlin_meta::wire::DecodeError;
+use dunlin_meta::{ClusterState, Command, Epoch, MemberStatus, NodeId, RetainedState, StoreId};
+use dunlin_peer::Transport;
+use dunlin_router::ports::Commit;
+use dunlin_router::{MergedRetained, Presence, RetainedCopy, Router};
 
+use self::offers::Offers;
+use self::pages::{PAGE_BYTES, PageChannel};
+use self::stores::{
+    Adoption, Handover, SINGLE_STORE_VERSION, is_up, reliable_own_store, unserved_stores,
+};
 use crate::frames::control::BulkFrame;
-use crate::frames::encode;
-use crate::frames::messages::{Envelope, put_message, read_message, without_provenance};
 
-/// Approximate size of a page of retained messages, in bytes.
-const PAGE_BYTES: usize = 64 << 10;
 /// Timeout for a requested page of retained messages. Afterwards, another node is asked if there is
 /// one.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time without a new page of retained messages after which this node accepts clients although
 /// messages may be missing.
 const NO_SOURCE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Replaces [`NO_SOURCE_TIMEOUT`] while this node may lack all messages of a store. It is long enough for a takeover after
+/// a restart of the whole cluster.
+const MISSING_STORE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time after which this node starts to copy retained messages from other nodes, even if some of them haven't applied
 /// the log entry that marks this node as up.
 const PRELIMINARY_COPY_DELAY: Duration = Duration::from_secs(1);
@@ -41,7 +49,7 @@ const TOMBSTONE_LIFETIME: Duration = Duration::from_secs(60);
 
 pub(crate) struct RetainedSync {
     router: Arc<Router>,
-    transport: Arc<dyn Transport>,
+    channel: PageChannel,
     /// Epoch of this node in which the synchronization started. It restarts in each epoch.
     epoch: Epoch,
     source: Option<CopySource>,
@@ -58,7 +66,11 @@ pub(crate) struct RetainedSync {
     /// be copied again.
     missed: BTreeSet<NodeId>,
     /// Retained messages that other nodes may be missing.
-    offers: VecDeque<Message>,
+    offers: Offers,
+    adoption: Adoption,
+    handover: Handover,
+    /// Whether this node has the messages of all stores, or has given up waiting for them.
+    is_complete: bool,
     /// State of this node's retained messages that was proposed but is not in the metadata log yet.
     proposed_state: Option<RetainedState>,
     /// Time when the last page of retained messages arrived, or when the synchronization started.
@@ -77,13 +89,20 @@ struct CopySource {
     after: String,
     /// Time when the current page was requested.
     requested_at: Option<Instant>,
+    /// Whether the node had the messages of all stores when it sent each of its pages.
+    is_complete: bool,
 }
 
 impl RetainedSync {
     pub fn new(router: Arc<Router>, transport: Arc<dyn Transport>) -> Self {
         RetainedSync {
+            channel: PageChannel {
+                router: router.clone(),
+                transport,
+                names_stores: false,
+                own_store: None,
+            },
             router,
-            transport,
             epoch: Epoch::default(),
             source: None,
             unknown_since: None,
@@ -91,7 +110,10 @@ impl RetainedSync {
             requests: BTreeMap::new(),
             copied_nodes: BTreeSet::new(),
             missed: BTreeSet::new(),
-            offers: VecDeque::new(),
+            offers: Offers::default(),
+            adoption: Adoption::default(),
+            handover: Handover::default(),
+            is_complete: false,
             proposed_state: None,
             last_progress: None,
             may_serve: false,
@@ -109,25 +131,35 @@ impl RetainedSync {
         applied: &HashMap<NodeId, u64>,
         now: Instant,
     ) -> Option<Command> {
-        self.answer_requests();
         let member = state.member(me).ok()?;
         let known = state.store(member.store)?.retained;
         if self.epoch != member.epoch {
-            let (router, transport) = (self.router.clone(), self.transport.clone());
-            *self = RetainedSync::new(router, transport);
-            self.epoch = member.epoch;
+            *self = RetainedSync {
+                epoch: member.epoch,
+                offers: Offers::new(member.epoch),
+                requests: std::mem::take(&mut self.requests),
+                adoption: std::mem::take(&mut self.adoption),
+                ..RetainedSync::new(self.router.clone(), self.channel.transport.clone())
+            };
             Presence(&self.router).set_may_lack_states(true);
         }
         self.proposed_state = self
             .proposed_state
             .filter(|proposed_state| *proposed_state != known);
-        let is_up = |node: &NodeId| {
-            let member = state.member(*node);
-            member.is_ok_and(|member| member.status != MemberStatus::Down)
-        };
-        self.missed.retain(is_up);
+        self.missed.retain(|node| is_up(state, *node));
+        self.channel.names_stores = state.version() >= SINGLE_STORE_VERSION;
+        self.channel.own_store = reliable_own_store(state, me, &self.router);
+        self.answer_requests();
+        self.adoption.poll(state, member.store, &self.router, now);
+        if self.channel.names_stores {
+            self.handover
+                .poll(state, member.store, &self.router, &mut self.offers);
+        }
+        self.offers
+            .poll(&self.channel, |node| is_up(state, *node), now);
         let is_done = match (known, self.missed.is_empty()) {
             (RetainedState::Ready, true) => {
+                self.is_complete = true;
                 self.copied_nodes.clear();
                 self.follow_other_stores(state, now);
                 true
@@ -137,8 +169,19 @@ impl RetainedSync {
             }
             _ => self.continue_copying_from_peers(state, me, applied, now),
         };
-        let last_progress = *self.last_progress.get_or_insert(now);
-        self.may_serve |= is_done || now - last_progress > NO_SOURCE_TIMEOUT;
+        let waited = now - *self.last_progress.get_or_insert(now);
+        if !self.is_complete && waited > MISSING_STORE_TIMEOUT {
+            self.is_complete = true;
+            let stores = Vec::from_iter(unserved_stores(state).map(StoreId::get));
+            tracing::warn!(
+                ?stores,
+                "cannot copy the retained messages of all session stores, accepting clients without them: start the nodes that are down"
+            );
+        }
+        let may_lack_store = self.channel.names_stores && !self.is_complete;
+        if is_done || waited > NO_SOURCE_TIMEOUT && !may_lack_store {
+            self.may_serve = true;
+        }
         if is_done && known != RetainedState::Ready {
             self.propose_state(member.store, RetainedState::Ready)
         } else {
@@ -146,24 +189,37 @@ impl RetainedSync {
         }
     }
 
+    /// Returns whether this node's store can be deleted without losing retained messages. Only valid if the store's node
+    /// was removed.
+    pub fn has_handed_over(&self) -> bool {
+        let has_offered_all = !self.channel.names_stores || self.handover.has_offered_all();
+        self.may_serve && has_offered_all && self.offers.is_empty()
+    }
+
     fn answer_requests(&mut self) {
         while let Some((node, after)) = self.requests.pop_first() {
             let mut messages = Vec::new();
-            for message in &self.router.retained_after(&after, PAGE_BYTES) {
-                self.put(message, &mut messages);
+            for copy in &self.router.retained_after(&after, PAGE_BYTES) {
+                self.channel.put(copy, &mut messages);
             }
-            let frame = encode(&BulkFrame::Retained { after, messages });
+            let frame = if self.channel.names_stores {
+                let is_complete =
+                    self.is_complete && !self.is_preliminary && self.missed.is_empty();
+                BulkFrame::RetainedPage {
+                    after,
+                    messages,
+                    is_complete,
+                }
+            } else {
+                BulkFrame::Retained { after, messages }
+            };
             // If the response is lost, the requesting node starts again, with another node if
             // possible.
-            let _: Result<(), SendError> = self.transport.send(node, Channel::Bulk, 0, frame);
+            self.channel.send(node, &frame);
         }
     }
 
-    fn propose_state(
-        &mut self,
-        store: dunlin_meta::StoreId,
-        state: RetainedState,
-    ) -> Option<Command> {
+    fn propose_state(&mut self, store: StoreId, state: RetainedState) -> Option<Command> {
         let was_proposed = self.proposed_state.replace(state) == Some(state);
         (!was_proposed).then_some(Command::Retained { store, state })
     }
@@ -200,24 +256,26 @@ impl RetainedSync {
             self.is_preliminary = true;
             others.retain(know);
         }
-        // Copying is complete after one node that has all retained messages, or after a majority of the nodes, because
-        // each acknowledged message is on at least one of those. `+ 1` counts this node.
-        let is_majority = (self.copied_nodes.len() + 1) * 2 > members().count() + 1;
-        let mut ready = others.iter().filter(|(_, is_ready)| *is_ready);
-        let has_all = is_majority || ready.any(|(node, _)| self.copied_nodes.contains(node));
-        if has_all
-            && !self.is_preliminary
-            && self.missed.is_empty()
-            && self.send_offered_messages(&others)
-        {
+        let has_copied_all = others
+            .iter()
+            .all(|(node, _)| self.copied_nodes.contains(node));
+        let has_all = if self.channel.names_stores {
+            has_copied_all && !self.is_preliminary && unserved_stores(state).next().is_none()
+        } else {
+            // Every node records every message, so one that is ready is enough, or a majority. `+ 1` counts this node.
+            let is_majority = (self.copied_nodes.len() + 1) * 2 > members().count() + 1;
+            let mut ready = others.iter().filter(|(_, is_ready)| *is_ready);
+            is_majority || ready.any(|(node, _)| self.copied_nodes.contains(node))
+        };
+        if has_all {
+            self.is_complete = true;
+        }
+        if self.is_complete && !self.is_preliminary && self.missed.is_empty() {
             self.may_serve = true;
             // A failed node may have sent its last message to only one of the others. So copying
             // continues until this node has compared its messages with those of all nodes that are
             // up.
-            if others
-                .iter()
-                .all(|(node, _)| self.copied_nodes.contains(node))
-            {
+            if has_copied_all && self.offers.is_empty() {
                 return true;
             }
         }
@@ -237,6 +295,7 @@ impl RetainedSync {
                 node: *node,
                 after: String::new(),
                 requested_at: None,
+                is_complete: true,
             });
         }
         self.request_page(now);
@@ -251,6 +310,7 @@ impl RetainedSync {
             self.is_preliminary = false;
             self.source = None;
             self.copied_nodes.clear();
+            self.is_complete = self.may_serve;
         }
     }
 
@@ -263,60 +323,10 @@ impl RetainedSync {
             return;
         }
         let after = source.after.clone();
-        let frame = encode(&BulkFrame::RequestRetained { after });
-        let sent = self.transport.send(source.node, Channel::Bulk, 0, frame);
-        source.requested_at = sent.is_ok().then_some(now);
-    }
-
-    /// Sends the retained messages in `offers`, which other nodes may be missing, to all nodes in `others`. Ignores the
-    /// flag of each node. Returns whether all messages are sent.
-    fn send_offered_messages(&mut self, others: &[(NodeId, bool)]) -> bool {
-        while !self.offers.is_empty() {
-            let mut messages = Vec::new();
-            let fitting = self.offers.iter().take_while(|message| {
-                let fits = messages.len() < PAGE_BYTES;
-                if fits {
-                    self.put(message, &mut messages);
-                }
-                fits
-            });
-            let count = fitting.count();
-            let frame = encode(&BulkFrame::OfferRetained { messages });
-            let send = |node| {
-                self.transport
-                    .send(node, Channel::Bulk, 0, bytes::Bytes::clone(&frame))
-            };
-            if others.iter().any(|(node, _)| send(*node).is_err()) {
-                return false;
-            }
-            self.offers.drain(..count);
-        }
-        true
-    }
-
-    fn put(&self, message: &Message, out: &mut Vec<u8>) {
-        let envelope = Envelope {
-            stamp: Some(message.stamp()),
-            ..Envelope::default()
-        };
-        let mut parts = message.parts();
-        if !self.router.all_nodes_support_message_provenance() {
-            parts = without_provenance(&parts);
-        }
-        put_message(&parts, envelope, self.router.now().wall, out);
-    }
-
-    fn read(&self, bytes: &[u8]) -> Result<Vec<Message>, DecodeError> {
-        let mut input = Reader(bytes);
-        let (mut messages, mut scratch) = (Vec::new(), Vec::new());
-        let now = self.router.now().wall;
-        while !input.is_empty() {
-            let (parts, envelope) = read_message(&mut input, now)?;
-            let message = Message::new(parts, &mut scratch);
-            message.set_stamp(envelope.stamp.unwrap_or_default());
-            messages.push(message);
-        }
-        Ok(messages)
+        let is_sent = self
+            .channel
+            .send(source.node, &BulkFrame::RequestRetained { after });
+        source.requested_at = is_sent.then_some(now);
     }
 
     /// Handles a frame about retained messages.
@@ -334,10 +344,35 @@ impl RetainedSync {
                 self.requests.insert(from, after);
             }
             BulkFrame::Retained { after, messages } => {
-                self.handle_page(from, &after, &self.read(&messages)?, now)
+                self.handle_page(from, &after, &self.channel.read(&messages)?, false, now)
             }
+            BulkFrame::RetainedPage {
+                after,
+                messages,
+                is_complete,
+            } => self.handle_page(
+                from,
+                &after,
+                &self.channel.read(&messages)?,
+                is_complete,
+                now,
+            ),
+            BulkFrame::PushRetained {
+                number,
+                messages,
+                is_last,
+            } => {
+                self.router.apply_retained(&self.channel.read(&messages)?);
+                let mut commit = Commit::default();
+                if is_last || self.router.is_store_busy() {
+                    commit = self.router.last_recorded_log_position();
+                    self.router.expedite(commit);
+                }
+                self.offers.confirm_after(from, number, commit);
+            }
+            BulkFrame::ConfirmRetained { number } => self.offers.handle_confirmation(from, number),
             BulkFrame::OfferRetained { messages } => {
-                self.router.apply_retained(&self.read(&messages)?);
+                self.router.apply_retained(&self.channel.read(&messages)?);
             }
             BulkFrame::MissedRetained {} => {
                 self.copied_nodes.remove(&from);
@@ -348,7 +383,14 @@ impl RetainedSync {
         Ok(())
     }
 
-    fn handle_page(&mut self, from: NodeId, after: &str, messages: &[Message], now: Instant) {
+    fn handle_page(
+        &mut self,
+        from: NodeId,
+        after: &str,
+        messages: &[RetainedCopy],
+        is_complete: bool,
+        now: Instant,
+    ) {
         let Some(source) = &mut self.source else {
             return;
         };
@@ -356,22 +398,24 @@ impl RetainedSync {
             return; // A delayed response. Another node was asked in the meantime.
         }
         self.last_progress = Some(now);
-        let MergedRetained {
-            newer: news,
-            missing,
-        } = self.router.merge_retained(after, messages);
-        self.offers.extend(missing);
-        if !self.copied_nodes.is_empty() {
-            // This page contained messages that were new to this node. The nodes that this node has already copied from
-            // lacked them too, so send the messages to them.
-            self.offers.extend(news);
+        if !is_complete {
+            source.is_complete = false;
+        }
+        let MergedRetained { newer, missing } = self.router.merge_retained(after, messages);
+        self.offers.add(from, &missing);
+        // The nodes that this node has already copied from lacked the newer messages too.
+        for node in &self.copied_nodes {
+            self.offers.add(*node, &newer);
         }
         match messages.last() {
             Some(last) => {
-                source.after = last.topic().into();
+                source.after = last.message.topic().into();
                 source.requested_at = None;
             }
             None => {
+                if source.is_complete {
+                    self.is_complete = true;
+                }
                 self.source = None;
                 self.missed.remove(&from);
                 self.copied_nodes.insert(from);

@@ -1,6 +1,7 @@
 //! Data for forwarding messages to other nodes, shared by all threads that publish.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
@@ -28,6 +29,7 @@ pub(crate) struct RoutingTable {
     /// Client IDs of the partitions on other nodes, each with its store.
     partitions: Mutex<BTreeSet<(Arc<str>, u16)>>,
     version: AtomicU16,
+    retained_store: AtomicU16,
 }
 
 impl RoutingTable {
@@ -41,6 +43,7 @@ impl RoutingTable {
             queued,
             partitions: Mutex::default(),
             version: AtomicU16::new(0),
+            retained_store: AtomicU16::new(0),
         }
     }
 
@@ -60,6 +63,18 @@ impl RoutingTable {
     #[inline]
     pub fn is_cluster_version_at_least_4(&self) -> bool {
         self.version() >= 4
+    }
+
+    /// Returns this node's store, if other nodes can rely on it to keep the retained messages that are published here.
+    pub fn retained_store(&self) -> Option<NonZeroU16> {
+        NonZeroU16::new(self.retained_store.load(Ordering::SeqCst))
+    }
+
+    pub fn set_retained_store(&self, store: Option<NonZeroU16>) {
+        if store != self.retained_store() {
+            self.retained_store
+                .store(store.map_or(0, NonZeroU16::get), Ordering::SeqCst);
+        }
     }
 
     /// Sets the highest QoS with which sessions in another node's store subscribe to a filter. An

@@ -57,6 +57,8 @@ pub struct ClusterView {
     /// returned to this node, says whether the copy was up to date at that moment. Also `true` if there was no
     /// failover.
     pub has_full_replica: bool,
+    /// Whether another store has all retained messages of this one. Only valid if the store's node was removed.
+    pub has_handed_over_retained: bool,
 }
 
 impl ClusterView {

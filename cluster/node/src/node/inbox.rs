@@ -122,12 +122,15 @@ impl MessageHandler {
                 let router = self.incoming.router();
                 router.pause_publishers(&publishers, level, PAUSE_DURATION);
             }
-            MessageFrame::Refuse { filters } => {
+            MessageFrame::Refuse { filters, partition } => {
                 for filter in &filters {
                     let filter = TopicFilter::new_bounded(filter, usize::MAX);
                     let filter = filter.map_err(|_| DecodeError("invalid topic filter"))?;
-                    (self.incoming.router())
-                        .refuse_publishes_for_full_remote_queue(filter, PAUSE_DURATION);
+                    (self.incoming.router()).refuse_publishes_for_full_remote_queue(
+                        filter,
+                        partition.clone(),
+                        PAUSE_DURATION,
+                    );
                 }
             }
             MessageFrame::Usage { store, tenants } => {

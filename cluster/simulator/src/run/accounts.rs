@@ -225,6 +225,7 @@ fn measure(process: &Process) -> Option<UsageMetrics> {
     let retained = process.router.retained_after("", usize::MAX);
     for message in retained
         .iter()
+        .map(|copy| &copy.message)
         .filter(|message| !message.payload().is_empty())
     {
         let topic = message.topic();

@@ -11,6 +11,7 @@ use crate::admission::{
 };
 use crate::memory::MemoryPressure;
 use crate::queues::limits::QueueLimits;
+use crate::queues::refused::RefusedFilter;
 use crate::sessions::session::{FullReason, QueueOwner, Session};
 
 /// Number of queued messages and bytes below which a connected client counts as keeping up while the process is over
@@ -119,7 +120,7 @@ impl Capacity {
     }
 
     /// Returns the filters of the messages that other nodes must refuse, because a queue on this node is full.
-    pub fn refused_filters(&self) -> Vec<Box<str>> {
+    pub fn refused_filters(&self) -> Vec<RefusedFilter> {
         self.refusing.prune_and_list_refused_filters(|session| {
             !session.has_ended()
                 && session.lacks_space(1, &self.limits_of(session), None)

@@ -7,6 +7,7 @@ use dunlin_session::{MessageParts, SessionId};
 use dunlin_time::ManualClock;
 
 use super::*;
+use crate::RetainedCopy;
 
 static CLOCK: LazyLock<ManualClock> = LazyLock::new(ManualClock::default);
 
@@ -36,7 +37,9 @@ fn message(topic: &str, payload: &str, stamp: u64) -> Message {
 
 fn set(retained: &mut RetainedMessages, message: &Message) -> RetainedChange {
     let topic = TopicName::new(message.topic()).unwrap();
-    retained.set(topic, message)
+    retained
+        .set(topic, message, None)
+        .unwrap_or(RetainedChange::Untouched)
 }
 
 fn values(retained: &RetainedMessages) -> Vec<String> {
@@ -196,5 +199,76 @@ fn expired_messages_are_removed() {
     assert_eq!(
         (removed, next),
         (vec!["$fleet/a".to_owned(), "a".to_owned()], None)
+    );
+}
+
+const OTHER_STORE: NonZeroU16 = NonZeroU16::MIN;
+
+/// Sets a message that is in another store, and returns whether this node records it too.
+fn records_remote(retained: &mut RetainedMessages, message: &Message) -> bool {
+    let topic = TopicName::new(message.topic()).unwrap();
+    retained.set(topic, message, Some(OTHER_STORE)).unwrap() == RetainedChange::Set
+}
+
+#[test]
+fn a_message_is_recorded_unless_a_reliable_store_has_it() {
+    let mut retained = retained();
+    assert!(records_remote(&mut retained, &message("a", "1", 2)));
+    retained.set_remote_stores(&[OTHER_STORE]);
+    assert!(!records_remote(&mut retained, &message("b", "2", 3)));
+    assert!(records_remote(
+        &mut retained,
+        &message("$SYS/clients/c", "{}", 4)
+    ));
+    assert_eq!(values(&retained), ["1", "2"]);
+}
+
+#[test]
+fn a_record_follows_its_topic_until_the_other_store_must_have_synced() {
+    let mut retained = retained();
+    retained.set_remote_stores(&[OTHER_STORE]);
+    set(&mut retained, &message("a", "own", 2));
+    let mut deleted = 0;
+    for stamp in 3..11 {
+        assert!(records_remote(
+            &mut retained,
+            &message("a", "theirs", stamp)
+        ));
+        assert_eq!(deleted, 0);
+        retained.purge_tombstones(0, |_| ());
+        retained.sweep(WallTime(0), None, |_| deleted += 1);
+    }
+    assert_eq!(deleted, 1);
+    assert_eq!(values(&retained), ["theirs"]);
+    assert!(!records_remote(&mut retained, &message("a", "", 11)));
+}
+
+#[test]
+fn a_message_of_a_lost_store_is_recorded_once_and_stays_here() {
+    let mut retained = retained();
+    retained.set_remote_stores(&[OTHER_STORE]);
+    let topic = TopicName::new("a").unwrap();
+    let copy = RetainedCopy {
+        message: message("a", "1", 3),
+        stored_in: Some(OTHER_STORE),
+    };
+    records_remote(&mut retained, &copy.message);
+    assert!(retained.relocate(topic, &copy).is_none());
+    retained.set_remote_stores(&[]);
+    assert!(
+        retained
+            .relocate(topic, &message("a", "older", 2).into())
+            .is_none()
+    );
+    assert_eq!(retained.relocate(topic, &copy).unwrap().stamp(), 3);
+    retained.set_remote_stores(&[OTHER_STORE]);
+    assert!(retained.relocate(topic, &copy).is_none());
+    assert_eq!(
+        retained
+            .copies_between(None, None)
+            .next()
+            .unwrap()
+            .stored_in,
+        None
     );
 }

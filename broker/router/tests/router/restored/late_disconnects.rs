@@ -32,7 +32,8 @@ fn state(payload: &[u8]) -> Message {
 /// Returns the client's state after it has connected this many times to a node that had the states `known`.
 async fn state_after(connects: usize, known: &[Message], may_lack_states: bool) -> Message {
     let node = Broker::new();
-    node.router.apply_retained(known);
+    node.router
+        .apply_retained(&Vec::from_iter(known.iter().cloned().map(Into::into)));
     let presence = Presence(&node.router);
     presence.set_lifetime(Duration::from_secs(60));
     presence.set_may_lack_states(may_lack_states);
@@ -55,8 +56,8 @@ async fn state_after(connects: usize, known: &[Message], may_lack_states: bool) 
 async fn late_events(later: Message) -> Vec<u64> {
     let files = MemoryDisk::default();
     let node = Broker::on(&files);
-    node.router.apply_retained(&[online()]);
-    node.router.apply_retained(&[later]);
+    node.router.apply_retained(&[online().into()]);
+    node.router.apply_retained(&[later.into()]);
     node.store.commit().unwrap();
     drop(node);
     let mut events = Vec::new();

@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use dunlin_codec::Qos;
+use dunlin_codec::{Qos, ReasonCode};
+use dunlin_testkit::backlog::offer;
 use dunlin_testkit::http::{HttpServer, ServerAction, response};
 use dunlin_testkit::managed::{get, succeed};
 use dunlin_testkit::{Client, Daemon};
@@ -247,4 +248,27 @@ fn the_partitions_of_a_webhook_leave_a_removed_node_with_their_messages() {
             if is_first { "first" } else { "second" }
         );
     }
+}
+
+#[test]
+fn a_full_partition_refuses_only_its_own_keys() {
+    let nodes = declaring(
+        r#"queues = [{ name = "jobs", topics = ["t/#"], key = "topic", partitions = 6, max_bytes = "6 MiB", when_full = "refuse" }]"#,
+    );
+    WAIT.matching(
+        || get(&nodes[0], "queues/jobs"),
+        |queue| is_even(&queue["partitions"], 3),
+    );
+    let refused_keys = nodes.each_ref().map(|node| {
+        let mut publisher = client(node, "", None);
+        let mut is_refused =
+            |key| offer(&mut publisher, &format!("t/{key}"), 0) == ReasonCode::QuotaExceeded;
+        WAIT.every_ms(0)
+            .until("the partition is full", || is_refused(0));
+        (0..KEYS).filter(|key| is_refused(*key)).count() as u32
+    });
+    assert!(
+        refused_keys.iter().all(|count| *count < KEYS / 3),
+        "{refused_keys:?}"
+    );
 }

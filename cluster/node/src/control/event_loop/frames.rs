@@ -149,6 +149,8 @@ impl Metadata {
                 }
                 Ok(())
             }
+            // The page is repeated. A process that isn't up may still be repairing its store, and must not write to it.
+            BulkFrame::PushRetained { .. } if !self.member.proposals.is_up => Ok(()),
             retained => self.member.retained_sync.receive(from, retained, now),
         }
     }

@@ -228,6 +228,7 @@ async fn another_node_chooses_the_recipients_of_its_messages() {
             Origin::Forwarded {
                 recipients,
                 is_retained: true,
+                stored_in: None,
             },
         )
     };

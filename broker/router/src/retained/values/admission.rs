@@ -1,0 +1,103 @@
+//! Checks of the limits for retained messages.
+
+use dunlin_session::{Message, MessageParts};
+use dunlin_topic::TopicName;
+
+use super::{RetainedMessages, is_local_sys_message};
+use crate::presence::topics;
+use crate::retained::limits::RetainedLimit;
+use crate::settings::RetainedLimits;
+use crate::tenants::TenantAccount;
+
+impl RetainedMessages {
+    /// Checks the limits for a retained message published on this node. The retained message of a topic may always be
+    /// replaced by one that isn't larger.
+    pub fn check(
+        &self,
+        message: &MessageParts<'_>,
+        accepts_new_topics: bool,
+    ) -> Result<(), RetainedLimit> {
+        if message.payload.is_empty() || is_local_sys_message(message) {
+            return Ok(());
+        }
+        let count = self.states.count;
+        let used_bytes = self.states.bytes;
+        if topics::is_state(message.topic) {
+            // Retained presence messages (a client is online or offline) are counted separately. Only "offline"
+            // messages, which have an expiry, can be refused: the number of "online" messages is already bounded by the
+            // number of connections.
+            let limits = self.limits_for(message.topic, (count, used_bytes), |account| {
+                (account.states.get(), account.state_bytes.get())
+            });
+            return match message.expires {
+                Some(_) if count > limits.messages => Err(RetainedLimit::Messages),
+                Some(_) if used_bytes > limits.bytes => Err(RetainedLimit::Bytes),
+                _ => Ok(()),
+            };
+        }
+        let count = self.len() - self.own_count - count;
+        let used_bytes = self.bytes - used_bytes;
+        let totals = (count, used_bytes + message.memory_bytes());
+        let limits = self.limits_for(message.topic, totals, |account| {
+            (
+                account.retained_messages.get() + account.expired_messages.get(),
+                account.retained_bytes.get() + account.expired_bytes.get(),
+            )
+        });
+        // Below the limits, the message fits even if it replaces nothing, so the lookup of the old message is skipped.
+        if accepts_new_topics
+            && count < limits.messages
+            && used_bytes + message.memory_bytes() <= limits.bytes
+        {
+            return Ok(());
+        }
+        let topic = TopicName::new_bounded(message.topic, usize::MAX).ok();
+        let earlier = topic.and_then(|topic| self.find(topic));
+        let is_new = earlier.is_none_or(|earlier| earlier.payload().is_empty());
+        if is_new && count >= limits.messages {
+            return Err(RetainedLimit::Messages);
+        }
+        let replaced_bytes = earlier.map_or(0, Message::memory_bytes);
+        let bytes = used_bytes - replaced_bytes + message.memory_bytes();
+        if bytes > limits.bytes && bytes > used_bytes {
+            return Err(RetainedLimit::Bytes);
+        }
+        if is_new && !accepts_new_topics {
+            return Err(RetainedLimit::Memory);
+        }
+        Ok(())
+    }
+
+    /// Returns the limits for retained messages that apply to a new message on `topic`. `count` and `bytes` are the
+    /// node's totals, and `usage` returns those of one tenant. If the topic's tenant uses more than a limit divided by
+    /// the number of tenants plus one, that limit is lowered by a tenth, which leaves room for the others.
+    fn limits_for(
+        &self,
+        topic: &str,
+        (count, bytes): (usize, usize),
+        usage: impl Fn(&TenantAccount) -> (u64, u64),
+    ) -> RetainedLimits {
+        let lowered = |limit: usize| limit - limit / 10;
+        let is_near = count >= lowered(self.limits.messages) || bytes >= lowered(self.limits.bytes);
+        if !is_near {
+            return self.limits;
+        }
+        let Some(account) = self.tenants.owner_of(topic) else {
+            return self.limits;
+        };
+        // One share is added for the clients that belong to no tenant.
+        let owners = self.tenants.configured_count() + 1;
+        let limit_with = |own: u64, limit: usize| {
+            if own > (limit / owners) as u64 {
+                lowered(limit)
+            } else {
+                limit
+            }
+        };
+        let (own_count, own_bytes) = usage(&account);
+        RetainedLimits {
+            messages: limit_with(own_count, self.limits.messages),
+            bytes: limit_with(own_bytes, self.limits.bytes),
+        }
+    }
+}

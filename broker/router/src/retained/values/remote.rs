@@ -1,0 +1,86 @@
+//! Retained messages that other session stores keep on disk.
+
+use std::num::NonZeroU16;
+
+use dunlin_session::Message;
+use dunlin_topic::TopicName;
+
+use super::{RetainedMessages, order_key};
+use crate::presence::topics;
+use crate::retained::storage::{RetainedCopy, Storage};
+use crate::retained::withholding::RetainedEntry;
+
+impl RetainedMessages {
+    pub fn set_remote_stores(&mut self, stores: &[NonZeroU16]) {
+        self.remote_stores = stores.to_vec();
+    }
+
+    /// Like [`between`](Self::between), but with the store of each message.
+    pub fn copies_between(
+        &self,
+        after: Option<TopicName<'_>>,
+        last: Option<TopicName<'_>>,
+    ) -> impl Iterator<Item = RetainedCopy> {
+        self.values.between(after, last).map(|entry| RetainedCopy {
+            message: entry.message.clone(),
+            stored_in: entry.storage.remote_store(),
+        })
+    }
+
+    /// Changes the store of a message that this node already has. Returns the message if this node must now record it.
+    pub fn relocate(&mut self, topic: TopicName<'_>, copy: &RetainedCopy) -> Option<Message> {
+        let stored_in = self.usable_store(&copy.message, copy.stored_in);
+        let mut unrecorded = None;
+        self.values.update(topic, |entry| {
+            // A node only gives up its responsibility for a newer message, so two nodes never rely on each other.
+            let mut entry = entry
+                .filter(|entry| entry.storage != Storage::Local)?
+                .clone();
+            if order_key(&entry.message) != order_key(&copy.message) {
+                return None;
+            }
+            if stored_in.is_none() && !entry.storage.is_recorded() {
+                // The record gives the message a new ID, but stored queues may refer to its current one.
+                entry.message = Message::new(entry.message.parts(), &mut Vec::new());
+                entry.message.set_stamp(copy.message.stamp());
+                unrecorded = Some(entry.message.clone());
+            }
+            entry.storage = Storage::next(Some(entry.storage), stored_in, self.round);
+            Some(entry)
+        });
+        unrecorded
+    }
+
+    /// Returns `store` if this node can leave the message to it. Every node records the states of clients, which it needs
+    /// for the disconnect events after a crash, and messages that expire, because only a record ages during a downtime.
+    pub(super) fn usable_store(
+        &self,
+        message: &Message,
+        store: Option<NonZeroU16>,
+    ) -> Option<NonZeroU16> {
+        let store = store.filter(|store| self.remote_stores.contains(store))?;
+        let is_needed_here = message.expires().is_some() || topics::is_presence(message.topic());
+        (!is_needed_here).then_some(store)
+    }
+
+    /// Gives up the record of a topic if it is no longer needed, and returns whether it must be deleted.
+    pub(super) fn release(&mut self, message: &Message, storage: Storage) -> bool {
+        let Some(storage) = storage.released(self.round) else {
+            return false;
+        };
+        let Ok(topic) = TopicName::new_bounded(message.topic(), usize::MAX) else {
+            return false;
+        };
+        if self.usable_store(message, storage.remote_store()).is_none() {
+            return false;
+        }
+        self.values.update(topic, |entry| {
+            Some(RetainedEntry {
+                storage,
+                ..entry?.clone()
+            })
+        });
+        self.has_released = true;
+        true
+    }
+}

@@ -1,0 +1,111 @@
+//! Retained messages are in one store each, and still reach subscribers on all nodes after failures and removals.
+
+use dunlin_codec::Qos;
+use dunlin_testkit::Daemon;
+
+use crate::failover::{WAIT, expect_even_replicas};
+use crate::moves::expect_no_instances;
+use crate::nodes::{cluster_command, three_nodes_with};
+
+const NAMES: &str = "cluster.name = \"n{node}\"\n";
+
+/// Number of messages that each node accepts. Together, they fill several pages.
+const MESSAGES: usize = 40;
+const PAYLOAD: [u8; 4000] = [b'.'; 4000];
+
+fn topics(node: usize) -> impl Iterator<Item = String> {
+    (0..MESSAGES).map(move |number| format!("t/{node}/{number:02}"))
+}
+
+fn publish_on_all(nodes: &[Daemon; 3]) {
+    for (index, node) in nodes.iter().enumerate() {
+        let mut publisher = node.client("");
+        for topic in topics(index) {
+            publisher.publish_retained(&topic, &PAYLOAD, Qos::AtLeastOnce);
+        }
+    }
+}
+
+fn expect_all(node: &Daemon) {
+    let mut subscriber = node.client("");
+    subscriber.subscribe("t/#", Qos::AtLeastOnce);
+    for topic in (0..3).flat_map(topics) {
+        subscriber.expect_message(&topic, &PAYLOAD);
+    }
+}
+
+fn stored(node: &Daemon) -> usize {
+    node.metric("store_messages") as usize
+}
+
+/// Kills the nodes at the same time, and starts them again.
+fn restart(nodes: &mut [Daemon]) {
+    nodes.iter_mut().for_each(Daemon::crash);
+    start(nodes);
+}
+
+fn start(nodes: &mut [Daemon]) {
+    nodes.iter_mut().for_each(Daemon::launch_again);
+    nodes.iter_mut().for_each(Daemon::expect_start);
+}
+
+#[test]
+fn each_message_is_in_one_store_and_survives_a_restart_without_its_node() {
+    let mut nodes = three_nodes_with(&format!("{NAMES}cluster.min_copies = 2\n"));
+    expect_even_replicas(&nodes);
+    publish_on_all(&nodes);
+    WAIT.matching(
+        || nodes.each_ref().map(stored),
+        |counts| *counts == [MESSAGES; 3],
+    );
+    for (topic, payload) in [("u/cleared", ""), ("u/replaced", "new")] {
+        nodes[0]
+            .client("")
+            .publish_retained(topic, b"old", Qos::AtLeastOnce);
+        nodes[2]
+            .client("")
+            .publish_retained(topic, payload.as_bytes(), Qos::AtLeastOnce);
+    }
+
+    nodes.iter_mut().for_each(Daemon::crash);
+    start(&mut nodes[..2]);
+    for node in &nodes[..2] {
+        expect_all(node);
+        let mut subscriber = node.client("");
+        subscriber.subscribe("u/#", Qos::AtLeastOnce);
+        subscriber.expect_message("u/replaced", b"new");
+    }
+    assert_eq!(stored(&nodes[1]), MESSAGES);
+}
+
+#[test]
+fn one_other_store_takes_the_messages_of_a_removed_node() {
+    let mut nodes = three_nodes_with(NAMES);
+    expect_even_replicas(&nodes);
+    publish_on_all(&nodes);
+    cluster_command(&nodes[0], &["remove", "n2"]);
+    WAIT.until("the messages are handed over", || {
+        stored(&nodes[0]) + stored(&nodes[1]) >= 3 * MESSAGES
+    });
+    expect_no_instances(&nodes[..2]);
+    restart(&mut nodes[..2]);
+    nodes[..2].iter().for_each(expect_all);
+    assert_eq!(stored(&nodes[0]) + stored(&nodes[1]), 3 * MESSAGES);
+}
+
+#[test]
+fn the_other_nodes_store_the_messages_of_a_failed_node_without_replicas() {
+    let mut nodes = three_nodes_with(&format!("{NAMES}cluster.copies = 1\n"));
+    publish_on_all(&nodes);
+    nodes[2].crash();
+    WAIT.until("the messages are stored again", || {
+        stored(&nodes[0]) >= 2 * MESSAGES
+    });
+    cluster_command(&nodes[0], &["remove", "n2"]);
+    // This message is committed after the others.
+    nodes[0]
+        .client("")
+        .publish_retained("u", b"1", Qos::AtLeastOnce);
+    restart(&mut nodes[..2]);
+    nodes[..2].iter().for_each(expect_all);
+}

@@ -1,0 +1,66 @@
+//! Encoding of the retained messages that nodes copy from each other.
+
+use std::num::NonZeroU16;
+use std::sync::Arc;
+
+use dunlin_meta::NodeId;
+use dunlin_meta::wire::{DecodeError, Reader};
+use dunlin_peer::{Channel, Transport};
+use dunlin_router::{RetainedCopy, Router};
+use dunlin_session::Message;
+
+use crate::frames::control::BulkFrame;
+use crate::frames::encode;
+use crate::frames::messages::{Envelope, put_message, read_message, without_provenance};
+
+/// Approximate size of a page of retained messages, in bytes.
+pub(super) const PAGE_BYTES: usize = 64 << 10;
+
+/// Sends and reads pages of retained messages.
+pub(super) struct PageChannel {
+    pub router: Arc<Router>,
+    pub transport: Arc<dyn Transport>,
+    /// Whether the cluster version lets a message name its store.
+    pub names_stores: bool,
+    /// Store that is named for the messages that this node keeps. Without one, the receiver records them.
+    pub own_store: Option<NonZeroU16>,
+}
+
+impl PageChannel {
+    /// Returns whether the connection has accepted the frame, which can still be lost.
+    pub fn send(&self, to: NodeId, frame: &BulkFrame) -> bool {
+        self.transport
+            .send(to, Channel::Bulk, 0, encode(frame))
+            .is_ok()
+    }
+
+    pub fn put(&self, copy: &RetainedCopy, out: &mut Vec<u8>) {
+        let envelope = Envelope {
+            stamp: Some(copy.message.stamp()),
+            stored_in: copy.stored_in.or(self.own_store),
+            ..Envelope::default()
+        };
+        let mut parts = copy.message.parts();
+        if !self.router.all_nodes_support_message_provenance() {
+            parts = without_provenance(&parts);
+        }
+        put_message(&parts, envelope, self.router.now().wall, out);
+    }
+
+    pub fn read(&self, bytes: &[u8]) -> Result<Vec<RetainedCopy>, DecodeError> {
+        let mut input = Reader(bytes);
+        let mut copies = Vec::new();
+        let mut scratch = Vec::new();
+        let now = self.router.now().wall;
+        while !input.is_empty() {
+            let (parts, envelope) = read_message(&mut input, now)?;
+            let message = Message::new(parts, &mut scratch);
+            message.set_stamp(envelope.stamp.unwrap_or_default());
+            copies.push(RetainedCopy {
+                message,
+                stored_in: envelope.stored_in,
+            });
+        }
+        Ok(copies)
+    }
+}
