@@ -11,7 +11,6 @@ pub(crate) mod link;
 pub(crate) mod links;
 pub(crate) mod pauses;
 pub(crate) mod peers;
-mod pipelining;
 mod planning;
 mod reconnects;
 pub(crate) mod reroute;

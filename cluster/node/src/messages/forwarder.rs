@@ -16,7 +16,6 @@ use dunlin_topic::{CacheLimits, MatchCache};
 use crate::frames::messages::{BatchHeader, Envelope, put_message, put_message_before_version_4};
 use crate::messages::groups::RemoteGroup;
 use crate::messages::link::{DeliveryClass, LaneKey, Link};
-use crate::messages::pipelining::Pipelining;
 use crate::messages::planning::{self, offline_destination};
 use crate::messages::routes::Route;
 use crate::messages::routing_table::RoutingTable;
@@ -31,7 +30,6 @@ pub(crate) struct Forwarder {
     retained_acks: Arc<PendingAcks>,
     /// Links to other nodes with unsent messages.
     unsent_links: Vec<Arc<Link>>,
-    pipelining: Pipelining,
 }
 
 impl Forwarder {
@@ -43,7 +41,6 @@ impl Forwarder {
             acks: None,
             retained_acks: Arc::default(),
             unsent_links: Vec::new(),
-            pipelining: Pipelining::default(),
         }
     }
 
@@ -251,7 +248,6 @@ impl ports::Forwarder for Forwarder {
         stamp: Option<u64>,
         plan: &RemotePlan,
     ) -> Forwarded {
-        self.pipelining.add(message.publisher);
         let mut forwarded = Forwarded::default();
         let routing = self.routing.clone();
         let links = routing.links.load();
@@ -396,14 +392,9 @@ impl ports::Forwarder for Forwarder {
     }
 
     fn flush(&mut self) {
-        let pipelining = std::mem::take(&mut self.pipelining);
-        let may_wait = self.unsent_links.len() > 1 && pipelining.has_only_bursts();
-        for link in self.unsent_links.drain(..) {
-            if may_wait {
-                link.flush_or_defer(self.thread);
-            } else {
-                link.flush(self.thread);
-            }
-        }
+        let thread = self.thread;
+        self.unsent_links
+            .drain(..)
+            .for_each(|link| link.flush(thread));
     }
 }

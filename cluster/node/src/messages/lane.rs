@@ -17,8 +17,6 @@ use crate::frames::messages::BatchHeader;
 pub(super) const MAX_UNCONFIRMED_BYTES: usize = 16 << 20;
 /// Size at which a batch of messages is sent without waiting for more messages.
 pub(super) const MAX_BATCH_BYTES: usize = 256 << 10;
-/// Size from which a batch is worth its packets, and no longer waits for a confirmation.
-const MAX_DEFERRED_BYTES: usize = 32 << 10;
 /// Space for the header in front of the messages of a batch, so that a large batch needs no copy.
 const HEADER_SPACE: usize = 40;
 
@@ -139,13 +137,6 @@ impl OutgoingBatchLane {
         } else {
             self.last
         }
-    }
-
-    /// Returns whether the next batch is small, and a confirmation is due soon.
-    pub fn may_defer(&self) -> bool {
-        self.sent > 0
-            && self.ticks_without_confirmation <= 1
-            && self.pending_messages.len() < MAX_DEFERRED_BYTES
     }
 
     fn has_pending_messages(&self) -> bool {

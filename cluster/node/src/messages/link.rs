@@ -267,18 +267,6 @@ impl Link {
             .for_each(|lane| self.flush_lane(&mut lane.lock()));
     }
 
-    /// Like [`Link::flush`], but a small batch of QoS 1 messages waits for the next confirmation, if one is due.
-    pub fn flush_or_defer(&self, thread: u16) {
-        let first = 2 * usize::from(thread);
-        let mut lane = self.lanes[first].lock();
-        let is_deferred = lane.try_defer();
-        if !is_deferred {
-            self.flush_lane(&mut lane);
-        }
-        drop(lane);
-        self.flush_lane(&mut self.lanes[first + 1].lock());
-    }
-
     fn flush_lane(&self, lane: &mut SplitLane) {
         let receiver_epoch = Epoch(self.epoch.load(Ordering::Relaxed));
         lane.flush(receiver_epoch, |thread, frame| {
@@ -313,9 +301,6 @@ impl Link {
         };
         let mut lane = lane.lock();
         let waiters = lane.confirm(thread, epoch, number);
-        if lane.is_deferred() {
-            self.flush_lane(&mut lane);
-        }
         self.send_unsent(&mut lane);
         drop(lane);
         waiters

@@ -44,8 +44,6 @@ pub(super) struct SplitLane {
     large: OutgoingBatchLane,
     /// Publishers with unconfirmed messages in the large lane, each with the number of its last batch.
     large_publishers: HashMap<SessionId, u64>,
-    /// Whether the next batch of small messages waits for a confirmation or a [retry](SplitLane::retry).
-    is_deferred: bool,
 }
 
 impl SplitLane {
@@ -122,23 +120,12 @@ impl SplitLane {
         (self.small.mode, self.large.mode) = (mode, mode);
     }
 
-    /// Lets the next batch collect more messages until a confirmation arrives. Returns `false` if it must be flushed now.
-    pub fn try_defer(&mut self) -> bool {
-        self.is_deferred = self.large_publishers.is_empty() && self.small.may_defer();
-        self.is_deferred
-    }
-
-    pub fn is_deferred(&self) -> bool {
-        self.is_deferred
-    }
-
     /// Completes and sends the next batches of both lanes, see [`OutgoingBatchLane::flush`].
     pub fn flush(
         &mut self,
         receiver_epoch: Epoch,
         send: impl Fn(u16, Bytes) -> Result<(), SendError>,
     ) {
-        self.is_deferred = false;
         self.small.flush(receiver_epoch, &send);
         self.large
             .record_small_batch_confirmed(self.small.last_confirmed());
@@ -159,9 +146,6 @@ impl SplitLane {
         receiver_epoch: Epoch,
         send: impl Fn(u16, Bytes) -> Result<(), SendError>,
     ) {
-        if self.is_deferred {
-            self.flush(receiver_epoch, &send);
-        }
         // Transferring a large message can take long. Meanwhile, send empty batches on the connection for small
         // messages, whose confirmations show that the node still responds.
         if self.large.unconfirmed_bytes() > 0 && self.small.unconfirmed_bytes() == 0 {

@@ -227,26 +227,3 @@ fn an_outdated_check_of_the_queue_does_not_end_queueing() {
     link.start_draining();
     assert!(link.must_queue_qos_1_messages(FIRST_WORKER_THREAD));
 }
-
-#[test]
-fn deferred_messages_share_a_batch_after_the_next_confirmation_or_tick() {
-    let transport = Arc::new(MockTransport::default());
-    let link = link(&transport);
-    let add = || {
-        link.add(
-            BatchHeader::default(),
-            DeliveryClass::Queued,
-            None,
-            Some(&Arc::default()),
-            |out| out.push(0),
-        );
-        link.flush_or_defer(0);
-    };
-    (0..3).for_each(|_| add());
-    assert_eq!(batches(&transport), [(0, 1, 1)]);
-    link.confirmed(Epoch(0), 0, 1);
-    add();
-    assert_eq!(batches(&transport), [(0, 2, 2)]);
-    link.retry();
-    assert_eq!(batches(&transport), [(0, 3, 1)]);
-}
