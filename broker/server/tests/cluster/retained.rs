@@ -2,6 +2,7 @@
 
 use dunlin_codec::Qos;
 use dunlin_testkit::Daemon;
+use rustix::process::Signal;
 
 use crate::failover::{WAIT, expect_even_replicas};
 use crate::moves::expect_no_instances;
@@ -108,4 +109,24 @@ fn the_other_nodes_store_the_messages_of_a_failed_node_without_replicas() {
         .publish_retained("u", b"1", Qos::AtLeastOnce);
     restart(&mut nodes[..2]);
     nodes[..2].iter().for_each(expect_all);
+}
+
+#[test]
+fn stopping_all_nodes_adds_no_copies() {
+    let mut nodes = three_nodes_with(&format!("{NAMES}cluster.copies = 1\n"));
+    publish_on_all(&nodes);
+    let before = nodes.each_ref().map(stored);
+    for node in &nodes {
+        node.signal(Signal::TERM);
+    }
+    for node in &mut nodes {
+        assert!(node.wait().success());
+    }
+    start(&mut nodes);
+    nodes.iter().for_each(expect_all);
+    let after = nodes.each_ref().map(stored);
+    assert!(
+        (0..3).all(|node| after[node] <= before[node]),
+        "{before:?} became {after:?}"
+    );
 }

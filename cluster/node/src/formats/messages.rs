@@ -20,7 +20,7 @@ const NOW: WallTime = WallTime(1_000);
 /// Returns messages with all kinds of additional data, each with its expected encoding: flags,
 /// publisher, stamp, number of nodes tried for a shared subscription, shared subscription,
 /// milliseconds until expiry, provenance, topic, properties, payload.
-fn messages() -> [(MessageParts<'static>, Envelope<'static>, &'static str); 6] {
+fn messages() -> [(MessageParts<'static>, Envelope<'static>, &'static str); 7] {
     let plain = MessageParts {
         publisher: SessionId::new(0, 3),
         qos: Qos::AtMostOnce,

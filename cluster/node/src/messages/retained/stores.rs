@@ -14,6 +14,9 @@ use super::pages::PAGE_BYTES;
 pub(super) const SINGLE_STORE_VERSION: u16 = 5;
 /// Time after which a store that no node serves counts as lost. It is long enough for a restart or a takeover.
 const UNSERVED_TIMEOUT: Duration = Duration::from_secs(40);
+/// Replaces [`UNSERVED_TIMEOUT`] if no node could take the store over. It lets all nodes stop together without recording each
+/// other's messages.
+const NO_SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of pages that a scan visits before the metadata thread continues with its other work.
 const PAGES_PER_STEP: usize = 16;
 
@@ -57,7 +60,8 @@ impl Adoption {
             .map(since)
             .collect();
         let is_reliable = |id, store| match self.unserved_since.get(&id) {
-            Some(since) => now - *since < UNSERVED_TIMEOUT && has_successor(state, store),
+            Some(since) if has_successor(state, store) => now - *since < UNSERVED_TIMEOUT,
+            Some(since) => now - *since < NO_SUCCESSOR_TIMEOUT,
             None => true,
         };
         let reliable = || {
