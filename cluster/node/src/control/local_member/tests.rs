@@ -479,9 +479,10 @@ fn a_request_for_retained_messages_waits_until_the_process_is_up() {
 
     up(&mut member, 1);
     member.sync_retained(now);
-    let page = BulkFrame::Retained {
+    let page = BulkFrame::RetainedPage {
         after: "a".into(),
         messages: Vec::new(),
+        is_complete: false,
     };
     assert!(transport.take().contains(&(id(2), encode(&page))));
 }
