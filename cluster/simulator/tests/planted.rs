@@ -16,11 +16,11 @@ const SEEDS: u64 = 2_000;
 /// Returns the seed at which the search starts. For a bug that few seeds detect, starting at one of them saves minutes.
 fn first_seed(bug: Bug) -> u64 {
     match bug {
-        Bug::ReplicaNotAwaited => 19,
-        Bug::MinCopiesIgnored => 265,
-        Bug::StandbyNotFollowing => 195,
-        Bug::ReplicasNotListed => 52,
-        Bug::WholeStoreCopiedBack => 80,
+        Bug::ReplicaNotAwaited => 20,
+        Bug::MinCopiesIgnored => 389,
+        Bug::StandbyNotFollowing => 270,
+        Bug::ReplicasNotListed => 66,
+        Bug::WholeStoreCopiedBack => 84,
         Bug::StopNotAnnounced => 69,
         Bug::EventsNotPublished
         | Bug::TenantsMerged
@@ -32,9 +32,9 @@ fn first_seed(bug: Bug) -> u64 {
         | Bug::StreamDropsMessages => Plan::FIRST_SEED_WITH_FEEDS,
         Bug::QuotasIgnored | Bug::TenantOvercharged => Plan::FIRST_SEED_WITH_BUDGETS,
         Bug::ShorterLogTrusted => 2_000_054,
-        Bug::DamagedReplicaTakesOver => 2_000_167,
-        Bug::NoScrub => 2_000_044,
-        Bug::SystemClockTrusted => 2_000_013,
+        Bug::DamagedReplicaTakesOver => 2_000_175,
+        Bug::NoScrub => 2_000_201,
+        Bug::SystemClockTrusted => 2_000_123,
         _ => 0,
     }
 }
