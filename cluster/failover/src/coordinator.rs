@@ -100,6 +100,7 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
             } else {
                 IDLE_INTERVAL
             };
+            drop(view);
             let _ = timeout(interval, changed).await;
         }
     }

@@ -5,9 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_meta::{
-    ClusterState, Command, Member, MemberStatus, NodeId, Refusal, SessionStore, StoreId,
-};
+use dunlin_meta::{ClusterState, Command, Member, NodeId, Refusal, SessionStore, StoreId};
 use dunlin_node::{ClusterView, Node, ProposeError};
 use tokio::time::{Instant, sleep};
 
@@ -70,7 +68,7 @@ pub fn removal_obstacles(view: &ClusterView, leaving: NodeId) -> Vec<RemovalObst
     let lacking = stores.filter_map(|(id, store)| too_few_copies(state, id, store, leaving));
     let mut obstacles: Vec<_> = lacking.collect();
     let voters = view.voters.iter().filter(|voter| **voter != leaving);
-    let up = voters.clone().filter(|voter| is_up(state, **voter));
+    let up = voters.clone().filter(|voter| state.is_up(**voter));
     if 2 * up.count() <= voters.count() {
         obstacles.push(RemovalObstacle::Majority);
     }
@@ -79,7 +77,7 @@ pub fn removal_obstacles(view: &ClusterView, leaving: NodeId) -> Vec<RemovalObst
     }
     for Member { node, .. } in state.nodes() {
         let condition = view.conditions.get(&node.id);
-        if !is_up(state, node.id) {
+        if !state.is_up(node.id) {
             obstacles.push(RemovalObstacle::NodeDown(node.name.clone()));
         } else if node.id != leaving && condition.is_some_and(|condition| condition.is_disk_full) {
             obstacles.push(RemovalObstacle::DiskFull(node.name.clone()));
@@ -135,6 +133,7 @@ pub(crate) async fn complete_removals(node: Arc<Node>) {
                 let _ = complete_removal(&node, id).await;
             }
         }
+        drop(view);
         sleep(CHECK_INTERVAL).await;
     }
 }
@@ -155,12 +154,6 @@ fn too_few_copies(
         current,
         needed,
     })
-}
-
-fn is_up(state: &ClusterState, node: NodeId) -> bool {
-    state
-        .member(node)
-        .is_ok_and(|member| member.status != MemberStatus::Down)
 }
 
 #[cfg(test)]

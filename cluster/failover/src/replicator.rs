@@ -71,6 +71,7 @@ pub async fn replicate(
                 continue;
             }
         }
+        drop(view);
         first = timeout(TICK, received.recv()).await.ok().flatten();
     }
     // Replication stays enabled, so commits keep waiting for the followers, until this node has closed its connections
@@ -89,6 +90,7 @@ async fn place_replicas(node: Arc<Node>, followers: usize) {
                 let _ = node.propose(Command::PlaceReplicas { store, nodes }).await;
             }
         }
+        drop(view);
         sleep(PLACEMENT_INTERVAL).await;
     }
 }
@@ -124,13 +126,10 @@ impl Replicator {
         if view.state.version() >= MIN_CLUSTER_VERSION_FOR_REPAIR {
             self.sources.replication.enable_end_marks();
         }
-        let peers = self.sources.node.peers().into_iter();
         let situation = OwnerContext {
             view,
             store: (id, store),
-            connected: &peers
-                .filter_map(|peer| peer.address.map(|_| peer.node))
-                .collect(),
+            connected: &self.sources.node.connected_peers(),
             log_bytes: self.sources.log.bytes(),
             is_stopping: self.sources.node.is_draining(),
         };

@@ -17,7 +17,7 @@ use std::time::Duration;
 use crate::ids::{ClientHash, ClusterIdentity, Epoch, NodeId, StoreId, TokenHash, UnixTime};
 use crate::refusal::Refusal;
 use crate::state::access::{Access, AccessDocument};
-use crate::state::members::{Member, Members};
+use crate::state::members::{Member, MemberStatus, Members};
 use crate::state::sessions::{PersistentSession, Sessions};
 use crate::state::stores::{SessionStore, Stores};
 use crate::state::tokens::Tokens;
@@ -43,7 +43,7 @@ pub const DEFAULT_MEMBER_LEASE_DURATION: Duration = Duration::from_secs(10);
 /// Replicated state of the cluster. Nodes that have applied the same entries have equal states,
 /// whether they applied every entry or started from a [snapshot](ClusterState::snapshot).
 ///
-/// Clones share unchanged data, so cloning a state with a million routes takes milliseconds.
+/// Clones share unchanged data, so cloning is cheap. Changes cost more while a clone exists.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterState {
     /// Log index of the last applied entry.
@@ -127,6 +127,12 @@ impl ClusterState {
     /// Returns a member, or the reason why this ID is not a member.
     pub fn member(&self, node: NodeId) -> Result<&Member, Refusal> {
         self.members.get(node)
+    }
+
+    /// Returns whether a node is a member that is starting or ready.
+    pub fn is_up(&self, node: NodeId) -> bool {
+        self.member(node)
+            .is_ok_and(|member| member.status != MemberStatus::Down)
     }
 
     /// Returns the longest time for which a member serves clients without contact to the leader. An announced duration

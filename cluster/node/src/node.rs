@@ -10,7 +10,7 @@ pub(crate) mod scrub;
 mod start;
 pub(crate) mod streams;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -21,7 +21,7 @@ use dunlin_connection::SessionRequest;
 use dunlin_log::DiskState;
 use dunlin_meta::{AccessDocument, Command, Incarnation, NodeId, StoreId, UnixTime};
 use dunlin_peer::exit_notice::ExitSecret;
-use dunlin_peer::{JoinToken, LinkStream, PeerStatus, REMOVED_MESSAGE, Transport};
+use dunlin_peer::{JoinToken, LinkStream, PeerStatus, Transport};
 use dunlin_replication::ReplicaStreams;
 use dunlin_router::{NODE_ISOLATED, PARTITIONS_VERSION, Partition, Router};
 use dunlin_time::Monotonic;
@@ -135,8 +135,7 @@ impl Node {
 
     /// Returns whether this node was removed from the cluster.
     pub fn is_removed(&self) -> bool {
-        let refused = |peer: PeerStatus| peer.last_error.as_deref() == Some(REMOVED_MESSAGE);
-        *self.node_state.borrow() == NodeState::Removed || self.peers().into_iter().any(refused)
+        *self.node_state.borrow() == NodeState::Removed || self.transport.is_refused_as_removed()
     }
 
     /// Returns the state of the cluster as seen by this node, or `None` during shutdown.
@@ -209,8 +208,12 @@ impl Node {
 
     /// Returns whether this node has a link to the given node.
     pub fn is_connected(&self, node: NodeId) -> bool {
-        let mut peers = self.peers().into_iter();
-        peers.any(|peer| peer.node == node && peer.address.is_some())
+        self.connected_peers().contains(&node)
+    }
+
+    /// Returns the nodes to which this node has a link.
+    pub fn connected_peers(&self) -> BTreeSet<NodeId> {
+        self.transport.connected_peers()
     }
 
     /// Returns the other nodes that are up, with their session stores.

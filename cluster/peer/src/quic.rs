@@ -1,5 +1,6 @@
 //! The QUIC implementation of [`Transport`].
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use crate::transport::{
     BoxFuture, Channel, LinkHandler, LinkStream, MessagePath, PathHandlers, PeerStatus, SendError,
     Transport,
 };
-use crate::{Authority, ClusterClock, Identity, accept, exit_notice, link};
+use crate::{Authority, ClusterClock, Identity, REMOVED_MESSAGE, accept, exit_notice, link};
 
 /// Maximum time for sending the last packets during shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(300);
@@ -244,6 +245,17 @@ impl Transport for QuicTransport {
             .collect::<Vec<_>>();
         status.sort_by_key(|status| status.node);
         status
+    }
+
+    fn connected_peers(&self) -> BTreeSet<NodeId> {
+        let peers = self.local.peers().into_iter();
+        let connected = peers.filter(|peer| peer.link_state.lock().connections.is_some());
+        connected.map(|peer| peer.node).collect()
+    }
+
+    fn is_refused_as_removed(&self) -> bool {
+        let mut peers = self.local.peers().into_iter();
+        peers.any(|peer| peer.link_state.lock().last_error.as_deref() == Some(REMOVED_MESSAGE))
     }
 
     fn shut_down(&self) -> BoxFuture<()> {

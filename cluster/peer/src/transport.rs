@@ -1,5 +1,6 @@
 //! Interface between a node and its links to other nodes. The simulator implements it in memory.
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
@@ -10,6 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dunlin_meta::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite};
+
+use crate::endpoints::close_reason::REMOVED_MESSAGE;
 
 /// Maximum size of a frame: the largest MQTT packet, plus 1 MiB for metadata.
 pub const MAX_FRAME_BYTES: usize = (256 + 1) << 20;
@@ -112,6 +115,23 @@ pub trait Transport: Send + Sync + 'static {
 
     /// Returns the status of all peers, ordered by node ID.
     fn status(&self) -> Vec<PeerStatus>;
+
+    /// Returns the peers to which this node has a link. Periodic checks use this instead of [`Transport::status`], which
+    /// locks every connection.
+    fn connected_peers(&self) -> BTreeSet<NodeId> {
+        let connected = self
+            .status()
+            .into_iter()
+            .filter(|peer| peer.address.is_some());
+        connected.map(|peer| peer.node).collect()
+    }
+
+    /// Returns whether a peer has refused its last link because this node was removed from the cluster.
+    fn is_refused_as_removed(&self) -> bool {
+        self.status()
+            .iter()
+            .any(|peer| peer.last_error.as_deref() == Some(REMOVED_MESSAGE))
+    }
 
     /// Closes all links after the peers have received all frames, or after one second, then stops all threads. The
     /// transport cannot be used afterwards.

@@ -46,6 +46,7 @@ async fn run_child(node: &Node) -> io::Result<()> {
             input.write_all(line.as_bytes())?;
             known = line;
         }
+        drop(view);
         let _ = timeout(UPDATE_INTERVAL, changed).await;
     }
     // The input stays open, because a stopping node still needs its links to hand its sessions over.

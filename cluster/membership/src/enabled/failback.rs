@@ -39,6 +39,7 @@ pub async fn restart_on_failover(
                 }
             }
         }
+        drop(view);
         sleep(CHECK_INTERVAL).await;
     }
 }

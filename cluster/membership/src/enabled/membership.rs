@@ -299,7 +299,7 @@ impl Cluster {
         status::status(self.0.as_ref()?, true).await
     }
 
-    /// Returns the [status](Self::status) without the numbers of sessions, which is cheap enough for periodic checks.
+    /// Returns the [status](Self::status) without the numbers of sessions and filters, for periodic checks.
     pub async fn brief_status(&self) -> Option<ClusterStatus> {
         status::status(self.0.as_ref()?, false).await
     }

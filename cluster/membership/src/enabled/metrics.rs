@@ -240,7 +240,7 @@ fn route_metrics(view: &ClusterView, own: NodeId, router: &Router) -> Vec<Metric
         .partition(|(_, store)| store.owner == own);
     let routes = others
         .iter()
-        .map(|(_, store)| store.topic_filter_interests().count() as u64);
+        .map(|(_, store)| store.topic_filter_count() as u64);
     let total = |counter| router.metrics().total(counter);
     let relays = total(Counter::RelaysOpened).saturating_sub(total(Counter::RelaysClosed));
     let others = view.state.members().filter(|member| member.node.id != own);

@@ -11,7 +11,7 @@ use dunlin_subsystems::version;
 use dunlin_text::timestamps::unix_seconds;
 
 /// Returns the state of the cluster from the perspective of this node. `None` if the broker is
-/// stopping. The numbers of sessions are `None` unless `counts_sessions` is set, which visits all
+/// stopping. The numbers of sessions and filters are `None` unless `counts_sessions` is set, which visits all
 /// persistent sessions of the cluster.
 pub async fn status(node: &Node, counts_sessions: bool) -> Option<Cluster> {
     let view = node.status_view().await?;
@@ -74,7 +74,9 @@ pub async fn status(node: &Node, counts_sessions: bool) -> Option<Cluster> {
             this: id == node.id(),
             applied,
             sessions: sessions_in(member.store),
-            filters: store.map(|store| store.topic_filter_interests().count()),
+            filters: store
+                .filter(|_| counts_sessions)
+                .map(|store| store.topic_filter_count()),
             copy: replicas.first().cloned(),
             replicas,
             outdated_replicas: outdated.collect(),

@@ -53,6 +53,18 @@ impl Routes {
         self.table.is_empty()
     }
 
+    /// Returns the number of filters that are in at least one of the two tables.
+    pub(crate) fn union_len(&self, other: &Routes) -> usize {
+        if self.len() > other.len() {
+            return other.union_len(self);
+        }
+        let only_here = self
+            .table
+            .iter()
+            .filter(|(key, _)| other.table.get(key).is_none());
+        other.len() + only_here.count()
+    }
+
     /// Returns a hash of all filters with their QoS. It is the same on every machine and does not
     /// depend on the order of insertion.
     pub(crate) fn hash(&self) -> u64 {
@@ -90,6 +102,20 @@ impl Key {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_filter_in_both_tables_counts_once() {
+        let [one, other] = ["a b", "b c d"].map(|filters| {
+            let mut routes = Routes::default();
+            for filter in filters.split(' ') {
+                routes.set(filter, Some(1));
+            }
+            routes
+        });
+        assert_eq!(one.union_len(&other), 4);
+        assert_eq!(other.union_len(&one), 4);
+        assert_eq!(one.union_len(&Routes::default()), 2);
+    }
 
     #[test]
     fn the_hash_depends_on_the_content_and_not_on_its_order() {

@@ -87,6 +87,11 @@ impl SessionStore {
         filters.map(|(filter, _)| (filter, self.interest(filter)))
     }
 
+    /// Returns the number of different filters. Visits those of clean or of persistent sessions, whichever are fewer.
+    pub fn topic_filter_count(&self) -> usize {
+        self.clean_routes.union_len(&self.persistent_routes)
+    }
+
     /// Returns the outdated copy of the store on a node.
     pub fn outdated_on(&self, node: NodeId) -> Option<OutdatedReplica> {
         self.outdated.iter().find(|it| it.node == node).copied()

@@ -6,7 +6,7 @@ use std::sync::Arc;
 /// Maximum number of rows in a page of a [`Table`]. Inserting a row copies at most one shared page.
 const PAGE_ROWS: usize = 128;
 
-/// Ordered map with copy-on-write pages. Cloning a map of a million rows takes milliseconds, so a
+/// Ordered map with copy-on-write pages. A clone copies nothing until one of the maps changes, so a
 /// snapshot is simply a clone that is sent in the background.
 ///
 /// Keys should be comparable without following pointers, because a search does about 20
@@ -14,7 +14,7 @@ const PAGE_ROWS: usize = 128;
 #[derive(Clone)]
 pub(crate) struct Table<K, V> {
     /// Pages in ascending order of their keys. Each page has at least one row.
-    pages: Vec<Page<K, V>>,
+    pages: Arc<Vec<Page<K, V>>>,
 }
 
 #[derive(Clone)]
@@ -49,7 +49,7 @@ impl<K: Ord + Clone, V: Clone> Table<K, V> {
         let (page, row) = self.find(&key);
         match row {
             Ok(row) => {
-                let rows = Arc::make_mut(&mut self.pages[page].rows);
+                let rows = Arc::make_mut(&mut self.pages_mut()[page].rows);
                 Some(std::mem::replace(&mut rows[row].1, value))
             }
             Err(row) => {
@@ -63,7 +63,7 @@ impl<K: Ord + Clone, V: Clone> Table<K, V> {
         let (page, Ok(row)) = self.find(key) else {
             return None;
         };
-        let (_, value) = Arc::make_mut(&mut self.pages[page].rows).remove(row);
+        let (_, value) = Arc::make_mut(&mut self.pages_mut()[page].rows).remove(row);
         self.merge(page);
         if page > 0 {
             self.merge(page - 1);
@@ -73,12 +73,16 @@ impl<K: Ord + Clone, V: Clone> Table<K, V> {
 
     /// Keeps the rows for which `keep` returns `true`. Copies only shared pages that lose rows.
     pub fn retain(&mut self, keep: impl Fn(&K, &V) -> bool) {
-        for Page { rows, .. } in &mut self.pages {
+        for Page { rows, .. } in self.pages_mut() {
             if !rows.iter().all(|(key, value)| keep(key, value)) {
                 Arc::make_mut(rows).retain(|(key, value)| keep(key, value));
             }
         }
-        self.pages.retain(|page| !page.rows.is_empty());
+        self.pages_mut().retain(|page| !page.rows.is_empty());
+    }
+
+    fn pages_mut(&mut self) -> &mut Vec<Page<K, V>> {
+        Arc::make_mut(&mut self.pages)
     }
 
     /// Returns the page for a key, and the position of its row or of the insertion point.
@@ -92,8 +96,8 @@ impl<K: Ord + Clone, V: Clone> Table<K, V> {
     }
 
     fn insert_at(&mut self, page: usize, row: usize, key: K, value: V) {
-        let Some(Page { from, rows }) = self.pages.get_mut(page) else {
-            return self.pages.push(Page::new(vec![(key, value)]));
+        let Some(Page { from, rows }) = self.pages_mut().get_mut(page) else {
+            return self.pages_mut().push(Page::new(vec![(key, value)]));
         };
         let rows = Arc::make_mut(rows);
         if rows.len() < PAGE_ROWS {
@@ -112,7 +116,7 @@ impl<K: Ord + Clone, V: Clone> Table<K, V> {
             upper.insert(row - middle, (key, value))
         }
         from.clone_from(&rows[0].0);
-        self.pages.insert(page + 1, Page::new(upper));
+        self.pages_mut().insert(page + 1, Page::new(upper));
     }
 
     /// Merges a page with the next one if both fit into half a page, and removes an empty page.
@@ -120,10 +124,10 @@ impl<K: Ord + Clone, V: Clone> Table<K, V> {
         let rows = self.pages[page].rows.len();
         match self.pages.get(page + 1) {
             Some(next) if rows + next.rows.len() <= PAGE_ROWS / 2 => {
-                let next = Arc::unwrap_or_clone(self.pages.remove(page + 1).rows);
-                Arc::make_mut(&mut self.pages[page].rows).extend(next);
+                let next = Arc::unwrap_or_clone(self.pages_mut().remove(page + 1).rows);
+                Arc::make_mut(&mut self.pages_mut()[page].rows).extend(next);
             }
-            _ if rows == 0 => drop(self.pages.remove(page)),
+            _ if rows == 0 => drop(self.pages_mut().remove(page)),
             _ => {}
         }
     }
@@ -141,7 +145,9 @@ impl<K: Clone, V> Page<K, V> {
 
 impl<K, V> Default for Table<K, V> {
     fn default() -> Self {
-        Table { pages: Vec::new() }
+        Table {
+            pages: Arc::default(),
+        }
     }
 }
 

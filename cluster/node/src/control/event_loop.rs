@@ -52,8 +52,6 @@ pub struct Metadata {
     consensus: Consensus,
     roster: RosterFile,
     member: LocalMember,
-    /// Copy of the cluster state for [`ClusterView`], updated when a view is requested.
-    cached_state: Arc<ClusterState>,
     transport: Arc<dyn Transport>,
     channel: ControlChannel,
     peer_info: PeerInfo,
@@ -106,7 +104,6 @@ impl Metadata {
             consensus,
             roster,
             member,
-            cached_state: Arc::default(),
             channel: ControlChannel::new(me, transport.clone()),
             conditions: Conditions::new(me, ControlChannel::new(me, transport.clone())),
             exits: PendingNodeExits::default(),
@@ -385,11 +382,8 @@ impl Metadata {
         }
     }
 
-    fn view(&mut self, now: Instant) -> ClusterView {
+    fn view(&self, now: Instant) -> ClusterView {
         let (state_machine, reports) = (&self.member.state_machine, &self.member.reports);
-        if self.cached_state.last_applied() != state_machine.state().last_applied() {
-            self.cached_state = Arc::new(state_machine.state().clone());
-        }
         let is_recent = |at: Instant| now.saturating_duration_since(at) < MAX_LEADER_SILENCE;
         let name =
             |node: &NodeId| name_of_node(&node.to_string()).unwrap_or_else(|| node.to_string());
@@ -402,7 +396,7 @@ impl Metadata {
             memory: self.conditions.memory.clone(),
             stalled: self.slow_disks.stalled(),
             damage: self.conditions.damage.clone(),
-            state: self.cached_state.clone(),
+            state: state_machine.share_state(),
             leader: self.consensus.leader(),
             term: self.consensus.term(),
             voters: self.consensus.active_voters(),

@@ -349,8 +349,7 @@ impl LocalMember {
         if is_instance || self.service.is_removed() {
             return;
         }
-        let mut peers = self.transport.status().into_iter();
-        if peers.any(|peer| peer.last_error.as_deref() == Some(REMOVED_MESSAGE)) {
+        if self.transport.is_refused_as_removed() {
             self.service.mark_node_removed();
             self.stop_serving();
             self.router

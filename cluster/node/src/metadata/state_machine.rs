@@ -1,6 +1,8 @@
 //! State machine of the metadata log. It turns committed entries into changes of the cluster state,
 //! which the caller then applies to links, sessions and subscriptions.
 
+use std::sync::Arc;
+
 use dunlin_meta::{Change, ClusterState, Member, NodeId, Proposal, Refusal};
 
 use crate::metadata::failover_record::FailoverRecord;
@@ -9,7 +11,7 @@ pub(crate) struct StateMachine {
     me: NodeId,
     /// Random number that identifies this process.
     process: u64,
-    state: ClusterState,
+    state: Arc<ClusterState>,
     failover: Option<FailoverRecord>,
     has_full_replica: bool,
 }
@@ -29,7 +31,7 @@ impl StateMachine {
         StateMachine {
             me,
             process,
-            state: ClusterState::default(),
+            state: Arc::default(),
             failover: None,
             has_full_replica: true,
         }
@@ -38,6 +40,11 @@ impl StateMachine {
     /// Returns the cluster state after the last applied entry.
     pub fn state(&self) -> &ClusterState {
         &self.state
+    }
+
+    /// Returns the current state for another thread. Later entries don't change the result.
+    pub fn share_state(&self) -> Arc<ClusterState> {
+        self.state.clone()
     }
 
     /// Set if another node serves this node's session store, so that this process cannot come up.
@@ -78,7 +85,7 @@ impl StateMachine {
         // it, this node may have got its session store back since.
         let is_own_up =
             matches!(&proposal, Proposal::Up { process, .. } if *process == self.process);
-        let changes = match self.state.apply(index, proposal) {
+        let changes = match Arc::make_mut(&mut self.state).apply(index, proposal) {
             Ok(changes) => changes,
             Err(refusal) => {
                 if refusal == Refusal::NotOwner && is_own_up {
@@ -103,7 +110,7 @@ impl StateMachine {
 
     /// Replaces the cluster state with one from disk or from a snapshot, and returns all changes.
     pub fn replace(&mut self, state: ClusterState) -> Vec<Change> {
-        let older = std::mem::replace(&mut self.state, state);
+        let older = std::mem::replace(&mut self.state, Arc::new(state));
         // Assumes that a node that gets its session store back had a complete replica, because the
         // log entry that named it as the follower may have been replaced by the snapshot.
         self.has_full_replica |=

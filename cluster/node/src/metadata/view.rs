@@ -10,7 +10,8 @@ use crate::frames::control::{NodeCondition, NodeMemory};
 use crate::metadata::deleted_stores::DeletedStore;
 use crate::metadata::failover_record::FailoverRecord;
 
-/// State of the cluster as seen by one node.
+/// State of the cluster as seen by one node. Drop it before a long wait: while it exists, each new session or route may
+/// copy a page of its table.
 #[derive(Clone, Debug)]
 pub struct ClusterView {
     /// ID of this node.
