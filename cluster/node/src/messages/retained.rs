@@ -13,6 +13,8 @@
 mod offers;
 mod pages;
 pub(crate) mod stores;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -26,9 +28,7 @@ use dunlin_router::{MergedRetained, Presence, RetainedCopy, Router};
 
 use self::offers::Offers;
 use self::pages::{PAGE_BYTES, PageChannel};
-use self::stores::{
-    Adoption, Handover, SINGLE_STORE_VERSION, is_up, reliable_own_store, unserved_stores,
-};
+use self::stores::{Adoption, Handover, SINGLE_STORE_VERSION, reliable_own_store, unserved_stores};
 use crate::frames::control::BulkFrame;
 
 /// Timeout for a requested page of retained messages. Afterwards, another node is asked if there is
@@ -91,6 +91,8 @@ struct CopySource {
     requested_at: Option<Instant>,
     /// Whether the node had the messages of all stores when it sent each of its pages.
     is_complete: bool,
+    /// Whether the node has dropped a new message during this copy, whose topic may be in an earlier page.
+    must_repeat: bool,
 }
 
 impl RetainedSync {
@@ -146,7 +148,7 @@ impl RetainedSync {
         self.proposed_state = self
             .proposed_state
             .filter(|proposed_state| *proposed_state != known);
-        self.missed.retain(|node| is_up(state, *node));
+        self.missed.retain(|node| state.is_up(*node));
         self.channel.names_stores = state.version() >= SINGLE_STORE_VERSION;
         self.channel.own_store = reliable_own_store(state, me, &self.router);
         self.answer_requests();
@@ -156,7 +158,7 @@ impl RetainedSync {
                 .poll(state, member.store, &self.router, &mut self.offers);
         }
         self.offers
-            .poll(&self.channel, |node| is_up(state, *node), now);
+            .poll(&self.channel, |node| state.is_up(*node), now);
         let is_done = match (known, self.missed.is_empty()) {
             (RetainedState::Ready, true) => {
                 self.is_complete = true;
@@ -296,6 +298,7 @@ impl RetainedSync {
                 after: String::new(),
                 requested_at: None,
                 is_complete: true,
+                must_repeat: false,
             });
         }
         self.request_page(now);
@@ -323,10 +326,10 @@ impl RetainedSync {
             return;
         }
         let after = source.after.clone();
-        let is_sent = self
-            .channel
+        // A refused request times out like a lost one, because the source may never return.
+        self.channel
             .send(source.node, &BulkFrame::RequestRetained { after });
-        source.requested_at = is_sent.then_some(now);
+        source.requested_at = Some(now);
     }
 
     /// Handles a frame about retained messages.
@@ -377,6 +380,11 @@ impl RetainedSync {
             BulkFrame::MissedRetained {} => {
                 self.copied_nodes.remove(&from);
                 self.missed.insert(from);
+                if let Some(source) = &mut self.source
+                    && source.node == from
+                {
+                    source.must_repeat = true;
+                }
             }
             BulkFrame::SnapshotChunk { .. } | BulkFrame::SnapshotEnd { .. } => {}
         }
@@ -416,9 +424,11 @@ impl RetainedSync {
                 if source.is_complete {
                     self.is_complete = true;
                 }
+                if !source.must_repeat {
+                    self.missed.remove(&from);
+                    self.copied_nodes.insert(from);
+                }
                 self.source = None;
-                self.missed.remove(&from);
-                self.copied_nodes.insert(from);
             }
         }
     }

@@ -172,18 +172,12 @@ impl Scan {
     }
 }
 
-pub(super) fn is_up(state: &ClusterState, node: NodeId) -> bool {
-    state
-        .member(node)
-        .is_ok_and(|member| member.status != MemberStatus::Down)
-}
-
 /// Returns whether a node is about to serve the store, or could take it over.
 fn has_successor(state: &ClusterState, store: &SessionStore) -> bool {
     let is_loading = state
         .member(store.owner)
         .is_ok_and(|owner| owner.epoch.0 < store.incarnation.0);
-    is_loading || store.followers.iter().any(|node| is_up(state, *node))
+    is_loading || store.followers.iter().any(|node| state.is_up(*node))
 }
 
 fn serving_member(state: &ClusterState, id: StoreId) -> Option<&Member> {

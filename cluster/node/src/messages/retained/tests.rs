@@ -1,0 +1,94 @@
+//! The copy of retained messages by a starting node.
+
+use dunlin_meta::Member;
+use dunlin_router::ports::NoStore;
+use dunlin_time::Clock;
+
+use super::*;
+use crate::frames::decode;
+use crate::testing::{MockTransport, apply_command, cluster_of_version, id};
+
+/// Node 1 in a cluster of three.
+struct StartingNode {
+    sync: RetainedSync,
+    transport: Arc<MockTransport>,
+    state: ClusterState,
+    now: Instant,
+}
+
+impl StartingNode {
+    fn new() -> Self {
+        let transport = Arc::new(MockTransport::default());
+        let router = Router::new(
+            Default::default(),
+            Clock::start(),
+            Arc::new(NoStore),
+            Arc::default(),
+        );
+        StartingNode {
+            sync: RetainedSync::new(router, transport.clone()),
+            transport,
+            state: cluster_of_version(SINGLE_STORE_VERSION),
+            now: Instant::now(),
+        }
+    }
+
+    /// Lets time pass, and returns the node that is then asked for a page.
+    fn request_after(&mut self, time: Duration) -> Option<NodeId> {
+        self.now += time;
+        let applied = HashMap::from([(id(2), u64::MAX), (id(3), u64::MAX)]);
+        self.sync.poll(&self.state, id(1), &applied, self.now);
+        let mut frames = self.transport.take().into_iter();
+        let request = frames
+            .find(|(_, frame)| matches!(decode(frame), Ok(BulkFrame::RequestRetained { .. })));
+        request.map(|(node, _)| node)
+    }
+
+    fn receive_last_page(&mut self, from: NodeId, is_complete: bool) {
+        let page = BulkFrame::RetainedPage {
+            after: String::new(),
+            messages: Vec::new(),
+            is_complete,
+        };
+        self.sync.receive(from, page, self.now).unwrap();
+    }
+}
+
+#[test]
+fn a_source_without_a_link_is_replaced() {
+    let first_choice = StartingNode::new().request_after(Duration::ZERO).unwrap();
+    let mut node = StartingNode::new();
+    *node.transport.capacity.lock() = Some(0);
+    assert_eq!(node.request_after(Duration::ZERO), None);
+    *node.transport.capacity.lock() = None;
+    assert_ne!(node.request_after(2 * PAGE_TIMEOUT).unwrap(), first_choice);
+}
+
+#[test]
+fn a_copy_is_repeated_if_its_source_has_dropped_a_message_meanwhile() {
+    let mut node = StartingNode::new();
+    let source = node.request_after(Duration::ZERO).unwrap();
+    node.sync
+        .receive(source, BulkFrame::MissedRetained {}, node.now)
+        .unwrap();
+    node.receive_last_page(source, true);
+    assert_eq!(node.request_after(Duration::ZERO), Some(source));
+    assert!(!node.sync.may_serve);
+    node.receive_last_page(source, true);
+    assert_ne!(node.request_after(Duration::ZERO), Some(source));
+    assert!(node.sync.may_serve);
+}
+
+#[test]
+fn clients_wait_for_a_missing_store_for_a_limited_time() {
+    let mut node = StartingNode::new();
+    let &Member { epoch, store, .. } = node.state.member(id(3)).unwrap();
+    apply_command(&mut node.state, 3, Command::WantCopies { store, count: 2 });
+    apply_command(&mut node.state, 3, Command::Down { node: id(3), epoch });
+    assert_eq!(node.request_after(Duration::ZERO), Some(id(2)));
+    node.receive_last_page(id(2), false);
+    node.request_after(MISSING_STORE_TIMEOUT);
+    assert!(!node.sync.may_serve);
+    node.request_after(Duration::from_secs(1));
+    assert!(node.sync.may_serve);
+}
