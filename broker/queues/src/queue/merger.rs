@@ -22,6 +22,9 @@ use crate::link::{Answer, ClientProgress, Consumer, FrameToConsumer, Item, Outco
 /// Time for which room is reserved for a pull, so that a node that hangs doesn't block the other partitions.
 const PULL_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Interval at which a busy client that waits for a suspect message checks whether another client has taken it.
+const ISOLATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Longest interval between two reports of the client's progress.
 const MAX_REPORT_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -43,6 +46,7 @@ pub(crate) struct Merger {
     paused: VecDeque<usize>,
     /// Partition with a suspect message, for which the client must become idle.
     isolating: Option<usize>,
+    next_isolation_check: Monotonic,
     deliveries: u64,
     pulls: u64,
     /// Lowest delivery whose timeout has restarted since the last report.
@@ -94,6 +98,7 @@ impl Merger {
             partitions: (0..partitions).map(|_| PartitionLink::default()).collect(),
             paused: VecDeque::new(),
             isolating: None,
+            next_isolation_check: Monotonic::default(),
             deliveries: 0,
             pulls: 0,
             unreported_renewal: None,
@@ -153,6 +158,7 @@ impl Merger {
             generation,
             ..PartitionLink::default()
         };
+        self.isolating.take_if(|other| *other == partition);
         self.paused.retain(|other| *other != partition);
         self.answers.retain(|(other, _)| *other != partition);
         if self.client.is_stopped {
@@ -197,6 +203,7 @@ impl Merger {
         let is_suspect = std::mem::take(&mut link.is_next_suspect);
         if is_suspect && !self.client.is_idle() {
             self.isolating.get_or_insert(partition);
+            self.next_isolation_check = now + ISOLATION_CHECK_INTERVAL;
         }
         let surplus = items.split_off(items.len().min(self.room(now)));
         if !surplus.is_empty() {
@@ -234,7 +241,11 @@ impl Merger {
 
     /// Offers all free room to the paused partition whose turn it is.
     fn pull(&mut self, now: Monotonic) {
-        let isolated = self.isolating.take_if(|_| self.client.is_idle());
+        // If the suspect message is still there, the partition answers the pull with it, and the isolation continues.
+        let may_check = now >= self.next_isolation_check && self.unreserved_room(now) > 0;
+        let isolated = self
+            .isolating
+            .take_if(|_| self.client.is_idle() || may_check);
         let room = self.room(now);
         if room == 0 {
             return;
@@ -262,6 +273,10 @@ impl Merger {
         if self.isolating.is_some() {
             return 0;
         }
+        self.unreserved_room(now)
+    }
+
+    fn unreserved_room(&self, now: Monotonic) -> usize {
         let free = self.client.room(self.settings.max_inflight.get().into());
         free.saturating_sub(self.reserved(now))
     }

@@ -248,6 +248,32 @@ fn only_the_message_that_crashes_workers_becomes_a_dead_letter() {
 }
 
 #[test]
+fn a_busy_worker_waits_for_a_suspect_message_only_until_another_one_has_it() {
+    let mut bench = Bench::new(1, 64);
+    bench.add(0, "suspect", 1);
+    for _ in 0..2 {
+        bench.step(10 * SECOND);
+        bench.crash_first_worker();
+    }
+    bench.add(1, "long", 1);
+    bench.step(Duration::ZERO);
+    bench.step(10 * SECOND);
+    bench.add(2, "short", 10);
+    for _ in 0..3 {
+        bench.step(SECOND);
+        assert_eq!(bench.workers[0].held.len(), 1);
+    }
+    let other = bench.connect(1);
+    bench.workers.push(other);
+    bench.step(Duration::ZERO);
+    bench.step(SECOND);
+    bench.add(2, "short", 10);
+    bench.step(SECOND);
+    assert_eq!(bench.workers[1].held[0].message.topic(), "suspect");
+    assert!(bench.workers[0].held.len() > 1);
+}
+
+#[test]
 fn a_worker_whose_window_is_filled_by_several_partitions_is_evicted() {
     let mut bench = Bench::new(1, 4);
     bench.add_to_all(1);
