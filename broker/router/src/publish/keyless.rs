@@ -33,6 +33,14 @@ pub(super) fn prefer_local_partition(
     let Some(&first) = keyless.peek() else {
         return;
     };
+    // Such a partition never counts as full, and would drop messages while the others are empty.
+    if router
+        .queues
+        .capacity
+        .drops_oldest_at_own_limit(&first.subscriber.session)
+    {
+        return;
+    }
     let queue = Partition::strip_from(&first.subscriber.session.client_id);
     let mut full = 0_u64;
     let mut with_room = 0_u64;

@@ -85,6 +85,14 @@ impl Capacity {
         self.store.is_busy()
     }
 
+    /// Returns whether a declared queue has `max_bytes`, and makes room by dropping its oldest messages.
+    pub fn drops_oldest_at_own_limit(&self, session: &Session) -> bool {
+        let limits = self.own_limits.get(&session.client_id);
+        limits.is_some_and(|limits| {
+            limits.when_full == WhenFull::DropOldest && limits.bytes < usize::MAX
+        })
+    }
+
     /// Returns the queue limits of a session.
     #[inline(always)]
     pub fn limits_of(&self, session: &Session) -> QueueLimits {

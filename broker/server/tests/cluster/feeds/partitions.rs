@@ -272,3 +272,23 @@ fn a_full_partition_refuses_only_its_own_keys() {
         "{refused_keys:?}"
     );
 }
+
+#[test]
+fn a_queue_without_a_key_uses_all_partitions_before_it_drops_messages() {
+    let nodes = declaring(
+        r#"queues = [{ name = "jobs", topics = ["t/#"], partitions = 3, max_bytes = "3 MiB", when_full = "drop_oldest" }]"#,
+    );
+    WAIT.matching(
+        || get(&nodes[0], "queues/jobs"),
+        |queue| is_even(&queue["partitions"], 3),
+    );
+    let mut publisher = client(&nodes[0], "", None);
+    for _ in 0..90 {
+        publisher.publish("t/1", &[0; 20_000], Qos::AtLeastOnce);
+    }
+    let mut worker = client(&nodes[1], "worker", Some("$queue/jobs"));
+    for _ in 0..90 {
+        let packet_id = worker.receive().publish().packet_id;
+        worker.puback(packet_id.expect("QoS 1"));
+    }
+}
