@@ -19,6 +19,9 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// Time without data after which the other node counts as failed.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Size of the read buffer, which larger frames bypass. Each consumer has one link per partition.
+const READ_BUFFER_BYTES: usize = 512;
+
 /// Framing of a link. A frame can contain a message of the largest size.
 const FRAMING: Framing = Framing {
     max_bytes: 1 << 29,
@@ -34,7 +37,7 @@ pub(crate) async fn forward_frames<Out: Frame, In: Frame>(
 ) {
     let (reader, mut writer) = split(stream);
     let receiving = async {
-        let mut reader = BufReader::new(reader);
+        let mut reader = BufReader::with_capacity(READ_BUFFER_BYTES, reader);
         while let Ok(frame) = receive(router, &mut reader).await {
             // If the link was dropped, its last outgoing frames must still be sent.
             let _ = incoming.send(Box::new(frame));

@@ -12,6 +12,7 @@ use dunlin_journal::{Change, ProgressChange, StreamPosition};
 use dunlin_queues::{
     Address, Answer, Cursor, FeedKind, InvalidStart, START_PROPERTY, Start, Starts,
 };
+use dunlin_router::MemoryPressure;
 use dunlin_router::ports::Urgency;
 use dunlin_session::{Failure, Identifiers};
 use dunlin_topic::SubscriptionBuf;
@@ -75,6 +76,12 @@ pub(super) fn check(
             "a client can have 64 subscriptions to queues and streams",
         ));
     }
+    if lacks_memory_for_links(client, turn.worker, subscription, &address) {
+        return Err((
+            ReasonCode::QuotaExceeded,
+            "limits.memory is reached, and a consumer needs memory for each partition",
+        ));
+    }
     let in_packet = (properties.user_properties())
         .find_map(|(name, value)| (name == START_PROPERTY).then_some(value));
     let text = address
@@ -94,6 +101,26 @@ pub(super) fn check(
             .map_err(|cause| (ReasonCode::TopicFilterInvalid, cause))?;
     }
     Ok(Some(Consumption { address, start }))
+}
+
+/// Returns whether a subscription would open links to several partitions although the memory is used up.
+fn lacks_memory_for_links(
+    client: &Client,
+    worker: &Worker,
+    subscription: &SubscriptionBuf,
+    address: &Address,
+) -> bool {
+    let mut consumers = client
+        .consumers
+        .iter()
+        .flat_map(|consumers| &consumers.list);
+    worker.router.memory_pressure() >= MemoryPressure::Over
+        && worker
+            .feeds
+            .catalog()
+            .get(&address.id)
+            .is_some_and(|feed| feed.partitioning.count() > 1)
+        && !consumers.any(|consumer| consumer.subscription == *subscription)
 }
 
 /// Starts delivering the messages of a queue or stream after a SUBSCRIBE to it. If the client already reads this

@@ -212,3 +212,20 @@ fn a_persistent_reader_continues_in_each_partition_after_a_crash() {
     let (mut reader, _) = Client::resuming(&daemon.listener(0), Version::Mqtt5, "reader");
     expect_rounds(&mut reader, &["second"]);
 }
+
+#[test]
+fn new_readers_of_partitions_are_refused_at_the_memory_limit() {
+    let daemon = Daemon::with(&format!(
+        "limits.memory = \"96 MiB\"\n{}",
+        stream("partitions = 64")
+    ));
+    let mut readers = Vec::from_iter((0..200).map(|_| daemon.client("")));
+    let is_refused = (0..10).any(|topic| {
+        let filter = format!("$stream/log/log/{topic}");
+        readers
+            .iter_mut()
+            .any(|reader| subscribe(reader, &filter, &[]) == ReasonCode::QuotaExceeded)
+    });
+    assert!(is_refused);
+    assert!(!subscribe(&mut readers[0], "$stream/log/log/0", &[]).is_error());
+}
