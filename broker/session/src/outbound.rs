@@ -135,6 +135,11 @@ impl Outbound {
             .as_ref()
     }
 
+    /// Returns whether the oldest inflight message has this packet ID.
+    pub(crate) fn is_oldest(&self, packet_id: PacketId) -> bool {
+        self.inflight.messages.front().map(Inflight::packet_id) == Some(packet_id)
+    }
+
     /// Replaces the message that was sent last by `stub`, to free its memory. Returns the number of freed bytes, which
     /// still count against the send quota until [`Outbound::restore_send_quota_bytes`] is called.
     pub(crate) fn replace_last_message(&mut self, stub: Message) -> u32 {

@@ -53,6 +53,7 @@ impl Client {
                 delivery,
                 packet_id,
                 awaits_pubcomp,
+                was_oldest: false,
                 reason: ReasonCode::Success,
             };
             self.record_finished(turn, &finished);
@@ -86,7 +87,7 @@ impl Client {
             // PUBREL.
             return turn.record(Change::PubrecReceived { session, packet_id }, Urgency::Now);
         }
-        if self.has_inflight_duplicate(&finished.delivery) {
+        if !finished.was_oldest && self.has_inflight_duplicate(&finished.delivery) {
             // The stored queue has this message twice, and `Change::Dequeued` would remove the first entry. Only the
             // packet ID identifies the right one.
             return self.record_pubcomp(turn, packet_id);

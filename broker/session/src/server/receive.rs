@@ -55,6 +55,8 @@ pub struct FinishedDelivery {
     pub packet_id: PacketId,
     /// Whether PUBREL was sent, so that the packet ID stays in use until PUBCOMP.
     pub awaits_pubcomp: bool,
+    /// Whether no earlier message was still in flight.
+    pub was_oldest: bool,
     /// Reason code of the acknowledgement.
     pub reason: ReasonCode,
 }
@@ -192,6 +194,7 @@ impl Server {
     ) -> Result<AckOutcome, Failure> {
         self.last_packet_at = now.monotonic;
         let version = self.version;
+        let was_oldest = self.outbound.is_oldest(packet_id);
         let finished = match kind {
             AckKind::Puback => self.outbound.puback(packet_id)?,
             AckKind::Pubrec => self.outbound.pubrec(packet_id, reason, version, out)?,
@@ -217,6 +220,7 @@ impl Server {
         Ok(finished.map_or(AckOutcome::Nothing, |delivery| {
             AckOutcome::Finished(FinishedDelivery {
                 awaits_pubcomp: delivery.qos == Qos::ExactlyOnce && !reason.is_error(),
+                was_oldest,
                 delivery,
                 packet_id,
                 reason,
