@@ -9,7 +9,6 @@
 //! them only locks the *intake*, which collects the changes that are not applied yet. One thread can thus apply a batch
 //! of them while others append more. Decision 078 explains the design.
 
-use std::borrow::Cow;
 use std::cell::RefCell;
 use std::ops::{Deref, DerefMut};
 
@@ -21,6 +20,7 @@ use dunlin_topic::tenant;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::compact::progress::Compaction;
+use crate::unapplied::Unapplied;
 
 /// Number of unapplied changes from which an appending thread applies them, unless another thread has locked the state.
 const BATCH_CHANGES: usize = 512;
@@ -58,9 +58,6 @@ pub(crate) struct Journal {
     spare: Unapplied,
 }
 
-/// Changes that are in the log but not in the state, each with its segment.
-type Unapplied = Vec<(Change<'static>, u64)>;
-
 #[derive(Default)]
 struct AppendState {
     /// `last_message`, `format` and `has_feeds` are copied from the state. `last_message` is ahead of the state while
@@ -86,7 +83,7 @@ impl SharedJournal {
             compaction: Compaction::default(),
             clock_at: Position::default(),
             scratch: Vec::new(),
-            spare: Vec::new(),
+            spare: Unapplied::default(),
         };
         SharedJournal {
             journal: Mutex::new(journal),
@@ -98,7 +95,7 @@ impl SharedJournal {
         // `journal` is locked before `intake`, as in `apply_if_due`. The other order could deadlock.
         let mut journal = self.journal.lock();
         let mut intake = self.intake.lock();
-        apply(&mut intake.unapplied, &mut journal.state);
+        intake.unapplied.apply_to(&mut journal.state);
         JournalGuard { intake, journal }
     }
 
@@ -136,11 +133,9 @@ impl SharedJournal {
             }
             log.append(record, urgency)
         });
-        intake.unapplied.extend(
-            changes
-                .iter()
-                .map(|change| (to_owned(change), appended.segment)),
-        );
+        for change in changes {
+            intake.unapplied.push(change, appended.segment);
+        }
         let unapplied = intake.unapplied.len();
         drop(intake);
         self.apply_if_due(unapplied);
@@ -156,7 +151,7 @@ impl SharedJournal {
         if let Some(mut journal) = journal {
             let Journal { state, spare, .. } = &mut *journal;
             std::mem::swap(spare, &mut self.intake.lock().unapplied);
-            apply(spare, state);
+            spare.apply_to(state);
         }
     }
 }
@@ -238,36 +233,5 @@ fn can_apply_changes_later(changes: &[Change<'_>]) -> bool {
                     .iter()
                     .all(|change| matches!(change, Change::Sent { .. } | Change::Dequeued { .. }))
         }
-    }
-}
-
-fn to_owned(change: &Change<'_>) -> Change<'static> {
-    match *change {
-        Change::Published {
-            ref message,
-            retained,
-            ref queued,
-        } => Change::Published {
-            message: Cow::Owned(message.as_ref().clone()),
-            retained,
-            queued: queued.to_vec().into(),
-        },
-        Change::Sent {
-            session,
-            entry,
-            packet_id,
-        } => Change::Sent {
-            session,
-            entry,
-            packet_id,
-        },
-        Change::Dequeued { session, entry } => Change::Dequeued { session, entry },
-        _ => unreachable!("`can_apply_changes_later` admits no other change"),
-    }
-}
-
-fn apply(unapplied: &mut Unapplied, state: &mut StoreState) {
-    for (change, segment) in unapplied.drain(..) {
-        state.apply([change], segment);
     }
 }

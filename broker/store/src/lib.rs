@@ -40,6 +40,7 @@ mod scrub;
 mod snapshot;
 #[cfg(test)]
 mod tests;
+mod unapplied;
 
 pub use backlog_space::BacklogSpace;
 pub use damage::Damage;

@@ -6,6 +6,10 @@ use crate::transport::MAX_FRAME_BYTES;
 
 pub(crate) const LENGTH_BYTES: usize = 4;
 
+/// Memory that is reserved for an announced frame at most. Beyond it, the buffer grows only with received bytes, so a peer
+/// can't use up memory by announcing large frames.
+const MAX_RESERVED_BYTES: usize = 320 << 10;
+
 /// Returns the encoded length of a frame, which precedes the frame in the stream.
 pub(crate) fn length_prefix(frame: &[u8]) -> [u8; LENGTH_BYTES] {
     debug_assert!(
@@ -22,8 +26,7 @@ pub(crate) struct FrameTooLarge(pub usize);
 /// Splits a byte stream into frames. The stream arrives in chunks, which may end in the middle of a frame.
 #[derive(Default)]
 pub(crate) struct FrameDecoder {
-    /// The received part of an incomplete frame, including the length prefix. The buffer grows only with received
-    /// bytes, so a peer can't use up memory by announcing large frames.
+    /// The received part of an incomplete frame, including the length prefix.
     partial: BytesMut,
 }
 
@@ -59,6 +62,11 @@ impl FrameDecoder {
                 "a complete frame was not passed on"
             );
             let missing = needed - self.partial.len();
+            self.partial.reserve(
+                needed
+                    .min(MAX_RESERVED_BYTES)
+                    .saturating_sub(self.partial.len()),
+            );
             self.partial
                 .extend_from_slice(&chunk.split_to(missing.min(chunk.len())));
             if length(&self.partial)? == Some(self.partial.len().saturating_sub(LENGTH_BYTES)) {

@@ -53,6 +53,21 @@ impl StoreState {
         })
     }
 
+    /// Returns the amount of the oldest messages in a tail that together need at least `bytes` of memory.
+    pub fn amount_at_start_of_tail(&self, backlog: &Backlog, bytes: usize) -> Amount {
+        let mut amount = Amount::default();
+        for entry in &backlog.tail {
+            if amount.bytes >= bytes {
+                break;
+            }
+            if let Some(message) = entry.message.and_then(|id| self.message(id)) {
+                amount =
+                    amount + Amount::one(message.memory_bytes() + entry.identifiers.memory_bytes());
+            }
+        }
+        amount
+    }
+
     /// Returns the approximate memory that all tails need, in bytes.
     pub fn tail_bytes(&self) -> u64 {
         self.tail_bytes

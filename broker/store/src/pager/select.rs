@@ -9,7 +9,7 @@ use dunlin_router::{BacklogView, SelectionStep, Selector, Session};
 use dunlin_session::SessionId;
 
 use super::load::deliveries;
-use super::{Pager, amount_of, take_bytes};
+use super::{Pager, take_bytes};
 use crate::page_cache::PageContent;
 use crate::prepend;
 
@@ -107,7 +107,7 @@ impl Pager {
             .backlog(session.id)
             .map(|backlog| match backlog.pages.front() {
                 Some(page) => Amount::from(page),
-                None => amount_of(&take_bytes(state.tail(backlog), self.options.page_bytes)),
+                None => state.amount_at_start_of_tail(backlog, self.options.page_bytes),
             });
         Some(BacklogView {
             first: first.unwrap_or_default(),
