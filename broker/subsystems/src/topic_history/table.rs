@@ -26,9 +26,9 @@ const TOPIC_BYTES: usize = size_of::<TopicEntry>() + 192;
 #[derive(Default)]
 pub struct TopicTable {
     topics: BTreeMap<Rc<str>, Box<TopicEntry>>,
-    /// Names of all topics, ordered by `TopicEntry::last_use`.
+    /// Names of all topics, ordered by `TopicEntry::listed_use`.
     by_use: BTreeMap<u64, Rc<str>>,
-    /// Names of the topics that have earlier values, ordered by `TopicEntry::last_use`.
+    /// Names of the topics that have earlier values, ordered by `TopicEntry::listed_use`.
     with_earlier_values: BTreeMap<u64, Rc<str>>,
     uses: u64,
     budget_bytes: usize,
@@ -48,6 +48,8 @@ pub struct TopicEntry {
     /// Memory use of the payloads and client IDs in `earlier`.
     earlier_content_bytes: usize,
     last_use: u64,
+    /// Value of `last_use` when the topic was last sorted. Only an eviction sorts it again.
+    listed_use: u64,
 }
 
 /// Message that was published on a topic.
@@ -82,19 +84,23 @@ impl TopicTable {
             qos: sample.qos,
             retain: sample.retain,
         };
-        let (name, mut entry) = match self.remove(sample.topic) {
-            Some((name, mut entry)) => {
-                entry.push(value);
-                (name, entry)
-            }
-            None => (sample.topic.into(), Box::new(TopicEntry::new(value))),
-        };
-        let messages = u64::from(sample.weight);
-        let bytes = messages * sample.payload_bytes as u64;
-        entry.window.add(sample.at, messages, bytes);
         self.uses += 1;
-        entry.last_use = self.uses;
-        self.insert(name, entry);
+        let Some(entry) = self.topics.get_mut(sample.topic) else {
+            let mut entry = Box::new(TopicEntry::new(value));
+            entry.count(&sample, self.uses);
+            self.insert(sample.topic.into(), entry);
+            return self.evict();
+        };
+        self.topic_bytes -= entry.topic_bytes(sample.topic);
+        self.earlier_bytes -= entry.earlier_bytes();
+        if entry.earlier.is_empty() {
+            let name = self.by_use[&entry.listed_use].clone();
+            self.with_earlier_values.insert(entry.listed_use, name);
+        }
+        entry.push(value);
+        entry.count(&sample, self.uses);
+        self.topic_bytes += entry.topic_bytes(sample.topic);
+        self.earlier_bytes += entry.earlier_bytes();
         self.evict();
     }
 
@@ -127,13 +133,14 @@ impl TopicTable {
         self.has_evicted
     }
 
-    fn insert(&mut self, name: Rc<str>, entry: Box<TopicEntry>) {
+    fn insert(&mut self, name: Rc<str>, mut entry: Box<TopicEntry>) {
+        entry.listed_use = entry.last_use;
         self.topic_bytes += entry.topic_bytes(&name);
         self.earlier_bytes += entry.earlier_bytes();
-        self.by_use.insert(entry.last_use, name.clone());
+        self.by_use.insert(entry.listed_use, name.clone());
         if !entry.earlier.is_empty() {
             self.with_earlier_values
-                .insert(entry.last_use, name.clone());
+                .insert(entry.listed_use, name.clone());
         }
         self.topics.insert(name, entry);
     }
@@ -142,8 +149,8 @@ impl TopicTable {
         let (name, entry) = self.topics.remove_entry(topic)?;
         self.topic_bytes -= entry.topic_bytes(&name);
         self.earlier_bytes -= entry.earlier_bytes();
-        self.by_use.remove(&entry.last_use);
-        self.with_earlier_values.remove(&entry.last_use);
+        self.by_use.remove(&entry.listed_use);
+        self.with_earlier_values.remove(&entry.listed_use);
         Some((name, entry))
     }
 
@@ -162,7 +169,9 @@ impl TopicTable {
                 debug_assert!(false, "only entries of the table use memory");
                 return;
             };
-            if keeps_topic {
+            if entry.listed_use < entry.last_use {
+                self.insert(name, entry);
+            } else if keeps_topic {
                 (entry.earlier, entry.earlier_content_bytes) = (VecDeque::new(), 0);
                 self.insert(name, entry);
             } else {
@@ -180,7 +189,15 @@ impl TopicEntry {
             earlier: VecDeque::new(),
             earlier_content_bytes: 0,
             last_use: 0,
+            listed_use: 0,
         }
+    }
+
+    fn count(&mut self, sample: &TopicSample<'_>, use_number: u64) {
+        let messages = u64::from(sample.weight);
+        let bytes = messages * sample.payload_bytes as u64;
+        self.window.add(sample.at, messages, bytes);
+        self.last_use = use_number;
     }
 
     /// Inserts a value by its time. Batches of different workers overlap in time.
@@ -189,8 +206,9 @@ impl TopicEntry {
             mem::swap(&mut value, &mut self.latest);
         }
         self.earlier_content_bytes += value.content_bytes();
-        let position = self.earlier.partition_point(|other| other.at <= value.at);
-        self.earlier.insert(position, value);
+        let position = self.earlier.iter().rposition(|other| other.at <= value.at);
+        self.earlier
+            .insert(position.map_or(0, |position| position + 1), value);
         if self.earlier.len() > MAX_EARLIER_VALUES
             && let Some(oldest) = self.earlier.pop_front()
         {
