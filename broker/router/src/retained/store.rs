@@ -92,13 +92,13 @@ impl Retained {
         let _topics = self.lock_all_topics();
         let mut retained = self.lock();
         let cleared = |topic: &str| expired_topics.push(topic.to_owned());
-        let next = retained.sweep(now.wall, from.as_ref(), cleared);
+        let swept = retained.sweep(now.wall, from.as_ref(), cleared);
         self.record_cleared(&expired_topics);
-        if std::mem::take(&mut retained.has_released) {
+        if swept.has_released {
             // This node won't record tombstones for these topics, so a power failure must not bring their records back.
             self.store.expedite(self.store.last_recorded_log_position());
         }
-        next
+        swept.next
     }
 
     /// Records in the store that the retained messages of these topics are gone.

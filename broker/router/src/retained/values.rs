@@ -53,8 +53,6 @@ pub(crate) struct RetainedMessages {
     synchronized_until: Option<u64>,
     /// Number of synchronization rounds, in each of which all nodes were up to date for a minute. Wraps around.
     round: u16,
-    /// Whether the current sweep has given up a record.
-    pub(super) has_released: bool,
     /// Other session stores that this node relies on to keep their retained messages.
     remote_stores: Vec<NonZeroU16>,
     withholding: RetainedVisibilityFilter,
@@ -67,6 +65,14 @@ pub(crate) struct RetainedMessages {
     /// doesn't include the downtime, so it is added when the expiry of messages up to this ID is checked.
     downtime: (u64, Duration),
     tenants: Arc<Tenants>,
+}
+
+/// Result of [`RetainedMessages::sweep`].
+pub(crate) struct Swept {
+    /// Start of the next sweep, or `None` after the last topic.
+    pub next: Option<Cursor>,
+    /// Whether this node has left a topic to another store.
+    pub has_released: bool,
 }
 
 impl RetainedMessages {
@@ -82,7 +88,6 @@ impl RetainedMessages {
             newest: 0,
             synchronized_until: None,
             round: 0,
-            has_released: false,
             remote_stores: Vec::new(),
             withholding: RetainedVisibilityFilter::default(),
             states: ClientStates::default(),
@@ -341,13 +346,14 @@ impl RetainedMessages {
 
     /// Removes expired retained messages, in a cluster only those that all nodes have, and passes the topics whose
     /// records must be deleted to `removed`. These include topics that another store has taken over. Visits only some
-    /// topics, starting at `from`. Returns the `from` of the next call, or `None` after the last topic.
+    /// topics, starting at `from`.
     pub fn sweep(
         &mut self,
         wall: WallTime,
         from: Option<&Cursor>,
         mut removed: impl FnMut(&str),
-    ) -> Option<Cursor> {
+    ) -> Swept {
+        let mut has_released = false;
         let step = self.values.list(from, MAX_TOPICS_PER_LOCK);
         for (
             name,
@@ -357,6 +363,7 @@ impl RetainedMessages {
         ) in step.matches
         {
             if self.release(&message, storage) {
+                has_released = true;
                 removed(&name);
             }
             let is_synchronized = self
@@ -389,7 +396,10 @@ impl RetainedMessages {
                 }
             }
         }
-        step.next
+        Swept {
+            next: step.next,
+            has_released,
+        }
     }
 
     /// Removes some tombstones with stamps up to `until`, which all nodes have received, and passes the topics of

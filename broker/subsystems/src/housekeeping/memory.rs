@@ -6,15 +6,16 @@ use std::time::Duration;
 
 use dunlin_config::Config;
 use dunlin_router::{Dispatch, MemoryBudget, MemoryPressure, Router};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-use super::sessions::delaying_interval;
 use crate::process::allocator;
 use crate::process::usage::{budgeted_memory_bytes, resident_memory_bytes};
 use crate::wiring;
 
 /// Interval at which the memory use of the process is measured.
 const MEMORY_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval at which a small process checks whether it has grown enough for huge pages.
+const LARGE_PAGES_INTERVAL: Duration = Duration::from_millis(500);
 /// Memory use in bytes above which the process uses huge pages.
 const LARGE_PAGES_MIN_BYTES: u64 = 64 << 20;
 /// Memory limit below which huge pages stay off, because their unused parts would take too much of it.
@@ -31,9 +32,8 @@ pub async fn enable_large_pages(limit: Option<u64>) {
     if limit.is_some_and(|limit| limit < LARGE_PAGES_MIN_LIMIT) {
         return;
     }
-    let mut tick = delaying_interval(MEMORY_INTERVAL);
     while resident_memory_bytes().is_some_and(|resident| resident < LARGE_PAGES_MIN_BYTES) {
-        tick.tick().await;
+        sleep(LARGE_PAGES_INTERVAL).await;
     }
     allocator::allow_large_pages(true);
 }
@@ -51,16 +51,15 @@ pub async fn watch_memory(
         limit: wiring::effective_limits(config).memory_bytes,
         restored,
     };
-    let mut tick = delaying_interval(MEMORY_INTERVAL);
     let mut returned: Option<Instant> = None;
     loop {
-        tick.tick().await;
         if router.large_packets().has_waiting() {
             // A large packet waits for memory. Release the memory of earlier packets, so that it doesn't count as used.
             allocator::release_unused();
         }
         let before = router.memory_pressure();
         let Some(resident) = measure_memory_use_bytes(budget, before) else {
+            router.next_tick(MEMORY_INTERVAL).await;
             continue;
         };
         router.note_memory_use(resident, budget.limit);
@@ -78,6 +77,7 @@ pub async fn watch_memory(
             returned = Some(Instant::now());
             allocator::release_unused();
         }
+        router.next_tick(MEMORY_INTERVAL).await;
     }
 }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use dunlin_router::{Dispatch, OnlineScan, Presence, Router};
 use tokio::task::yield_now;
-use tokio::time::{Interval, MissedTickBehavior, interval};
 
 /// Interval at which session expiry and delayed wills are processed.
 const SESSION_INTERVAL: Duration = Duration::from_millis(100);
@@ -63,18 +62,9 @@ pub async fn report_clients_offline_after_crash(
 
 /// Removes expired retained messages, some at a time. Never returns.
 pub async fn expire_retained(router: Arc<Router>) {
-    let mut tick = delaying_interval(RETAINED_INTERVAL);
     let mut from = None;
     loop {
-        tick.tick().await;
         from = router.sweep_retained(router.now(), from);
+        router.next_tick(RETAINED_INTERVAL).await;
     }
-}
-
-/// Returns a timer that ticks at once and then after each `period`. If a tick is late, the following ones are delayed,
-/// too.
-pub(super) fn delaying_interval(period: Duration) -> Interval {
-    let mut tick = interval(period);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    tick
 }

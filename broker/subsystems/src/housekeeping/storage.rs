@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use dunlin_router::Router;
 
-use super::sessions::delaying_interval;
 use crate::storage::Storage;
 
 /// Interval at which free disk space is checked.
@@ -13,20 +12,18 @@ const STORAGE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Checks the free disk space, and tells the router when space runs out or is available again. Never returns.
 pub async fn watch_disk_space(router: Arc<Router>, storage: Storage) {
-    let mut tick = delaying_interval(STORAGE_INTERVAL);
     loop {
-        tick.tick().await;
         let full = storage.refusal_reason();
-        if full.is_some() == router.is_storage_low() {
-            continue;
+        if full.is_some() != router.is_storage_low() {
+            router.set_storage_low(full.is_some());
+            match full {
+                Some(reason) => tracing::error!(
+                    reason,
+                    "disk full, refusing QoS 1, QoS 2 and retained messages until there is space"
+                ),
+                None => tracing::info!("disk space is available again, accepting all messages"),
+            }
         }
-        router.set_storage_low(full.is_some());
-        match full {
-            Some(reason) => tracing::error!(
-                reason,
-                "disk full, refusing QoS 1, QoS 2 and retained messages until there is space"
-            ),
-            None => tracing::info!("disk space is available again, accepting all messages"),
-        }
+        router.next_tick(STORAGE_INTERVAL).await;
     }
 }

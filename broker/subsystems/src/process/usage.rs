@@ -1,17 +1,26 @@
 //! Memory and CPU usage of this process.
 
 use std::cell::Cell;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::Instant;
 
+#[cfg(feature = "cluster")]
 use super::machine;
 
 /// Returns the resident memory of the process in bytes, or `None` if the system doesn't report it.
 pub fn resident_memory_bytes() -> Option<u64> {
-    machine::proc_bytes("/proc/self/status", "VmRSS:")
+    // The file stays open, which is cheaper, and still works when clients have used up all file descriptors.
+    static STATM: LazyLock<Option<File>> = LazyLock::new(|| File::open("/proc/self/statm").ok());
+    let mut buffer = [0; 128];
+    let length = STATM.as_ref()?.read_at(&mut buffer, 0).ok()?;
+    let pages = str::from_utf8(&buffer[..length]).ok()?.split(' ').nth(1)?;
+    Some(pages.parse::<u64>().ok()? * rustix::param::page_size() as u64)
 }
 
 /// Memory use in bytes of the other processes that share `limits.memory` with this one.

@@ -80,7 +80,6 @@ impl RetainedMessages {
                 ..entry?.clone()
             })
         });
-        self.has_released = true;
         true
     }
 }

@@ -195,7 +195,9 @@ fn expired_messages_are_removed() {
     }
     retained.purge_tombstones(u64::MAX, |_| ());
     let mut removed = Vec::new();
-    let next = retained.sweep(WallTime(5), None, |topic| removed.push(topic.to_owned()));
+    let next = retained
+        .sweep(WallTime(5), None, |topic| removed.push(topic.to_owned()))
+        .next;
     assert_eq!(
         (removed, next),
         (vec!["$fleet/a".to_owned(), "a".to_owned()], None)
