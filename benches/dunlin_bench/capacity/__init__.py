@@ -16,6 +16,7 @@ import statistics
 import tempfile
 
 from .. import command, report
+from ..processes import Failure
 from . import dunlin, nats
 
 
@@ -29,14 +30,32 @@ def main() -> bool:
     results = []
     for load in options.only:
         for broker in ["Dunlin", "NATS"] if options.nats and load in nats.LOADS else ["Dunlin"]:
-            runs = [[measure(options, broker, load, size) for size in options.nodes] for _ in range(options.runs)]
-            medians = [statistics.median(column) for column in zip(*runs, strict=True)]
-            capacity = options.nodes[-1] / options.nodes[0] * medians[0] / medians[-1]
-            table.print(load, broker, *(f"{seconds:.2f} s" for seconds in medians), f"{capacity:.1f}")
+            runs = measure_row(options, broker, load)
+            medians = [statistics.median(seconds) for seconds in runs.values()]
+            cells = [f"{seconds:.2f} s" for seconds in medians]
+            if len(runs) == len(options.nodes):
+                cells.append(f"{options.nodes[-1] / options.nodes[0] * medians[0] / medians[-1]:.1f}")
+            table.print(load, broker, *cells, *["-"] * (len(options.nodes) + 1 - len(cells)))
             results.append({"load": load, "broker": broker, "cpu_seconds": runs})
     if not options.no_save:
         report.save("capacity", {"nodes": options.nodes, "partitions": options.partitions, "results": results})
     return True
+
+
+def measure_row(options: argparse.Namespace, broker: str, load: str) -> dict[int, list[float]]:
+    """Returns the CPU seconds of all runs by cluster size. A row of NATS ends before the first size that fails."""
+    runs: dict[int, list[float]] = {size: [] for size in options.nodes}
+    for _ in range(options.nats_runs if broker == "NATS" and options.nats_runs else options.runs):
+        for size in runs:
+            try:
+                runs[size].append(measure(options, broker, load, size))
+            except Failure as failure:
+                if broker != "NATS":
+                    raise
+                print(f"  NATS with {size} nodes: {failure}")
+                runs = {smaller: seconds for smaller, seconds in runs.items() if smaller < size}
+                break
+    return runs
 
 
 def measure(options: argparse.Namespace, broker: str, load: str, size: int) -> float:
@@ -51,9 +70,12 @@ def parse_options() -> argparse.Namespace:
     add = parser.add_argument
     add("--binary", type=command.program, help="Dunlin's program (default: a new release build)")
     add("--nats", type=command.program, help="nats-server, to measure it too")
+    add("--nats-runs", type=int, help="runs for each median of NATS, which takes longer (default: as --runs)")
     add("--only", nargs="+", choices=dunlin.LOADS, default=dunlin.LOADS, help="loads to measure")
     add("--nodes", nargs="+", type=int, default=[1, 3, 9], help="sizes of the clusters (default: 1 3 9)")
     add("--partitions", type=int, default=18, help="of the queue, the stream and the connector (default: 18)")
     add("--runs", type=int, default=5, help="runs for each median (default: 5)")
     add("--no-save", action="store_true", help="write nothing to benches/results")
-    return parser.parse_args()
+    options = parser.parse_args()
+    options.nodes = sorted(set(options.nodes))
+    return options

@@ -6,6 +6,7 @@ larger batches at a fixed rate than it normally does.
 
 import ctypes
 import functools
+import itertools
 import json
 import struct
 
@@ -22,6 +23,7 @@ def count(broker: Broker, dunlin: str, arguments: list[str], seconds: float) -> 
     disable_pr_get_auxv()
     profile = broker.directory / "callgrind"
     callgrind = ["valgrind", "--tool=callgrind", "--collect-systime=yes", f"--callgrind-out-file={profile}"]
+    callgrind.append("--compress-strings=no")
     broker.command = [*broker.prefix, *callgrind, *broker.command[len(broker.prefix) :]]
     runs = []
     with broker:
@@ -32,11 +34,18 @@ def count(broker: Broker, dunlin: str, arguments: list[str], seconds: float) -> 
             output("vgdb", f"--pid={broker.child.pid}", "dump")
             lines = profile.with_suffix(f".{number}").read_text(errors="replace").splitlines()
             totals = next(line for line in lines if line.startswith("totals:")).split()
-            runs.append((report["sent"], int(totals[1]), int(totals[2])))
+            runs.append((report["sent"], int(totals[1]), int(totals[2]) - clock_reads(lines)))
     messages, instructions, calls = (long - short for short, long in zip(runs[1], runs[2], strict=True))
     if messages <= 0:
         raise Failure("the runs are too short for Callgrind: raise --seconds")
     return {"instructions": instructions / messages, "system_calls": 1000 * calls / messages}
+
+
+def clock_reads(profile: list[str]) -> int:
+    """Returns the number of calls of `clock_gettime`, which is only a system call under Valgrind."""
+    pairs = itertools.pairwise(profile)
+    calls = (line for function, line in pairs if function.startswith("cfn=clock_gettime"))
+    return sum(int(line.removeprefix("calls=").split()[0]) for line in calls)
 
 
 @functools.cache

@@ -29,6 +29,7 @@ ROWS: Rows = {
     "pairs, 1000, QoS 1, 5000/s": traffic(
         "--pattern=pairs --publishers=1000 --qos=1 --rate=5000", "latency.p50_us", "latency.p99_us"
     ),
+    "pairs, 50, QoS 1, persistent": traffic("--pattern=pairs --publishers=50 --qos=1 --window=15 --persistent"),
     "idle, 15000": (["idle", "--connections=15000"], ("connection_bytes", "connect_cpu_us")),
     "subscribe, 10000": (["subscribe", "--count=10000"], ("latency.p50_us", "latency.p99_us")),
 }
