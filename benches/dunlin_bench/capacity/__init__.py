@@ -46,9 +46,9 @@ def measure_row(options: argparse.Namespace, broker: str, load: str) -> dict[int
     """Returns the CPU seconds of all runs by cluster size. A row of NATS ends before the first size that fails."""
     runs: dict[int, list[float]] = {size: [] for size in options.nodes}
     for _ in range(options.nats_runs if broker == "NATS" and options.nats_runs else options.runs):
-        for size in runs:
+        for size, column in runs.items():
             try:
-                runs[size].append(measure(options, broker, load, size))
+                column.append(measure(options, broker, load, size))
             except Failure as failure:
                 if broker != "NATS":
                     raise

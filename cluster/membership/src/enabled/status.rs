@@ -11,9 +11,9 @@ use dunlin_subsystems::version;
 use dunlin_text::timestamps::unix_seconds;
 
 /// Returns the state of the cluster from the perspective of this node. `None` if the broker is
-/// stopping. The numbers of sessions and filters are `None` unless `counts_sessions` is set, which visits all
+/// stopping. The numbers of sessions and filters are `None` unless `has_counts` is set, which visits all
 /// persistent sessions of the cluster.
-pub async fn status(node: &Node, counts_sessions: bool) -> Option<Cluster> {
+pub async fn status(node: &Node, has_counts: bool) -> Option<Cluster> {
     let view = node.status_view().await?;
     let peers = node.peers();
     let health = ClusterHealth {
@@ -21,12 +21,12 @@ pub async fn status(node: &Node, counts_sessions: bool) -> Option<Cluster> {
         peers: &peers,
     };
     let mut sessions = HashMap::<_, usize>::new();
-    if counts_sessions {
+    if has_counts {
         for (_, session) in view.state.sessions() {
             *sessions.entry(session.store).or_default() += 1;
         }
     }
-    let sessions_in = |store| counts_sessions.then(|| sessions.get(&store).copied().unwrap_or(0));
+    let sessions_in = |store| has_counts.then(|| sessions.get(&store).copied().unwrap_or(0));
     let members = view.state.members().map(|member| {
         let id = member.node.id;
         let peer = peers.iter().find(|peer| peer.node == id);
@@ -75,7 +75,7 @@ pub async fn status(node: &Node, counts_sessions: bool) -> Option<Cluster> {
             applied,
             sessions: sessions_in(member.store),
             filters: store
-                .filter(|_| counts_sessions)
+                .filter(|_| has_counts)
                 .map(|store| store.topic_filter_count()),
             copy: replicas.first().cloned(),
             replicas,

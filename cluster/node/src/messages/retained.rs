@@ -65,6 +65,9 @@ pub(crate) struct RetainedSync {
     /// Nodes that have reported that they could not send a retained message to this node. Their retained messages must
     /// be copied again.
     missed: BTreeSet<NodeId>,
+    /// Nodes that have dropped a message while their messages were copied. They are only copied again once this node
+    /// serves clients, because a congested link could otherwise delay its start without end.
+    repeats: BTreeSet<NodeId>,
     /// Retained messages that other nodes may be missing.
     offers: Offers,
     adoption: Adoption,
@@ -112,6 +115,7 @@ impl RetainedSync {
             requests: BTreeMap::new(),
             copied_nodes: BTreeSet::new(),
             missed: BTreeSet::new(),
+            repeats: BTreeSet::new(),
             offers: Offers::default(),
             adoption: Adoption::default(),
             handover: Handover::default(),
@@ -148,6 +152,11 @@ impl RetainedSync {
         self.proposed_state = self
             .proposed_state
             .filter(|proposed_state| *proposed_state != known);
+        if self.may_serve {
+            self.copied_nodes
+                .retain(|node| !self.repeats.contains(node));
+            self.missed.append(&mut self.repeats);
+        }
         self.missed.retain(|node| state.is_up(*node));
         self.channel.names_stores = state.version() >= SINGLE_STORE_VERSION;
         self.channel.own_store = reliable_own_store(state, me, &self.router);
@@ -424,10 +433,11 @@ impl RetainedSync {
                 if source.is_complete {
                     self.is_complete = true;
                 }
-                if !source.must_repeat {
-                    self.missed.remove(&from);
-                    self.copied_nodes.insert(from);
+                if source.must_repeat {
+                    self.repeats.insert(from);
                 }
+                self.missed.remove(&from);
+                self.copied_nodes.insert(from);
                 self.source = None;
             }
         }

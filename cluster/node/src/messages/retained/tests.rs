@@ -72,11 +72,12 @@ fn a_copy_is_repeated_if_its_source_has_dropped_a_message_meanwhile() {
         .receive(source, BulkFrame::MissedRetained {}, node.now)
         .unwrap();
     node.receive_last_page(source, true);
-    assert_eq!(node.request_after(Duration::ZERO), Some(source));
-    assert!(!node.sync.may_serve);
-    node.receive_last_page(source, true);
-    assert_ne!(node.request_after(Duration::ZERO), Some(source));
+    let other = node.request_after(Duration::ZERO).unwrap();
     assert!(node.sync.may_serve);
+    node.receive_last_page(other, true);
+    assert_eq!(node.request_after(Duration::ZERO), Some(source));
+    node.receive_last_page(source, true);
+    assert_eq!(node.request_after(Duration::ZERO), None);
 }
 
 #[test]
