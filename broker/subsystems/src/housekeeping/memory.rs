@@ -59,7 +59,7 @@ pub async fn watch_memory(
         }
         let before = router.memory_pressure();
         let Some(resident) = measure_memory_use_bytes(budget, before) else {
-            router.next_tick(MEMORY_INTERVAL).await;
+            sleep(MEMORY_INTERVAL).await;
             continue;
         };
         router.note_memory_use(resident, budget.limit);
@@ -77,7 +77,8 @@ pub async fn watch_memory(
             returned = Some(Instant::now());
             allocator::release_unused();
         }
-        router.next_tick(MEMORY_INTERVAL).await;
+        // A late measurement delays the next one, so that each stage has a whole interval to take effect.
+        sleep(MEMORY_INTERVAL).await;
     }
 }
 
