@@ -33,7 +33,7 @@ pub(super) fn prefer_local_partition(
     let Some(&first) = keyless.peek() else {
         return;
     };
-    // Such a partition never counts as full, and would drop messages while the others are empty.
+    // A partition with `drop_oldest` never counts as full, and would drop messages while the others are empty.
     if router
         .queues
         .capacity

@@ -55,7 +55,7 @@ pub struct FinishedDelivery {
     pub packet_id: PacketId,
     /// Whether PUBREL was sent, so that the packet ID stays in use until PUBCOMP.
     pub awaits_pubcomp: bool,
-    /// Whether no earlier message was still in flight.
+    /// Whether the message is known to have been the oldest one in flight.
     pub was_oldest: bool,
     /// Reason code of the acknowledgement.
     pub reason: ReasonCode,
