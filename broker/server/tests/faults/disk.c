@@ -1,8 +1,10 @@
 /* Preloaded library that simulates disk faults. Each of these environment variables contains the path of a file. While
  * that file exists, syncs fail (FAIL_SYNC_WHILE), syncs block (HOLD_SYNC_WHILE) or reads block (HOLD_READ_WHILE). */
 #include <errno.h>
+#include <linux/magic.h>
 #include <stdlib.h>
 #include <sys/syscall.h>
+#include <sys/vfs.h>
 #include <unistd.h>
 
 static int asked_for(const char *variable)
@@ -33,9 +35,17 @@ int fsync(int file)
 	return sync_or_fail(SYS_fsync, file);
 }
 
+/* The files in /proc stay readable when a disk stalls. */
+static int is_in_proc(int file)
+{
+	struct statfs system;
+
+	return fstatfs(file, &system) == 0 && system.f_type == PROC_SUPER_MAGIC;
+}
+
 ssize_t pread64(int file, void *into, size_t bytes, off_t offset)
 {
-	while (asked_for("HOLD_READ_WHILE"))
+	while (asked_for("HOLD_READ_WHILE") && !is_in_proc(file))
 		usleep(1000);
 	return syscall(SYS_pread64, file, into, bytes, offset);
 }
