@@ -96,6 +96,9 @@ pub struct Worker {
 /// Size of the read buffer: maximum bytes per read.
 pub(crate) const READ_BUFFER_BYTES: usize = 64 * 1024;
 
+/// Bytes of an incomplete packet that a connection may keep while the broker is short of memory.
+pub(crate) const MAX_BUFFERED_BYTES_IN_SHORTAGE: usize = 16 * 1024;
+
 impl Worker {
     /// Creates the worker of the current thread.
     pub fn new(settings: WorkerSettings) -> Rc<Self> {
@@ -217,10 +220,9 @@ impl Worker {
             .set(self.connections.get().saturating_add_signed(change));
     }
 
-    /// Fails if a connection buffers more than 16 KiB of an incomplete packet while the broker is short of memory.
+    /// Fails if a connection buffers too much of an incomplete packet while the broker is short of memory.
     pub(crate) fn check_memory(&self, buffered: usize) -> Result<(), Failure> {
-        const MAX_BUFFERED_BYTES: usize = 16 * 1024;
-        if buffered <= MAX_BUFFERED_BYTES || !self.router.is_short_of_memory() {
+        if buffered <= MAX_BUFFERED_BYTES_IN_SHORTAGE || !self.router.is_short_of_memory() {
             return Ok(());
         }
         self.counters.add(Counter::ConnectionsShortOfMemory, 1);

@@ -48,7 +48,10 @@ impl Connection {
                 .socket
                 .read(turn.context, &worker.counters, &mut scratch);
             let count = match read {
-                Poll::Pending => return Ok(total),
+                Poll::Pending => {
+                    worker.check_memory(self.partial_packet.len())?;
+                    return Ok(total);
+                }
                 Poll::Ready(count) => count?,
             };
             self.handle_input(turn, &scratch[..count])?;

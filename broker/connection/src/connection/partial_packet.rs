@@ -1,11 +1,14 @@
 //! Received bytes of a packet that isn't complete yet.
 
+use std::time::Duration;
+
 use dunlin_codec::{ReasonCode, packet_length};
 use dunlin_metrics::{Counter, WorkerCounters};
 use dunlin_session::Failure;
+use dunlin_time::Monotonic;
 
 use crate::connection::packet_memory::PacketMemory;
-use crate::worker::READ_BUFFER_BYTES;
+use crate::worker::{MAX_BUFFERED_BYTES_IN_SHORTAGE, READ_BUFFER_BYTES};
 
 /// Size from which a packet isn't copied any more, because copying would delay the worker's other clients. After the first
 /// MiB, the buffer of such a packet is allocated at its final size, and later becomes the payload of the message.
@@ -14,6 +17,9 @@ const LARGE_PACKET_BYTES: usize = 2 * 1024 * 1024;
 /// Number of bytes of a packet that are received before memory is reserved for all of it. Packets within the default
 /// `limits.packet_size` therefore need no reservation, and a client can't reserve memory just by announcing a large length.
 const BYTES_RECEIVED_BEFORE_RESERVING_MEMORY: usize = LARGE_PACKET_BYTES / 2;
+
+/// Interval at which a connection with a large buffer checks whether the broker is short of memory.
+const MEMORY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Buffer for an incomplete packet. Boxed to keep idle connections small.
 #[derive(Default)]
@@ -54,6 +60,12 @@ impl PartialPacket {
     #[inline]
     pub fn needs_memory(&self) -> bool {
         self.len() >= BYTES_RECEIVED_BEFORE_RESERVING_MEMORY
+    }
+
+    /// Returns when to check for a shortage of memory, so that a client can't keep a large buffer by falling silent.
+    #[inline]
+    pub fn next_memory_check(&self, now: Monotonic) -> Option<Monotonic> {
+        (self.len() > MAX_BUFFERED_BYTES_IN_SHORTAGE).then(|| now + MEMORY_CHECK_INTERVAL)
     }
 
     pub fn memory(&self) -> Option<&PacketMemory> {

@@ -303,6 +303,7 @@ impl Connection {
             self.client.mqtt.deadline(),
             self.client.rates.blocked_until(),
             memory.map(PacketMemory::deadline),
+            self.partial_packet.next_memory_check(now),
             self.output.deadline(),
             self.output.next_probe(),
             self.publisher.back_pressure.deadline(now),

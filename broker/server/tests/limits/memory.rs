@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::time::Duration;
 
 use dunlin_codec::{Connect, Packet, Property, Publish, Qos, ReasonCode, Version};
-use dunlin_testkit::{Client, Daemon, id, properties};
+use dunlin_testkit::{Client, Daemon, Wait, id, properties};
 
 /// Settings with a memory limit that is sufficient for an idle broker. The kernel can map over 50 MiB of a debug build.
 const BUDGET: &str = "limits.memory = \"96 MiB\"\nlimits.queued_bytes = \"unlimited\"\nlimits.queued_messages = \"unlimited\"\n";
@@ -83,15 +83,21 @@ fn packets_that_are_never_finished_stop_growing() {
         }
     }
     daemon.expect_log("over limits.memory");
-    // The broker disconnects one client after another until enough memory is free.
-    for hoarder in &mut hoarders {
-        let _ = hoarder.write_all(&piece);
-    }
+    // The clients fall silent, and the broker disconnects them until enough memory is free.
     daemon.expect_log("within limits.memory again");
     daemon.expect_status("/readyz", 200);
     assert!(daemon.metric("connections_short_of_memory_total") > 0);
     bystander.ping();
-    daemon.client("new").ping();
+    // Input that was still in the sockets can exceed the limit once more.
+    let mut client = Wait::seconds(10).some("a new client is accepted", || {
+        let (client, reason) = daemon.ask(&Connect {
+            version: Version::Mqtt5,
+            client_id: "new",
+            ..Connect::default()
+        });
+        (reason == ReasonCode::Success).then_some(client)
+    });
+    client.ping();
 }
 
 /// Settings that allow packets of at least 22 MiB, depending on the memory of the idle broker.
