@@ -148,6 +148,6 @@ fn key(delivery: &Delivery) -> Option<usize> {
 }
 
 /// Returns the memory address of a message's content, which only the message and its clones share.
-fn address(message: &Message) -> usize {
+pub(crate) fn address(message: &Message) -> usize {
     message.topic_bytes().as_ptr().addr()
 }

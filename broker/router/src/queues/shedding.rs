@@ -1,18 +1,22 @@
 //! Frees memory by dropping messages that are not stored.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use dunlin_metrics::{Counter, WorkerCounters};
-use dunlin_session::Delivery;
+use dunlin_session::{Delivery, Message};
 
+use super::dropped::report_over_memory;
 use crate::sessions::session::Session;
+use crate::stored_originals::address;
 
 /// Drops messages from the largest queues until half of all queued bytes are freed, or no more can be dropped.
 /// Called while the process is over its memory budget. Messages that are stored on disk are kept, because the
-/// broker may have acknowledged them.
+/// broker may have acknowledged them. So are current retained messages, because dropping them would free no memory.
 pub(crate) fn shed_largest(
     sessions: Vec<Arc<Session>>,
     has_stored_original: impl Fn(&Delivery) -> bool,
+    retained_message: impl Fn(&str) -> Option<Message>,
     counters: &WorkerCounters,
 ) {
     let mut queues: Vec<_> = sessions
@@ -27,11 +31,14 @@ pub(crate) fn shed_largest(
         if dropped_bytes * 2 >= total {
             return;
         }
-        let dropped =
-            session.take_matching(|delivery| !delivery.stored && !has_stored_original(delivery));
-        if dropped.is_empty() {
+        let replaced = addresses_of_replaced_messages(&session, &retained_message);
+        let dropped = session.take_matching(|delivery| {
+            let is_retained = delivery.retain && !replaced.contains(&address(&delivery.message));
+            !delivery.stored && !has_stored_original(delivery) && !is_retained
+        });
+        let Some(first) = dropped.front() else {
             continue;
-        }
+        };
         let bytes: usize = dropped.iter().map(Delivery::memory_bytes).sum();
         let messages = dropped.len();
         tracing::warn!(
@@ -40,7 +47,28 @@ pub(crate) fn shed_largest(
             bytes,
             "limits.memory exceeded, dropped queued messages of a client"
         );
-        counters.add(Counter::DroppedMemory, messages as u64);
+        report_over_memory(&session, first.message.topic(), counters);
+        counters.add(Counter::DroppedMemory, messages as u64 - 1);
         dropped_bytes += bytes as u64;
     }
+}
+
+/// Identifies the messages in a queue that have the RETAIN flag, but are no longer retained.
+fn addresses_of_replaced_messages(
+    session: &Session,
+    retained_message: impl Fn(&str) -> Option<Message>,
+) -> HashSet<usize> {
+    // The messages are looked up afterwards, because the retained messages must not be locked inside a queue's lock.
+    let mut flagged = Vec::new();
+    session.take_matching(|delivery| {
+        if delivery.retain {
+            flagged.push(delivery.message.clone());
+        }
+        false
+    });
+    flagged.retain(|message| {
+        retained_message(message.topic())
+            .is_none_or(|current| address(&current) != address(message))
+    });
+    flagged.iter().map(address).collect()
 }

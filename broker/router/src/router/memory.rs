@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use dunlin_metrics::WorkerCounters;
+use dunlin_topic::TopicName;
 
 use super::Router;
 use crate::admission::large_packets::{self, LargePackets, MemoryMeasurement};
@@ -54,6 +55,13 @@ impl Router {
     pub fn shed_largest_queues(&self, counters: &WorkerCounters) {
         let sessions = self.list_sessions(usize::MAX);
         let has_stored_original = self.originals.has_message_on_disk_predicate();
-        crate::queues::shedding::shed_largest(sessions, has_stored_original, counters);
+        let retained_message =
+            |topic: &str| self.retained_message(TopicName::new_bounded(topic, usize::MAX).ok()?);
+        crate::queues::shedding::shed_largest(
+            sessions,
+            has_stored_original,
+            retained_message,
+            counters,
+        );
     }
 }

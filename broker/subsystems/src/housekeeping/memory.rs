@@ -109,7 +109,7 @@ fn report_pressure(
             resident,
             limit,
             stage,
-            "memory use is within limits.memory again: {pressure}"
+            "memory use is within limits.memory again; current stage: {pressure}"
         );
     } else {
         tracing::info!(

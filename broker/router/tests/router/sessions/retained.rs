@@ -197,3 +197,20 @@ async fn a_subscription_during_a_publish_ends_with_the_new_value() {
         assert_eq!(queued(&session).last().map(Vec::len), Some(payload.len()));
     }
 }
+
+#[tokio::test]
+async fn a_shortage_of_memory_drops_only_retained_messages_that_were_replaced() {
+    let broker = Broker::new(Settings::default());
+    for topic in ["r/1", "r/2"] {
+        broker.publish_as(&broker.dispatch, topic, topic.as_bytes(), true);
+    }
+    let session = broker.attach("a", false).await.unwrap().session;
+    broker.subscribe(&session, "r/+");
+    let wall = broker.router.now().wall;
+    broker.dispatch.borrow_mut().queue_retained(&session, wall);
+    broker.publish_as(&broker.dispatch, "r/1", b"new", true);
+    broker
+        .router
+        .shed_largest_queues(broker.dispatch.borrow().counters());
+    assert_eq!(queued(&session), [b"r/2"]);
+}
