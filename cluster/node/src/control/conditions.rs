@@ -37,6 +37,12 @@ impl Conditions {
         }
     }
 
+    pub fn is_disk_full(&self, node: NodeId) -> bool {
+        self.by_node
+            .get(&node)
+            .is_some_and(|condition| condition.is_disk_full)
+    }
+
     /// Records the condition of this node or of another one.
     pub fn record(&mut self, node: NodeId, condition: NodeCondition) {
         if node == self.me && self.by_node.get(&node) != Some(&condition) {

@@ -215,7 +215,8 @@ impl Metadata {
             self.consensus.run(&mut self.member)?;
         }
         self.poll_during_store_check(now);
-        self.member.sync_retained(now);
+        self.member
+            .sync_retained(|node| self.conditions.is_disk_full(node), now);
         self.member.prepare_next_proposal_batch();
         let next = self.member.proposals.next_to_send(now);
         if let Some(proposal) = next.or_else(|| self.member.lost_members.next_to_send(now)) {

@@ -301,7 +301,7 @@ impl LocalMember {
     }
 
     /// Copies missing retained messages from other nodes.
-    pub fn sync_retained(&mut self, now: Instant) {
+    pub fn sync_retained(&mut self, is_disk_full: impl Fn(NodeId) -> bool, now: Instant) {
         if !self.proposals.is_up {
             // The metadata log has not marked this process as up, so it cannot propose changes.
             return;
@@ -312,7 +312,7 @@ impl LocalMember {
         self.effects.routing.set_retained_store(store);
         let command = self
             .retained_sync
-            .poll(state, me, &self.reports.applied, now);
+            .poll(state, me, &self.reports.applied, is_disk_full, now);
         if let Some(command) = command {
             self.proposals.push(command, None);
         }

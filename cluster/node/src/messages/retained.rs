@@ -65,8 +65,7 @@ pub(crate) struct RetainedSync {
     /// Nodes that have reported that they could not send a retained message to this node. Their retained messages must
     /// be copied again.
     missed: BTreeSet<NodeId>,
-    /// Nodes that have dropped a message while their messages were copied. They are only copied again once this node
-    /// serves clients, because a congested link could otherwise delay its start without end.
+    /// Nodes that have dropped a message since this node began to copy from them.
     repeats: BTreeSet<NodeId>,
     /// Retained messages that other nodes may be missing.
     offers: Offers,
@@ -94,8 +93,6 @@ struct CopySource {
     requested_at: Option<Instant>,
     /// Whether the node had the messages of all stores when it sent each of its pages.
     is_complete: bool,
-    /// Whether the node has dropped a new message during this copy, whose topic may be in an earlier page.
-    must_repeat: bool,
 }
 
 impl RetainedSync {
@@ -135,6 +132,7 @@ impl RetainedSync {
         state: &ClusterState,
         me: NodeId,
         applied: &HashMap<NodeId, u64>,
+        is_disk_full: impl Fn(NodeId) -> bool,
         now: Instant,
     ) -> Option<Command> {
         let member = state.member(me).ok()?;
@@ -152,25 +150,27 @@ impl RetainedSync {
         self.proposed_state = self
             .proposed_state
             .filter(|proposed_state| *proposed_state != known);
-        if self.may_serve {
-            self.copied_nodes
-                .retain(|node| !self.repeats.contains(node));
-            self.missed.append(&mut self.repeats);
-        }
-        self.missed.retain(|node| state.is_up(*node));
         self.channel.names_stores = state.version() >= SINGLE_STORE_VERSION;
         self.channel.own_store = reliable_own_store(state, me, &self.router);
         self.answer_requests();
         self.adoption.poll(state, member.store, &self.router, now);
         if self.channel.names_stores {
-            self.handover
-                .poll(state, member.store, &self.router, &mut self.offers);
+            self.handover.poll(
+                state,
+                member.store,
+                &self.router,
+                is_disk_full,
+                &mut self.offers,
+            );
         }
         self.offers
             .poll(&self.channel, |node| state.is_up(*node), now);
+        self.begin_due_repeats();
+        self.missed.retain(|node| state.is_up(*node));
         let is_done = match (known, self.missed.is_empty()) {
             (RetainedState::Ready, true) => {
                 self.is_complete = true;
+                self.source = None;
                 self.copied_nodes.clear();
                 self.follow_other_stores(state, now);
                 true
@@ -182,12 +182,7 @@ impl RetainedSync {
         };
         let waited = now - *self.last_progress.get_or_insert(now);
         if !self.is_complete && waited > MISSING_STORE_TIMEOUT {
-            self.is_complete = true;
-            let stores = Vec::from_iter(unserved_stores(state).map(StoreId::get));
-            tracing::warn!(
-                ?stores,
-                "cannot copy the retained messages of all session stores, accepting clients without them: start the nodes that are down"
-            );
+            self.stop_waiting(state);
         }
         let may_lack_store = self.channel.names_stores && !self.is_complete;
         if is_done || waited > NO_SOURCE_TIMEOUT && !may_lack_store {
@@ -207,6 +202,39 @@ impl RetainedSync {
         self.may_serve && has_offered_all && self.offers.is_empty()
     }
 
+    /// Lets this node accept clients although it may lack retained messages.
+    fn stop_waiting(&mut self, state: &ClusterState) {
+        if let Some(source) = &self.source {
+            // The copy stays incomplete, so that no other node relies on it.
+            if !self.may_serve {
+                tracing::warn!(
+                    node = %source.node,
+                    "the copy of retained messages makes no progress, accepting clients without the rest: check this node's disk and the network"
+                );
+            }
+        } else {
+            self.is_complete = true;
+            let stores = Vec::from_iter(unserved_stores(state).map(StoreId::get));
+            tracing::warn!(
+                ?stores,
+                "cannot copy the retained messages of all session stores, accepting clients without them: start the nodes that are down"
+            );
+        }
+        self.may_serve = true;
+    }
+
+    fn begin_due_repeats(&mut self) {
+        // A congested link must neither delay the start without end, nor let the offers of many passes pile up.
+        if !self.may_serve || !self.offers.is_empty() {
+            return;
+        }
+        let source = self.source.as_ref().map(|source| source.node);
+        for node in self.repeats.extract_if(.., |node| Some(*node) != source) {
+            self.copied_nodes.remove(&node);
+            self.missed.insert(node);
+        }
+    }
+
     fn answer_requests(&mut self) {
         while let Some((node, after)) = self.requests.pop_first() {
             let mut messages = Vec::new();
@@ -214,8 +242,8 @@ impl RetainedSync {
                 self.channel.put(copy, &mut messages);
             }
             let frame = if self.channel.names_stores {
-                let is_complete =
-                    self.is_complete && !self.is_preliminary && self.missed.is_empty();
+                let has_gaps = !self.missed.is_empty() || !self.repeats.is_empty();
+                let is_complete = self.is_complete && !self.is_preliminary && !has_gaps;
                 BulkFrame::RetainedPage {
                     after,
                     messages,
@@ -286,7 +314,7 @@ impl RetainedSync {
             // A failed node may have sent its last message to only one of the others. So copying
             // continues until this node has compared its messages with those of all nodes that are
             // up.
-            if has_copied_all && self.offers.is_empty() {
+            if has_copied_all && self.offers.is_empty() && self.repeats.is_empty() {
                 return true;
             }
         }
@@ -307,7 +335,6 @@ impl RetainedSync {
                 after: String::new(),
                 requested_at: None,
                 is_complete: true,
-                must_repeat: false,
             });
         }
         self.request_page(now);
@@ -322,7 +349,7 @@ impl RetainedSync {
             self.is_preliminary = false;
             self.source = None;
             self.copied_nodes.clear();
-            self.is_complete = self.may_serve;
+            self.is_complete = self.is_complete && self.may_serve;
         }
     }
 
@@ -387,12 +414,11 @@ impl RetainedSync {
                 self.router.apply_retained(&self.channel.read(&messages)?);
             }
             BulkFrame::MissedRetained {} => {
-                self.copied_nodes.remove(&from);
-                self.missed.insert(from);
-                if let Some(source) = &mut self.source
-                    && source.node == from
-                {
-                    source.must_repeat = true;
+                let is_source = (self.source.as_ref()).is_some_and(|source| source.node == from);
+                if is_source || self.copied_nodes.contains(&from) {
+                    self.repeats.insert(from);
+                } else {
+                    self.missed.insert(from);
                 }
             }
             BulkFrame::SnapshotChunk { .. } | BulkFrame::SnapshotEnd { .. } => {}
@@ -432,9 +458,6 @@ impl RetainedSync {
             None => {
                 if source.is_complete {
                     self.is_complete = true;
-                }
-                if source.must_repeat {
-                    self.repeats.insert(from);
                 }
                 self.missed.remove(&from);
                 self.copied_nodes.insert(from);

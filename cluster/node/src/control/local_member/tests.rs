@@ -474,11 +474,11 @@ fn a_request_for_retained_messages_waits_until_the_process_is_up() {
     let request = BulkFrame::RequestRetained { after: "a".into() };
     let received = member.retained_sync.receive(id(2), request, now);
     received.expect("a valid frame");
-    member.sync_retained(now);
+    member.sync_retained(|_| false, now);
     assert!(transport.take().is_empty());
 
     up(&mut member, 1);
-    member.sync_retained(now);
+    member.sync_retained(|_| false, now);
     let page = BulkFrame::RetainedPage {
         after: "a".into(),
         messages: Vec::new(),
@@ -503,7 +503,7 @@ fn retained_messages_are_copied_twice_if_a_node_learns_late_of_this_one() {
         let applied = knowing.iter().map(|node| (id(*node), u64::MAX)).collect();
         let (now, mut asked) = (begin + Duration::from_secs(seconds), Vec::new());
         for _ in 0..3 {
-            sync.poll(state, id(1), &applied, now);
+            sync.poll(state, id(1), &applied, |_| false, now);
             for (node, _) in transport
                 .take()
                 .into_iter()

@@ -77,6 +77,10 @@ impl Adoption {
                 self.scan = Scan::start();
             }
         }
+        // The messages wait in memory, because a node stops when the reserve of its disk is used up.
+        if router.is_storage_low() {
+            return;
+        }
         self.scan.step(router, |mut page| {
             page.retain(|copy| {
                 copy.stored_in
@@ -101,6 +105,7 @@ impl Handover {
         state: &ClusterState,
         own: StoreId,
         router: &Router,
+        is_disk_full: impl Fn(NodeId) -> bool,
         offers: &mut Offers,
     ) {
         if state.preferred_owner(own).is_some() {
@@ -121,14 +126,7 @@ impl Handover {
         if !offers.is_empty() {
             return;
         }
-        let stores = self.recipients.iter().map(|(.., store)| *store);
-        let on_disk = stores.filter(|id| {
-            state
-                .store(*id)
-                .is_some_and(|store| store.wanted_copies.is_some())
-        });
-        // Successive removals choose different stores.
-        let target = on_disk.cycle().nth(own.get().into()).map(NonZeroU16::from);
+        let target = self.target(state, own, is_disk_full).map(NonZeroU16::from);
         self.scan.step(router, |mut page| {
             page.retain(|copy| copy.stored_in.is_none());
             for copy in &mut page {
@@ -143,6 +141,27 @@ impl Handover {
     /// Returns whether all messages of the store were added to the offers.
     pub fn has_offered_all(&self) -> bool {
         !self.recipients.is_empty() && self.scan.after.is_none()
+    }
+
+    /// Returns the store that gets the next messages, if possible one whose disk has room.
+    fn target(
+        &self,
+        state: &ClusterState,
+        own: StoreId,
+        is_disk_full: impl Fn(NodeId) -> bool,
+    ) -> Option<StoreId> {
+        let on_disk = self.recipients.iter().filter(|(.., id)| {
+            state
+                .store(*id)
+                .is_some_and(|store| store.wanted_copies.is_some())
+        });
+        // Successive removals choose different stores.
+        let in_turn = on_disk
+            .cycle()
+            .skip(own.get().into())
+            .take(self.recipients.len());
+        let (.., store) = in_turn.min_by_key(|(node, ..)| is_disk_full(*node))?;
+        Some(*store)
     }
 }
 
@@ -183,4 +202,29 @@ fn has_successor(state: &ClusterState, store: &SessionStore) -> bool {
 fn serving_member(state: &ClusterState, id: StoreId) -> Option<&Member> {
     let owner = state.member(state.store(id)?.owner).ok()?;
     (owner.store == id && owner.status != MemberStatus::Down).then_some(owner)
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_meta::Command;
+
+    use super::*;
+    use crate::testing::{apply_command, cluster_of_version, id};
+
+    #[test]
+    fn a_handover_avoids_full_disks() {
+        let mut state = cluster_of_version(SINGLE_STORE_VERSION);
+        let mut handover = Handover::default();
+        for node in [2, 3] {
+            let &Member { epoch, store, .. } = state.member(id(node)).unwrap();
+            apply_command(&mut state, node, Command::WantCopies { store, count: 2 });
+            handover.recipients.push((id(node), epoch, store));
+        }
+        let store_of = |node| state.member(id(node)).unwrap().store;
+        for (full, other) in [(2, 3), (3, 2)] {
+            let target = handover.target(&state, store_of(1), |node| node == id(full));
+            assert_eq!(target, Some(store_of(other)));
+        }
+        assert!(handover.target(&state, store_of(1), |_| true).is_some());
+    }
 }

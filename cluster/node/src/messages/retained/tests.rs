@@ -37,7 +37,8 @@ impl StartingNode {
     fn request_after(&mut self, time: Duration) -> Option<NodeId> {
         self.now += time;
         let applied = HashMap::from([(id(2), u64::MAX), (id(3), u64::MAX)]);
-        self.sync.poll(&self.state, id(1), &applied, self.now);
+        self.sync
+            .poll(&self.state, id(1), &applied, |_| false, self.now);
         let mut frames = self.transport.take().into_iter();
         let request = frames
             .find(|(_, frame)| matches!(decode(frame), Ok(BulkFrame::RequestRetained { .. })));
@@ -92,4 +93,45 @@ fn clients_wait_for_a_missing_store_for_a_limited_time() {
     assert!(!node.sync.may_serve);
     node.request_after(Duration::from_secs(1));
     assert!(node.sync.may_serve);
+}
+
+#[test]
+fn two_congested_sources_do_not_delay_the_start() {
+    let mut node = StartingNode::new();
+    for _ in 0..2 {
+        let source = node.request_after(Duration::ZERO).unwrap();
+        for other in [id(2), id(3)] {
+            node.sync
+                .receive(other, BulkFrame::MissedRetained {}, node.now)
+                .unwrap();
+        }
+        node.receive_last_page(source, true);
+    }
+    node.request_after(Duration::ZERO);
+    assert!(node.sync.may_serve);
+    assert!(node.request_after(Duration::ZERO).is_some());
+}
+
+#[test]
+fn a_stalled_copy_is_not_passed_on_as_complete() {
+    let mut node = StartingNode::new();
+    node.request_after(Duration::ZERO);
+    node.request_after(2 * MISSING_STORE_TIMEOUT);
+    assert!(node.sync.may_serve);
+    assert!(!node.sync.is_complete);
+}
+
+#[test]
+fn a_copy_that_was_left_unfinished_does_not_hide_a_later_drop() {
+    let mut node = StartingNode::new();
+    let source = node.request_after(Duration::ZERO).unwrap();
+    let store = node.state.member(id(1)).unwrap().store;
+    let state = RetainedState::Ready;
+    apply_command(&mut node.state, 1, Command::Retained { store, state });
+    node.request_after(Duration::ZERO);
+    node.sync
+        .receive(source, BulkFrame::MissedRetained {}, node.now)
+        .unwrap();
+    node.request_after(Duration::ZERO);
+    assert_eq!(node.sync.proposed_state, Some(RetainedState::Loading));
 }
