@@ -100,7 +100,7 @@ pub(super) async fn fetch(
         )
         .await?;
     }
-    Err(MoveError::Unavailable)
+    Err(MoveError::NoRoom)
 }
 
 /// Waits until `has_room` returns `true`, because a brief shortage of memory shouldn't repeat the whole transfer. Returns

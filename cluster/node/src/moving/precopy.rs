@@ -156,7 +156,7 @@ pub(super) async fn fetch(
         let mut writer = PrecopyWriter::new(router.clone());
         while fetch_pages(router, session, source, &mut writer).await? {
             if !wait_for_room(&has_room).await {
-                return Err(MoveError::Unavailable);
+                return Err(MoveError::NoRoom);
             }
         }
         precopies.insert(client_id.clone(), writer);
@@ -167,7 +167,10 @@ pub(super) async fn fetch(
 /// Makes the source stop serving the reserved sessions.
 pub(super) async fn stop(source: &mut MoveStream) -> Result<(), MoveError> {
     source.send(MoveFrame::Stop {}).await?;
-    source.expect(MoveFrame::Done {}, STOP_TIMEOUT).await
+    match source.expect(MoveFrame::Done {}, STOP_TIMEOUT).await {
+        Err(MoveError::Cancelled | MoveError::Timeout(_)) => Err(MoveError::NotStopped),
+        result => result,
+    }
 }
 
 /// Copies the next pages of a session, and returns whether there were any.

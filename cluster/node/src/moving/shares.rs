@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use dunlin_meta::StoreId;
-use dunlin_router::Partition;
+use dunlin_router::{Partition, QUEUE_CLIENT_ID_PREFIX};
 
 /// Numbers of sessions in the stores.
 pub(super) struct Shares<'a> {
@@ -73,7 +73,13 @@ impl<'a> Shares<'a> {
                 None => false,
             };
             if is_wanted {
-                candidates.push((Reverse((lead(siblings), lead(&self.all))), client_id));
+                // The move of a queue waits for its consumers, which shouldn't delay the partitions of others.
+                let is_quick =
+                    evens_out(siblings) && !client_id.starts_with(QUEUE_CLIENT_ID_PREFIX);
+                candidates.push((
+                    Reverse((is_quick, lead(siblings), lead(&self.all))),
+                    client_id,
+                ));
             }
         }
         candidates.sort_unstable();
@@ -158,6 +164,20 @@ mod tests {
                 assert_even(part, stores);
             }
         }
+    }
+
+    #[test]
+    fn the_partitions_of_streams_move_before_those_of_queues() {
+        let [old, new] = [1, 2].map(|id| StoreId::new(id).unwrap());
+        let sessions = [
+            "$queue.a:0of2:any",
+            "$queue.a:1of2:any",
+            "$stream.b:0of2:topic",
+            "$stream.b:1of2:topic",
+        ]
+        .map(|name| (name, old));
+        let candidates = Shares::new(&sessions, 2).candidates(new, |_, _| Some(Source::Member));
+        assert_eq!(candidates[0], "$stream.b:0of2:topic");
     }
 
     #[test]

@@ -24,6 +24,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Pause after a move, and before the next attempt if the source is busy.
 const SHORT_PAUSE: Duration = Duration::from_millis(50);
 
+/// Number of refusals by a busy source after which another session is tried. The source may wait for slow consumers.
+const REFUSALS_PER_CANDIDATE: usize = 10;
+
 /// Longest time before a move that only evens out the load is tried again. Each attempt can copy a whole backlog.
 const MAX_BACKOFF: Duration = Duration::from_secs(300);
 
@@ -35,6 +38,8 @@ struct History {
     /// Each session is taken once, because nodes with different configurations could pass it back and forth.
     taken: BTreeSet<String>,
     failures: u32,
+    /// Number of refusals by busy sources since the last move.
+    refusals: usize,
     retry_at: Option<Instant>,
 }
 
@@ -66,21 +71,33 @@ pub(super) async fn take_share(target: &Rc<Target>, may_balance: impl Fn() -> bo
             spread,
             ..SessionsToMoveHere::default()
         };
+        let started = Instant::now();
         match target.take_sessions(from, wanted).await {
             Ok(0) => history.back_off(),
             Ok(_) => {
                 tracing::info!(node = %from, client_id, "moved a queue, stream or partition to this node");
                 history.taken.insert(client_id);
                 history.failures = 0;
+                history.refusals = 0;
                 pause = SHORT_PAUSE;
             }
-            Err(MoveError::Busy) => pause = 4 * SHORT_PAUSE,
-            // A new node gets its replica within seconds.
-            Err(MoveError::NoReplica) => {}
+            Err(MoveError::Busy) => {
+                history.refusals += 1;
+                pause = 4 * SHORT_PAUSE;
+            }
+            // A new node gets its replica within seconds, and nothing is copied until then.
+            Err(MoveError::NoReplica) if started.elapsed() < CHECK_INTERVAL => {}
             Err(error) => {
                 tracing::info!(node = %from, client_id, %error, "cannot move a queue, stream or partition to this node, retrying later");
                 history.back_off();
                 pause = 2 * CHECK_INTERVAL;
+                // Mandatory moves ignore the backoff, but must not fill the disk over and over.
+                if matches!(error, MoveError::NoRoom) {
+                    pause = started
+                        .elapsed()
+                        .saturating_mul(history.failures)
+                        .min(MAX_BACKOFF);
+                }
             }
         }
     }
@@ -112,12 +129,10 @@ fn choose(node: &Node, history: &mut History, may_balance: bool) -> Option<Strin
 
     // A queue can't run without its dead letters, which a failure can leave behind.
     let here = placed.iter().filter(|(_, store)| *store == own);
-    let mut dead_letters = here.filter_map(|(client_id, _)| dead_letters_of(client_id));
-    if let Some(missing) =
-        dead_letters.find(|client_id| store_of(client_id).is_some_and(|store| store != own))
-    {
-        return Some(missing);
-    }
+    let missing_dead_letters = here
+        .filter_map(|(client_id, _)| dead_letters_of(client_id))
+        .filter(|client_id| store_of(client_id).is_some_and(|store| store != own));
+    let mut candidates = Vec::from_iter(missing_dead_letters);
 
     // The numbers only count if all sessions exist, and no store is about to return to its node.
     let is_settled =
@@ -130,10 +145,12 @@ fn choose(node: &Node, history: &mut History, may_balance: bool) -> Option<Strin
             Some((_, since)) => (since.elapsed() > BRIDGE_DELAY).then_some(Source::Removed),
             None => (may_balance && !history.taken.contains(client_id)).then_some(Source::Member),
         };
-    let candidates = Shares::new(&placed, stores.permanent.len()).candidates(own, source);
+    let shares = Shares::new(&placed, stores.permanent.len());
+    candidates.extend(shares.candidates(own, source).into_iter().map(String::from));
     // Another one is tried after a failure, because a single backlog may be too large for this node.
-    let turn = (history.failures as usize).checked_rem(candidates.len())?;
-    Some(candidates[turn].into())
+    let skipped = history.failures as usize + history.refusals / REFUSALS_PER_CANDIDATE;
+    let turn = skipped.checked_rem(candidates.len())?;
+    Some(candidates.swap_remove(turn))
 }
 
 impl History {

@@ -52,6 +52,12 @@ pub(super) enum MoveError {
         "its messages would take more than half of the space that this node has left in limits.disk"
     )]
     TooLarge,
+    #[error("this node has run short of disk space or memory during the copy, or is not ready")]
+    NoRoom,
+    #[error(
+        "it did not stop on the other node, usually because its consumers need too long for the messages they have: lower `max_inflight`"
+    )]
+    NotStopped,
     #[error("another node has sent an unexpected frame")]
     UnexpectedFrame,
     #[error(transparent)]
