@@ -31,7 +31,7 @@ pub use prepared::{BridgeError, PreparedSystem, prepare};
 use removed::QueuedMessages;
 pub use running::BridgeStats;
 use running::RunningSystem;
-use session::{SystemSession, systems_with_sessions};
+use session::{SystemSession, has_other_partitioning, systems_with_sessions};
 pub use starting::StartingBridges;
 
 /// Interval at which a process checks whether it may end the sessions of remote systems that are no longer configured.
@@ -199,7 +199,9 @@ impl Bridges {
                 .remote_systems
                 .iter()
                 .any(|(_, system)| system.name() == Partition::strip_from(&name));
-            if !is_configured {
+            let is_superseded = self.find(&name).is_none()
+                && has_other_partitioning(&self.router, &remote_systems::local_client_id(&name));
+            if !is_configured || is_superseded {
                 let earlier = self.take_stopping(&name);
                 self.end_session_of_removed_system(config, name, earlier);
             }

@@ -36,11 +36,15 @@ pub fn end_session(
         let client_id = session.client_id();
         let messages = session.queued_messages();
         if messages > 0 && queued == QueuedMessages::Keep {
+            let problem = if session.has_other_partitioning() {
+                "runs with other partitions in the cluster, so they are not delivered;"
+            } else {
+                "is no longer configured; configure it again, or"
+            };
             tracing::warn!(
                 bridge = name,
                 messages,
-                "messages are queued for a bridge that is no longer configured; configure it again, or end \
-                 its session with `dunlin disconnect --session '{client_id}'`"
+                "messages are queued for a bridge that {problem} end its session with `dunlin disconnect --session '{client_id}'`"
             );
             return;
         }

@@ -76,6 +76,7 @@ impl Runner {
             let is_wanted = tokio::select! {
                 ended = &mut run => return ended.map_err(|gave_up| gave_up.to_string()),
                 _ = &mut stopped => false,
+                () = self.wait_for_other_partitioning(&session), if self.may_have_partitions => false,
                 () = placement.wait_until_bridge_must_move(client_id) => true,
             };
             drop(stop);
@@ -94,6 +95,15 @@ impl Runner {
                 .prepare(self.mapper.clone())
                 .map_err(|error| error.to_string())?;
         }
+    }
+
+    /// Waits until the sessions of another partitioning take precedence. A node with another configuration can have created
+    /// them at the same time as this one, and both sets would deliver each message.
+    async fn wait_for_other_partitioning(&self, session: &SystemSession) {
+        while !session.has_other_partitioning() {
+            sleep(CLAIM_INTERVAL).await;
+        }
+        self.has_wrong_partition.store(true, Ordering::Relaxed);
     }
 
     /// Waits until this node may run the system. Usually, a wait means that another node runs it or still has its queued

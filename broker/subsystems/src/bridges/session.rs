@@ -32,6 +32,16 @@ pub async fn systems_with_sessions(router: &Router) -> Vec<String> {
     names
 }
 
+/// Returns whether the remote system of a session has sessions with another partitioning, which take precedence.
+pub fn has_other_partitioning(router: &Router, client_id: &str) -> bool {
+    let partition = Partition::from_client_id(client_id);
+    let own = partition
+        .as_ref()
+        .map_or(&Partitioning::NONE, Partition::partitioning);
+    let stored = router.stored_partitioning(Partition::strip_from(client_id));
+    stored.is_some_and(|stored| stored != *own)
+}
+
 /// Handle through which a remote system uses its session in this broker.
 pub struct SystemSession {
     client_id: String,
@@ -61,14 +71,7 @@ impl SystemSession {
 
     /// Returns whether the remote system already has sessions with another partitioning.
     pub fn has_other_partitioning(&self) -> bool {
-        let partition = Partition::from_client_id(&self.client_id);
-        let own = partition
-            .as_ref()
-            .map_or(&Partitioning::NONE, Partition::partitioning);
-        let stored = self
-            .router
-            .stored_partitioning(Partition::strip_from(&self.client_id));
-        stored.is_some_and(|stored| stored != *own)
+        has_other_partitioning(&self.router, &self.client_id)
     }
 
     /// Returns a receiver that completes when the remote system has subscribed, or needn't be waited for.
