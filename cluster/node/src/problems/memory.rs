@@ -33,7 +33,8 @@ pub(super) fn find_failover_memory_shortages(
         let text = format!(
             "{name} would run short of memory in a failover: it uses {used} MiB, and would need {added} MiB more for the \
              sessions of {}, which together is above {percent} % of its limits.memory of {limit} MiB. It would then refuse \
-             new sessions. Raise its limits.memory to at least {} MiB, shorten queues, or add a node",
+             new sessions. Raise its limits.memory to at least {} MiB, shorten queues, delete retained messages, which a \
+             failover loads a second time, or add a node",
             owners.join(", "),
             ((used + added) * 100).div_ceil(percent),
         );
