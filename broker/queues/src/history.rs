@@ -1,27 +1,26 @@
 //! Reads the stored messages of a stream for an operator. Partitions are merged by time.
 
-use std::collections::VecDeque;
+mod batches;
 
 use dunlin_journal::Cursor;
 use tokio::time::timeout;
 
-use crate::annotation::accepted_ms;
+use self::batches::{Front, ReceivedBatches};
 use crate::commands::COMMAND_TIMEOUT;
 use crate::definition::FeedId;
 use crate::feeds::Feeds;
-use crate::link::{Answer, Consumer, FrameToConsumer, Item, Link, Request};
+use crate::link::{Consumer, FrameToConsumer, Item, Request};
 use crate::management::ManageError;
-use crate::stream::MAX_PREFETCHED_BATCHES;
 
 /// Reads the stored messages of a stream, without those that arrive meanwhile.
 pub struct HistoryReader(Vec<PartitionReader>);
 
 struct PartitionReader {
     index: Option<u16>,
-    link: Link,
-    /// Messages of the last batch that weren't returned yet.
-    unread: VecDeque<Item>,
-    /// Offset at which the next batch begins.
+    batches: ReceivedBatches,
+    /// Time of the next message, if that is known to exist. It stays known when the host recalls the message.
+    next_ms: Option<u64>,
+    /// Offset at which the search for further messages continues.
     next: u64,
     end: u64,
     /// Reading also ends at the first message that was accepted at this time or later.
@@ -58,8 +57,8 @@ impl HistoryReader {
             };
             partitions.push(PartitionReader {
                 index,
-                link,
-                unread: VecDeque::new(),
+                batches: ReceivedBatches::new(link),
+                next_ms: None,
                 next: opened.from,
                 end,
                 end_ms,
@@ -70,20 +69,14 @@ impl HistoryReader {
 
     /// Returns the index of each partition, and the offset at which the search for its further messages continues.
     pub fn positions(&self) -> impl Iterator<Item = (Option<u16>, u64)> {
-        self.0.iter().map(|partition| {
-            (
-                partition.index,
-                partition
-                    .unread
-                    .front()
-                    .map_or(partition.next, |item| item.number),
-            )
-        })
+        self.0
+            .iter()
+            .map(|partition| (partition.index, partition.next))
     }
 
     /// Returns whether a further message is known to exist.
     pub fn has_unread(&self) -> bool {
-        self.0.iter().any(|partition| !partition.unread.is_empty())
+        self.0.iter().any(|partition| partition.next_ms.is_some())
     }
 
     pub fn has_ended(&self) -> bool {
@@ -102,52 +95,54 @@ impl HistoryReader {
         {
             partition.receive_batch().await?;
         }
-        Ok(std::iter::from_fn(|| self.take_oldest())
+        // The oldest message may have been recalled in the meantime.
+        if let Some(oldest) = self.oldest() {
+            oldest.receive_batch().await?;
+        }
+        Ok(std::iter::from_fn(|| self.oldest()?.take())
             .take(limit)
             .collect())
     }
 
-    fn take_oldest(&mut self) -> Option<(Option<u16>, Item)> {
+    /// Returns the partition with the oldest message, if the next messages of all partitions are known.
+    fn oldest(&mut self) -> Option<&mut PartitionReader> {
         if self.0.iter().any(PartitionReader::needs_batch) {
             return None;
         }
         let with_messages = self
             .0
             .iter_mut()
-            .filter(|partition| !partition.unread.is_empty());
-        let oldest =
-            with_messages.min_by_key(|partition| accepted_ms(&partition.unread[0].message))?;
-        Some((oldest.index, oldest.unread.pop_front()?))
+            .filter(|partition| partition.next_ms.is_some());
+        with_messages.min_by_key(|partition| partition.next_ms)
     }
 }
 
 impl PartitionReader {
     fn needs_batch(&self) -> bool {
-        self.unread.is_empty() && self.next < self.end
+        self.next_ms.is_none() && self.next < self.end
     }
 
     async fn receive_batch(&mut self) -> Result<(), ManageError> {
-        let (mut items, next) = match timeout(COMMAND_TIMEOUT, self.link.receive_frame()).await {
-            Ok(Some(FrameToConsumer::Messages { items, next })) => (items, next),
-            Ok(Some(FrameToConsumer::Recall)) => {
-                self.link.answer(Answer::Rewind(self.next));
-                for _ in 0..MAX_PREFETCHED_BATCHES {
-                    self.link.answer(Answer::Next);
-                }
-                return Ok(());
-            }
-            _ => return Err(ManageError::Unavailable),
+        let Ok(Some(front)) =
+            timeout(COMMAND_TIMEOUT, self.batches.wait_for_front(self.next)).await
+        else {
+            return Err(ManageError::Unavailable);
         };
-        self.link.answer(Answer::Next);
-        self.next = next;
-        let is_beyond_end =
-            |item: &Item| item.number >= self.end || accepted_ms(&item.message) >= self.end_ms;
-        if let Some(count) = items.iter().position(is_beyond_end) {
-            self.end = items[count].number;
-            self.next = self.end;
-            items.truncate(count);
-        }
-        self.unread = items.into();
+        self.advance_to(front);
         Ok(())
+    }
+
+    fn take(&mut self) -> Option<(Option<u16>, Item)> {
+        let (item, front) = self.batches.pop()?;
+        self.advance_to(front);
+        Some((self.index, item))
+    }
+
+    fn advance_to(&mut self, front: Front) {
+        self.next = front.offset;
+        if front.accepted_ms.is_some_and(|time| time >= self.end_ms) {
+            self.end = self.next;
+        }
+        self.next_ms = front.accepted_ms.filter(|_| self.next < self.end);
     }
 }
