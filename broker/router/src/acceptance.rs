@@ -5,9 +5,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use dunlin_session::Provenance;
 use dunlin_time::{Clock, WallTime};
 
+use crate::partitions::MAX_PARTITIONS;
+
 /// Distance between the first message serial numbers of two threads. One thread's numbers may overlap another's without
 /// harm, because a message ID also contains the time.
 const SERIALS_PER_THREAD: u64 = 1 << 44;
+
+/// A serial number is left out after each multiple of this. The serial number chooses the partition of a queue without a key, so a publisher
+/// that takes turns between topics would otherwise reach only some partitions. It is a prime above the number of partitions.
+const SKIPPED_SERIAL_DIVISOR: u64 = 67;
+
+const _: () = assert!(SKIPPED_SERIAL_DIVISOR > MAX_PARTITIONS as u64);
 
 /// Source of separate serial numbers for each thread.
 pub(crate) struct SerialRanges(AtomicU64);
@@ -52,6 +60,9 @@ impl ProvenanceGenerator {
             client_id,
             user_name,
         };
+        if self.serial.is_multiple_of(SKIPPED_SERIAL_DIVISOR) {
+            self.serial = self.serial.wrapping_add(1);
+        }
         self.encoded.clear();
         provenance.encode(&mut self.encoded);
         &self.encoded

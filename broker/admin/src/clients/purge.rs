@@ -33,7 +33,7 @@ pub fn routes() -> Vec<Route> {
     ]
 }
 
-/// Adds up the results of the nodes with partitions of a remote system. Fails if one of them has failed.
+/// Adds up the results of the nodes with partitions of a remote system. Fails unless all partitions were purged.
 fn add_up(mut replies: NodeReplies) -> Answer<Purged> {
     let has_failed =
         |reply: &NodeReply| !reply.status.is_success() && reply.status != StatusCode::NOT_FOUND;
@@ -44,10 +44,25 @@ fn add_up(mut replies: NodeReplies) -> Answer<Purged> {
         .replies
         .iter()
         .filter_map(NodeReply::parse::<Purged>);
-    let sum = parts.reduce(|sum, part| Purged {
-        purged: sum.purged + part.purged,
+    let sum = parts.reduce(|mut sum, part| {
+        sum.purged += part.purged;
+        let others = part.other_partitions.unwrap_or_default();
+        sum.other_partitions
+            .get_or_insert_default()
+            .retain(|index| others.contains(index));
+        sum
     });
-    sum.ok_or_else(|| replies.first_success())
+    let mut sum = sum.ok_or_else(|| replies.first_success())?;
+    let missed = sum.other_partitions.take().unwrap_or_default().len();
+    if missed > 0 {
+        let what = format!(
+            "deleted {} messages, but {missed} partitions were not purged, because they are moving or their nodes did not \
+             reply: try again, on all nodes",
+            sum.purged
+        );
+        return Err(reply::error(StatusCode::SERVICE_UNAVAILABLE, &what));
+    }
+    Ok(sum)
 }
 
 async fn purge_client_queue(call: &Call) -> Answer<Purged> {
@@ -66,13 +81,26 @@ async fn purge_bridge_queue(call: &Call) -> Answer<Purged> {
         let what = format!("no running bridge, webhook or connector is called {name}");
         return Err(reply::not_found(&what));
     }
+    let local = || {
+        partitions
+            .iter()
+            .filter_map(|stats| stats.partition.as_ref())
+    };
+    let count = local()
+        .next()
+        .map_or(0, |partition| partition.partitioning().count());
+    let is_elsewhere = |index: &u16| local().all(|partition| partition.index() != *index);
+    let others = Vec::from_iter((0..count).filter(is_elsewhere));
     let mut purged = 0;
     for stats in partitions {
         purged += purge(call, &local_client_id(&stats.session_name()))
             .await?
             .purged;
     }
-    Ok(Purged { purged })
+    Ok(Purged {
+        purged,
+        other_partitions: (!others.is_empty()).then_some(others),
+    })
 }
 
 async fn purge(call: &Call, client_id: &str) -> Answer<Purged> {
@@ -91,7 +119,10 @@ async fn purge(call: &Call, client_id: &str) -> Answer<Purged> {
         Some(messages as u64)
     });
     match timeout(TIMEOUT, purging).await {
-        Ok(Ok(Some(purged))) => Ok(Purged { purged }),
+        Ok(Ok(Some(purged))) => Ok(Purged {
+            purged,
+            other_partitions: None,
+        }),
         Ok(_) => Err(reply::conflict(
             "the session is moving to another node: try again",
         )),

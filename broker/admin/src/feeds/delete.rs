@@ -88,5 +88,8 @@ async fn purge(call: &Call) -> Answer<Purged> {
         messages = purged,
         "queue purged by an operator"
     );
-    Ok(Purged { purged })
+    Ok(Purged {
+        purged,
+        other_partitions: None,
+    })
 }

@@ -149,7 +149,7 @@ fn disconnect(options: &ApiOptions, client_id: &str, session: bool) -> Result<()
 /// The broker cannot be reached or returned an error.
 pub fn purge(options: &ApiOptions, path: &str) -> Result<()> {
     let answer = ApiClient::new(options)?.post(path)?;
-    show(options, &answer, |Purged { purged }| {
+    show(options, &answer, |Purged { purged, .. }| {
         format!("{purged} queued messages deleted.\n")
     })
 }

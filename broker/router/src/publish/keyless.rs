@@ -34,11 +34,8 @@ pub(super) fn prefer_local_partition(
         return;
     };
     // A partition with `drop_oldest` never counts as full, and would drop messages while the others are empty.
-    if router
-        .queues
-        .capacity
-        .drops_oldest_at_own_limit(&first.subscriber.session)
-    {
+    let capacity = &router.queues.capacity;
+    if capacity.drops_oldest_at_own_limit(&first.subscriber.session) {
         return;
     }
     let queue = Partition::strip_from(&first.subscriber.session.client_id);
@@ -47,15 +44,12 @@ pub(super) fn prefer_local_partition(
     for target in keyless {
         let session = &target.subscriber.session;
         if Partition::strip_from(&session.client_id) != queue {
+            if capacity.drops_oldest_at_own_limit(session) {
+                return;
+            }
             continue;
         }
-        if session.is_congested()
-            && router
-                .queues
-                .capacity
-                .verdict(session, "", Qos::AtLeastOnce)
-                .is_some()
-        {
+        if session.is_congested() && capacity.verdict(session, "", Qos::AtLeastOnce).is_some() {
             full |= 1 << target.partition.index();
         } else {
             with_room |= 1 << target.partition.index();

@@ -229,3 +229,35 @@ fn new_readers_of_partitions_are_refused_at_the_memory_limit() {
     assert!(is_refused);
     assert!(!subscribe(&mut readers[0], "$stream/log/log/0", &[]).is_error());
 }
+
+#[test]
+fn a_publisher_that_alternates_topics_reaches_all_partitions_of_a_queue_without_a_key() {
+    let daemon = Daemon::with(&queue("partitions = 4"));
+    let mut publisher = daemon.client("publisher");
+    for _ in 0..200 {
+        publisher.publish("other", b"", Qos::AtLeastOnce);
+        publisher.publish("jobs/1", b"", Qos::AtLeastOnce);
+    }
+    Wait::seconds(10).matching(
+        || get(&daemon, "queues/jobs"),
+        |state| (0..4).all(|index| state["partitions"][index]["messages"].as_u64() > Some(30)),
+    );
+}
+
+#[test]
+fn an_operator_reads_large_messages_of_more_partitions_than_fit_into_the_memory_of_readers() {
+    let daemon = Daemon::with(&format!(
+        "limits.memory = \"192 MiB\"\n{}",
+        stream("partitions = 32")
+    ));
+    for text in ["a", "b"] {
+        publish_round(&daemon, "log", &text.repeat(1_000_000));
+    }
+    let messages = all_pages(&daemon, "streams/log/messages", "messages");
+    let position = |message: &Value| (message["partition"].as_u64(), message["offset"].as_u64());
+    assert_eq!(messages.len(), 2 * TOPICS);
+    assert_eq!(
+        BTreeSet::from_iter(messages.iter().map(position)).len(),
+        2 * TOPICS
+    );
+}

@@ -164,12 +164,14 @@ fn queues_spread_and_a_queue_without_a_key_keeps_messages_on_their_node() {
         .as_array()
         .expect("a list")
     {
+        // A skipped serial number can cost a partition one turn.
         let expected = if partition["node"] == "n1" {
-            KEYS / 2
+            KEYS / 2 - 1..=KEYS / 2 + 1
         } else {
-            0
+            0..=0
         };
-        assert_eq!(partition["messages"], expected, "{partition}");
+        let messages = partition["messages"].as_u64().expect("a number");
+        assert!(expected.contains(&(messages as u32)), "{partition}");
     }
     let mut worker = client(&nodes[0], "worker", Some("$queue/jobs"));
     for _ in 0..KEYS {
@@ -291,4 +293,20 @@ fn a_queue_without_a_key_uses_all_partitions_before_it_drops_messages() {
         let packet_id = worker.receive().publish().packet_id;
         worker.puback(packet_id.expect("QoS 1"));
     }
+}
+
+#[test]
+fn the_purge_of_a_webhook_succeeds_only_if_it_reaches_all_partitions() {
+    let server = HttpServer::start(|_| ServerAction::Send(response("200 OK", "", "")));
+    let url = format!("http://{}/", server.address);
+    let nodes = declaring(&format!(
+        r#"webhooks = [{{ name = "app", url = "{url}", topics = ["t/#"], partitions = 3 }}]"#
+    ));
+    let partitions = || get(&nodes[1], "bridges")["bridges"][0]["partitions"].take();
+    WAIT.matching(partitions, |list| is_even(list, 3));
+    let purge = |query| nodes[1].http("POST", &format!("/api/v1/bridges/app/purge{query}"), "");
+    WAIT.matching(|| purge(""), |(status, _)| *status == 200);
+    let (status, answer) = purge("?node=n1");
+    assert_eq!(status, 503, "{answer}");
+    assert!(answer.contains("2 partitions were not purged"), "{answer}");
 }
