@@ -108,6 +108,7 @@ responses! {
     pub struct Purged {
         /// Number of deleted messages.
         pub purged: u64,
+    } optional {
         /// Partitions of a webhook or connector that are on other nodes. Only in the replies between nodes.
         pub other_partitions: Option<Vec<u16>>,
     }
