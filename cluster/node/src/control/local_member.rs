@@ -443,11 +443,6 @@ impl ConsensusHandler for LocalMember {
         let Some(applied) = self.state_machine.apply(index, proposal) else {
             return Ok(());
         };
-        if let Some(reply) = removal_reply {
-            let refusal = applied.refused.first().map(|(_, refusal)| *refusal);
-            // The caller may have stopped waiting, so errors are ignored.
-            let _ = reply.send(refusal.map_or(Ok(()), Err));
-        }
         if let Some(sequence) = applied.own_sequence
             && let Some(barrier) = self
                 .proposals
@@ -463,6 +458,12 @@ impl ConsensusHandler for LocalMember {
             }
         }
         self.perform(applied.changes);
+        self.proposals.send_results();
+        if let Some(reply) = removal_reply {
+            let refusal = applied.refused.first().map(|(_, refusal)| *refusal);
+            // The caller may have stopped waiting, so errors are ignored.
+            let _ = reply.send(refusal.map_or(Ok(()), Err));
+        }
         if self.proposals.is_up && !admitted.is_empty() {
             let now = UnixTime(self.effects.routing.clock.read().system_ms / 1_000);
             for command in commands_to_count_token_uses_of_release_0_1(

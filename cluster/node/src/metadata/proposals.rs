@@ -44,6 +44,8 @@ pub(crate) struct Proposals {
     /// `None` if they announce none.
     announced: Option<Barrier>,
     in_flight: Option<InFlightBatch>,
+    /// Results of the last applied batch that their callers have not got yet.
+    results: Vec<(Reply, Result<(), Refusal>)>,
     sequence: u64,
     /// Number of batches proposed since the process started.
     pub count: u64,
@@ -79,6 +81,7 @@ impl Proposals {
             replies: VecDeque::new(),
             announced: None,
             in_flight: None,
+            results: Vec::new(),
             sequence: 0,
             count: 0,
         }
@@ -276,7 +279,7 @@ impl Proposals {
         self.in_flight = None;
     }
 
-    /// Sends the results of this node's batch of commands to their callers, after the batch was applied. `refused`
+    /// Notes the results of this node's applied batch of commands for [`Proposals::send_results`]. `refused`
     /// lists the refused commands. Returns the sequence number of the batch's last subscription change, if any.
     pub fn complete_applied_batch(
         &mut self,
@@ -288,8 +291,7 @@ impl Proposals {
             let refusal = refused.iter().find(|(at, _)| *at == place);
             let outcome = refusal.map_or(Ok(()), |(_, refusal)| Err(*refusal));
             match (reply, outcome) {
-                // The caller may have stopped waiting, so errors are ignored.
-                (Some(reply), outcome) => drop(reply.send(outcome)),
+                (Some(reply), outcome) => self.results.push((reply, outcome)),
                 (None, Err(refusal)) => {
                     tracing::debug!(%refusal, "the cluster refused a command for the metadata log")
                 }
@@ -297,6 +299,14 @@ impl Proposals {
             }
         }
         in_flight.barrier
+    }
+
+    /// Sends the results of a completed batch. Call it after the batch's effects, which the callers' threads read at once.
+    pub fn send_results(&mut self) {
+        for (reply, result) in self.results.drain(..) {
+            // The caller may have stopped waiting, so errors are ignored.
+            let _ = reply.send(result);
+        }
     }
 
     /// Completes this node's pending batch of commands if a received snapshot already includes it. The results of the
@@ -307,6 +317,8 @@ impl Proposals {
         let unknown: Vec<_> = (0..commands)
             .map(|place| (place, Refusal::AlreadyApplied))
             .collect();
-        self.complete_applied_batch(sequence, &unknown)
+        let barrier = self.complete_applied_batch(sequence, &unknown);
+        self.send_results();
+        barrier
     }
 }

@@ -1,4 +1,6 @@
 use std::cell::RefCell;
+use std::pin::Pin;
+use std::task::{Context, Wake, Waker};
 
 use dunlin_log::{MemoryDisk, Options};
 use dunlin_meta::{ClientHash, ClusterIdentity, Epoch, NodeInfo, StoreId, TokenHash, Versions};
@@ -523,4 +525,31 @@ fn retained_messages_are_copied_twice_if_a_node_learns_late_of_this_one() {
     assert_eq!(copy(&[2], 0), (vec![], false));
     assert_eq!(copy(&[2], 1), (vec![id(2)], false));
     assert_eq!(copy(&[2, 3], 2), (vec![id(2), id(3)], true));
+}
+
+/// Otherwise, a node would take a session that it has just ended for its own, and serve it beside its next owner.
+#[test]
+fn the_directory_is_up_to_date_when_the_caller_of_a_proposal_wakes() {
+    struct Caller(Arc<SessionDirectory>, ClientHash);
+    impl Wake for Caller {
+        fn wake(self: Arc<Self>) {
+            assert!(self.0.session(self.1).is_some());
+        }
+    }
+    let mut member = bootstrap(Arc::new(NoStore));
+    let directory = member.effects.directory.clone();
+    let client = directory.client_hash("$stream.log").unwrap();
+    let store = directory.own_store().unwrap();
+    let (reply, mut result) = oneshot::channel();
+    let waker = Waker::from(Arc::new(Caller(directory, client)));
+    assert!(
+        Pin::new(&mut result)
+            .poll(&mut Context::from_waker(&waker))
+            .is_pending()
+    );
+    member.request(vec![Command::BeginSession { client, store }], reply);
+    member.prepare_next_proposal_batch();
+    let bytes = member.proposals.next_to_send(Instant::now()).unwrap();
+    write(&mut member, &Proposal::decode(&bytes).unwrap());
+    assert_eq!(result.try_recv(), Ok(Ok(())));
 }
