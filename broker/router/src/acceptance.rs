@@ -11,8 +11,8 @@ use crate::partitions::MAX_PARTITIONS;
 /// harm, because a message ID also contains the time.
 const SERIALS_PER_THREAD: u64 = 1 << 44;
 
-/// A serial number is left out after each multiple of this. The serial number chooses the partition of a queue without a key, so a publisher
-/// that takes turns between topics would otherwise reach only some partitions. It is a prime above the number of partitions.
+/// Prime after whose multiples one serial number is skipped. The serial number chooses the partition of a queue without a
+/// key. Without the gaps, a publisher that alternates between topics would reach only some partitions.
 const SKIPPED_SERIAL_DIVISOR: u64 = 67;
 
 const _: () = assert!(SKIPPED_SERIAL_DIVISOR > MAX_PARTITIONS as u64);

@@ -17,6 +17,7 @@ use crate::stream::MAX_PREFETCHED_BATCHES;
 pub(super) struct ReceivedBatches {
     inbox: Arc<Inbox>,
     answers: Sender<Answer>,
+    /// Task that fills the inbox. Dropping the set stops the task.
     _receiving: JoinSet<()>,
 }
 

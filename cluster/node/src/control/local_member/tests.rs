@@ -527,7 +527,7 @@ fn retained_messages_are_copied_twice_if_a_node_learns_late_of_this_one() {
     assert_eq!(copy(&[2, 3], 2), (vec![id(2), id(3)], true));
 }
 
-/// Otherwise, a node would take a session that it has just ended for its own, and serve it beside its next owner.
+/// An outdated directory can still list an ended session as local, so that two nodes serve the same queue or stream.
 #[test]
 fn the_directory_is_up_to_date_when_the_caller_of_a_proposal_wakes() {
     struct Caller(Arc<SessionDirectory>, ClientHash);
