@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 const BASE64: &str =
     "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/][AQgw]==|[A-Za-z0-9+/]{2}[AEIMQUYcgkosw048]=)?$";
 
+/// Maximum of [`Publish::reply_timeout_ms`].
+pub const MAX_REPLY_TIMEOUT_MS: u32 = 30_000;
+
 /// Message to publish.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -17,8 +20,8 @@ const BASE64: &str =
     "properties": { "payload": { "type": "string" }, "payload_base64": { "type": "string" } }
 }))]
 pub struct Publish {
-    /// Topic name that doesn't start with `$`.
-    #[schemars(pattern(r"^[^$+#\u0000][^+#\u0000]*$"))]
+    /// Topic name that doesn't start with `$`, or such a name after `$tenant/NAME/`.
+    #[schemars(pattern(r"^(\$tenant/[A-Za-z0-9_-]{1,64}/)?[^$+#\u0000][^+#\u0000]*$"))]
     pub topic: String,
     /// Payload as text.
     #[serde(default)]
@@ -34,6 +37,17 @@ pub struct Publish {
     /// Whether the message is retained; default false.
     #[serde(default)]
     pub retain: bool,
+    /// Time to wait for a reply, in milliseconds; by default, the request doesn't wait.
+    #[serde(default)]
+    #[schemars(range(min = 1, max = MAX_REPLY_TIMEOUT_MS))]
+    pub reply_timeout_ms: Option<u32>,
+    /// Response Topic, without the prefix of a tenant; default with `reply_timeout_ms`: `replies/` and a random ID.
+    #[serde(default)]
+    #[schemars(pattern(r"^[^$+#\u0000][^+#\u0000]*$"))]
+    pub response_topic: Option<String>,
+    /// Correlation Data as text; default with `reply_timeout_ms`: a random ID.
+    #[serde(default)]
+    pub correlation_data: Option<String>,
 }
 
 /// Event of `GET trace`, with its name and data.
@@ -98,6 +112,18 @@ responses! {
     } optional {
         /// Reason why the broker had no room for the message.
         pub reason: Option<String>,
+        /// Reply to a request with `reply_timeout_ms`; null after the timeout, or if no subscriber got the message.
+        pub reply: Option<Option<ReplyMessage>>,
+    }
+
+    /// Reply to a published message, with its complete payload.
+    pub struct ReplyMessage {
+        /// Topic of the reply.
+        pub topic: String,
+        #[serde(flatten)]
+        pub content: Payload,
+        /// Content Type of the reply.
+        pub content_type: Option<String>,
     }
 
     /// Page of retained messages.

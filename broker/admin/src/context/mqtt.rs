@@ -5,6 +5,7 @@
 //! like any other. The server assigns the client ID and the session ends with the connection, so these clients can't
 //! take over other sessions.
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -25,6 +26,7 @@ use dunlin_subsystems::process::workers::Workers;
 use dunlin_subsystems::wiring;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
+use tokio::net::UnixStream;
 
 use crate::http::guard::find_token;
 
@@ -40,6 +42,8 @@ pub struct MqttEndpoint {
     workers: Workers,
     connections: Arc<ListenerAdmissions>,
     context: Arc<ListenerContext>,
+    /// Settings of the internal connections that receive replies to `POST publish`.
+    reply_context: Arc<ListenerContext>,
 }
 
 impl MqttEndpoint {
@@ -59,6 +63,7 @@ impl MqttEndpoint {
             workers,
             connections,
             context: Arc::new(context),
+            reply_context: Arc::new(reply_context()),
         }
     }
 
@@ -134,6 +139,44 @@ impl MqttEndpoint {
         let worker = self.connections.connections() as usize;
         self.workers.assign_to(worker, connection);
         Ok(())
+    }
+
+    /// Opens an MQTT connection that may read all topics without a login. The caller limits their number.
+    ///
+    /// # Errors
+    /// The system has no sockets left.
+    pub(crate) fn open_for_reply(&self) -> io::Result<UnixStream> {
+        let (near, far) = UnixStream::pair()?;
+        let connection = NewConnection {
+            listener: self.reply_context.clone(),
+            accepted: AcceptedConnection::try_from(far.into_std()?)?,
+            admission: self.connections.admit_unchecked(),
+            pre_authenticated: None,
+        };
+        let worker = self.connections.connections() as usize;
+        self.workers.assign_to(worker, connection);
+        Ok(near)
+    }
+}
+
+fn reply_context() -> ListenerContext {
+    let options = ServerOptions {
+        // The API checks the response topic against the configured limits.
+        maximum_topic_levels: usize::MAX,
+        ..ServerOptions::default()
+    };
+    let limits = ConnectionLimits {
+        log_connections: false,
+        client_id_prefix: CLIENT_ID_PREFIX.into(),
+        ..ConnectionLimits::default()
+    };
+    ListenerContext {
+        name: NAME.into(),
+        key: NAME.into(),
+        transport: Transport::plain(),
+        options: ArcSwap::from_pointee(options),
+        access: ArcSwap::from_pointee(AccessPolicy::new(AllowAnonymous::Yes)),
+        limits: ArcSwap::from_pointee(limits),
     }
 }
 

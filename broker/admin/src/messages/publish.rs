@@ -1,20 +1,24 @@
 //! `publish`: publishes a message for an operator.
 
+use std::time::Duration;
+
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use dunlin_api::messages::{Publish, Published};
-use dunlin_codec::{Qos, ReasonCode};
+use dunlin_api::messages::{MAX_REPLY_TIMEOUT_MS, Publish, Published};
+use dunlin_codec::{PropertiesBuf, Property, Qos, ReasonCode};
 use dunlin_metrics::Counter;
 use dunlin_router::Publication;
 use dunlin_subsystems::message_limits::{MessageLimits, refusal_on_full_disk};
 
 use super::publisher::publish_as_operator;
+use super::request_reply;
 use crate::call::Call;
 use crate::http::reply::{self, Answer};
 use crate::route::Route;
 
 pub fn routes() -> Vec<Route> {
-    vec![Route::post_json("publish", "Publish a message", publish).logs_topic()]
+    let about = "Publish a message, and optionally wait for the reply";
+    vec![Route::post_json("publish", about, publish).logs_topic()]
 }
 
 fn payload(request: &Publish) -> Result<Vec<u8>, String> {
@@ -28,7 +32,33 @@ fn payload(request: &Publish) -> Result<Vec<u8>, String> {
     }
 }
 
-async fn publish(call: &Call, request: Publish) -> Answer<Published> {
+fn properties(request: &Publish, limits: &MessageLimits) -> Result<PropertiesBuf, String> {
+    let mut properties = PropertiesBuf::new();
+    if let Some(topic) = &request.response_topic {
+        if topic.starts_with('$') {
+            return Err("response_topic: must not start with $, not even for a tenant".into());
+        }
+        // The error starts with `topic:`.
+        let checked = limits.check(topic, &[], Qos::AtMostOnce);
+        checked.map_err(|error| format!("response_{error}"))?;
+        let added = properties.push(Property::ResponseTopic(topic));
+        added.map_err(|error| format!("response_topic: {error}"))?;
+    }
+    if let Some(data) = &request.correlation_data {
+        let added = properties.push(Property::CorrelationData(data.as_bytes()));
+        added.map_err(|_| "correlation_data: must have at most 65,535 bytes")?;
+    }
+    Ok(properties)
+}
+
+async fn publish(call: &Call, mut request: Publish) -> Answer<Published> {
+    if let Some(milliseconds) = request.reply_timeout_ms {
+        if !(1..=MAX_REPLY_TIMEOUT_MS).contains(&milliseconds) {
+            let what = format!("reply_timeout_ms: must be from 1 to {MAX_REPLY_TIMEOUT_MS}");
+            return Err(reply::bad_request(&what));
+        }
+        request_reply::add_defaults(&mut request)?;
+    }
     let payload = payload(&request).map_err(|what| reply::bad_request(&what))?;
     let Some(qos) = Qos::from_u8(request.qos) else {
         return Err(reply::bad_request("qos: must be 0, 1 or 2"));
@@ -36,26 +66,36 @@ async fn publish(call: &Call, request: Publish) -> Answer<Published> {
     let limits = MessageLimits::new(&call.admin.config.running().current.config);
     let topic = limits.check(&request.topic, &payload, qos);
     let topic = topic.map_err(|error| reply::bad_request(&error.to_string()))?;
+    let properties = properties(&request, &limits).map_err(|what| reply::bad_request(&what))?;
+    let message = Publication {
+        forwarded: properties.as_properties().as_bytes(),
+        ..Publication::from_server(topic, qos, request.retain, &payload)
+    };
+    let Some(milliseconds) = request.reply_timeout_ms else {
+        return send(call, message).await;
+    };
+    let timeout = Duration::from_millis(milliseconds.into());
+    request_reply::publish_and_wait(call, &request, timeout, send(call, message)).await
+}
+
+/// Publishes a valid message, if the broker has room for it.
+async fn send(call: &Call, message: Publication<'_>) -> Answer<Published> {
     let is_storage_low = call.admin.router.is_storage_low();
-    if let Some(cause) = refusal_on_full_disk(is_storage_low, qos, request.retain) {
+    if let Some(cause) = refusal_on_full_disk(is_storage_low, message.qos, message.retain) {
         return Ok(quota_exceeded(call, Counter::PublishesStorageFull, cause));
     }
-    if request.retain {
-        let publication = Publication::from_server(topic, qos, true, &payload);
-        if let Err(limit) = call.admin.router.check_retained(&publication.parts()) {
-            return Ok(quota_exceeded(
-                call,
-                Counter::RetainedRefused,
-                limit.as_str(),
-            ));
-        }
+    if message.retain
+        && let Err(limit) = call.admin.router.check_retained(&message.parts())
+    {
+        let cause = limit.as_str();
+        return Ok(quota_exceeded(call, Counter::RetainedRefused, cause));
     }
-    let published = publish_as_operator(&call.admin, topic, qos, request.retain, &payload).await?;
+    let published = publish_as_operator(&call.admin, message).await?;
     Ok(Published {
         matched: published.matched,
         dropped: published.full,
         reason_code: published.reason() as u8,
-        reason: None,
+        ..Published::default()
     })
 }
 

@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use dunlin_codec::Qos;
 use dunlin_connection::{SampleBatch, TopicSample};
 use dunlin_router::{Publication, Published};
-use dunlin_topic::TopicName;
 use hyper::StatusCode;
 use tokio::time::timeout;
 
@@ -21,15 +19,12 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// An error response, if the disk is too slow or fails.
 pub async fn publish_as_operator(
     admin: &Admin,
-    topic: TopicName<'_>,
-    qos: Qos,
-    retain: bool,
-    payload: &[u8],
+    message: Publication<'_>,
 ) -> Result<Published, Reply> {
     let unavailable = |what| Err(reply::error(StatusCode::SERVICE_UNAVAILABLE, what));
     let published = {
         let mut dispatch = admin.dispatch.borrow_mut();
-        let published = dispatch.publish(Publication::from_server(topic, qos, retain, payload));
+        let published = dispatch.publish(message);
         dispatch.flush();
         published
     };
@@ -39,12 +34,12 @@ pub async fn publish_as_operator(
     let published = published.wait_until_queued_for_all().await;
     let mut batch = SampleBatch::default();
     batch.push(TopicSample {
-        topic: topic.as_str(),
+        topic: message.topic.as_str(),
         client_id: "",
-        payload,
-        payload_bytes: payload.len(),
-        qos,
-        retain,
+        payload: message.payload,
+        payload_bytes: message.payload.len(),
+        qos: message.qos,
+        retain: message.retain,
         at: admin.router.now().wall,
         weight: 1,
     });

@@ -2,6 +2,7 @@
 
 use dunlin_api::messages::{RetainedMessage, RetainedMessages, RetainedSummary};
 use dunlin_codec::Qos;
+use dunlin_router::Publication;
 use dunlin_session::Message;
 use dunlin_time::ClockReading;
 use dunlin_topic::{Cursor, TopicFilter, TopicName};
@@ -104,6 +105,7 @@ async fn delete(call: &Call) -> Answer<NoContent> {
     let Ok(topic) = TopicName::new_bounded(message.topic(), usize::MAX) else {
         return Err(reply::bad_request("topic: must be a topic name"));
     };
-    publish_as_operator(&call.admin, topic, Qos::AtLeastOnce, true, &[]).await?;
+    let empty = Publication::from_server(topic, Qos::AtLeastOnce, true, &[]);
+    publish_as_operator(&call.admin, empty).await?;
     Ok(NoContent)
 }
