@@ -15,6 +15,13 @@ use crate::verdicts;
 
 /// Maximum number of characters of a topic in the description of a blocking message.
 const MAX_TOPIC_CHARS: usize = 200;
+/// Parts of the errors with which PostgreSQL, Kafka and InfluxDB refuse a login. A connector that logs in during a
+/// delivery reports only a text, so nothing else distinguishes these errors from those that a message causes.
+const LOGIN_ERRORS: [&str; 3] = [
+    "authentication failed for user",
+    "SASL_AUTHENTICATION_FAILED",
+    "status 401:",
+];
 
 /// Bridge or webhook that runs on this node.
 #[derive(Debug, Default)]
@@ -88,6 +95,10 @@ fn describe_message(message: &BlockingMessage) -> String {
     )
 }
 
+fn is_login_error(error: &str) -> bool {
+    LOGIN_ERRORS.iter().any(|part| error.contains(part))
+}
+
 impl BridgeState {
     fn read(admin: &Admin, stats: BridgeStats) -> Self {
         let (router, client_id) = (&admin.router, local_client_id(&stats.session_name()));
@@ -116,6 +127,7 @@ impl BridgeState {
         let blocking = state.stats.status.blocking.as_ref();
         let blocked_for = blocking.and_then(|it| it.timestamp).map(seconds_since);
         state.forecast.age = state.forecast.age.max(blocked_for);
+        state.hide_blocking_message_after_login_error();
         state.bytes = bytes;
         state.queued = if session.is_connected() {
             messages + state.stats.status.taken as usize
@@ -124,6 +136,14 @@ impl BridgeState {
         };
         state.taken = state.queued.saturating_sub(messages);
         state
+    }
+
+    /// Keeps operators from being advised to skip a message while the remote system refuses the login.
+    fn hide_blocking_message_after_login_error(&mut self) {
+        let status = &mut self.stats.status;
+        if !status.connected && status.last_error.as_deref().is_some_and(is_login_error) {
+            status.blocking = None;
+        }
     }
 
     /// Returns whether the queue reaches its limit in bytes before its limit in messages, if messages keep their size.
@@ -253,6 +273,27 @@ impl BridgeState {
             format!("Messages are queued: {queue}.")
         } else {
             format!("QoS 1 and 2 are queued: {queue}. QoS 0 is kept in memory while there is room.")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_message_is_blamed_for_a_wrong_password() {
+        for (error, names_message) in [
+            ("password authentication failed for user \"app\"", false),
+            ("status 401: unauthorized", false),
+            ("status 500: internal error", true),
+        ] {
+            let mut state = BridgeState::default();
+            state.stats.status.last_error = Some(error.into());
+            state.stats.status.blocking = Some(BlockingMessage::default());
+            state.hide_blocking_message_after_login_error();
+            let text = state.error_text().expect("an error");
+            assert_eq!(text.contains("failed message"), names_message, "{text}");
         }
     }
 }

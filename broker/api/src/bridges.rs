@@ -48,9 +48,9 @@ responses! {
         pub queued_messages: Option<u64>,
         /// Maximum number of messages in the queue.
         pub queue_limit: Option<u64>,
-        /// Size of the messages in the queue.
+        /// Size of the messages in `queued_messages`.
         pub queued_bytes: Option<u64>,
-        /// Maximum for `queued_bytes`; null if there is none besides `limits.disk`.
+        /// Maximum size of the queue, without the messages in flight; null if there is none besides `limits.disk`.
         pub queue_limit_bytes: Option<Option<u64>>,
         /// Limit that the queue reaches first: `messages` or `bytes`.
         pub queue_limited_by: Option<String>,

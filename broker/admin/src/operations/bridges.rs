@@ -127,7 +127,7 @@ fn describe(node: &str, state: BridgeState, clock: ClockReading) -> Bridge {
         state: Some(state.condition().into()),
         queued_messages: Some(state.queued as u64),
         queue_limit: Some(state.queue_limit as u64),
-        queued_bytes: Some(state.bytes as u64),
+        queued_bytes: Some(state.bytes as u64 + status.taken_bytes),
         queue_limit_bytes: Some(finite_limit(state.bytes_limit)),
         queue_limited_by: Some(if by_bytes { "bytes" } else { "messages" }.into()),
         queue_full: Some(state.is_queue_full),

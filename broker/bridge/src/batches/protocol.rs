@@ -54,8 +54,8 @@ pub enum Outcome {
         /// Delay requested by the remote system. Otherwise, delays increase with each failure.
         after: Option<Duration>,
     },
-    /// No connection could be opened, so no message can be the cause. The batch is sent again later. Contains the reason
-    /// for the log.
+    /// The connection or the login has failed, so no message can be the cause. The batch is sent again later. Contains
+    /// the reason for the log.
     Unreachable(String),
     /// The remote system rejects the batch permanently.
     Rejected {

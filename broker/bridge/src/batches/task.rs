@@ -211,12 +211,12 @@ impl<P: BatchProtocol> Task for BatchTask<P> {
         Ok(())
     }
 
-    fn unacknowledged_count(&mut self) -> usize {
+    fn unacknowledged_count_and_bytes(&mut self) -> (usize, usize) {
         self.shared
             .source
             .intake
             .acknowledgements()
-            .unacknowledged()
+            .count_and_bytes()
     }
 
     fn message_blocking_delivery(&self, _: Monotonic) -> Option<BlockingMessage> {

@@ -181,8 +181,8 @@ impl Task for ConnectorTask {
         Ok(())
     }
 
-    fn unacknowledged_count(&mut self) -> usize {
-        self.source.intake.acknowledgements().unacknowledged()
+    fn unacknowledged_count_and_bytes(&mut self) -> (usize, usize) {
+        self.source.intake.acknowledgements().count_and_bytes()
     }
 
     fn message_blocking_delivery(&self, _: Monotonic) -> Option<BlockingMessage> {

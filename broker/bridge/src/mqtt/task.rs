@@ -292,8 +292,8 @@ impl Task for BridgeTask {
         Ok(())
     }
 
-    fn unacknowledged_count(&mut self) -> usize {
-        self.egress.acknowledgements().unacknowledged()
+    fn unacknowledged_count_and_bytes(&mut self) -> (usize, usize) {
+        self.egress.acknowledgements().count_and_bytes()
     }
 
     fn message_blocking_delivery(&self, now: Monotonic) -> Option<BlockingMessage> {

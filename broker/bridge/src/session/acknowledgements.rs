@@ -19,6 +19,8 @@ use crate::system::mapper::MessageOrigin;
 pub(crate) struct Acknowledgements {
     /// The messages by packet ID.
     unacknowledged: HashMap<PacketId, Unacknowledged, RandomState>,
+    /// Size of the topics and payloads in `unacknowledged`.
+    bytes: usize,
     /// Delivered or dropped messages, which can now be acknowledged.
     finished: Vec<MessageOrigin>,
     hasher: RandomState,
@@ -33,6 +35,8 @@ struct Unacknowledged {
     /// message itself and the extra messages that a mapper plugin has produced from it.
     unfinished: u64,
     fingerprint: u64,
+    /// Size of the topic and the payload.
+    bytes: usize,
     qos: Qos,
     /// Handle for sending the acknowledgement later. `None` if the connection that delivered the message was lost.
     deferred_ack: Option<DeferredAck>,
@@ -73,11 +77,15 @@ impl Acknowledgements {
             added: 0..0,
             unfinished: 1,
             fingerprint,
+            bytes: topic.len() + publish.payload.len(),
             qos: publish.qos,
             deferred_ack,
             finished_while_disconnected: false,
         };
-        self.unacknowledged.insert(id, unacknowledged);
+        self.bytes += unacknowledged.bytes;
+        if let Some(replaced) = self.unacknowledged.insert(id, unacknowledged) {
+            self.bytes -= replaced.bytes;
+        }
         true
     }
 
@@ -126,6 +134,7 @@ impl Acknowledgements {
                     source
                         .client
                         .acknowledge_deferred(deferred_ack, ReasonCode::Success, output);
+                    self.bytes -= unacknowledged.bytes;
                     self.unacknowledged.remove(&id);
                 }
                 _ => unacknowledged.finished_while_disconnected = true,
@@ -160,7 +169,8 @@ impl Acknowledgements {
     }
 
     fn forget_message(&mut self, origin: MessageOrigin) -> Option<Unacknowledged> {
-        self.find(origin)?;
+        let bytes = self.find(origin)?.bytes;
+        self.bytes -= bytes;
         self.unacknowledged.remove(&origin.packet_id?)
     }
 
@@ -181,12 +191,19 @@ impl Acknowledgements {
     pub fn source_connected(&mut self, resumed: bool) {
         if !resumed {
             self.unacknowledged.clear();
+            self.bytes = 0;
         }
     }
 
     /// Returns the number of messages that are not acknowledged yet.
     pub fn unacknowledged(&self) -> usize {
         self.unacknowledged.len()
+    }
+
+    /// Returns the number of unacknowledged messages, and the size of their topics and payloads.
+    pub fn count_and_bytes(&self) -> (usize, usize) {
+        debug_assert!(self.bytes == 0 || !self.unacknowledged.is_empty());
+        (self.unacknowledged.len(), self.bytes)
     }
 }
 

@@ -75,8 +75,8 @@ pub(crate) trait Task {
     /// The remote system gives up.
     fn on_event(&mut self, now: Now, event: Self::Event) -> Result<(), GaveUp>;
 
-    /// Returns the number of unacknowledged QoS 1 and 2 messages from the local broker.
-    fn unacknowledged_count(&mut self) -> usize;
+    /// Returns the number and size of the unacknowledged QoS 1 and 2 messages from the local broker.
+    fn unacknowledged_count_and_bytes(&mut self) -> (usize, usize);
 
     /// Returns the message whose delivery has failed and is retried.
     fn message_blocking_delivery(&self, now: Monotonic) -> Option<BlockingMessage>;
@@ -112,7 +112,7 @@ pub(crate) async fn run(
     // After a timeout or another failure, unconfirmed QoS 1 and 2 messages remain in the session on their source.
     let _ = timeout(DRAIN_TIMEOUT, drained).await;
     task.disconnect().await;
-    status.set_unacknowledged_from_local_broker(0);
+    status.set_unacknowledged_from_local_broker(0, 0);
     status.reply_to_skip_requests(&SkipOutcome::Unreachable("it has stopped".into()));
     ended
 }
@@ -130,7 +130,8 @@ async fn run_until(
         let now = clock.now();
         let mut wait = task.run_due_work_and_get_max_wait(now);
         status.record_last_delivery_time(now.wall);
-        status.set_unacknowledged_from_local_broker(task.unacknowledged_count());
+        let (messages, bytes) = task.unacknowledged_count_and_bytes();
+        status.set_unacknowledged_from_local_broker(messages, bytes);
         if search_at <= now.monotonic {
             status.set_message_blocking_delivery(task.message_blocking_delivery(now.monotonic));
             search_at = now.monotonic + STUCK_MESSAGE_LOOKUP_INTERVAL;
@@ -185,8 +186,8 @@ mod tests {
             Err(GaveUp("no answer".into()))
         }
 
-        fn unacknowledged_count(&mut self) -> usize {
-            0
+        fn unacknowledged_count_and_bytes(&mut self) -> (usize, usize) {
+            (0, 0)
         }
 
         fn message_blocking_delivery(&self, _: Monotonic) -> Option<BlockingMessage> {

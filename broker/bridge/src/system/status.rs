@@ -18,6 +18,7 @@ pub struct SystemStatus {
     links: Mutex<ConnectionStatus>,
     in_flight: AtomicU64,
     taken: AtomicU64,
+    taken_bytes: AtomicU64,
     pub(super) skip_requests: SkipRequests,
     outgoing: Arc<TrafficCounters>,
     incoming: Arc<TrafficCounters>,
@@ -54,6 +55,8 @@ pub struct StatusSnapshot {
     pub blocking: Option<BlockingMessage>,
     /// Number of QoS 1 and 2 messages that have left the queue of the local broker, but are not delivered yet.
     pub taken: u64,
+    /// Size of the topics and payloads of the messages in `taken`.
+    pub taken_bytes: u64,
     /// Names of the MQTT features that a bridge has turned off temporarily, because the remote broker has rejected
     /// them.
     pub fallbacks: Vec<&'static str>,
@@ -127,6 +130,7 @@ impl SystemStatus {
             last_skipped: links.last_skipped.clone(),
             blocking: links.blocking.clone(),
             taken: self.taken.load(Ordering::Relaxed),
+            taken_bytes: self.taken_bytes.load(Ordering::Relaxed),
             fallbacks: links.fallbacks.clone(),
             in_flight: self.in_flight.load(Ordering::Relaxed),
             outgoing: self.outgoing.snapshot(),
@@ -150,7 +154,8 @@ impl SystemStatus {
         self.links.lock().blocking = message;
     }
 
-    pub(super) fn set_unacknowledged_from_local_broker(&self, messages: usize) {
+    pub(super) fn set_unacknowledged_from_local_broker(&self, messages: usize, bytes: usize) {
+        self.taken_bytes.store(bytes as u64, Ordering::Relaxed);
         self.taken.store(messages as u64, Ordering::Relaxed);
     }
 

@@ -22,6 +22,9 @@ pub(crate) fn interpret(
     let mut error = format!("the server answered {status}");
     let divisible = match status {
         200..=299 => return Outcome::Delivered,
+        401 | 407 if !url_or_headers_depend_on_message && retry_after.is_none() => {
+            return Outcome::Unreachable(error);
+        }
         400 | 413 | 422 => true,
         // These statuses concern the URL or the headers, so they reject messages permanently if templates build those
         // from the message. The batch isn't divisible (`false`): all messages of one request have the same URL and
@@ -90,6 +93,9 @@ mod tests {
                     Outcome::Rejected { divisible, .. } => {
                         assert_eq!(divisible, matches!(status, 400 | 413 | 422));
                         rejected.push(status);
+                    }
+                    other if matches!(status, 401 | 407) && !url_or_headers_depend_on_message => {
+                        assert!(matches!(other, Outcome::Unreachable(_)));
                     }
                     other => assert!(status / 100 != 2 && matches!(other, Outcome::Retry { .. })),
                 }

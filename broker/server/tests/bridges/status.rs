@@ -50,7 +50,7 @@ fn a_failed_bridge_reports_its_queue() {
     (0..3).for_each(|_| pump.publish("home/a", b"x", Qos::AtLeastOnce));
     // A message isn't counted on its way from the queue to the bridge, so the number is only stable once all have arrived.
     let status = expect_status(&near, |it| {
-        it["queued_messages"] == 3 && it["queued_bytes"] == 0
+        it["queued_messages"] == 3 && it["queued_bytes"] == 3 * ("home/a".len() + 1)
     });
     assert_eq!(status["queue_limit"], 50);
     let error = status["last_error"].as_str().expect("an error");
