@@ -15,6 +15,7 @@ use super::builtin;
 use super::error::PluginError;
 use super::loaded::hex;
 use super::settings::{connector_settings, plugin_settings};
+use crate::logging::log_warnings_to_stderr;
 
 /// Takes the place of the broker while a plugin is tested, and ignores the plugin's requests.
 struct NullBroker;
@@ -106,6 +107,8 @@ pub fn test(
     config: Option<&Path>,
     settings: Option<&Path>,
 ) -> Result<(), PluginError> {
+    // A plugin that panics logs the message and the line. Its trap has neither.
+    log_warnings_to_stderr();
     let at = |error| PluginError::File(cases.into(), Box::new(error));
     let text = fs::read_to_string(cases);
     let text = text.map_err(|error| at(PluginError::Read(error.into())))?;
