@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use dunlin_auth::{AccessPolicy, AllowAnonymous, ManagedAccess};
 use dunlin_bridge::SkipOutcome;
-use dunlin_config::{Config, LoadedConfig, remote_systems};
+use dunlin_config::{Config, LoadedConfig, WhenFull, remote_systems};
 use dunlin_router::{Partition, Router};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::sleep;
@@ -138,6 +138,11 @@ impl Bridges {
                 }
             }
         }
+        let any_refuses = config
+            .remote_systems
+            .iter()
+            .any(|(_, system)| system.when_full() == Some(WhenFull::Refuse));
+        self.router.complete_limits_of_remote_systems(any_refuses);
         self.stopping.retain(|(_, thread)| !thread.is_finished());
         for (name, thread) in before.into_iter().map(RunningSystem::stop) {
             self.end_session_of_removed_system(config, name, Some(thread));

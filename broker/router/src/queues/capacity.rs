@@ -98,10 +98,7 @@ impl Capacity {
     pub fn limits_of(&self, session: &Session) -> QueueLimits {
         let limits = match session.owner() {
             QueueOwner::Client => self.limits,
-            QueueOwner::Bridge => self
-                .own_limits
-                .get(&session.client_id)
-                .unwrap_or(self.limits),
+            QueueOwner::Bridge => self.own_limits.get_or(&session.client_id, self.limits),
             QueueOwner::Node => self.node_limits.get(),
             QueueOwner::DeclaredQueue | QueueOwner::Stream => self
                 .own_limits

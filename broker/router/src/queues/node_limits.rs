@@ -5,13 +5,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::limits::{LimitsWaivedWithDiskBacklog, QueueLimits, WhenFull};
 use crate::settings::Settings;
 
-/// Limits of the queues that hold messages for other nodes. Two flags can override the configured `when_full`, so that
+/// Limits of the queues that hold messages for other nodes. Flags can override the configured `when_full`, so that
 /// these queues refuse new messages instead of dropping any.
 pub(crate) struct NodeLimits {
     configured: QueueLimits,
     /// Whether any declared queue refuses messages when it is full. The queues for other nodes may hold messages for
     /// such a queue, so they must not drop messages either.
     has_refusing_queues: AtomicBool,
+    /// Whether any bridge, webhook or connector refuses messages when it is full.
+    has_refusing_systems: AtomicBool,
     /// Whether disk space is reserved for the quotas of tenants, which then lose no messages within their quotas. The
     /// queues for other nodes may hold messages of these tenants, so they must not drop messages.
     has_promised_quotas: AtomicBool,
@@ -31,6 +33,7 @@ impl NodeLimits {
                 ..settings.queue
             },
             has_refusing_queues: AtomicBool::new(false),
+            has_refusing_systems: AtomicBool::new(false),
             has_promised_quotas: AtomicBool::new(false),
         }
     }
@@ -39,6 +42,7 @@ impl NodeLimits {
     #[inline(always)]
     pub fn get(&self) -> QueueLimits {
         let must_refuse = self.has_refusing_queues.load(Ordering::Relaxed)
+            || self.has_refusing_systems.load(Ordering::Relaxed)
             || self.has_promised_quotas.load(Ordering::Relaxed);
         if must_refuse {
             QueueLimits {
@@ -52,6 +56,10 @@ impl NodeLimits {
 
     pub fn set_any_queue_refuses_messages_when_full(&self, has_any: bool) {
         self.has_refusing_queues.store(has_any, Ordering::Relaxed);
+    }
+
+    pub fn set_any_system_refuses_messages_when_full(&self, has_any: bool) {
+        self.has_refusing_systems.store(has_any, Ordering::Relaxed);
     }
 
     pub fn set_disk_is_reserved_for_tenant_quotas(&self, has_any: bool) {

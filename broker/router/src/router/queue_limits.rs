@@ -35,13 +35,36 @@ impl Router {
     /// Returns the queue limits of the bridge, webhook, connector, declared queue or stream with this client ID, even
     /// if it has no session yet. Without limits of its own, returns those of clients.
     pub fn own_limits(&self, client_id: &str) -> QueueLimits {
-        let own = self.queues.capacity.own_limits.get(client_id);
+        let own = self
+            .queues
+            .capacity
+            .own_limits
+            .get_or(client_id, self.settings.queue);
         let is_stored = self
             .session(client_id)
             .is_none_or(|session| session.is_stored());
-        self.queues
-            .capacity
-            .effective_queue_limits(own.unwrap_or(self.settings.queue), is_stored)
+        self.queues.capacity.effective_queue_limits(own, is_stored)
+    }
+
+    /// Keeps the restored queues of remote systems from dropping messages until
+    /// [`complete_limits_of_remote_systems`](Self::complete_limits_of_remote_systems). Other nodes can forward messages before
+    /// a starting node knows the limits.
+    pub fn await_limits_of_remote_systems(&self) {
+        let capacity = &self.queues.capacity;
+        capacity
+            .node_limits
+            .set_any_system_refuses_messages_when_full(true);
+        capacity.own_limits.set_incomplete(true);
+    }
+
+    /// Declares that all remote systems have their limits. If any of them refuses messages when it is full, so do the queues
+    /// for other nodes.
+    pub fn complete_limits_of_remote_systems(&self, any_refuses: bool) {
+        let capacity = &self.queues.capacity;
+        capacity
+            .node_limits
+            .set_any_system_refuses_messages_when_full(any_refuses);
+        capacity.own_limits.set_incomplete(false);
     }
 
     /// Sets whether any declared queue refuses messages when it is full. If so, the queues in which this node holds

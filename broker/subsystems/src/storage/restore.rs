@@ -95,6 +95,7 @@ fn read(
         metrics,
     );
     wiring::configure_tenants(&router, config);
+    router.await_limits_of_remote_systems();
     storage.restore(&router, &counters);
     Ok(Restored {
         storage,

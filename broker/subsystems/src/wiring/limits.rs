@@ -29,7 +29,10 @@ pub fn router_settings(config: &Config) -> Settings {
         queue: client_queue_limits(config),
         back_pressure_timeout: limits.backpressure_timeout,
         node_queue_bytes: quarter,
-        node_when_full: full_queue_policy_for_forwarding(config),
+        node_when_full: match limits.when_full.into() {
+            WhenFull::Refuse => WhenFull::Refuse,
+            WhenFull::DropNew | WhenFull::DropOldest => WhenFull::DropNew,
+        },
         feed_bytes: (quarter / 4).clamp(2 << 20, 1 << 30),
         message_expiry: MessageExpiry {
             default: limits.default_message_expiry,
@@ -109,15 +112,6 @@ pub fn system_queue_limits(config: &Config, system: &dyn SystemConfig) -> QueueL
         },
         ..clients
     }
-}
-
-/// Returns what the queue for another node does when it is full. The queue must refuse messages if the queue of any client
-/// or remote system is configured to refuse them.
-fn full_queue_policy_for_forwarding(config: &Config) -> WhenFull {
-    let systems = config.remote_systems.iter();
-    let own = systems.filter_map(|(_, system)| system.when_full());
-    let mut all = own.chain([config.limits.when_full]).map(WhenFull::from);
-    all.find(|it| *it == WhenFull::Refuse).unwrap_or_default()
 }
 
 fn worker_count(workers: WorkerCount) -> u16 {
