@@ -6,13 +6,16 @@ mod config;
 mod live_stats;
 mod mqtt;
 pub mod records;
+mod reloaded;
+mod settings;
 mod tls;
 pub(crate) mod tokens;
 pub mod trends;
 
 pub use broker::Admin;
-pub use config::{ActiveConfig, ReloadError, ReloadRequest, Reloaded};
+pub use config::{ActiveConfig, ReloadError, ReloadRequest};
 pub use live_stats::{Counts, Flood, LiveStats};
 pub use mqtt::MqttEndpoint;
+pub use reloaded::Reloaded;
 pub use tls::AdminTls;
 pub use tokens::AdminTokens;

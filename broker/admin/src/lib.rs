@@ -8,7 +8,7 @@
 //!                                        access  └─▶ api      /api/v1/...
 //!                                        checks
 //!  api          table of routes, OpenAPI, requests to all nodes
-//!  access  clients  topics  messages  feeds  explain  overview  cluster  operations  metrics     handlers by topic, each with its `routes`
+//!  access  clients  topics  messages  feeds  explain  rules  overview  cluster  operations  settings  metrics     handlers by topic
 //!  route  call  types of routes and of the requests that match them
 //!  bridge_state state and queue of each bridge and webhook
 //!  feed_state   state of the declared queues and streams on this node
@@ -50,7 +50,9 @@ mod page;
 mod peers;
 mod queue_state;
 mod route;
+mod rules;
 mod server;
+mod settings;
 mod tenant_state;
 mod topics;
 mod verdicts;
@@ -62,5 +64,6 @@ pub use context::{
     ReloadRequest, Reloaded,
 };
 pub use peers::identity::is_api_request;
+pub use peers::uploads::{fetch_uploads, is_upload_request, serve_upload};
 pub use server::connections::{listen, serve_node};
 pub use server::startup::{Startup, StartupStage};

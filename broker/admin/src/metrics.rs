@@ -1,5 +1,7 @@
 //! Metrics of the broker, for Prometheus and for `GET stats`.
 
+mod alarms;
+pub mod backups;
 mod bridges;
 mod broker;
 pub mod exposition;

@@ -5,6 +5,7 @@ pub mod alarms;
 mod backlogs;
 mod bridges;
 pub mod census;
+mod configuration;
 pub mod events;
 pub mod exchange;
 mod feeds;

@@ -12,3 +12,4 @@ pub mod events;
 pub mod identity;
 pub mod replies;
 pub mod request;
+pub mod uploads;

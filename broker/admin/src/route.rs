@@ -58,6 +58,8 @@ pub struct Route {
     pub line: Option<Describe>,
     /// Schema of the response that asks for a confirmation (status 428), if it contains more than an error message.
     pub question: Option<Describe>,
+    /// Whether an error response can have the fields of the successful one, in addition to `error`.
+    pub has_error_details: bool,
     pub handler: BoxedHandler,
     /// Function that merges the replies of all nodes; `None` if one node handles the request alone.
     pub merge: Option<Box<dyn Fn(NodeReplies) -> Reply + Send + Sync>>,
@@ -83,6 +85,7 @@ impl Route {
             content: T::CONTENT,
             line: None,
             question: None,
+            has_error_details: false,
             handler: Box::new(move |call| Box::pin(async move { to_reply(handler(&call).await) })),
             merge: None,
             logs_topic: false,
@@ -191,6 +194,15 @@ impl Route {
     pub fn with_confirmation_response<Q: JsonSchema>(self) -> Self {
         Route {
             question: Some(SchemaGenerator::subschema_for::<Q>),
+            ..self
+        }
+    }
+
+    /// Documents that an error response can have the fields of the successful one, in addition to `error`.
+    #[must_use]
+    pub fn with_error_details(self) -> Self {
+        Route {
+            has_error_details: true,
             ..self
         }
     }

@@ -1,5 +1,7 @@
 //! Configuration, listeners, plugins and metrics.
 
+pub mod shadows;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
@@ -48,6 +50,10 @@ responses! {
         /// Nodes that didn't reply.
         pub missing: Vec<String>,
     }
+    optional {
+        /// Errors of all nodes that have refused their configuration. The status is then 422.
+        pub error: Option<String>,
+    }
 
     /// Result of reloading the configuration on one node.
     pub struct NodeReloaded {
@@ -57,6 +63,14 @@ responses! {
         pub changed: Vec<String>,
         /// Changes that take effect after a restart.
         pub changes_at_restart: Vec<String>,
+    }
+    optional {
+        /// Reason why the node has refused its configuration, one problem per line.
+        pub error: Option<String>,
+        /// All changes since the node's start that wait for a restart.
+        pub pending_restart: Option<Vec<String>>,
+        /// Plugins with other code than before, with their versions and digests.
+        pub plugins: Option<Vec<String>>,
     }
 
     /// MQTT listeners of all nodes.

@@ -28,7 +28,9 @@ mod staging;
 pub use error::{FileError, MergeError, StagingError};
 pub use file::archive::Archive;
 pub use file::frames::{CHUNK_BYTES, Encoder, chunks};
-pub use file::manifest::{ACCESS_ENTRY, BANS_ENTRY, Entry, LOCATIONS_ENTRY, Manifest, SavedStore};
+pub use file::manifest::{
+    ACCESS_ENTRY, BANS_ENTRY, Entry, LOCATIONS_ENTRY, Manifest, SavedStore, UPLOADS_DIRECTORY,
+};
 pub use file::verify::verify;
 pub use locations::Locations;
 pub use merge::{Merge, MergeSummary};

@@ -5,12 +5,14 @@ mod api;
 mod backup;
 mod bans;
 mod cluster;
+mod config;
 mod confirmation;
 mod diagnose;
 mod feeds;
 mod hidden_token;
 mod import;
 mod operator;
+mod plugin;
 mod serve;
 mod template;
 mod tenants;
@@ -31,6 +33,7 @@ pub use self::api::ApiOptions;
 pub use self::backup::{BackupOptions, RestoreOptions};
 pub use self::bans::{BanTarget, BansCommand};
 pub use self::cluster::ClusterCommand;
+pub use self::config::{ConfigCommand, ReferenceFormat, SettingsFile, SettingsOptions};
 pub use self::confirmation::Confirmation;
 pub use self::diagnose::{DropFilter, ExplainQuestion};
 pub use self::feeds::{
@@ -40,6 +43,7 @@ pub use self::feeds::{
 pub use self::hidden_token::hide_token;
 pub use self::import::ImportOptions;
 pub use self::operator::{ClientColumn, ClientFilter, OperatorCommand};
+pub use self::plugin::{Deployment, PluginCommand, PluginKind};
 pub use self::serve::{CONFIG_VARIABLE, ServeOptions};
 pub use self::template::{ResultKind, SampleOptions, TemplateCommand, TemplateTest};
 pub use self::tenants::TenantsCommand;
@@ -85,7 +89,7 @@ pub enum Command {
         #[command(subcommand)]
         command: StoreCommand,
     },
-    /// Save the sessions, messages, managed users and bans of a running broker or cluster in a file
+    /// Save the sessions, messages, managed users and settings, and bans of a running broker or cluster in a file
     Backup(BackupOptions),
     /// Verify a backup, and restore it into the data directory of a stopped broker
     Restore(RestoreOptions),
@@ -131,7 +135,7 @@ pub enum Command {
         #[command(subcommand)]
         command: StreamsCommand,
     },
-    /// Create, build and test plugins
+    /// Create, build, test and deploy plugins
     Plugin {
         /// Plugin command
         #[command(subcommand)]
@@ -143,7 +147,7 @@ pub enum Command {
         #[command(subcommand)]
         command: TemplateCommand,
     },
-    /// Show information about the configuration file
+    /// Show and change the settings of a running broker or cluster, and look up keys
     Config {
         /// Configuration command
         #[command(subcommand)]
@@ -228,6 +232,14 @@ pub enum Command {
         #[command(flatten)]
         api: ApiOptions,
     },
+    /// Save the state of all nodes for a bug report, without secrets or payloads
+    Report {
+        /// File to create or replace, or - for standard output
+        #[arg(default_value = "dunlin-report.json")]
+        file: PathBuf,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
     /// Publish one message, or one per line of the input
     Pub(Box<Publish>),
     /// Subscribe to topics and print received messages
@@ -275,83 +287,6 @@ pub enum Shell {
     Zsh,
     /// Install with: dunlin completions fish > ~/.config/fish/completions/dunlin.fish
     Fish,
-}
-
-/// Commands for the configuration file.
-#[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
-pub enum ConfigCommand {
-    /// Print configuration keys with their values, defaults and descriptions
-    Reference {
-        /// Show only keys that have all these words in their name, or at the start of a word in their description
-        #[arg(value_name = "WORD")]
-        words: Vec<String>,
-        /// Output format [default: text, or markdown if there is no WORD and the output is not a terminal]
-        #[arg(long)]
-        format: Option<ReferenceFormat>,
-    },
-}
-
-/// Output format of the configuration reference.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum ReferenceFormat {
-    /// One paragraph per key, wrapped to the width of the terminal
-    Text,
-    /// One table with a row per key
-    Markdown,
-}
-
-/// Commands for plugins.
-#[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
-pub enum PluginCommand {
-    /// List the plugins and connectors that are built into this program
-    List,
-    /// Create a crate with a working plugin
-    New {
-        /// Kind of plugin
-        kind: PluginKind,
-        /// Directory to create; its last part becomes the name of the plugin
-        directory: PathBuf,
-    },
-    /// Compile a crate to a WebAssembly component
-    Build {
-        /// Directory of the plugin's crate
-        #[arg(default_value = ".")]
-        directory: PathBuf,
-    },
-    /// Show the kind and required permissions of a plugin, and check that this broker can load it
-    Check {
-        /// WebAssembly component, or built-in plugin such as builtin:rules
-        file: PathBuf,
-    },
-    /// Run test cases against a plugin
-    Test {
-        /// WebAssembly component, or built-in plugin such as builtin:rules
-        file: PathBuf,
-        /// Test cases, one JSON object per line
-        cases: PathBuf,
-        /// Plugin settings in JSON, as passed to `configure`
-        #[arg(long, value_name = "FILE")]
-        config: Option<PathBuf>,
-        /// Keys of the [[plugins]] or [[connectors]] table in TOML; without them, the plugin has
-        /// all permissions
-        #[arg(long, value_name = "FILE")]
-        settings: Option<PathBuf>,
-    },
-}
-
-/// Kind of plugin.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum PluginKind {
-    /// Authorize publishing and subscribing
-    Acl,
-    /// Authenticate clients
-    Auth,
-    /// Transform messages on bridges
-    Bridge,
-    /// Exchange messages with a remote system, such as a database
-    Connector,
-    /// Filter or change published messages
-    Filter,
 }
 
 /// Commands for data directories.

@@ -42,7 +42,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ),
     (
         "Diagnose",
-        &["explain", "drops", "trace", "bridges", "template"],
+        &["explain", "drops", "trace", "bridges", "template", "report"],
     ),
     (
         "Manage",

@@ -3,10 +3,10 @@
 use dunlin_client::Failure;
 use dunlin_config::ConfigRequest;
 
-use crate::arguments::{Command, ConfigCommand, hide_token};
+use crate::arguments::{Command, hide_token};
 use crate::commands::{
-    backup, bans, bridges, check, cluster, drops, feeds, history, import, live, operator, passwd,
-    plugin, reference, restore, store, template, tenants, top, topics, users,
+    backup, bans, bridges, bug_report, check, cluster, config, drops, feeds, history, import, live,
+    operator, passwd, plugin, restore, store, template, tenants, top, topics, users,
 };
 use crate::error::{Error, format_err};
 use crate::help;
@@ -45,6 +45,7 @@ pub fn run<E: std::error::Error>(
             confirmation,
         ),
         Command::Trace { target, api } => live::trace(&api, &target),
+        Command::Report { file, api } => bug_report(&api, &file),
         Command::Bench { scenario } => match scenario.run() {
             Ok(true) => Ok(()),
             Ok(false) => Err(format_err!("the broker lost or repeated messages")),
@@ -73,9 +74,7 @@ pub fn run<E: std::error::Error>(
         Command::Queues { command } => feeds::queues(&command),
         Command::Streams { command } => feeds::streams(&command),
         Command::Plugin { command } => plugin(&command),
-        Command::Config {
-            command: ConfigCommand::Reference { words, format },
-        } => reference(&words, format),
+        Command::Config { command } => config(command),
     };
     Ok(done?)
 }

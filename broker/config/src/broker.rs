@@ -1,5 +1,6 @@
 //! Top-level configuration and the settings of the broker process.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,12 +10,14 @@ use crate::schema::scalar::{Scalar, setting_from_scalar};
 use crate::schema::tree::Value;
 use crate::sections::access::AccessConfig;
 use crate::sections::admin::AdminConfig;
+use crate::sections::backup::BackupConfig;
 use crate::sections::bans::BansConfig;
 use crate::sections::cluster::ClusterConfig;
 use crate::sections::feeds::{QueueConfig, StreamConfig};
 use crate::sections::limits::LimitsConfig;
 use crate::sections::listener::{Durability, ListenerConfig};
 use crate::sections::logging::LoggingConfig;
+use crate::sections::managed::ManagedConfig;
 use crate::sections::opentelemetry::OpenTelemetryConfig;
 use crate::sections::plugin::PluginConfig;
 use crate::sections::presence::PresenceConfig;
@@ -81,6 +84,8 @@ section! {
         pub presence: PresenceConfig = PresenceConfig::default(),
         /// Background checks of the files in `data_dir`.
         pub scrub: ScrubConfig = ScrubConfig::default(),
+        /// Scheduled backups.
+        pub backup: BackupConfig = BackupConfig::default(),
         /// Session settings.
         pub sessions: SessionsConfig = SessionsConfig::default(),
         /// Log settings.
@@ -91,10 +96,33 @@ section! {
         pub sys: SysConfig = SysConfig::default(),
         /// Settings for the dashboard, metrics, health checks and HTTP API.
         pub admin: AdminConfig = AdminConfig::default(),
+        /// Limits for the settings that are changed with `dunlin config`.
+        pub managed: ManagedConfig = ManagedConfig::default(),
     }
 }
 
+/// JSON Schemas of the settings of plugins and connectors, by name.
+pub type PluginSchemas = BTreeMap<String, serde_json::Value>;
+
 impl Config {
+    /// Like [`masked`](Self::masked), but keeps the settings of plugins that their schemas mark as public.
+    #[must_use]
+    pub fn masked_by(&self, schemas: &PluginSchemas) -> Config {
+        let mut masked = self.masked();
+        for (shown, plugin) in masked.plugins.iter_mut().zip(&self.plugins) {
+            if let Some(schema) = schemas.get(&plugin.name) {
+                shown.config = plugin.config.masked_by(schema);
+            }
+        }
+        let connectors = masked.remote_systems.connectors.iter_mut();
+        for (shown, connector) in connectors.zip(&self.remote_systems.connectors) {
+            if let Some(schema) = schemas.get(&connector.name) {
+                shown.config = connector.config.masked_by(schema);
+            }
+        }
+        masked
+    }
+
     /// Returns a copy for display, in which plugin settings, HTTP headers and the secrets of remote
     /// systems are masked.
     #[must_use]

@@ -1,10 +1,11 @@
 //! Differences between two configurations.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use crate::flat::{FlatConfig, flatten, format_value};
 use crate::restart::needs_restart;
-use crate::{Config, reference};
+use crate::{Config, PluginSchemas, reference};
 
 /// Differences between two configurations.
 ///
@@ -29,10 +30,21 @@ pub struct SettingChange {
     pub new: String,
 }
 
+impl fmt::Display for SettingChange {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}: {} -> {}", self.key, self.old, self.new)
+    }
+}
+
 impl Config {
     /// Compares two configurations.
     pub fn diff(old: &Config, new: &Config) -> ConfigDiff {
-        let (live, restart) = changed_keys(old, new)
+        Config::diff_by(old, new, [&PluginSchemas::new(); 2])
+    }
+
+    /// Like [`diff`](Self::diff), but shows the settings of plugins that their old and new schemas mark as public.
+    pub fn diff_by(old: &Config, new: &Config, schemas: [&PluginSchemas; 2]) -> ConfigDiff {
+        let (live, restart) = changed_keys(old, new, schemas)
             .into_iter()
             .partition(|c| !needs_restart(&c.key));
         ConfigDiff { live, restart }
@@ -46,12 +58,13 @@ impl ConfigDiff {
     }
 }
 
-fn changed_keys(old: &Config, new: &Config) -> Vec<SettingChange> {
+fn changed_keys(old: &Config, new: &Config, schemas: [&PluginSchemas; 2]) -> Vec<SettingChange> {
     let rows = reference::rows().into_iter();
     let defaults: BTreeMap<_, _> = rows.map(|row| (row.key, row.default)).collect();
     // Changes are detected in the original values, but displayed with masked secrets.
     let (before, after) = (flatten(old), flatten(new));
-    let (old, new) = (flatten(&old.masked()), flatten(&new.masked()));
+    let old = flatten(&old.masked_by(schemas[0]));
+    let new = flatten(&new.masked_by(schemas[1]));
     let value = |of: &FlatConfig, key: &String| match (of.get(key), defaults.get(key)) {
         (Some(value), _) => format_value(value),
         (None, Some(default)) => default.clone(),

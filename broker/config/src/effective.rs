@@ -1,9 +1,11 @@
 //! Effective settings of a running broker: values, origins and pending changes.
 
+use std::path::Path;
+
 use crate::flat::{FlatConfig, flatten, format_value};
 use crate::restart::needs_restart;
 use crate::schema::tree::Origin;
-use crate::{Config, LoadedConfig, reference};
+use crate::{Config, LoadedConfig, PluginSchemas, reference};
 
 /// Configurations of a running broker: at startup, and after the last reload.
 #[derive(Clone, Debug)]
@@ -37,12 +39,18 @@ pub struct EffectiveSetting {
 pub fn effective_settings(
     in_force: &RunningConfig,
     next: Option<&Config>,
+    schemas: &PluginSchemas,
 ) -> Vec<EffectiveSetting> {
     let RunningConfig {
         at_start: started,
         current,
     } = in_force;
-    let masked = |config: &Config| flatten(&config.masked());
+    // A running plugin's schema says nothing about the secrets of another plugin that takes its name.
+    let mut schemas = schemas.clone();
+    schemas.retain(|name, _| {
+        next.is_none_or(|next| plugin_path(next, name) == plugin_path(&current.config, name))
+    });
+    let masked = |config: &Config| flatten(&config.masked_by(&schemas));
     let (before, now) = (masked(&started.config), masked(&current.config));
     let next = next.map_or_else(|| now.clone(), masked);
     let mut settings = Vec::new();
@@ -56,7 +64,7 @@ pub fn effective_settings(
         if row.key.contains("[]") {
             let written = first.keys().chain(next.keys());
             keys = written
-                .filter(|key| without_indices(key) == row.key)
+                .filter(|key| is_described_by(key, &row.key))
                 .cloned()
                 .collect();
             keys.sort();
@@ -69,7 +77,7 @@ pub fn effective_settings(
             };
             let (value, next) = (value(first), value(&next));
             settings.push(EffectiveSetting {
-                origin: loaded.origins.get(&key).cloned().unwrap_or(Origin::Default),
+                origin: origin_of(loaded, &key, &row.key),
                 meaning: row.meaning.clone(),
                 pending: Some(next).filter(|next| *next != value),
                 needs_restart: needs_restart(&row.key),
@@ -79,6 +87,38 @@ pub fn effective_settings(
         }
     }
     settings
+}
+
+fn plugin_path<'c>(config: &'c Config, name: &str) -> Option<&'c Path> {
+    let plugins = config
+        .plugins
+        .iter()
+        .map(|plugin| (&plugin.name, &*plugin.path));
+    let connectors = config
+        .remote_systems
+        .connectors
+        .iter()
+        .map(|connector| (&connector.name, &*connector.path));
+    plugins
+        .chain(connectors)
+        .find_map(|(other, path)| (other == name).then_some(path))
+}
+
+/// Returns whether a row of the reference describes this key, or a table with arbitrary keys around it.
+fn is_described_by(key: &str, row: &str) -> bool {
+    without_indices(key)
+        .strip_prefix(row)
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+}
+
+fn origin_of(loaded: &LoadedConfig, key: &str, row: &str) -> Origin {
+    // A table with arbitrary keys has one origin for all of them.
+    let declared = Vec::from_iter(key.split('.').take(row.split('.').count())).join(".");
+    loaded
+        .origins
+        .get(&declared)
+        .cloned()
+        .unwrap_or(Origin::Default)
 }
 
 /// Converts a key to the form used in the configuration reference: `listeners[0].address` becomes
@@ -114,7 +154,7 @@ mod tests {
             current,
         };
         let next = load("workers = 2\nlimits.connections = 20");
-        let settings = effective_settings(&in_force, Some(&next.config));
+        let settings = effective_settings(&in_force, Some(&next.config), &PluginSchemas::new());
         let connections = find(&settings, "limits.connections");
         assert_eq!(connections.value, "10");
         assert_eq!(connections.origin.to_string(), "dunlin.toml:1");

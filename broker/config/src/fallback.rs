@@ -30,7 +30,7 @@ impl AcceptedConfig {
     pub fn capture(loaded: &LoadedConfig, data_dir: &Path) -> Self {
         AcceptedConfig {
             path: data_dir.join(FILE_NAME),
-            snapshot: ConfigSnapshot::capture_file_values(loaded),
+            snapshot: ConfigSnapshot::capture_file_values(loaded.local()),
         }
     }
 

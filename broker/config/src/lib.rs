@@ -8,6 +8,7 @@
 //!
 //! ```text
 //!  diff  effective  print  reference   compare and display a configuration
+//!  managed  shared_values              settings from the admin API · settings that all nodes should agree on
 //!  fallback  snapshot                  copies of an accepted configuration
 //!  load                                reads all sources and checks the result
 //!  checks  environment  file  managed_feeds  request
@@ -29,6 +30,7 @@ mod fallback;
 pub mod file;
 mod flat;
 pub mod load;
+pub mod managed;
 mod managed_feeds;
 pub mod mosquitto;
 pub mod plugin_path;
@@ -40,9 +42,12 @@ mod request;
 mod restart;
 pub mod schema;
 mod sections;
+mod shared_values;
 mod snapshot;
 
-pub use broker::{Config, SessionsConfig, SharedStrategy, StoreKind, SysConfig, WorkerCount};
+pub use broker::{
+    Config, PluginSchemas, SessionsConfig, SharedStrategy, StoreKind, SysConfig, WorkerCount,
+};
 pub use diff::{ConfigDiff, SettingChange};
 pub use fallback::{AcceptedConfig, FallbackError};
 pub use load::{LoadedConfig, load, load_leniently, load_without_file_checks};
@@ -51,6 +56,7 @@ pub use referenced::referenced_files;
 pub use request::{ConfigRequest, ConfigSource, INSTALLED_CONFIG};
 pub use sections::access::{AccessConfig, AccessOverrides, AnonymousAccess};
 pub use sections::admin::{AdminConfig, AdminRole, AdminTlsConfig, AdminToken};
+pub use sections::backup::BackupConfig;
 pub use sections::bans::BansConfig;
 pub use sections::cluster::ClusterConfig;
 pub use sections::feeds::{InvalidFeed, QueueConfig, StreamConfig};
@@ -61,6 +67,7 @@ pub use sections::listener::{
     Durability, ListenerConfig, Protocol, ProxyTls, TlsConfig, WebSocketConfig,
 };
 pub use sections::logging::{LogDestination, LogFormat, LogLevel, LoggingConfig};
+pub use sections::managed::ManagedConfig;
 pub use sections::opentelemetry::{OpenTelemetryConfig, OtlpProtocol};
 pub use sections::plugin::{KeySetConfig, OnFailure, PluginConfig, PluginGrants, PluginLimits};
 pub use sections::plugin_tls::PluginTls;

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use crate::managed::ManagedSettings;
 use crate::request::{ConfigRequest, ConfigSource};
 use crate::schema::checker::{Checker, FileChecks};
 use crate::schema::diagnostic::{Diagnostic, InvalidConfig};
@@ -34,6 +36,10 @@ pub struct LoadedConfig {
     pub(super) values: WrittenValues,
     /// Values of the configuration file alone.
     pub(super) file_values: WrittenValues,
+    /// Managed settings that were added. A failover instance gets them within the values of its parent.
+    pub managed: ManagedSettings,
+    /// Configuration to which the managed settings were added. `None` if there are none.
+    pub(super) local: Option<Arc<LoadedConfig>>,
 }
 
 /// Values of the configuration file, the environment and the command line. They contain secrets as text, so they are
@@ -48,6 +54,11 @@ impl fmt::Debug for WrittenValues {
 }
 
 impl LoadedConfig {
+    /// Returns the configuration of this node's files, environment and command line, without managed settings.
+    pub fn local(&self) -> &LoadedConfig {
+        self.local.as_deref().unwrap_or(self)
+    }
+
     /// Whether the configuration files set no keys at all, for example after they were saved on a
     /// full disk.
     pub fn is_blank(&self) -> bool {
@@ -128,6 +139,8 @@ pub(super) fn load_for_failover_instance(
         origins: reader.origins,
         is_failover: true,
         failover_number: 0,
+        managed: ManagedSettings::default(),
+        local: None,
         file_values: WrittenValues(root.clone()),
         values: WrittenValues(root),
     })
@@ -210,7 +223,7 @@ fn apply_overrides(RawConfig { root, errors, .. }: &mut RawConfig, request: &Con
     }
 }
 
-fn parse(
+pub(super) fn parse(
     raw: RawConfig,
     file_values: Node,
     file_checks: FileChecks,
@@ -234,6 +247,8 @@ fn parse(
         Ok(LoadedConfig {
             is_failover: false,
             failover_number: 0,
+            managed: ManagedSettings::default(),
+            local: None,
             values: WrittenValues(root),
             file_values: WrittenValues(file_values),
             config,

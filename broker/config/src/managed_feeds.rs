@@ -3,8 +3,9 @@
 use dunlin_queues::{Definition, FeedId, FeedKind};
 use serde_json::{Map, Value as Json};
 
+use crate::schema::json;
 use crate::schema::setting::{Reader, Setting};
-use crate::schema::tree::{Node, Value};
+use crate::schema::tree::{Node, Origin};
 use crate::sections::feeds::{InvalidFeed, QueueConfig, StreamConfig};
 
 /// Converts the settings of a queue or stream. A key with the value `null` has its default.
@@ -12,7 +13,8 @@ use crate::sections::feeds::{InvalidFeed, QueueConfig, StreamConfig};
 /// # Errors
 /// A key is unknown or has an invalid value.
 pub fn parse_feed(id: &FeedId, settings: &Map<String, Json>) -> Result<Definition, InvalidFeed> {
-    let (table, name) = (Node::from_value(table(settings)), id.name().to_owned());
+    let table = json::to_node(&settings.clone().into(), &Origin::Default);
+    let name = id.name().to_owned();
     if table.get("name").is_some() {
         let (key, problem) = ("name".into(), "belongs into the path".into());
         return Err(InvalidFeed { key, problem });
@@ -42,21 +44,4 @@ fn read<T: Setting + Default>(table: &Node) -> Result<T, InvalidFeed> {
         // `T::read` reports an error whenever it returns `None`, so the default is never used.
         None => Ok(section.unwrap_or_default()),
     }
-}
-
-fn table(entries: &Map<String, Json>) -> Value {
-    let given = entries.iter().filter(|(_, value)| !value.is_null());
-    Value::Table(given.map(|(key, it)| (key.clone(), node(it))).collect())
-}
-
-fn node(json: &Json) -> Node {
-    Node::from_value(match json {
-        Json::String(text) => Value::Text(text.clone()),
-        Json::Bool(yes) => Value::Bool(*yes),
-        Json::Array(entries) => Value::List(entries.iter().map(node).collect()),
-        Json::Object(entries) => table(entries),
-        Json::Number(_) | Json::Null => {
-            (json.as_i64()).map_or_else(|| Value::Literal(json.to_string()), Value::Integer)
-        }
-    })
 }

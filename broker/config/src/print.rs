@@ -36,7 +36,7 @@ pub fn to_toml_with_addresses(config: &Config) -> String {
 
 /// Writes the entries of a table: first scalars, as TOML requires, then nested tables with their
 /// headers.
-fn table(entries: &[(String, Node)], path: &str, out: &mut String) {
+pub(crate) fn table(entries: &[(String, Node)], path: &str, out: &mut String) {
     let (tables, scalars): (Vec<_>, Vec<_>) = entries
         .iter()
         .partition(|(_, node)| has_header(&node.value));
@@ -64,6 +64,12 @@ fn table(entries: &[(String, Node)], path: &str, out: &mut String) {
 }
 
 fn section(entries: &[(String, Node)], path: &str, header: &str, out: &mut String) {
+    // The headers of nested tables imply the table around them.
+    let has_only_tables =
+        !entries.is_empty() && entries.iter().all(|(_, node)| has_header(&node.value));
+    if has_only_tables && !header.starts_with("[[") {
+        return table(entries, path, out);
+    }
     if !out.is_empty() {
         out.push('\n');
     }
@@ -83,7 +89,7 @@ fn has_header(value: &Value) -> bool {
     }
 }
 
-fn inline(value: &Value) -> String {
+pub(crate) fn inline(value: &Value) -> String {
     match value {
         Value::Text(text) | Value::Raw(text) => quote(text),
         Value::Integer(number) => number.to_string(),
@@ -105,7 +111,7 @@ fn inline(value: &Value) -> String {
 }
 
 /// Quotes a key if TOML requires it. Keys in plugin settings may contain any text.
-fn key_text(key: &str) -> String {
+pub(crate) fn key_text(key: &str) -> String {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
     if !key.is_empty() && key.bytes().all(fits) {
         key.to_owned()

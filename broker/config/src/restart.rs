@@ -61,7 +61,8 @@ mod tests {
     fn cluster_settings_need_a_restart() {
         for row in reference::rows() {
             if row.key.starts_with("cluster.") {
-                let is_live = row.key == "cluster.server_reference";
+                let is_live =
+                    ["cluster.server_reference", "cluster.per_node_keys"].contains(&&*row.key);
                 assert_eq!(needs_restart(&row.key), !is_live, "{}", row.key);
             }
         }

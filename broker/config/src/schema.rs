@@ -12,7 +12,7 @@
 //!  setting                                 conversion between untyped and typed values
 //!  checker                                 reports problems that involve several keys
 //!  key_reference  raw_config
-//!  diagnostic  text_file
+//!  diagnostic  json  text_file
 //!  tree                                    untyped values with the places where they were written
 //! ```
 //!
@@ -25,6 +25,7 @@ pub(crate) mod declare;
 pub mod diagnostic;
 pub(crate) mod digest;
 pub(crate) mod freeform;
+pub(crate) mod json;
 pub(crate) mod key_reference;
 pub(crate) mod quantity;
 pub(crate) mod raw_config;

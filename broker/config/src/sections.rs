@@ -2,12 +2,14 @@
 
 pub mod access;
 pub mod admin;
+pub mod backup;
 pub mod bans;
 pub mod cluster;
 pub mod feeds;
 pub mod limits;
 pub mod listener;
 pub mod logging;
+pub mod managed;
 pub mod opentelemetry;
 pub mod plugin;
 pub mod plugin_tls;

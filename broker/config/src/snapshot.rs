@@ -16,6 +16,7 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use serde::{Deserialize, Serialize};
 
 use crate::load::{LoadedConfig, load_accepted, load_for_failover_instance};
+use crate::managed::ManagedSettings;
 use crate::referenced::referenced_files;
 use crate::request::ConfigRequest;
 use crate::schema::tree::{Node, Origin, Value};
@@ -46,6 +47,9 @@ struct Header {
     values: PlainValue,
     /// Path and size in bytes of each file that follows the header.
     files: Vec<(String, usize)>,
+    /// Managed settings that are part of `values`.
+    #[serde(default, skip_serializing_if = "ManagedSettings::is_empty")]
+    managed: ManagedSettings,
 }
 
 /// Configuration value without its origin.
@@ -84,7 +88,11 @@ impl ConfigSnapshot {
             }
         }
         let values = PlainValue::from_node(values);
-        let header = serde_json::to_vec(&Header { values, files });
+        let header = serde_json::to_vec(&Header {
+            values,
+            files,
+            managed: loaded.managed.clone(),
+        });
         let header = header.expect("the header has only texts, numbers and lists");
         ConfigSnapshot([&header[..], b"\n", &contents].concat())
     }
@@ -107,10 +115,13 @@ impl FileCopies {
         name: &str,
         data_dir: &Path,
     ) -> io::Result<LoadedConfig> {
-        let mut root = self.copy_files(snapshot)?.into_node(&Origin::Default);
+        let (values, managed) = self.copy_files(snapshot)?;
+        let mut root = values.into_node(&Origin::Default);
         self.replace_paths(&mut root, "");
         let loaded = load_for_failover_instance(root, name, data_dir);
-        loaded.map_err(|invalid| io::Error::other(invalid.to_string()))
+        loaded
+            .map(|loaded| LoadedConfig { managed, ..loaded })
+            .map_err(|invalid| io::Error::other(invalid.to_string()))
     }
 
     /// Returns the configuration in a snapshot that was read from `file`, with the environment and the command line of
@@ -123,19 +134,25 @@ impl FileCopies {
     ) -> io::Result<LoadedConfig> {
         // Errors point to line 2 of the file, which contains all values. Line 1 names the format.
         let (file, line) = (file.into(), 2);
-        let root = self
-            .copy_files(snapshot)?
-            .into_node(&Origin::Line { file, line });
+        let (values, _) = self.copy_files(snapshot)?;
+        let root = values.into_node(&Origin::Line { file, line });
         let loaded = load_accepted(root, request, |root| self.replace_paths(root, ""));
         loaded.map_err(|invalid| io::Error::other(invalid.to_string()))
     }
 
     /// Copies the files of a snapshot, and returns its values.
-    fn copy_files(&mut self, snapshot: &ConfigSnapshot) -> io::Result<PlainValue> {
+    fn copy_files(
+        &mut self,
+        snapshot: &ConfigSnapshot,
+    ) -> io::Result<(PlainValue, ManagedSettings)> {
         let mut parts = snapshot.0.splitn(2, |byte| *byte == b'\n');
         // The error of the parser is dropped, because it can quote a secret.
         let header = serde_json::from_slice(parts.next().unwrap_or_default());
-        let Header { values, files } = header.map_err(|_| io::ErrorKind::InvalidData)?;
+        let Header {
+            values,
+            files,
+            managed,
+        } = header.map_err(|_| io::ErrorKind::InvalidData)?;
         let mut contents = parts.next().unwrap_or_default();
         let is_used = |path: &String| files.iter().any(|(used, _)| used == path);
         self.0.retain(|path, _| is_used(path));
@@ -152,7 +169,7 @@ impl FileCopies {
             copy.write_all_at(bytes, 0)?;
             copy.set_len(length as u64)?;
         }
-        Ok(values)
+        Ok((values, managed))
     }
 
     /// Replaces the paths of copied files in the value of `key`.

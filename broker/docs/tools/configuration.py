@@ -22,7 +22,15 @@ These pages list all keys of `dunlin.toml`. To search them in a terminal, run `d
 """
 
 # Titles that aren't the capitalized name of their table.
-TITLES = {"": "General", "admin": "Admin API", "opentelemetry": "OpenTelemetry", "rate_limits": "Rate limits", "sys": "System topics"}
+TITLES = {
+    "": "General",
+    "admin": "Admin API",
+    "backup": "Scheduled backups",
+    "managed": "Managed settings",
+    "opentelemetry": "OpenTelemetry",
+    "rate_limits": "Rate limits",
+    "sys": "System topics",
+}
 # Examples that the introduction gives once.
 EXAMPLES = re.compile(r'(?<=a duration), such as .*? or "7d"|(?<=a size), such as 65536 or "64 KiB"')
 # Tables without their keys, so that `dunlin check` names the required ones. It checks the topics of a queue or stream only with a name.

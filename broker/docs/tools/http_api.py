@@ -39,7 +39,8 @@ CHAPTERS = {
     "Streams": ["streams"],
     "Diagnosis": ["explain", "drops", "trace", "recipients"],
     "Users and access rules": ["access", "users", "acl"],
-    "Bridges and plugins": ["bridges", "plugins"],
+    "Bridges and plugins": ["bridges", "plugins", "rules"],
+    "Managed settings": ["settings"],
     "Cluster and nodes": ["cluster", "nodes"],
 }
 # Chapters for the objects of exactly these other chapters.
@@ -182,7 +183,8 @@ def reference(openapi: str) -> Reference:
         title = titles.get(level, level.capitalize())
         chapters.setdefault(title, Chapter(title)).sections.append(request(schemas, f"`{name}`", operation, common))
         overview.setdefault(title, {}).setdefault(level, f"[`{level}`](#{anchor(name)})")
-        errors.add(schemas.type_of(operation["responses"]["default"]["content"]["application/json"]["schema"]))
+        error = operation["responses"]["default"]["content"]["application/json"]["schema"]
+        errors.add(schemas.type_of(error.get("anyOf", [error])[0]))
     add_objects(chapters, [object_section(schemas, name) for name in schemas.shared])
     lines = INTRODUCTION.format(errors=" or ".join(sorted(errors))).split("\n")
     rows = [(f"[{title}](#{anchor(title)})", ", ".join(links.values())) for title, links in overview.items()]

@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 
 use dunlin_connection::{LocateError, Relays, SessionLocation, SessionLocator, SessionRequest};
-use dunlin_subsystems::managed_access::store::AccessUpdateWaiter;
+use dunlin_subsystems::managed_access::waiter::AccessUpdateWaiter;
 
 /// [`SessionLocator`] that refuses clients until the node has started, and then passes them to the wrapped locator.
 pub struct ClientGate {

@@ -31,7 +31,15 @@ pub enum Error {
          broker to run with the defaults"
     )]
     BlankConfig(PathBuf),
-    /// The check of `--fallback-config` has found an invalid file that the configuration refers to.
+    /// The managed settings cannot be added to this node's configuration.
+    #[error("managed settings: {0}")]
+    ManagedSettings(Box<dyn std::error::Error + Send + Sync>),
+    /// The broker cannot start with its managed settings.
+    #[error(
+        "{0}\nif this concerns a managed setting, you can override it: define an object of the same name in the configuration file, or set `managed.enabled = false` to ignore all of them"
+    )]
+    StartWithSettings(Box<Self>),
+    /// A file that the configuration refers to is invalid.
     #[error(transparent)]
     ReferencedFile(#[from] SetupError),
     /// The configuration is invalid, and no earlier one can replace it.

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use dunlin_config::{ConfigRequest, LoadedConfig, referenced_files};
+use dunlin_subsystems::uploads::Uploads;
 
 /// Interval at which the configuration files are checked for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -11,13 +12,21 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Watches the configuration files and the files that they refer to.
 pub struct FileWatch {
     files: Vec<(PathBuf, Option<SystemTime>)>,
+    /// Whether a change was seen, but not yet reported.
+    is_pending: bool,
 }
 
 impl FileWatch {
     /// Records the current modification times of all files that the configuration consists of or refers to.
     pub fn new(loaded: &LoadedConfig) -> Self {
         let mut files = loaded.files.clone();
-        files.extend(referenced_files(&loaded.config));
+        // Uploaded files never change, and their deletion is no reason for a reload.
+        let uploads = Uploads::new(&loaded.config.data_dir);
+        files.extend(
+            referenced_files(&loaded.config)
+                .into_iter()
+                .filter(|file| !file.starts_with(uploads.directory())),
+        );
         files.sort();
         files.dedup();
         let stamped = |file: PathBuf| {
@@ -26,6 +35,7 @@ impl FileWatch {
         };
         FileWatch {
             files: files.into_iter().map(stamped).collect(),
+            is_pending: false,
         }
     }
 
@@ -53,9 +63,8 @@ impl FileWatch {
     }
 
     /// Waits until a watched file has changed and then stayed unchanged for one interval, so that no partly written
-    /// file is read.
+    /// file is read. Cancel safe.
     pub async fn changed(&mut self) {
-        let mut pending = false;
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let mut changed = false;
@@ -63,10 +72,10 @@ impl FileWatch {
                 let now = modified(file);
                 changed |= std::mem::replace(stamp, now) != now;
             }
-            if pending && !changed {
+            if self.is_pending && !changed {
                 return;
             }
-            pending |= changed;
+            self.is_pending |= changed;
         }
     }
 }

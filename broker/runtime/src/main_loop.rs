@@ -1,5 +1,7 @@
 //! Main loop of the broker: waits for signals, changed files and requests of the API.
 
+use std::time::Duration;
+
 use dunlin_admin::{Admin, ReloadRequest, exchange_conditions};
 use dunlin_config::ConfigRequest;
 use dunlin_subsystems::bridges::Bridges;
@@ -7,19 +9,24 @@ use dunlin_subsystems::housekeeping;
 use dunlin_subsystems::process::signals::{SignalRequest, Signals};
 use dunlin_subsystems::storage::clock;
 use tokio::task::spawn_local;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::broker::Broker;
 use crate::error::Error;
 use crate::file_watch::{FileWatch, until_valid};
 use crate::parent::Parent;
-use crate::reload::reload;
+use crate::reload::{apply_managed_settings, reload};
 use crate::shutdown::shut_down;
+
+/// Time after which managed settings that could not be applied are tried again.
+const SETTINGS_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// An event for the main loop of the broker.
 enum Event {
     /// Reload the configuration. The sender of the request, if any, gets the result.
     Reload(Option<ReloadRequest>),
+    /// Apply the newest managed settings.
+    SettingsChanged,
     /// Shut down the broker.
     Stop,
     /// Shut down the broker with this error, because this node was removed from its cluster.
@@ -74,6 +81,16 @@ pub async fn run(
                 }
                 is_invalid = !is_accepted && !was_valid;
             }
+            Event::SettingsChanged => {
+                tokio::select! {
+                    () = apply_managed_settings(&mut broker) => {}
+                    () = signals.wait_for_stop() => {
+                        shut_down(broker, signals).await;
+                        return Ok(());
+                    }
+                }
+                watch = watch.merge(FileWatch::new(&broker.loaded));
+            }
             Event::Stop => {
                 shut_down(broker, signals).await;
                 return Ok(());
@@ -116,9 +133,13 @@ async fn next_event(
         listeners,
         dispatch,
         bridges,
+        access,
         ..
     } = &*broker.admin;
     let (config, restored) = (&broker.loaded.config, broker.restored_memory);
+    // A failover instance gets the managed settings from its parent.
+    let applies_settings = !broker.loaded.is_failover;
+    let has_failed_reload = broker.admin.config.rejection().is_some();
     let topics = &mut broker.system_topics;
     let failback = async {
         cluster.wait_for_failback(router, failback_after?).await;
@@ -130,6 +151,9 @@ async fn next_event(
             SignalRequest::Stop => Event::Stop,
         },
         () = config_changed => Event::Reload(None),
+        () = access.settings.wait_for_change(), if applies_settings => Event::SettingsChanged,
+        () = sleep(SETTINGS_RETRY_INTERVAL), if applies_settings && access.settings.is_pending() => Event::SettingsChanged,
+        () = sleep(SETTINGS_RETRY_INTERVAL), if !applies_settings && has_failed_reload => Event::Reload(None),
         error = cluster.wait_until_removed() => Event::Removed(error),
         Some(()) = failback => Event::Stop,
         Some(reply) = broker.reloads.recv() => Event::Reload(Some(reply)),

@@ -1,11 +1,13 @@
-//! Reloads the configuration on SIGHUP, on request of the API, and when one of its files changes.
+//! Reloads the configuration on SIGHUP, on request of the API, and when one of its files or a managed setting changes.
 
 use dunlin_admin::{Admin, ReloadError, ReloadRequest, Reloaded};
-use dunlin_config::{AcceptedConfig, Config, LoadedConfig, SettingChange};
+use dunlin_config::managed::ManagedSettings;
+use dunlin_config::{AcceptedConfig, LoadedConfig};
 use dunlin_subsystems::feeds::wait_for_feeds;
 use dunlin_subsystems::listeners::ReviewCompletion;
 use dunlin_subsystems::logging::LogHandle;
 use dunlin_subsystems::managed_access::leftovers;
+use dunlin_subsystems::referenced_files::load_referenced_files;
 use dunlin_subsystems::wiring::{configure_tenants, load_admin_tls};
 use dunlin_subsystems::{bridges, partitions};
 use tokio::task::spawn_local;
@@ -27,33 +29,27 @@ pub async fn reload(
     broker.supervisor.notify_reloading();
     // Log rotation also sends SIGHUP, and needs the file to be reopened even if the reload fails.
     broker.log.iter().for_each(LogHandle::reopen);
-    let failover = broker.failover.as_ref().inspect(|it| it.reopen_logs());
-    let configure_instances = failover.zip(wanted.as_ref().ok());
-    let configure_instances = configure_instances.map(|(it, wanted)| it.stage_config(wanted));
+    broker
+        .failover
+        .iter()
+        .for_each(|failover| failover.reopen_logs());
     let accepted = wanted
         .as_ref()
         .ok()
         .and_then(|wanted| capture_for_fallback(broker, wanted));
-    let outcome = apply(wanted, &broker.loaded, &broker.admin).await;
+    // Newer managed settings follow separately, so that their failure cannot block a revocation in a file.
+    let settings = broker.loaded.managed.clone();
+    let outcome = match wanted {
+        Ok(local) => switch_to(broker, &local, &settings).await,
+        Err(error) => Err(error),
+    };
     let outcome = outcome.map_err(|error| error.to_string());
     if let Some(accepted) = accepted.filter(|_| outcome.is_ok()) {
         fallback::save(accepted).await;
     }
-    let outcome = outcome.map(|(loaded, reloaded)| {
-        if let Some(log) = &broker.log {
-            log.set_level(loaded.config.logging.level);
-        }
-        report(&loaded, &reloaded);
-        if let Some(configure) = configure_instances {
-            configure();
-        }
-        broker.admin.cluster.publish_file_digests(&loaded.config);
-        // Log repeated incidents again, so that operators see whether the change fixed them.
-        let dispatch = broker.admin.dispatch.borrow();
-        dispatch.counters().incidents().reset();
-        broker.loaded = loaded;
-        reloaded
-    });
+    if let Ok(reloaded) = &outcome {
+        report(&broker.loaded, reloaded);
+    }
     let review = broker.admin.listeners.borrow().access_change_completion();
     let error = outcome.as_ref().err();
     broker.admin.config.set_rejection(error.map(String::as_str));
@@ -71,6 +67,59 @@ pub async fn reload(
     let is_accepted = outcome.is_ok();
     finish(outcome, reply, review);
     is_accepted
+}
+
+/// Applies the newest managed settings together with the last accepted configuration, so that an error in the
+/// configuration file doesn't block them.
+pub async fn apply_managed_settings(broker: &mut Broker) {
+    let progress = broker.admin.access.settings.clone();
+    let wanted = progress.wanted();
+    let version = broker.admin.access.document().settings.version();
+    let local = broker.loaded.local().clone();
+    match switch_to(broker, &local, &wanted).await {
+        Ok(_) => tracing::info!(version, "managed settings applied"),
+        Err(error) => {
+            let error = error.to_string();
+            if progress.error().as_ref() != Some(&error) {
+                tracing::error!(
+                    version,
+                    error,
+                    "cannot apply the managed settings, retrying"
+                );
+            }
+            progress.set_failed(&wanted, error);
+        }
+    }
+}
+
+/// Puts a configuration into effect, together with managed settings.
+async fn switch_to(
+    broker: &mut Broker,
+    local: &LoadedConfig,
+    settings: &ManagedSettings,
+) -> Result<Reloaded, Error> {
+    let admin = &broker.admin;
+    if local.is_blank() && !broker.loaded.local().is_blank() {
+        return Err(Error::BlankConfig(local.files[0].clone()));
+    }
+    let loaded = admin
+        .add_managed_settings(local, settings)
+        .await
+        .map_err(Error::ManagedSettings)?;
+    let configure_instances = broker
+        .failover
+        .as_ref()
+        .map(|failover| failover.stage_config(&loaded));
+    let reloaded = apply(&loaded, &broker.loaded, admin, configure_instances).await?;
+    if let Some(log) = &broker.log {
+        log.set_level(loaded.config.logging.level);
+    }
+    admin.access.settings.set_running(loaded.managed.clone());
+    admin.cluster.publish_file_digests(&loaded);
+    // Log repeated incidents again, so that operators see whether the change fixed them.
+    admin.dispatch.borrow().counters().incidents().reset();
+    broker.loaded = loaded;
+    Ok(reloaded)
 }
 
 /// Logs and sends the result of a reload. For an accepted reload, first waits until the new access rules apply to all
@@ -110,24 +159,23 @@ fn capture_for_fallback(broker: &Broker, wanted: &LoadedConfig) -> Option<Accept
 }
 
 async fn apply(
-    new_configuration: Result<LoadedConfig, Error>,
+    loaded: &LoadedConfig,
     current: &LoadedConfig,
     admin: &Admin,
-) -> Result<(LoadedConfig, Reloaded), Error> {
+    configure_instances: Option<impl FnOnce()>,
+) -> Result<Reloaded, Error> {
     let (listeners, bridges) = (&admin.listeners, &admin.bridges);
-    let loaded = new_configuration?;
-    if loaded.is_blank() && !current.is_blank() {
-        return Err(Error::BlankConfig(loaded.files[0].clone()));
-    }
-    let changes = Config::diff(&current.config, &loaded.config);
     let config = &loaded.config;
     partitions::check_reload(&current.config, config, &admin.router)?;
     let admin_tls = load_admin_tls(config)?;
-    let files = listeners.borrow().read_files(config);
-    let files = files.await?;
-    let (plugins, prepared, staged) = {
+    let (plugins, files) = load_referenced_files(config, listeners).await?;
+    let reloaded = Reloaded::new(
+        &admin.config.running(),
+        &loaded.local().config,
+        [listeners.borrow().plugins(), &plugins],
+    );
+    let (prepared, staged) = {
         let listeners = listeners.borrow();
-        let plugins = listeners.plugins().load(config)?;
         let prepared = bridges::prepare(
             config,
             &plugins,
@@ -136,7 +184,7 @@ async fn apply(
             Some(&admin.router),
         )?;
         let staged = listeners.prepare_listeners(config, &plugins, &files)?;
-        (plugins, prepared, staged)
+        (prepared, staged)
     };
     let closing = listeners.borrow_mut().release_ports(&staged);
     for closed in closing {
@@ -163,21 +211,15 @@ async fn apply(
     // Apply the tenants and the admin API's tokens and TLS settings now. They control access, so they must not wait for
     // the bridges to subscribe, which can take seconds.
     configure_tenants(&admin.router, config);
-    admin.set_configuration(&loaded);
+    admin.set_configuration(loaded);
     admin.tls.set(admin_tls);
+    if let Some(configure) = configure_instances {
+        configure();
+    }
     // Messages published after the reload must reach the new bridges, so wait until these have subscribed.
     starting.wait_until_subscribed().await;
-    wait_for_feeds(&admin.feeds, &loaded).await;
-    let lines = |changes: &[SettingChange]| changes.iter().map(describe_change).collect();
-    let reloaded = Reloaded {
-        live: lines(&changes.live),
-        restart: lines(&changes.restart),
-    };
-    Ok((loaded, reloaded))
-}
-
-fn describe_change(SettingChange { key, old, new }: &SettingChange) -> String {
-    format!("{key}: {old} -> {new}")
+    wait_for_feeds(&admin.feeds, loaded).await;
+    Ok(reloaded)
 }
 
 fn report(loaded: &LoadedConfig, reloaded: &Reloaded) {

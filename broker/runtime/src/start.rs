@@ -4,6 +4,7 @@ mod clients;
 mod core;
 mod nodes;
 mod parts;
+mod settings;
 
 use std::rc::Rc;
 
@@ -59,14 +60,16 @@ pub async fn start(
     let startup = Rc::new(Startup::new(config));
     startup.tls().set(load_admin_tls(config)?);
     let address = open_admin(&loaded, startup.clone()).await?;
+    let mut loaded = settings::add_stored(loaded)?;
     let report_wait = |wait| startup.set_stage(StartupStage::Waiting(wait));
     let data = prepare_data_dir(&loaded, startup.store_copier_requests(), report_wait).await?;
     let preload = data.preload.unwrap_or(preload);
 
     let (core, workers) = Core::start(&loaded, &startup, preload, data.is_unchecked).await?;
     let mut parts = Parts::start(&loaded, core, workers, inherited)?;
-    let pid_file = serve_clients(&parts, &loaded, &startup).await?;
-    serve_nodes(&parts, config, &startup);
+    let pid_file = serve_clients(&parts, &mut loaded, &startup).await?;
+    let config = &loaded.config;
+    serve_nodes(&parts, &loaded, &startup);
 
     // Take out the parts that `Broker` owns. All other parts move into `Admin`.
     let clock = parts.core.clock;
@@ -84,7 +87,8 @@ pub async fn start(
         fallback::save(accepted).await;
     }
     keep_admin_tokens_updated(&admin);
-    admin.update_tenants();
+    // The managed settings may have changed since the parts were created.
+    admin.set_configuration(&loaded);
     startup.finish(admin.clone());
 
     if !loaded.is_failover {
@@ -117,14 +121,14 @@ fn is_admin_exposed(config: &Config) -> bool {
     address.is_some_and(|address| !address.ip().is_loopback())
 }
 
-/// Applies the admin tokens, now and after each change of the managed users: the first user makes a token necessary.
+/// Applies the admin tokens, now and after each change of the managed document: the first user makes a token necessary.
 fn keep_admin_tokens_updated(admin: &Rc<Admin>) {
     let weak = Rc::downgrade(admin);
     admin.access.observe(move |_, _| {
         let Some(admin) = weak.upgrade() else { return };
-        let config = &admin.config.running().current.config;
-        admin.update_tokens(config);
-        admin.listeners.borrow_mut().log_anonymous(config);
+        let loaded = &admin.config.running().current;
+        admin.update_tokens(loaded);
+        admin.listeners.borrow_mut().log_anonymous(&loaded.config);
     });
 }
 

@@ -12,11 +12,16 @@
 //! A store keeps its pin as long as the stream is open. `dunlin-backup` explains why the result is complete.
 
 mod collect;
+mod directory;
 mod error;
+mod output;
 mod protocol;
+mod schedule;
 mod store;
 
 pub use collect::Backup;
+pub use directory::{BackupDirectory, DEFAULT_DIRECTORY, SavedBackup};
 pub use error::BackupError;
 pub use protocol::is_backup_request;
+pub use schedule::BackupSchedule;
 pub use store::LocalStore;

@@ -3,6 +3,7 @@
 //! ```text
 //!  referenced_files                             validates the files that a configuration refers to
 //!  documents                                    checks the files with managed users and bans
+//!  rule_preview                                 tries a rule on a message
 //!  backup                                       collects the stores of all nodes
 //!  scrub                                        finds damaged files, and has them repaired
 //!  feeds                                        definitions of queues and streams, and their thread
@@ -17,6 +18,7 @@
 //!  disk_watch                                   detects a stalled disk
 //!  births                                       birth certificates of Sparkplug B
 //!  local_nodes  local_token                     files through which commands find the brokers of this machine
+//!  uploads                                      plugins and other files that managed settings name
 //!  protected_file                               small files with a second copy
 //!  version
 //! ```
@@ -55,9 +57,15 @@ pub mod ports;
 pub mod process;
 pub mod protected_file;
 pub mod referenced_files;
+#[cfg(not(feature = "plugins"))]
+#[path = "rule_preview/disabled.rs"]
+pub mod rule_preview;
+#[cfg(feature = "plugins")]
+pub mod rule_preview;
 pub mod scrub;
 pub mod storage;
 pub mod telemetry;
 pub mod topic_history;
+pub mod uploads;
 pub mod version;
 pub mod wiring;

@@ -35,6 +35,7 @@ pub use review::ReviewCompletion;
 use review::SessionReview;
 use running::RunningListener;
 use session_terms::SessionTerms;
+pub use staged::StagedListeners;
 
 /// The listeners of the broker.
 pub struct Listeners {

@@ -130,7 +130,7 @@ pub fn start(logging: &LoggingConfig, instance: Option<&str>) -> Result<LogHandl
     Ok(LogHandle { log, lines, reopen })
 }
 
-/// Writes warnings and errors to stderr. Used by `dunlin check`.
+/// Writes warnings and errors to stderr. Used by commands such as `dunlin check`.
 pub fn log_warnings_to_stderr() {
     let format = LineFormat {
         format: LogFormat::Text,

@@ -1,4 +1,4 @@
-//! Users, access rules, queues and streams that operators manage through the dashboard, the API and the command line.
+//! Users, access rules, queues, streams and settings that operators manage through the dashboard, the API and the command line.
 //!
 //! ```text
 //!  leftovers   rules of users that were deleted from a password file
@@ -8,6 +8,7 @@
 //!  file        `access.json` in the data directory
 //!  document    users, rules, queues and streams with their version
 //!  feeds       definitions of queues and streams
+//!  settings    versions of the managed settings; `settings_progress` tells whether the newest is in effect
 //!  tenants     tenants that have managed users
 //! ```
 //!
@@ -21,5 +22,8 @@ pub mod error;
 pub mod feeds;
 pub mod file;
 pub mod leftovers;
+pub mod settings;
+pub mod settings_progress;
 pub mod store;
 pub mod tenants;
+pub mod waiter;

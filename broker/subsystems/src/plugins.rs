@@ -10,6 +10,7 @@ mod loaded;
 mod mapper;
 mod requests;
 mod settings;
+mod shadow;
 mod stats;
 pub mod tool;
 

@@ -192,6 +192,12 @@ pub trait ManagedAccessLog: Send + Sync {
     fn ensure_cluster_supports_pending_deletions(&self)
     -> LocalFuture<'_, Result<(), CommitError>>;
 
+    /// Checks that all nodes are new enough to apply managed settings.
+    ///
+    /// # Errors
+    /// A node has an older release, or the cluster is unavailable.
+    fn ensure_cluster_supports_settings(&self) -> LocalFuture<'_, Result<(), CommitError>>;
+
     /// Returns another handle of the log, for which [`wait_for_next_version`](Self::wait_for_next_version) waits independently.
     fn boxed_clone(&self) -> Box<dyn ManagedAccessLog>;
 }

@@ -1,6 +1,7 @@
 //! The broker's process: its worker threads, memory, open files and signals, and the supervisor that runs it.
 
 pub mod allocator;
+pub mod blocking;
 pub mod instance_channel;
 pub mod machine;
 pub mod pid_file;

@@ -1,10 +1,14 @@
-//! Validates the files that a configuration refers to, without starting the broker.
+//! Loads and validates the files that a configuration refers to, without putting them into effect.
+
+use std::cell::RefCell;
 
 use dunlin_auth::AccessPolicy;
 use dunlin_config::Config;
 
 use crate::bridges::{self, BridgeError};
+use crate::listeners::Listeners;
 use crate::plugins::{PluginError, Plugins};
+use crate::process::blocking::in_background;
 use crate::telemetry::{Collector, TelemetryError};
 use crate::wiring::{AccessFiles, AdminTlsError, ListenerError, check_listeners, load_admin_tls};
 
@@ -31,9 +35,38 @@ pub enum SetupError {
 pub fn check_referenced_files(config: &Config) -> Result<(Plugins, Vec<AccessPolicy>), SetupError> {
     let plugins = Plugins::check(config)?;
     let files = AccessFiles::read(config);
-    let policies = check_listeners(config, &plugins, &files)?;
-    load_admin_tls(config)?;
-    bridges::prepare(config, &plugins, &files, 0, None)?;
-    Collector::from_config(&config.opentelemetry)?;
+    let policies = check_loaded_files(config, &plugins, &files)?;
     Ok((plugins, policies))
+}
+
+/// Loads the plugins, users and access rules of a new configuration on other threads. Reuses those of `listeners` that
+/// are unchanged.
+///
+/// # Errors
+/// A file is invalid or cannot be read.
+pub async fn load_referenced_files(
+    config: &Config,
+    listeners: &RefCell<Listeners>,
+) -> Result<(Plugins, AccessFiles), SetupError> {
+    let running = listeners.borrow().plugins().clone();
+    let wanted = config.clone();
+    let plugins = in_background(move || running.load(&wanted)).await?;
+    let files = listeners.borrow().read_files(config);
+    Ok((plugins, files.await?))
+}
+
+/// Checks that listeners and remote systems could be set up. Returns the access policy of each listener.
+///
+/// # Errors
+/// A file or setting is invalid.
+pub fn check_loaded_files(
+    config: &Config,
+    plugins: &Plugins,
+    files: &AccessFiles,
+) -> Result<Vec<AccessPolicy>, SetupError> {
+    let policies = check_listeners(config, plugins, files)?;
+    load_admin_tls(config)?;
+    bridges::prepare(config, plugins, files, 0, None)?;
+    Collector::from_config(&config.opentelemetry)?;
+    Ok(policies)
 }

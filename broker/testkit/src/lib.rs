@@ -23,6 +23,7 @@ mod ports;
 mod program;
 pub mod released;
 mod scale;
+pub mod settings;
 mod signal;
 pub mod tenants;
 pub mod tls;

@@ -23,6 +23,9 @@ pub fn format_thousands(number: u64) -> String {
 /// Formats a size approximately, such as `1.5 MiB` or `128 MiB`.
 pub fn format_bytes(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["bytes", "KiB", "MiB", "GiB", "TiB"];
+    if bytes == 1 {
+        return "1 byte".into();
+    }
     let power = (bytes.max(1).ilog2() as usize / 10).min(UNITS.len() - 1);
     let size = format!("{:.1}", bytes as f64 / (1_u64 << (10 * power)) as f64);
     format!("{} {}", size.trim_end_matches(".0"), UNITS[power])

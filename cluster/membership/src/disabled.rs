@@ -130,7 +130,7 @@ impl Cluster {
         std::future::pending().await
     }
 
-    pub fn publish_file_digests(&self, _: &Config) {}
+    pub fn publish_file_digests(&self, _: &LoadedConfig) {}
 
     pub fn report_condition(&self, _: LocalNodeHealth) {}
 

@@ -4,6 +4,7 @@ pub(crate) mod health;
 mod members;
 mod memory;
 pub(crate) mod problem;
+pub(crate) mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
@@ -41,6 +42,7 @@ pub(crate) fn find(
         &view.memory,
     ));
     problems.extend(differing_file_problems(&view.state));
+    problems.extend(settings::find_differences(&view.state));
     problems.extend(damage_problems(view));
     problems.extend(clock_problems(view));
     problems.extend(path_mtu_problems(&view.state, peers));
@@ -75,6 +77,7 @@ fn differing_file_problems(state: &ClusterState) -> Vec<ClusterProblem> {
     let names: BTreeSet<_> = reporting
         .iter()
         .flat_map(|member| member.digests.keys())
+        .filter(|name| !name.starts_with(settings::SETTING_DIGEST_PREFIX))
         .collect();
     let problem = |file: &String| {
         let mut nodes = BTreeMap::<_, Vec<_>>::new();

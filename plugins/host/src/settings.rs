@@ -46,6 +46,9 @@ pub struct PluginSettings {
     /// Whether the plugin is loaded to map the messages of a bridge, instead of filtering published messages. Only
     /// matters for a component that can do both (WIT world `filter-bridge-plugin`).
     pub is_mapper: bool,
+    /// Whether the plugin is only compared with another one. Its requests to the broker are then discarded, and other
+    /// plugins never wait for its password hashes.
+    pub is_shadow: bool,
     /// File of test cases that the plugin must pass to be loaded, at most 16 MiB.
     pub cases: Option<PathBuf>,
 }
@@ -64,6 +67,7 @@ impl PluginSettings {
             limits: LimitSettings::default(),
             on_failure: OnFailure::default(),
             is_mapper: false,
+            is_shadow: false,
             cases: None,
         }
     }

@@ -85,15 +85,7 @@ pub async fn commit(
     if matches!(outcome, Ok(()) | Err(CommitError::Unconfirmed)) {
         audit(call, &base, edit, outcome.is_ok());
     }
-    outcome.map_err(|error| {
-        let status = match error {
-            CommitError::Conflict => StatusCode::CONFLICT,
-            CommitError::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
-            CommitError::Storage(_) => StatusCode::INSUFFICIENT_STORAGE,
-            CommitError::Unconfirmed => StatusCode::GATEWAY_TIMEOUT,
-        };
-        reply::error(status, &error.to_string())
-    })?;
+    outcome.map_err(commit_failure)?;
     let review = call.admin.listeners.borrow().access_change_completion();
     review.wait().await;
     let request = NodeRequest::from_this_node(&format!("/api/v1/access?version={version}"));
@@ -104,7 +96,19 @@ pub async fn commit(
     Ok((base, AccessChanged { version, missing }))
 }
 
-fn requested_version(call: &Call) -> Option<u64> {
+/// Returns the response for a change that could not be committed.
+pub fn commit_failure(error: CommitError) -> Reply {
+    let status = match error {
+        CommitError::Conflict => StatusCode::CONFLICT,
+        CommitError::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
+        CommitError::Storage(_) => StatusCode::INSUFFICIENT_STORAGE,
+        CommitError::Unconfirmed => StatusCode::GATEWAY_TIMEOUT,
+    };
+    reply::error(status, &error.to_string())
+}
+
+/// Returns the value of the parameter `version`.
+pub fn requested_version(call: &Call) -> Option<u64> {
     call.text(VERSION.name)?.parse().ok()
 }
 

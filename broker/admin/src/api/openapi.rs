@@ -56,6 +56,10 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
     if let Some((media_type, describe)) = route.content {
         let content = json!({ media_type: { "schema": describe(schemas) } });
         operation["responses"][status]["content"] = content;
+        if route.has_error_details {
+            let error = &mut operation["responses"]["default"]["content"][media_type]["schema"];
+            *error = json!({ "anyOf": [error.take(), describe(schemas)] });
+        }
         if media_type == stream::MEDIA_TYPE {
             operation["tags"] = json!(["stream"]);
         }

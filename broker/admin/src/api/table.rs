@@ -12,11 +12,11 @@ use crate::cluster::{nodes, status};
 use crate::http::reply::Answer;
 use crate::messages::{drops, publish, retained, topics, trace};
 use crate::metrics::stats;
-use crate::operations::{backup, bridges, listeners, plugins, scrub, settings, tenants};
+use crate::operations::{backup, bridges, listeners, plugins, reload, scrub, settings, tenants};
 use crate::overview::{alarms, events, exchange, history, summary};
 use crate::route::Route;
 use crate::topics::{list as topic_list, values};
-use crate::{access, explain, feeds};
+use crate::{access, explain, feeds, rules};
 
 /// All routes of the API.
 pub static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
@@ -39,6 +39,7 @@ pub static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         drops::routes(),
         feeds::routes(),
         explain::routes(),
+        rules::routes(),
         trace::routes(),
         bans::routes(),
         access::status::routes(),
@@ -51,6 +52,8 @@ pub static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         plugins::routes(),
         status::routes(),
         settings::routes(),
+        reload::routes(),
+        crate::settings::routes(),
         backup::routes(),
         scrub::routes(),
         stats::routes(),

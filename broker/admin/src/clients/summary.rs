@@ -84,5 +84,7 @@ fn version_name(version: Version) -> &'static str {
 fn is_remote_connected(admin: &Admin, session: &Session) -> Option<bool> {
     let name = session.client_id.strip_prefix(BRIDGE_CLIENT_ID_PREFIX)?;
     let bridge = admin.bridges.borrow().stats_of(name)?;
-    Some(bridge.status.connected)
+    // A webhook has no connection, so it is only down after a request has failed.
+    let is_idle = bridge.kind == "webhook" && bridge.status.last_error.is_none();
+    Some(bridge.status.connected || is_idle)
 }

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use dunlin_config::{Config, LoadedConfig};
+use dunlin_config::LoadedConfig;
 use dunlin_connection::{Admissions, BanGate, Traces, stored_tenants};
 use dunlin_membership::{Cluster, OtherNodesCapacity};
 use dunlin_router::{Dispatch, MemoryPressure, Router, ServiceState};
@@ -22,6 +22,7 @@ use dunlin_subsystems::scrub::Scrubber;
 use dunlin_subsystems::storage::Storage;
 use dunlin_subsystems::storage::damaged::LossNotice;
 use dunlin_subsystems::topic_history::TopicHistory;
+use dunlin_subsystems::uploads::Uploads;
 
 use super::{ActiveConfig, AdminTls, AdminTokens, LiveStats, MqttEndpoint};
 
@@ -91,6 +92,11 @@ impl Admin {
         self.name == text || self.cluster.has_id(text)
     }
 
+    /// Returns the directory with the files that managed settings name.
+    pub fn uploads(&self) -> Uploads {
+        Uploads::new(&self.config.running().at_start.config.data_dir)
+    }
+
     /// Makes the current bans durable.
     ///
     /// # Errors
@@ -117,7 +123,7 @@ impl Admin {
 
     /// Stores a reloaded configuration and updates the accepted tokens.
     pub fn set_configuration(&self, loaded: &LoadedConfig) {
-        self.update_tokens(&loaded.config);
+        self.update_tokens(loaded);
         self.mqtt_endpoint
             .set_limits(&loaded.config, &self.tokens.accepted());
         let history_bytes = loaded.config.admin.topic_history_bytes;
@@ -193,10 +199,24 @@ impl Admin {
         names
     }
 
-    /// Applies the admin tokens of a configuration, and disconnects MQTT clients whose token is no longer valid.
-    pub fn update_tokens(&self, config: &Config) {
+    /// Applies the admin tokens of a configuration and of the newest managed settings, and disconnects MQTT clients whose
+    /// token is no longer valid.
+    pub fn update_tokens(&self, loaded: &LoadedConfig) {
+        // A revocation must not wait for the other managed settings, which may be slow or fail to apply. Invalid tokens
+        // are left out here, and reported with these settings.
+        let managed = self.access.settings.wanted().only_tokens();
+        let merged = loaded.with_managed(&managed, self.uploads().directory());
+        let local = &loaded.local().config;
+        let tokens = merged
+            .as_ref()
+            .map_or(local, |merged| &merged.config)
+            .admin
+            .all_tokens();
         let has_logins = self.listeners.borrow().has_logins();
-        if let Some(before) = self.tokens.update(config, has_logins) {
+        if let Some(before) = self
+            .tokens
+            .update(local, tokens, has_logins || !managed.is_empty())
+        {
             let tokens = self.tokens.accepted();
             self.mqtt_endpoint
                 .replace_tokens(&before, &tokens, &self.router);
@@ -231,6 +251,9 @@ impl Admin {
             Some("drained by an operator")
         } else if lacks_bans {
             Some(BanGate::REASON)
+        } else if self.access.settings.is_outdated() && !self.config.running().at_start.is_failover
+        {
+            Some("the newest managed settings are not applied yet")
         } else if is_short_of_memory {
             Some(pressure.as_str())
         } else if has_alternative && self.storage.full_reason().is_some() {

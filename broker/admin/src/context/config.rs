@@ -4,10 +4,11 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use dunlin_config::effective::RunningConfig;
-use dunlin_config::{ConfigRequest, LoadedConfig};
+use dunlin_config::{Config, ConfigRequest, LoadedConfig};
 use hyper::StatusCode;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Mutex, mpsc, oneshot};
 
+use super::reloaded::Reloaded;
 use crate::http::reply::{self, Reply};
 
 /// Maximum length in bytes of the error that describes a rejected configuration in the status.
@@ -25,6 +26,12 @@ pub struct ActiveConfig {
     is_fallback: Cell<bool>,
     /// Sends requests to reload the configuration to the main loop.
     reloads: mpsc::Sender<ReloadRequest>,
+    /// Changes since the start that need a restart.
+    pending_restart: RefCell<Vec<String>>,
+    /// Held while a configuration is checked, so that only one set of new plugins is in memory.
+    pub(crate) checking: Mutex<()>,
+    /// Held while this node changes the managed settings, so that its changes don't conflict with each other.
+    pub(crate) changing: Mutex<()>,
 }
 
 /// Request to reload the configuration. The main loop answers with the changed keys, or with the error that prevented
@@ -43,15 +50,6 @@ pub enum ReloadError {
     Stopping,
 }
 
-/// Configuration keys changed by a reload, as `limits.connections: 10 -> 20`.
-#[derive(Debug, Default)]
-pub struct Reloaded {
-    /// Changed configuration keys that already apply.
-    pub live: Vec<String>,
-    /// Changed configuration keys that apply after a restart of the broker.
-    pub restart: Vec<String>,
-}
-
 impl ActiveConfig {
     /// Stores the configuration with which the broker starts. The main loop receives the requests sent to `reloads`.
     pub fn new(
@@ -68,6 +66,9 @@ impl ActiveConfig {
             running: RefCell::new(Rc::new(running)),
             rejection: RefCell::default(),
             is_fallback: Cell::new(false),
+            pending_restart: RefCell::default(),
+            checking: Mutex::default(),
+            changing: Mutex::default(),
             reloads,
         }
     }
@@ -84,8 +85,15 @@ impl ActiveConfig {
             at_start: self.running().at_start.clone(),
             current: loaded.clone(),
         };
+        let pending = Config::diff(&running.at_start.config, &loaded.config).restart;
+        self.pending_restart
+            .replace(pending.iter().map(ToString::to_string).collect());
         self.running.replace(Rc::new(running));
-        self.is_fallback.set(false);
+    }
+
+    /// Returns the changes since the start that need a restart.
+    pub fn pending_restart(&self) -> Vec<String> {
+        self.pending_restart.borrow().clone()
     }
 
     /// Records that the broker has started with its last accepted configuration because of these errors.
@@ -106,6 +114,9 @@ impl ActiveConfig {
 
     /// Records the errors of a refused reload, one per line, or `None` after an accepted one.
     pub fn set_rejection(&self, errors: Option<&str>) {
+        if errors.is_none() {
+            self.is_fallback.set(false);
+        }
         self.rejection.replace(errors.map(|errors| {
             let first = errors.lines().next().unwrap_or("unknown error");
             let first = &first[..first.floor_char_boundary(MAX_REJECTION_BYTES)];

@@ -8,6 +8,7 @@ use std::time::SystemTime;
 
 use dunlin_api::overview::{BrokerEvent, Figures, Sample};
 use dunlin_metrics::{Counter, HistogramSnapshot, Registry, Timing};
+use dunlin_subsystems::backup::BackupSchedule;
 use dunlin_subsystems::housekeeping::system_topics::DROP_COUNTERS;
 use dunlin_text::timestamps::unix_millis;
 use tokio::sync::broadcast;
@@ -31,6 +32,8 @@ pub struct LiveStats {
     pub trends: RefCell<Trends>,
     /// Clients that have begun to flood this node within the last day, oldest first.
     pub floods: RefCell<Vec<Flood>>,
+    /// State of the scheduled backups.
+    pub backups: RefCell<BackupSchedule>,
     samples: RefCell<VecDeque<Sample>>,
     /// Current day (days since 1970, UTC), and the number of messages dropped before that day began.
     before_today: Cell<(u64, u64)>,
@@ -63,6 +66,7 @@ impl Default for LiveStats {
             census: RefCell::default(),
             trends: RefCell::default(),
             floods: RefCell::default(),
+            backups: RefCell::default(),
             samples: RefCell::default(),
             before_today: Cell::default(),
             dropped_by_bridges: Cell::default(),

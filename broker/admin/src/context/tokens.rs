@@ -70,14 +70,22 @@ impl AdminTokens {
         created.as_ref().map(|created| created.token.clone())
     }
 
-    /// Applies the admin tokens of a configuration. As soon as clients can log in on any listener, admin requests need
-    /// a token too. If no token with the role `admin` is configured, the broker then creates one.
+    /// Accepts `tokens`. If requests need a token, but the local `config` has none with the role `admin`, the broker also
+    /// creates one, because commands on its machine can't read managed tokens.
     ///
     /// Returns the previous tokens if the accepted tokens have changed.
-    pub fn update(&self, config: &Config, has_logins: bool) -> Option<Vec<AdminToken>> {
-        let mut tokens = config.admin.all_tokens();
-        let has_admin_token = tokens.iter().any(|token| token.role == AdminRole::Admin);
-        let is_needed = !has_admin_token && has_logins;
+    pub fn update(
+        &self,
+        config: &Config,
+        mut tokens: Vec<AdminToken>,
+        needs_token: bool,
+    ) -> Option<Vec<AdminToken>> {
+        let has_admin_token = config
+            .admin
+            .all_tokens()
+            .iter()
+            .any(|token| token.role == AdminRole::Admin);
+        let is_needed = !has_admin_token && needs_token;
         match self.address.filter(|_| is_needed) {
             Some(address) => tokens.push(self.created_token(address, config)),
             None => *self.created.borrow_mut() = None,

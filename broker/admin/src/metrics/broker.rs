@@ -19,6 +19,7 @@ pub fn counters(admin: &Admin) -> Vec<MetricSample> {
     let mut counters: Vec<_> = Counter::ALL.iter().map(total).collect();
     counters.extend(store::counters(&admin.storage));
     counters.extend(super::scrub::counters(admin));
+    counters.extend(super::backups::counters(admin));
     counters
 }
 
@@ -111,5 +112,6 @@ pub fn gauges(admin: &Admin) -> Vec<MetricSample> {
     ];
     gauges.extend(store::gauges(&admin.storage, admin.recovery_time));
     gauges.extend(super::scrub::gauges(admin));
+    gauges.extend(super::backups::gauges(admin));
     gauges
 }

@@ -8,7 +8,7 @@ use prometheus::proto::{MetricFamily, MetricType};
 use prometheus::{Encoder, TextEncoder};
 
 use super::MetricSample;
-use super::{bridges, broker, feeds, limits, plugins, process, queues, tenants, traffic};
+use super::{alarms, bridges, broker, feeds, limits, plugins, process, queues, tenants, traffic};
 use crate::context::Admin;
 use crate::feed_state;
 use crate::http::reply::{self, Reply};
@@ -46,7 +46,7 @@ fn families(admin: &Admin) -> Vec<MetricFamily> {
     counters
         .map(|sample| family(MetricType::COUNTER, &sample))
         .chain(gauges.map(|sample| family(MetricType::GAUGE, &sample)))
-        .chain([build_info()])
+        .chain([build_info(), alarms::family(admin)])
         .chain(traffic::families(admin))
         .chain(limits::families(admin))
         .chain(process::families())

@@ -28,6 +28,12 @@ pub fn families(admin: &Admin) -> Vec<MetricFamily> {
     let of_bridges = [
         each(
             gauge,
+            "bridge_failing",
+            "1 while a bridge is not working because of an error. An idle webhook has 0.",
+            |it| u8::from(it.condition() == "failing").into(),
+        ),
+        each(
+            gauge,
             "bridge_queued_messages",
             "Messages that wait for a bridge, including those in flight.",
             |it| it.queued as f64,

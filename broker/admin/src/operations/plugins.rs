@@ -1,5 +1,7 @@
 //! `plugins`: state of loaded plugins.
 
+mod shadows;
+
 use dunlin_api::operations::{Plugin, Plugins};
 
 use crate::call::Call;
@@ -11,6 +13,7 @@ use crate::route::{NoContent, Route};
 pub fn routes() -> Vec<Route> {
     let routes = [
         Route::get("plugins", "Loaded plugins and their state", list).on_all_nodes(merge),
+        shadows::route(),
         Route::post("plugins/{name}/reload", "Reload a plugin", reload)
             .on_all_nodes_with_first_success(),
     ];

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::HashSet;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use dunlin_api::cluster::{Cluster, Member};
 use dunlin_api::overview::Problem;
@@ -32,6 +32,8 @@ const DAY: u64 = 24 * 60 * 60;
 const MAX_LAG: u64 = 1000;
 /// Expected wait for a password check above which a problem is reported. Many clients give up after 5 to 30 seconds.
 const PASSWORD_WAIT_ALARM_THRESHOLD: Duration = Duration::from_secs(3);
+/// Time after which a scheduled backup that is still not complete is reported.
+const MAX_BACKUP_DELAY: Duration = Duration::from_secs(2 * 3600);
 
 /// Returns all current problems, starting with those of the disk, the memory and the cluster. `sessions` contains at
 /// least the sessions whose queues are nearly full, and the two that publish the most messages.
@@ -42,9 +44,13 @@ pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     problems.extend(super::tenants::find(admin));
     problems.extend(delayed_logins_problem(admin));
     problems.extend(postponed_expiry(admin));
+    problems.extend(missing_backup(admin));
     if let Some(status) = admin.cluster.brief_status().await {
         // The overview merges the problems of all nodes, so it must say which node has them.
-        for problem in &mut problems {
+        // The quotas of tenants apply to the whole cluster.
+        let is_local =
+            |problem: &&mut Problem| problem.kind.as_deref() != Some("tenant_quota_reached");
+        for problem in problems.iter_mut().filter(is_local) {
             problem.title = format!("{} on {}", problem.title, node_label(&admin.name));
         }
         problems.extend(nodes(&status));
@@ -114,18 +120,7 @@ fn resource_problems(admin: &Admin) -> Vec<Problem> {
             &["settings"],
         ));
     }
-    if let Some(error) = admin.config.rejection() {
-        let text = format!(
-            "{error}. The broker keeps its previous configuration. Correct the error: without --fallback-config, it prevents a restart."
-        );
-        problems.push(Problem::new(
-            "configuration_rejected",
-            &admin.name,
-            "Configuration rejected",
-            text,
-            &["settings"],
-        ));
-    }
+    problems.extend(super::configuration::find(admin));
     let pressure = admin.router.memory_pressure();
     if pressure >= MemoryPressure::High {
         let text = format!(
@@ -165,6 +160,27 @@ fn postponed_expiry(admin: &Admin) -> Option<Problem> {
         text,
         &["settings"],
     ))
+}
+
+/// Reports a scheduled backup that has failed or does not end.
+fn missing_backup(admin: &Admin) -> Option<Problem> {
+    let schedule = admin.live_stats.backups.borrow();
+    let overdue = schedule.overdue(Instant::now());
+    let (kind, title, text) = if let Some(error) = schedule.error() {
+        let text = format!(
+            "Last error: {error}. The broker keeps retrying, and keeps the earlier backups."
+        );
+        ("backup_failed", "Backup failed", text)
+    } else if overdue > MAX_BACKUP_DELAY {
+        let minutes = overdue.as_secs() / 60;
+        let text = format!(
+            "A backup has been due for {minutes} min. Check the disk of backup.directory on all nodes."
+        );
+        ("backup_overdue", "Backup overdue", text)
+    } else {
+        return None;
+    };
+    Some(Problem::new(kind, &admin.name, title, text, &["settings"]))
 }
 
 /// Reports a long queue of password hashes on this node.
@@ -281,7 +297,7 @@ fn failing_plugin_problems(admin: &Admin) -> Vec<Problem> {
         let text = "The plugin failed repeatedly and is paused. Requests that it decides are refused \
                     until then, and it derives no messages. See the log for the errors. \
                     A changed file is loaded immediately.";
-        let fails = plugin.breaker != "closed";
+        let fails = plugin.breaker != "closed" && !plugin.is_shadow;
         let scope = paused_tenants_suffix(&plugin.paused_tenants, plugin.is_paused_outside_tenants);
         let title = format!("Plugin \"{}\" is failing{scope}", plugin.name);
         fails.then(|| Problem::new("plugin_failing", &plugin.name, title, text, &["bridges"]))

@@ -33,13 +33,8 @@ fn not_configured(name: &str) -> Problem {
         "The tenant {name} has users or data, but is not configured, so its clients are refused. Add [[tenants]] with \
          name = \"{name}\" on all nodes. If the tenant is gone for good, run `dunlin tenants delete {name}`."
     );
-    Problem::new(
-        "tenant_not_configured",
-        name,
-        format!("The tenant {name} is not configured"),
-        text,
-        &["tenants", name],
-    )
+    let title = format!("The tenant {name} is not configured");
+    problem("tenant_not_configured", name, title, text)
 }
 
 fn check(admin: &Admin, tenant: &TenantConfig) -> Option<Problem> {
@@ -65,13 +60,15 @@ fn check(admin: &Admin, tenant: &TenantConfig) -> Option<Problem> {
         return None;
     };
     let text = format!("The tenant {name} has reached {text}{details}");
-    Some(Problem::new(
-        "tenant_quota_reached",
-        name,
-        "A tenant has reached a quota",
-        text,
-        &["tenants", name],
-    ))
+    let title = format!("The tenant {name} has reached a quota");
+    Some(problem("tenant_quota_reached", name, title, text))
+}
+
+fn problem(kind: &str, name: &str, title: String, text: String) -> Problem {
+    Problem {
+        action: "View tenant".into(),
+        ..Problem::new(kind, name, title, text, &["tenants", name])
+    }
 }
 
 /// Returns a sentence, with a leading space, that says what takes up most of a tenant's storage quota on this node: its

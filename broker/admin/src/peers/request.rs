@@ -28,7 +28,7 @@ use crate::http::stream;
 /// Time limit for another node's reply to a GET request.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for another node's reply to a request that changes something.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
+pub const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum size of another node's reply in bytes.
 const REPLY_MAX: usize = 16 * 1024 * 1024;
 
@@ -89,6 +89,15 @@ impl NodeRequest {
         }
     }
 
+    /// Creates a POST request to other nodes on behalf of `caller`.
+    pub fn post(caller: &Caller, target: String, body: &Value) -> Self {
+        NodeRequest {
+            method: Method::POST,
+            body: body.to_string().into(),
+            ..NodeRequest::get(caller, target)
+        }
+    }
+
     /// Creates a DELETE request to other nodes on behalf of `caller`.
     pub fn delete(caller: &Caller, target: String) -> Self {
         NodeRequest {
@@ -131,8 +140,18 @@ impl NodeRequest {
 
     /// Sends the request to all other nodes. Returns their replies and the names of nodes that didn't reply.
     pub async fn send_to_all(&self, cluster: &Cluster) -> (Vec<NodeReply>, Vec<String>) {
+        self.send_to_some(cluster, |_| true).await
+    }
+
+    /// Like [`send_to_all`](Self::send_to_all), but only for the nodes whose names are selected.
+    pub async fn send_to_some(
+        &self,
+        cluster: &Cluster,
+        is_selected: impl Fn(&str) -> bool,
+    ) -> (Vec<NodeReply>, Vec<String>) {
         let mut tasks = JoinSet::new();
-        for member in cluster.other_members().await {
+        let members = cluster.other_members().await.into_iter();
+        for member in members.filter(|member| is_selected(&member.name)) {
             let (request, cluster) = (self.clone(), cluster.clone());
             tasks.spawn_local(async move {
                 let reply = request.fetch(&cluster, &member);

@@ -41,7 +41,7 @@ fn ok_text(startup: &Startup) -> String {
         text.push_str(&format!("; {pressure}"));
     }
     for plugin in admin.listeners.borrow().plugins().stats() {
-        if plugin.breaker != "closed" {
+        if plugin.breaker != "closed" && !plugin.is_shadow {
             text.push_str(&format!("; plugin {} fails and is paused", plugin.name));
         }
     }

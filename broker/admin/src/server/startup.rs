@@ -21,6 +21,7 @@ use crate::context::{Admin, AdminTls};
 use crate::http::guard;
 use crate::http::reply::Reply;
 use crate::metrics::exposition;
+use crate::operations::backup_schedule;
 use crate::overview::{alarm_checks, exchange, sampling};
 
 /// State of the broker's startup. The admin server uses it to answer requests until the broker is ready.
@@ -117,13 +118,14 @@ impl Startup {
     }
 
     /// Marks the broker as started, and accepts MQTT on the admin address. Starts to sample statistics for the
-    /// dashboard, to check for alarms, and to synchronize history and bans with other nodes. Must be called once.
+    /// dashboard, to check for alarms, to make backups, and to synchronize history and bans with other nodes. Must be called once.
     pub fn finish(&self, admin: Rc<Admin>) {
         admin.mqtt_endpoint.set_tokens(&admin.tokens.accepted());
         spawn_local(bans::sync_from_nodes(admin.clone()));
         spawn_local(sampling::run(admin.clone()));
         spawn_local(exchange::run(admin.clone()));
         spawn_local(alarm_checks::run(admin.clone()));
+        spawn_local(backup_schedule::run(admin.clone()));
         let is_first = self.admin.set(admin).is_ok();
         debug_assert!(is_first, "the broker starts only once");
     }

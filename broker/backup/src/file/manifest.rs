@@ -11,6 +11,8 @@ pub const ACCESS_ENTRY: &str = "access.json";
 pub const BANS_ENTRY: &str = "bans.json";
 /// Entry with the encoded [`Locations`](crate::Locations). Only backups of running clusters have it.
 pub const LOCATIONS_ENTRY: &str = "locations";
+/// Directory of the entries with the files that managed settings name, as in a data directory.
+pub const UPLOADS_DIRECTORY: &str = "uploads";
 
 /// Table of contents of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,7 +56,9 @@ impl Manifest {
         let (mut ids, mut names) = (BTreeSet::new(), BTreeSet::new());
         let is_known = |name: &str| {
             let mut files = self.stores.iter().filter_map(|store| store.file_name(name));
-            [ACCESS_ENTRY, BANS_ENTRY, LOCATIONS_ENTRY].contains(&name) || files.any(is_segment)
+            [ACCESS_ENTRY, BANS_ENTRY, LOCATIONS_ENTRY].contains(&name)
+                || is_upload(name)
+                || files.any(is_segment)
         };
         let mut entries = self.entries.iter();
         self.stores.iter().all(|store| ids.insert(store.id))
@@ -79,4 +83,11 @@ impl SavedStore {
         let (store, file) = entry.strip_prefix("stores/")?.split_once('/')?;
         (store == self.id.to_string()).then_some(file)
     }
+}
+
+fn is_upload(name: &str) -> bool {
+    let Some((UPLOADS_DIRECTORY, digest)) = name.split_once('/') else {
+        return false;
+    };
+    digest.len() == 64 && digest.bytes().all(|byte| byte.is_ascii_hexdigit())
 }

@@ -66,7 +66,13 @@ pub enum OperatorCommand {
         api: ApiOptions,
     },
     /// Reload the configuration on all nodes
-    Reload(ApiOptions),
+    Reload {
+        /// Only check the files, and show what would change
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
     /// Gradually redirect the clients of a node to other nodes
     Drain {
         /// Name of the node to drain

@@ -11,7 +11,9 @@ use dunlin_backup::{
     complete_interrupted_restore, verify,
 };
 use dunlin_log::{Directory, Disk, LogEnd, inspect, is_segment};
+use dunlin_subsystems::managed_access::file as access_file;
 use dunlin_subsystems::storage::repair::{describe_lost_end, explain};
+use dunlin_subsystems::uploads::Uploads;
 use dunlin_subsystems::{documents, version};
 use dunlin_text::display::format_bytes;
 use dunlin_text::timestamps::unix_millis;
@@ -120,6 +122,15 @@ fn save_directory(data: &Path, output: &mut dyn Write) -> Result<Manifest> {
             entries.push(Entry { name, bytes });
             contents.push(content);
         }
+    }
+    let settings = access_file::read(&access_file::path(data))
+        .context(data.display())?
+        .settings
+        .current();
+    for (name, content) in Uploads::new(data).backup_entries(settings.uploads())? {
+        let bytes = content.len() as u64;
+        entries.push(Entry { name, bytes });
+        contents.push(content);
     }
     let manifest = Manifest {
         began_at: unix_millis(SystemTime::now()),

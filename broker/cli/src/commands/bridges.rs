@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::arguments::{ApiOptions, Confirmation};
 use crate::commands::api_client::ApiClient;
 use crate::commands::operator;
-use crate::commands::output::{age, cell, missing_nodes, print, show};
+use crate::commands::output::{age, cell, missing_nodes, node_cell, print, show};
 use crate::commands::table::{Column, format_items};
 use crate::error::Result;
 
@@ -19,7 +19,7 @@ use crate::error::Result;
 const COLUMNS: [Column<Bridge>; 11] = [
     ("NAME", |it| cell(&it.name)),
     ("KIND", |it| cell(&it.kind)),
-    ("NODE", |it| cell(&it.node)),
+    ("NODE", |it| node_cell(&it.node)),
     ("STATE", state_cell),
     ("QUEUED", |it| cell(queued_cell(it))),
     ("QUEUE SIZE", |it| cell(size_cell(it))),

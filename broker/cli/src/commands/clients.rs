@@ -9,7 +9,7 @@ use dunlin_text::timestamps::{format_utc, unix_millis};
 use serde_json::Value;
 
 use super::api_client::ApiClient;
-use super::output::{age, cell, name_cell, parse, print, rate_cell, show, topic_cell};
+use super::output::{age, cell, name_cell, node_cell, parse, print, rate_cell, show, topic_cell};
 use super::table::{Column, format_items, format_table};
 use crate::arguments::{ApiOptions, ClientColumn, ClientFilter};
 use crate::error::Result;
@@ -17,7 +17,7 @@ use crate::error::Result;
 const COLUMNS: [Column<Client>; 11] = [
     ("CLIENT", |it| name_cell(&it.client_id)),
     ("STATE", state_cell),
-    ("NODE", |it| cell(&it.node)),
+    ("NODE", |it| node_cell(&it.node)),
     ("USER", |it| name_cell(&it.user)),
     ("ADDRESS", |it| cell(&it.address)),
     ("FILTERS", |it| cell(it.subscription_count)),

@@ -9,6 +9,7 @@ use std::time::SystemTime;
 use dunlin_api::cluster::{Cluster, Member, Token};
 use dunlin_config::{Config, ConfigSource};
 use dunlin_membership::{Recovery, init, recover};
+use dunlin_text::display::node_label;
 use dunlin_text::percent::encode;
 use dunlin_text::timestamps::unix_seconds;
 
@@ -21,7 +22,7 @@ use crate::commands::table::{Column, format_items};
 use crate::error::{Result, bail};
 
 const COLUMNS: [Column<Member>; 9] = [
-    ("NODE", |it| it.name.clone()),
+    ("NODE", |it| node_label(&it.name)),
     ("STATUS", |it| it.status.clone()),
     ("ROLE", |it| {
         String::from(if it.leader { "leader" } else { &it.role })
@@ -171,17 +172,17 @@ fn describe(status: Cluster) -> String {
     }
     for node in &status.nodes {
         if let Some(error) = &node.error {
-            output += &format!("No link to {}: {error}\n", node.name);
+            output += &format!("No link to {}: {error}\n", node_label(&node.name));
         }
     }
     for node in status.nodes.iter().filter(|node| node.status == "unready") {
         let reason = node.unready_reason.as_deref().unwrap_or_default();
-        output += &format!("{} is not ready: {reason}\n", node.name);
+        output += &format!("{} is not ready: {reason}\n", node_label(&node.name));
     }
     for node in status.nodes.iter().filter(|node| node.replicas.is_empty()) {
         if let Some(replica) = node.outdated_replicas.first() {
             let (name, holder, lacks) = (
-                &node.name,
+                node_label(&node.name),
                 &replica.node,
                 promote::describe_changes_replica_may_lack(replica),
             );

@@ -5,7 +5,7 @@ use dunlin_api::messages::Drops;
 use crate::arguments::{ApiOptions, DropFilter};
 use crate::commands::api_client::{ApiClient, with_query};
 use crate::commands::live::time_of_day;
-use crate::commands::output::{cell, missing_nodes, name_cell, show, topic_cell};
+use crate::commands::output::{cell, missing_nodes, name_cell, node_cell, show, topic_cell};
 use crate::commands::table::format_table;
 use crate::error::Result;
 
@@ -34,7 +34,7 @@ fn describe(answer: Drops, filter: &DropFilter) -> String {
             cell(drop.reason),
             name_cell(drop.user),
             cell(drop.address),
-            cell(drop.node),
+            node_cell(drop.node),
             cell(drop.text),
         ]
     });

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use dunlin_api::clients::Purged;
 use dunlin_api::cluster::{Node, Nodes};
 use dunlin_api::messages::RetainedMessages;
-use dunlin_api::operations::Reloaded;
 use dunlin_text::percent::encode;
 use serde_json::json;
 
@@ -16,8 +15,9 @@ use crate::arguments::{ApiOptions, Confirmation, OperatorCommand};
 use crate::commands::api_client::{ApiClient, with_query};
 use crate::commands::clients;
 use crate::commands::output::{
-    cell, count, missing_nodes, node_state_cell, parse, print, show, topic_cell,
+    cell, count, node_cell, node_state_cell, parse, print, show, topic_cell,
 };
+use crate::commands::reload::reload;
 use crate::commands::table::{Column, format_items, format_table};
 use crate::error::Result;
 
@@ -25,7 +25,7 @@ use crate::error::Result;
 const READY_INTERVAL: Duration = Duration::from_millis(500);
 
 const NODE_COLUMNS: [Column<Node>; 9] = [
-    ("NODE", |it| cell(&it.name)),
+    ("NODE", |it| node_cell(&it.name)),
     ("STATE", node_state_cell),
     ("ROLE", |it| cell(&it.role)),
     ("CLIENTS", |it| cell(it.clients)),
@@ -74,7 +74,7 @@ pub fn run(command: &OperatorCommand) -> Result<()> {
             confirmation,
             api,
         } => list_or_delete_retained_messages(api, filter.as_deref(), *delete, *confirmation),
-        OperatorCommand::Reload(api) => reload(api),
+        OperatorCommand::Reload { dry_run, api } => reload(api, *dry_run),
         OperatorCommand::Drain { node, resume, api } => drain(api, node, *resume),
     }
 }
@@ -188,29 +188,6 @@ fn list_or_delete_retained_messages(
         let rows = rows.map(|it| [topic_cell(it.topic), cell(it.bytes), cell(it.qos)]);
         format_table(["TOPIC", "BYTES", "QOS"], &rows.collect::<Vec<_>>())
     })
-}
-
-/// Runs `dunlin reload`. Reloads the configuration on all nodes.
-///
-/// # Errors
-/// The broker cannot be reached or returned an error. Also returns errors in the configuration.
-fn reload(options: &ApiOptions) -> Result<()> {
-    let answer = ApiClient::new(options)?.post("reload")?;
-    show(options, &answer, describe_reload)
-}
-
-fn describe_reload(answer: Reloaded) -> String {
-    let mut out = String::new();
-    for change in answer.changed {
-        out += &format!("changed: {}\n", cell(change));
-    }
-    for change in answer.changes_at_restart {
-        out += &format!("changes after a restart: {}\n", cell(change));
-    }
-    if out.is_empty() {
-        out = "The settings have not changed. Referenced files were reloaded.\n".into();
-    }
-    out + &missing_nodes("response", &answer.missing)
 }
 
 /// Runs `dunlin drain`, which redirects the clients of a node to other nodes. `resume` ends the

@@ -4,6 +4,7 @@ use std::io::{self, Write};
 
 use dunlin_api::cluster::Node;
 use dunlin_metrics::MAX_QUANTILE_MS;
+use dunlin_text::display::node_label;
 use dunlin_text::printable::printable;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -77,6 +78,11 @@ pub fn cell(value: impl Serialize) -> String {
         Value::String(text) => printable(&text).into_owned(),
         other => other.to_string(),
     }
+}
+
+/// Formats the name of a node, or the names of the nodes that have partitions.
+pub fn node_cell(value: impl Serialize) -> String {
+    Vec::from_iter(cell(value).split(", ").map(node_label)).join(", ")
 }
 
 /// Formats the state of a node with the words of `dunlin cluster status`. Brokers of version 0.1 have only `state`.

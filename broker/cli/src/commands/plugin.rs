@@ -1,7 +1,9 @@
-//! `dunlin plugin`: tools for plugin development.
+//! `dunlin plugin`: tools to develop and deploy plugins.
 
 mod build;
+mod deploy;
 mod new;
+mod shadows;
 
 use dunlin_subsystems::plugins;
 
@@ -15,6 +17,13 @@ use crate::error::{Error, Result};
 /// The cause, the affected file and a suggested fix.
 pub fn plugin(command: &PluginCommand) -> Result<()> {
     match command {
+        PluginCommand::Deploy(deployment) => deploy::deploy(deployment),
+        PluginCommand::Rollback {
+            name,
+            confirmation,
+            options,
+        } => deploy::roll_back(name, *confirmation, options),
+        PluginCommand::Shadows(options) => shadows::shadows(options),
         PluginCommand::List => output::print(&plugins::tool::list()?),
         PluginCommand::New { kind, directory } => {
             new::create(*kind, directory)?;

@@ -14,6 +14,7 @@ use dunlin_config::StoreKind;
 use dunlin_log::{Directory, Disk, replace_file};
 use dunlin_subsystems::managed_access::file as access_file;
 use dunlin_subsystems::protected_file;
+use dunlin_subsystems::uploads::{Uploads, backup_entry_name};
 use dunlin_text::printable::printable;
 use dunlin_text::timestamps::{format_utc, unix_millis};
 
@@ -118,6 +119,15 @@ fn unpack(
     let access = access.unwrap_or_else(|| access_file::encode(&Default::default()));
     let mut document = access_file::decode(&access).context(path.join(ACCESS_ENTRY).display())?;
     let bans = archive.read(BANS_ENTRY).context(path.display())?;
+    let settings = document.settings.current();
+    for name in settings.uploads().into_iter().map(backup_entry_name) {
+        let content = archive.read(&name).context(path.display())?;
+        let content =
+            content.with_context(|| format!("{}: the entry {name} is missing", path.display()))?;
+        if let Some(target) = target {
+            Uploads::new(target).write(&content)?;
+        }
+    }
     let mut disk = None::<Arc<dyn Disk>>;
     if let Some(target) = target {
         disk = Some(Arc::new(Directory::open(target)?));
@@ -160,8 +170,12 @@ fn unpack(
         1 => "1 managed queue or stream, ".into(),
         feeds => format!("{feeds} managed queues and streams, "),
     };
+    let settings = match settings.objects().len() {
+        0 => String::new(),
+        objects => count(objects, "managed setting") + ", ",
+    };
     let content = format!(
-        "{}, {}, {}, {feeds}{} and {}",
+        "{}, {}, {}, {feeds}{settings}{} and {}",
         count(merged.sessions, "session"),
         count(merged.queued, "queued message"),
         count(merged.retained, "retained message"),

@@ -15,6 +15,9 @@ pub fn check(config: &Config, checker: &mut Checker<'_>) {
         check_name(&config.plugins[..index], &plugin.name, &path, checker);
         plugin_path::check(&plugin.path, plugin.sha256.is_some(), &path, checker);
         checker.check_file(&format!("{path}.cases"), plugin.cases.as_deref());
+        if let Some(active) = &plugin.shadows {
+            check_shadowed(config, active, &path, checker);
+        }
         plugin.tls.check(&format!("{path}.tls"), checker);
         if plugin.grants.tcp.is_empty() && plugin.tls != PluginTls::default() {
             let text = "only applies to the addresses in `grants.tcp`; set them, or remove `tls`";
@@ -51,6 +54,19 @@ fn check_name(earlier: &[PluginConfig], name: &str, path: &str, checker: &mut Ch
         let text = format!("another plugin is already named {name:?}");
         checker.report_error(&key, &text);
     }
+}
+
+fn check_shadowed(config: &Config, name: &str, path: &str, checker: &mut Checker<'_>) {
+    let text = match config.plugins.iter().find(|plugin| plugin.name == name) {
+        Some(active) if active.shadows.is_none() => return,
+        Some(_) => format!("plugin {name:?} is a shadow itself; name the plugin that decides"),
+        None => format!(
+            "no plugin is named {name:?}; a shadow is compared with an active plugin, not with passwords or ACL \
+             files, so name that plugin or remove the shadow; to try a first plugin, limit it to a test listener \
+             with `listeners`"
+        ),
+    };
+    checker.report_error(&format!("{path}.shadows"), &text);
 }
 
 fn check_key_set(
@@ -117,6 +133,8 @@ mod tests {
             ("key_sets = [{ name = \"k\" }]", "exactly one of"),
             (two_sources, "exactly one of"),
             (twice, "already named \"k\""),
+            ("shadows = \"two\"", "no plugin is named \"two\""),
+            ("shadows = \"one\"", "is a shadow itself"),
             ("grant = {}", "grants"),
             ("tls.server_name = \"db\"", "only applies to"),
             ("grants.tcp = [\"db:1\"]\ntls.key = \"k\"", "needs both"),

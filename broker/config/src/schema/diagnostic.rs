@@ -16,13 +16,24 @@ pub struct Diagnostic {
     pub text: String,
 }
 
+impl Diagnostic {
+    /// Creates a message about a key of the managed settings.
+    pub fn managed(key: impl fmt::Display, text: impl Into<String>) -> Self {
+        Diagnostic {
+            origin: Origin::Managed,
+            key: key.to_string(),
+            text: text.into(),
+        }
+    }
+}
+
 impl fmt::Display for Diagnostic {
     /// Formats the message, for example: `dunlin.toml:7: listeners[0].adress: unknown key; did you
     /// mean "address"?`
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.origin {
-            Origin::Default if self.key.is_empty() => {}
-            Origin::Default => write!(out, "{}: ", self.key)?,
+            Origin::Default | Origin::Managed if self.key.is_empty() => {}
+            Origin::Default | Origin::Managed => write!(out, "{}: ", self.key)?,
             // The origin names the variable, directive or option, so the key is omitted.
             Origin::Variable(_) | Origin::Directive { .. } | Origin::Argument(_) => {
                 write!(out, "{}: ", self.origin)?;
@@ -52,6 +63,12 @@ impl fmt::Display for InvalidConfig {
 }
 
 impl std::error::Error for InvalidConfig {}
+
+impl From<Diagnostic> for InvalidConfig {
+    fn from(error: Diagnostic) -> Self {
+        InvalidConfig(vec![error])
+    }
+}
 
 /// Maximum length in bytes of an unknown key for which a similar one is suggested.
 const WORD_BYTES_MAX: usize = 64;

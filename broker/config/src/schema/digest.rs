@@ -1,10 +1,12 @@
 //! SHA-256 digests of files.
 
+use std::fmt;
+
 use super::scalar::{Scalar, setting_from_scalar};
 use super::tree::Value;
 
-/// SHA-256 digest of a plugin file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// SHA-256 digest of a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Sha256Digest(pub [u8; 32]);
 
 impl Scalar for Sha256Digest {
@@ -23,8 +25,13 @@ impl Scalar for Sha256Digest {
     }
 
     fn to_value(&self) -> Value {
-        let digits = self.0.iter().map(|byte| format!("{byte:02x}"));
-        Value::Text(digits.collect())
+        Value::Text(self.to_string())
+    }
+}
+
+impl fmt::Display for Sha256Digest {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|byte| write!(out, "{byte:02x}"))
     }
 }
 

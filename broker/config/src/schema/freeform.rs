@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use serde_json::{Map, Number, Value as Json};
+use serde_json::{Map, Value as Json};
 
+use super::json::from_literal;
 use super::secrecy::Secrecy;
 use super::setting::{Reader, Setting};
 use super::text_file::{SecretError, read_secret_file, read_text};
@@ -167,11 +168,7 @@ fn json(value: &Value, path: &str) -> Result<Json, SecretError> {
         Value::Integer(number) => Json::Number((*number).into()),
         Value::Bool(yes) => Json::Bool(*yes),
         Value::Secret(secret) => Json::String(secret.reveal().to_owned()),
-        // Floats become numbers. Dates have no JSON type and become strings.
-        Value::Literal(text) => match text.parse().ok().and_then(Number::from_f64) {
-            Some(number) => Json::Number(number),
-            None => Json::String(text.clone()),
-        },
+        Value::Literal(text) => from_literal(text),
         Value::List(nodes) => {
             let nodes = nodes.iter().enumerate();
             let nodes = nodes.map(|(at, node)| json(&node.value, &format!("{path}[{at}]")));

@@ -33,6 +33,8 @@ pub enum Origin {
     Variable(String),
     /// Command line option, such as `-p`.
     Argument(&'static str),
+    /// Managed settings, which are changed through the admin API.
+    Managed,
 }
 
 impl Origin {
@@ -46,6 +48,7 @@ impl fmt::Display for Origin {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Origin::Default => out.write_str("default"),
+            Origin::Managed => out.write_str("managed"),
             Origin::Line { file, line } => write!(out, "{}:{line}", file.display()),
             Origin::Directive { file, line, name } => {
                 write!(out, "{}:{line}: {name}", file.display())

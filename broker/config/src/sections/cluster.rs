@@ -75,5 +75,8 @@ section! {
         /// File that contains the join token. Use it instead of `token`. It is read again while the
         /// node waits for admission, and not needed afterwards.
         pub token_file: Option<PathBuf> = None,
+        /// Settings that differ between nodes on purpose and raise no alarm, such as `"bridges"` or
+        /// `"limits.connections"`. Use the same list on all nodes.
+        pub per_node_keys: Vec<String> = Vec::new(),
     }
 }

@@ -37,6 +37,9 @@ section! {
         /// connectors are named `"bridge/NAME"`. This key does not select the bridges whose
         /// messages a plugin transforms: such a bridge names the plugin in its own `map` key.
         pub listeners: Vec<String> = Vec::new(),
+        /// Name of an authentication or ACL plugin of the same class. This plugin then gets the
+        /// same requests, but decides nothing. `dunlin plugin shadows` lists the differences.
+        pub shadows: Option<String> = None,
         /// What to do with a message if a filter plugin fails. `"auto"` refuses it, unless the
         /// plugin only derives other messages from it, as `rules` does. A message that is too large
         /// for a plugin that checks it is always refused.

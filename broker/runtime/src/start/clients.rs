@@ -1,99 +1,199 @@
-//! Third stage of a start: runs the bridges, waits until the node is ready, and opens the listeners.
+//! Third stage of a start: waits until the node is ready, runs the bridges, and opens the listeners.
 
 use std::time::Duration;
 
 use dunlin_admin::{Startup, StartupStage};
-use dunlin_config::LoadedConfig;
-use dunlin_subsystems::bridges::{self, StartingBridges};
+use dunlin_config::{Config, LoadedConfig};
+use dunlin_subsystems::bridges::{self, PreparedSystem};
 use dunlin_subsystems::feeds::wait_for_feeds;
+use dunlin_subsystems::listeners::StagedListeners;
 use dunlin_subsystems::managed_access::deletions;
 use dunlin_subsystems::partitions;
+use dunlin_subsystems::plugins::Plugins;
 use dunlin_subsystems::process::pid_file::PidFile;
+use dunlin_subsystems::referenced_files::load_referenced_files;
+use dunlin_subsystems::wiring::{AccessFiles, configure_tenants};
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
 use super::core::Core;
 use super::parts::Parts;
+use super::settings;
 use crate::error::Error;
 
 /// Time for which the clients of a starting node wait for the cluster. Afterwards, they are refused, so that they can try
 /// another node.
 pub const CLUSTER_WAIT: Duration = Duration::from_secs(4);
 
-/// Applies the configuration to plugins, bridges and listeners, and returns when clients are served. Returns the PID
-/// file, which is written just before the listeners open.
+/// Applies the configuration to plugins, bridges and listeners, and returns when clients are served. Updates the managed
+/// settings in `loaded`. Returns the PID file, which is written just before the listeners open.
 pub async fn serve_clients(
     parts: &Parts,
-    loaded: &LoadedConfig,
+    loaded: &mut LoadedConfig,
     startup: &Startup,
 ) -> Result<Option<PidFile>, Error> {
-    let config = &loaded.config;
-    let listeners = &parts.listeners;
-    let plugins = listeners.borrow().plugins().load(config)?;
-    let files = listeners.borrow().read_files(config);
-    let files = files.await?;
-    let staged = listeners
-        .borrow()
-        .prepare_listeners(config, &plugins, &files)?;
-    let generation = listeners.borrow().generation() + 1;
-    let prepared = bridges::prepare(
-        config,
-        &plugins,
-        &files,
-        generation,
-        Some(&parts.core.router),
-    )?;
+    let mut prepared = match Prepared::load(parts, &loaded.config).await {
+        Err(error) if !loaded.managed.is_empty() => {
+            *loaded = settings::postpone(loaded, error)?;
+            Prepared::load(parts, &loaded.config).await?
+        }
+        prepared => prepared?,
+    };
+    let mut listeners = StartingListeners {
+        parts,
+        staged: None,
+        pid_file: None,
+    };
+    listeners.stage(&loaded.config, &prepared)?;
     // Restored sessions need their read permissions before bridges and other nodes publish to them.
     wait_until_access_applied(parts).await;
-    let starting = parts.bridges.borrow_mut().apply(config, &plugins, prepared);
-
-    let mut ready = Box::pin(become_ready(parts, loaded, startup, starting));
-    let outcome = timeout(CLUSTER_WAIT, &mut ready).await.ok();
-    let mut is_ready = outcome.transpose()?.is_some();
-    // If the cluster isn't what delays the start, finish starting before the listeners open. A node that waits for its
-    // cluster opens them early instead, so that clients get a refusal and try another node.
-    if !is_ready && parts.core.cluster.not_ready_reason().is_none() {
-        (&mut ready).await?;
-        is_ready = true;
+    wait_for_cluster(&mut listeners, loaded, startup).await?;
+    parts.access.catch_up()?;
+    while !loaded.is_failover && parts.access.settings.wanted() != loaded.managed {
+        let switched = switch_to_newest_settings(&mut listeners, loaded).await;
+        prepared = switched.map_err(|error| Error::StartWithSettings(error.into()))?;
     }
-    // Write the PID file before the listeners are logged, because scripts wait for these log lines and expect the file
-    // to exist.
-    let pid_file = config.pid_file.as_deref().and_then(PidFile::create_or_warn);
-    listeners
-        .borrow_mut()
-        .apply(config, staged, plugins, files)?;
-    listeners.borrow_mut().log_anonymous(config);
-    if !is_ready {
-        (&mut ready).await?;
+    parts.access.settings.set_running(loaded.managed.clone());
+    configure_tenants(&parts.core.router, &loaded.config);
+    prepared.plugins.set_limits(&loaded.config);
+    if let Some(failover) = &parts.failover {
+        failover.stage_config(loaded)();
     }
-    drop(ready);
+    for warning in &loaded.warnings[loaded.local().warnings.len()..] {
+        tracing::warn!("{warning}");
+    }
+    parts.listeners.borrow_mut().review_restored_logins();
+    wait_until_access_applied(parts).await;
+    start_bridges_and_feeds(parts, loaded, prepared).await?;
+    listeners.open(&loaded.config)?;
     if let Some(gate) = &parts.core.gate {
         gate.open(parts.access.access_update_waiter());
     }
-    Ok(pid_file)
+    Ok(listeners.pid_file)
 }
 
-/// Waits for the cluster, catches up with its users and rules, and waits until bridges, queues and streams have subscribed.
-async fn become_ready(
-    parts: &Parts,
+/// Plugins, files and remote systems of a configuration.
+struct Prepared {
+    plugins: Plugins,
+    files: AccessFiles,
+    systems: Vec<PreparedSystem>,
+}
+
+impl Prepared {
+    async fn load(parts: &Parts, config: &Config) -> Result<Self, Error> {
+        let (plugins, files) = load_referenced_files(config, &parts.listeners).await?;
+        let generation = parts.listeners.borrow().generation() + 1;
+        let systems = bridges::prepare(
+            config,
+            &plugins,
+            &files,
+            generation,
+            Some(&parts.core.router),
+        )?;
+        Ok(Prepared {
+            plugins,
+            files,
+            systems,
+        })
+    }
+}
+
+/// Listeners that open as late as possible, because clients that connect meanwhile wait instead of being refused.
+struct StartingListeners<'p> {
+    parts: &'p Parts,
+    staged: Option<(StagedListeners, Plugins, AccessFiles)>,
+    pid_file: Option<PidFile>,
+}
+
+impl StartingListeners<'_> {
+    fn stage(
+        &mut self,
+        config: &Config,
+        Prepared { plugins, files, .. }: &Prepared,
+    ) -> Result<(), Error> {
+        let staged = self
+            .parts
+            .listeners
+            .borrow()
+            .prepare_listeners(config, plugins, files)?;
+        self.staged = Some((staged, plugins.clone(), files.clone()));
+        Ok(())
+    }
+
+    /// Opens the staged listeners, if there are any.
+    fn open(&mut self, config: &Config) -> Result<(), Error> {
+        let Some((staged, plugins, files)) = self.staged.take() else {
+            return Ok(());
+        };
+        // Write the PID file before the listeners are logged, because scripts wait for these log lines and expect the
+        // file to exist.
+        if self.pid_file.is_none() {
+            self.pid_file = config.pid_file.as_deref().and_then(PidFile::create_or_warn);
+        }
+        let mut listeners = self.parts.listeners.borrow_mut();
+        listeners.apply(config, staged, plugins, files)?;
+        listeners.log_anonymous(config);
+        Ok(())
+    }
+}
+
+/// Waits until this node is ready in its cluster. If that takes long, opens the listeners early, so that clients get a
+/// refusal and try another node.
+async fn wait_for_cluster(
+    listeners: &mut StartingListeners<'_>,
     loaded: &LoadedConfig,
     startup: &Startup,
-    starting: StartingBridges,
 ) -> Result<(), Error> {
+    let parts = listeners.parts;
     let core = &parts.core;
     let report_wait = |wait| startup.set_stage(StartupStage::Waiting(wait));
-    if core.checks_store {
-        core.cluster
-            .announce_node_as_up(loaded, &core.storage, report_wait)
-            .await?;
-        parts.store_threads.set(core.start_store_threads(loaded)?);
+    let mut ready = Box::pin(async {
+        if core.checks_store {
+            core.cluster
+                .announce_node_as_up(loaded, &core.storage, report_wait)
+                .await?;
+            parts.store_threads.set(core.start_store_threads(loaded)?);
+        }
+        core.cluster.wait_until_ready(loaded, report_wait).await?;
+        startup.set_stage(StartupStage::Configuring);
+        Ok::<_, Error>(())
+    });
+    if let Ok(outcome) = timeout(CLUSTER_WAIT, &mut ready).await {
+        return outcome;
     }
-    core.cluster.wait_until_ready(loaded, report_wait).await?;
-    startup.set_stage(StartupStage::Configuring);
-    parts.access.catch_up()?;
-    parts.listeners.borrow_mut().review_restored_logins();
-    wait_until_access_applied(parts).await;
-    // Bridges, queues and streams must be subscribed before clients can publish, or they would miss messages.
+    if core.cluster.not_ready_reason().is_some() {
+        listeners.open(&loaded.config)?;
+    }
+    ready.await
+}
+
+async fn switch_to_newest_settings(
+    listeners: &mut StartingListeners<'_>,
+    loaded: &mut LoadedConfig,
+) -> Result<Prepared, Error> {
+    let newest = settings::fetch_newest(listeners.parts, loaded).await?;
+    let prepared = Prepared::load(listeners.parts, &newest.config).await?;
+    // Only open listeners keep their sockets for another configuration. This thread accepts the connections, so none
+    // gets the outdated plugins in between.
+    listeners.open(&loaded.config)?;
+    listeners.stage(&newest.config, &prepared)?;
+    listeners.open(&newest.config)?;
+    *loaded = newest;
+    Ok(prepared)
+}
+
+/// Starts bridges, queues and streams. They must be subscribed before clients can publish, or they would miss messages.
+async fn start_bridges_and_feeds(
+    parts: &Parts,
+    loaded: &LoadedConfig,
+    prepared: Prepared,
+) -> Result<(), Error> {
+    let core = &parts.core;
+    let starting =
+        parts
+            .bridges
+            .borrow_mut()
+            .apply(&loaded.config, &prepared.plugins, prepared.systems);
     for change in partitions::refused_changes(&loaded.config, &core.router) {
         tracing::warn!("{change}");
     }

@@ -4,13 +4,14 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use dunlin_admin::Startup;
-use dunlin_config::Config;
+use dunlin_config::LoadedConfig;
 use dunlin_connection::PreAuthenticated;
 use dunlin_membership::Failover;
 use dunlin_net::{AcceptedConnection, ByteStream};
 use dunlin_queues::{FEED_LISTENER, Feeds};
 use dunlin_subsystems::backup::{LocalStore, is_backup_request};
 use dunlin_subsystems::listeners::{AcceptError, Listeners};
+use dunlin_subsystems::uploads::Uploads;
 use tokio::task::spawn_local;
 
 use super::core::Core;
@@ -18,7 +19,8 @@ use super::parts::Parts;
 
 /// Starts to accept streams from other nodes, and sessions that move to this node. Does nothing if the broker belongs
 /// to no cluster.
-pub fn serve_nodes(parts: &Parts, config: &Config, startup: &Rc<Startup>) {
+pub fn serve_nodes(parts: &Parts, loaded: &LoadedConfig, startup: &Rc<Startup>) {
+    let config = &loaded.config;
     let Core {
         cluster,
         router,
@@ -35,6 +37,7 @@ pub fn serve_nodes(parts: &Parts, config: &Config, startup: &Rc<Startup>) {
         parts.failover.clone(),
         store,
         parts.core.feeds.feeds.clone(),
+        Uploads::new(&config.data_dir),
     );
     cluster.serve_nodes(router, dispatch, &parts.node_connectors, config, accept);
     cluster.move_sessions_here(config, dispatch, {
@@ -42,7 +45,7 @@ pub fn serve_nodes(parts: &Parts, config: &Config, startup: &Rc<Startup>) {
         let listeners = parts.listeners.clone();
         move |session| listeners.borrow().apply_read_permissions(&router, session)
     });
-    cluster.publish_file_digests(config);
+    cluster.publish_file_digests(loaded);
 }
 
 /// Returns a function that serves the API requests, backups, consumers, relayed clients and handovers of other nodes.
@@ -52,6 +55,7 @@ fn handler_for_connections_from_nodes(
     failover: Option<Rc<Failover>>,
     store: LocalStore,
     feeds: Feeds,
+    uploads: Uploads,
 ) -> impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> Result<(), AcceptError> + 'static {
     move |stream, client| {
         if dunlin_admin::is_api_request(&client) {
@@ -62,6 +66,10 @@ fn handler_for_connections_from_nodes(
             let feeds = feeds.clone();
             let router = store.router.clone();
             spawn_local(async move { feeds.serve(&router, stream).await });
+            return Ok(());
+        }
+        if dunlin_admin::is_upload_request(&client) {
+            spawn_local(dunlin_admin::serve_upload(stream, uploads.clone()));
             return Ok(());
         }
         if is_backup_request(&client) {

@@ -93,7 +93,12 @@ fn pages() -> Vec<(String, String)> {
 
 /// Returns whether the binary has the Cargo features for the configuration in this text.
 fn is_supported(text: &str) -> bool {
-    let tables = ["[[plugins]]", "[[webhooks]]", "[[connectors]]"];
+    let tables = [
+        "[[plugins]]",
+        "[[webhooks]]",
+        "[[connectors]]",
+        "plugin deploy",
+    ];
     let needs_plugins = tables.iter().any(|table| text.contains(table));
     (cfg!(feature = "plugins") || !needs_plugins)
         && (cfg!(feature = "cluster") || !text.contains("[cluster]"))

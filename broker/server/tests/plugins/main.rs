@@ -11,6 +11,7 @@ mod refusals;
 mod rules;
 mod rules_map;
 mod schemas;
+mod shadow;
 mod sparkplug;
 mod tenants;
 mod tool;

@@ -49,7 +49,7 @@ struct StoreStream {
 
 impl Backup {
     /// Starts a backup of all session stores: decides which log segments it contains, but copies no data yet. `name` is
-    /// the name of this node.
+    /// the name of this node, and `uploads` are the entries for the files that the managed settings name.
     ///
     /// # Errors
     /// A store is unavailable, is only in memory, or changes its owner meanwhile.
@@ -58,6 +58,7 @@ impl Backup {
         cluster: &impl ClusterStores,
         local: &LocalStore,
         access: &Document,
+        uploads: Vec<(String, Vec<u8>)>,
         admissions: &Admissions,
     ) -> Result<Self, BackupError> {
         let began_at = unix_millis(SystemTime::now());
@@ -98,12 +99,13 @@ impl Backup {
         }
         let now = local.router.now().wall;
         let mut files = vec![
-            (ACCESS_ENTRY, file::encode(access)),
-            (BANS_ENTRY, bans::encode(admissions, now)),
+            (ACCESS_ENTRY.to_owned(), file::encode(access)),
+            (BANS_ENTRY.to_owned(), bans::encode(admissions, now)),
         ];
-        files.extend(locations.map(|encoded| (LOCATIONS_ENTRY, encoded)));
+        files.extend(locations.map(|encoded| (LOCATIONS_ENTRY.to_owned(), encoded)));
+        files.extend(uploads);
         let entries = files.iter().map(|(name, content)| Entry {
-            name: (*name).into(),
+            name: name.clone(),
             bytes: content.len() as u64,
         });
         let segments = stores.iter().flat_map(|store| {
@@ -126,18 +128,27 @@ impl Backup {
     /// Sends the backup file to `output`. If a store fails, the file ends with the reason.
     pub async fn write(self, output: Sender<Bytes>) {
         let (stores, bytes) = (self.stores.len(), self.manifest.bytes());
+        match self.send(output).await {
+            Ok(()) => tracing::info!(stores, bytes, "backup sent"),
+            Err(error) => tracing::warn!(%error, "cannot complete a backup"),
+        }
+    }
+
+    /// Returns the size of the backup's data. The file is slightly larger.
+    pub(super) fn bytes(&self) -> u64 {
+        self.manifest.bytes()
+    }
+
+    /// Like [`Backup::write`], but returns the result instead of logging it.
+    pub(super) async fn send(self, output: Sender<Bytes>) -> Result<(), BackupError> {
         let (mut encoder, start) = Encoder::start(&self.manifest);
-        let written = match self.copy(start, &mut encoder, &output).await {
+        match self.copy(start, &mut encoder, &output).await {
             Ok(()) => emit(&output, encoder.end()).await,
             Err(error) => {
                 // If this fails too, the reader finds that the file is incomplete.
                 let _ = emit(&output, encoder.fail(&error.to_string())).await;
                 Err(error)
             }
-        };
-        match written {
-            Ok(()) => tracing::info!(stores, bytes, "backup sent"),
-            Err(error) => tracing::warn!(%error, "cannot complete a backup"),
         }
     }
 

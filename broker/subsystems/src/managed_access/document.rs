@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::{DocumentError, RuleError};
 use super::feeds::{self, ManagedFeeds};
+use super::settings::{self, SettingsHistory};
 use super::tenants::TenantRecord;
 
 /// Key of the document's [`Head`] in the metadata log. Other keys consist of a prefix and a name or rule ID.
@@ -52,6 +53,9 @@ pub struct Document {
     /// keys have the same form as in `feeds`. Needs cluster version 5.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub deleted_feeds: BTreeMap<String, u64>,
+    /// Managed settings, which need cluster version 5.
+    #[serde(default, skip_serializing_if = "SettingsHistory::is_empty")]
+    pub settings: SettingsHistory,
 }
 
 /// Metadata of the document of managed users and rules, which is kept even if all users and rules are deleted.
@@ -208,6 +212,11 @@ impl Document {
             let version = version.map(to_json).unwrap_or_default();
             entries.insert(format!("{DELETED_PREFIX}{key}"), version);
         }
+        if self.settings != older.settings {
+            for (key, piece) in changes(&older.settings.entries(), &self.settings.entries()) {
+                entries.insert(key.clone(), piece.cloned().unwrap_or_default());
+            }
+        }
         entries
     }
 
@@ -220,6 +229,7 @@ impl Document {
             version,
             ..Document::default()
         };
+        let mut settings = String::new();
         for (key, value) in entries {
             let invalid = |error| DocumentError::Entry(key.clone(), error);
             let rule_id = key.strip_prefix(RULE_PREFIX).and_then(|id| id.parse().ok());
@@ -241,12 +251,16 @@ impl Document {
             } else if let Some(feed) = key.strip_prefix(DELETED_PREFIX) {
                 let version = serde_json::from_str(value).map_err(invalid)?;
                 document.deleted_feeds.insert(feed.into(), version);
+            } else if key.starts_with(settings::PREFIX) {
+                settings += value;
             } else if key == HEAD_KEY {
                 document.head = serde_json::from_str(value).map_err(invalid)?;
             } else {
                 return Err(DocumentError::UnknownEntry(key.clone()));
             }
         }
+        document.settings = SettingsHistory::decode(&settings)
+            .map_err(|error| DocumentError::Entry(settings::PREFIX.into(), error))?;
         Ok(document)
     }
 }
@@ -292,6 +306,7 @@ pub(super) mod tests {
             feeds: ManagedFeeds::default(),
             tenants: TenantRecord::default(),
             deleted_feeds: BTreeMap::new(),
+            settings: SettingsHistory::default(),
         }
     }
 

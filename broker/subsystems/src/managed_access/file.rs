@@ -5,15 +5,18 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dunlin_auth::ManagedAccess;
-use dunlin_config::Config;
+use dunlin_config::{Config, InvalidConfig, LoadedConfig};
 use serde::{Deserialize, Serialize};
 
 use super::document::Document;
 use super::error::AccessError;
 use crate::protected_file::{self, ProtectedFile};
+use crate::uploads::Uploads;
 
 /// Version of the file format.
 const FORMAT: u32 = 1;
+/// Format of a file with managed settings. Older releases must refuse it, or they would start without its plugins.
+const FORMAT_WITH_SETTINGS: u32 = 2;
 
 #[derive(Deserialize, Serialize)]
 struct Contents<D> {
@@ -67,7 +70,7 @@ pub fn decode(bytes: &[u8]) -> io::Result<Document> {
         |error: serde_json::Error| invalid_data(format!("line {} is invalid", error.line()));
     let Contents::<serde::de::IgnoredAny> { format, .. } =
         serde_json::from_slice(bytes).map_err(invalid)?;
-    if format != FORMAT {
+    if ![FORMAT, FORMAT_WITH_SETTINGS].contains(&format) {
         let problem = format!("format {format} needs a newer version of Dunlin");
         return Err(invalid_data(problem));
     }
@@ -94,6 +97,20 @@ pub fn check(config: &Config) -> Result<ManagedAccess, AccessError> {
     compiled.map_err(|error| AccessError::Check(path, error))
 }
 
+/// Adds the managed settings in the data directory to a configuration. Adds none if the file is unreadable, which opening
+/// or [checking](check) it reports.
+///
+/// # Errors
+/// The settings are invalid together with this configuration.
+pub fn with_stored_settings(loaded: &LoadedConfig) -> Result<LoadedConfig, InvalidConfig> {
+    let data_dir = &loaded.config.data_dir;
+    let document = read(&path(data_dir)).unwrap_or_default();
+    loaded.with_managed(
+        &document.settings.current(),
+        Uploads::new(data_dir).directory(),
+    )
+}
+
 /// Replaces the file atomically. Only its owner can read it.
 ///
 /// # Errors
@@ -104,7 +121,11 @@ pub fn write(path: &Path, document: &Document) -> io::Result<()> {
 
 /// Returns the content of the file for a document.
 pub fn encode(document: &Document) -> Vec<u8> {
-    let format = FORMAT;
+    let format = if document.settings.is_empty() {
+        FORMAT
+    } else {
+        FORMAT_WITH_SETTINGS
+    };
     serde_json::to_vec_pretty(&Contents { format, document })
         .expect("strings and numbers are valid JSON")
 }
@@ -137,14 +158,31 @@ mod tests {
     }
 
     #[test]
+    fn a_file_with_settings_has_format_2() {
+        let settings = r#""settings":[{"version":1,"at":2,"by":"ci","changes":["x"],"settings":{"tenants":[{"name":"a"}]}}]"#;
+        let start = FORMAT_1
+            .strip_suffix("}}")
+            .expect("two objects")
+            .replace(r#""format":1"#, r#""format":2"#);
+        let text = format!("{start},{settings}}}}}");
+        let encoded = encode(&decode(text.as_bytes()).expect("a valid file"));
+        assert_eq!(
+            String::from_utf8_lossy(&encoded)
+                .split_whitespace()
+                .collect::<String>(),
+            text
+        );
+    }
+
+    #[test]
     fn invalid_and_newer_files_are_refused() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         for (text, expected) in [
             ("", "line 1 is invalid"),
             (r#"{"format":1,"document":"HASH"}"#, "line 1 is invalid"),
             (
-                r#"{"format":2,"document":[]}"#,
-                "format 2 needs a newer version of Dunlin",
+                r#"{"format":3,"document":[]}"#,
+                "format 3 needs a newer version of Dunlin",
             ),
         ] {
             fs::write(&file, text).expect("it is written");

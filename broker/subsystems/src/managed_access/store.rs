@@ -12,25 +12,29 @@ use dunlin_config::{Config, LoadedConfig, StoreKind};
 use dunlin_queues::Catalog;
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::task::{spawn_blocking, spawn_local};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::document::Document;
 use super::error::{AccessError, DocumentError};
 use super::file;
+use super::settings_progress::SettingsProgress;
 use super::tenants::TenantRecord;
+use super::waiter::{AccessUpdateWaiter, wait_for_version};
 use crate::feeds::Declarations;
 use crate::ports::{CommitError, ManagedAccessLog};
 use crate::wiring::configured_tenants;
 
 /// Interval at which a node repeats a failed write of its file, or a failed import into the metadata log.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// Maximum time to wait until a version of the metadata log is in effect on this node.
-const APPLY_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Time for which a change is retried if it conflicts with changes from other nodes.
 const CONFLICT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Managed users and rules of this broker.
 pub struct AccessStore {
+    /// Progress of applying the managed settings.
+    pub settings: SettingsProgress,
+    /// Whether this process is a failover instance, which gets the managed settings from its parent.
+    is_failover: bool,
     /// Path of the file. `None` for a broker without a data directory, and for failover instances.
     path: Option<PathBuf>,
     /// `None` if the broker belongs to no cluster.
@@ -65,22 +69,6 @@ pub struct AccessStore {
 /// Applies changed users and rules to a part of the broker. The flag is set if rules have changed.
 type Observer = Box<dyn Fn(&ManagedAccess, bool)>;
 
-/// Lets any thread wait until this node has applied the users and rules of its metadata log.
-pub struct AccessUpdateWaiter {
-    log: Option<Box<dyn ManagedAccessLog>>,
-    applied: watch::Receiver<u64>,
-}
-
-impl AccessUpdateWaiter {
-    /// Waits until this node has applied the latest users and rules. Returns `false` if they are still outdated after a
-    /// short time.
-    pub async fn wait_until_up_to_date(&self) -> bool {
-        let logged = self.log.as_deref().map_or(0, ManagedAccessLog::version);
-        let applied = *self.applied.borrow();
-        applied >= logged || wait_for_version(self.applied.clone(), logged).await
-    }
-}
-
 impl AccessStore {
     /// Reads the file, and starts to follow `log` if the broker belongs to a cluster. Logins of managed users compute their
     /// hashes in `pool`. `feeds` gets the managed queues and streams, now and after each change.
@@ -96,6 +84,8 @@ impl AccessStore {
         let config = &loaded.config;
         let has_file = (config.store == StoreKind::Disk || log.is_some()) && !loaded.is_failover;
         let store = Rc::new(AccessStore {
+            settings: SettingsProgress::default(),
+            is_failover: loaded.is_failover,
             path: has_file.then(|| file::path(&config.data_dir)),
             log,
             pool,
@@ -174,6 +164,8 @@ impl AccessStore {
         AccessUpdateWaiter {
             log: self.log.clone(),
             applied: self.applied.subscribe(),
+            settings: self.settings.clone(),
+            is_failover: self.is_failover,
         }
     }
 
@@ -202,6 +194,17 @@ impl AccessStore {
     pub async fn ensure_cluster_supports_tenants(&self) -> Result<(), CommitError> {
         match &self.log {
             Some(log) => log.ensure_cluster_supports_tenants().await,
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that managed settings can be changed now.
+    ///
+    /// # Errors
+    /// A node has an older release, or the cluster is unavailable.
+    pub async fn ensure_cluster_supports_settings(&self) -> Result<(), CommitError> {
+        match &self.log {
+            Some(log) => log.ensure_cluster_supports_settings().await,
             None => Ok(()),
         }
     }
@@ -260,12 +263,7 @@ impl AccessStore {
             next.tenants = tenants;
         }
         if let Some(log) = self.log.as_deref() {
-            if next.feeds.uses_partitions() {
-                log.ensure_cluster_supports_partitions().await?;
-            }
-            if !next.feeds.is_empty() {
-                log.ensure_cluster_supports_queues().await?;
-            }
+            ensure_cluster_supports(log, &next).await?;
             self.import(log).await?;
             // Load the cluster's users and rules before `base` is compared with them. They can differ from this node's
             // even if the version numbers are equal, for example if another node has imported its own `access.json`
@@ -370,6 +368,7 @@ impl AccessStore {
                 "ignoring the queues and streams in access.json, because they need store = \"disk\""
             );
         }
+        self.settings.set_wanted(document.settings.current());
         let before = self.document.replace(document.clone());
         let have_rules_changed = before.rules != document.rules;
         for observer in self.observers.borrow().iter() {
@@ -475,12 +474,7 @@ impl AccessStore {
         if own.version == 0 || log.version() > 0 {
             return Ok(());
         }
-        if own.feeds.uses_partitions() {
-            log.ensure_cluster_supports_partitions().await?;
-        }
-        if !own.feeds.is_empty() {
-            log.ensure_cluster_supports_queues().await?;
-        }
+        ensure_cluster_supports(log, &own).await?;
         if !own.tenants.is_empty() {
             log.ensure_cluster_supports_tenants().await?;
         }
@@ -510,9 +504,21 @@ impl AccessStore {
     }
 }
 
-async fn wait_for_version(mut applied: watch::Receiver<u64>, version: u64) -> bool {
-    let reached = applied.wait_for(|applied| *applied >= version);
-    matches!(timeout(APPLY_TIMEOUT, reached).await, Ok(Ok(_)))
+/// Checks that all nodes can read the queues, streams and settings of a document.
+async fn ensure_cluster_supports(
+    log: &dyn ManagedAccessLog,
+    document: &Document,
+) -> Result<(), CommitError> {
+    if document.feeds.uses_partitions() {
+        log.ensure_cluster_supports_partitions().await?;
+    }
+    if !document.feeds.is_empty() {
+        log.ensure_cluster_supports_queues().await?;
+    }
+    if !document.settings.is_empty() {
+        log.ensure_cluster_supports_settings().await?;
+    }
+    Ok(())
 }
 
 fn unavailable(error: impl ToString) -> CommitError {

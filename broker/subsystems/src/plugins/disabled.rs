@@ -9,10 +9,11 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use dunlin_api::operations::shadows::Shadow as ShadowReport;
 use dunlin_auth::AccessPolicy;
 use dunlin_bridge::{ConnectorPlugin, Mapper};
 use dunlin_config::remote_systems::{ConnectorPlugins, SystemError};
-use dunlin_config::{Config, ListenerConfig, LoadedConfig};
+use dunlin_config::{Config, ListenerConfig, LoadedConfig, PluginSchemas};
 use dunlin_router::{Dispatch, Router};
 pub use error::PluginError;
 pub use stats::PluginStats;
@@ -37,6 +38,7 @@ pub mod tool {
 }
 
 /// Placeholder for the loaded plugins.
+#[derive(Clone)]
 pub struct Plugins(());
 
 impl ConnectorPlugins for Plugins {
@@ -89,12 +91,16 @@ impl Plugins {
         false
     }
 
+    pub fn shadow_reports(&self, _: &str) -> Vec<ShadowReport> {
+        Vec::new()
+    }
+
     pub fn stats(&self) -> Vec<PluginStats> {
         Vec::new()
     }
 
-    pub fn schemas(&self) -> Vec<serde_json::Value> {
-        Vec::new()
+    pub fn schemas(&self) -> PluginSchemas {
+        PluginSchemas::new()
     }
 
     pub fn describe(&self) -> Vec<String> {

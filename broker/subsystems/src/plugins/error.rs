@@ -67,6 +67,17 @@ pub enum PluginError {
     NotMapper(String),
     #[error("setting `map`: no plugin is named {0:?}; use the name of an entry in [[plugins]]")]
     UnknownMapper(String),
+    #[error(
+        "setting `shadows`: this plugin has the class {class}, and plugin {active} has the class {active_class}; both \
+         must be auth plugins, or both ACL plugins"
+    )]
+    ShadowClass {
+        class: &'static str,
+        active: String,
+        active_class: &'static str,
+    },
+    #[error("cannot start a thread for the shadow plugin: {0}")]
+    ShadowThread(std::io::Error),
     #[cfg(feature = "plugins")]
     #[error(transparent)]
     Cases(#[from] dunlin_plugins::CaseError),

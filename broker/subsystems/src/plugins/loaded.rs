@@ -1,15 +1,17 @@
 //! The loaded plugins.
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::RefCell;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
+use dunlin_api::operations::shadows::Shadow as ShadowReport;
 use dunlin_auth::AccessPolicy;
 use dunlin_bridge::{ConnectorPlugin, Mapper};
 use dunlin_config::remote_systems::{ConnectorPlugins, SystemConfig, SystemError};
-use dunlin_config::{Config, ListenerConfig, LoadedConfig, StoreKind};
+use dunlin_config::{Config, ListenerConfig, LoadedConfig, PluginSchemas, StoreKind};
 use dunlin_plugins::{
     BreakerState, ConnectorDirection, Host, HostSettings, MetricValue, Plugin, PluginClass,
     PluginSettings,
@@ -23,13 +25,15 @@ use super::error::PluginError;
 use super::mapper::PluginMapper;
 use super::requests::{PluginRequests, execute_requests, request_channel};
 use super::settings::{connector_settings, plugin_settings, with_source_file};
+use super::shadow::Shadow;
 use super::stats::PluginStats;
 use crate::births::SparkplugBirthCache;
 
 /// Loaded plugins, in the order in which they are called.
+#[derive(Clone)]
 pub struct Plugins {
     /// Runtime for plugins. Created with the first plugin, because it reserves address space.
-    host: OnceCell<Host>,
+    host: Arc<OnceLock<Host>>,
     host_settings: HostSettings,
     requests: Arc<PluginRequests>,
     loaded: Vec<LoadedPlugin>,
@@ -47,9 +51,11 @@ struct LoadedPlugin {
     /// The plugin behind the interface of the bridge crate, if it is a connector. Reloads reuse this `Arc` for an
     /// unchanged plugin, because a running connector restarts its WebAssembly instances when it gets a different `Arc`.
     connector: Option<Arc<PluginConnector>>,
+    /// Comparison with the active plugin, if this plugin is a shadow.
+    shadow: Option<Shadow>,
     /// Whether the next reload of the configuration loads the plugin again, even if its file and settings are
     /// unchanged.
-    needs_reload: Cell<bool>,
+    needs_reload: Arc<AtomicBool>,
 }
 
 impl Plugins {
@@ -87,7 +93,7 @@ impl Plugins {
     fn empty(code_cache: Option<PathBuf>, requests: PluginRequests) -> Self {
         let requests = Arc::new(requests);
         Plugins {
-            host: OnceCell::new(),
+            host: Arc::default(),
             host_settings: HostSettings {
                 code_cache,
                 broker: requests.clone(),
@@ -105,7 +111,8 @@ impl Plugins {
         let plugins = config.plugins.iter().map(|it| self.load_plugin(it, config));
         let connectors = config.remote_systems.connectors.iter();
         let connectors = connectors.map(|it| self.load_connector(it));
-        let loaded = plugins.chain(connectors).collect::<Result<_, _>>()?;
+        let mut loaded: Vec<_> = plugins.chain(connectors).collect::<Result<_, _>>()?;
+        start_shadows(&mut loaded, config)?;
         Ok(Plugins {
             host: self.host.clone(),
             host_settings: self.host_settings.clone(),
@@ -187,7 +194,7 @@ impl Plugins {
         let tls_digests = tls_files.map(|file| file_digest(file.as_ref()?));
         let same = |loaded: &&LoadedPlugin| {
             loaded.name == name
-                && !loaded.needs_reload.get()
+                && !loaded.needs_reload.load(Ordering::Relaxed)
                 && loaded.settings == settings
                 && loaded.tls_digests == tls_digests
                 && (settings.builtin.is_some() || Some(loaded.plugin.status().sha256) == digest)
@@ -202,7 +209,8 @@ impl Plugins {
             settings,
             tls_digests,
             connector: None,
-            needs_reload: Cell::new(false),
+            shadow: None,
+            needs_reload: Arc::default(),
         })
     }
 
@@ -244,17 +252,23 @@ impl Plugins {
         label: &str,
         authenticates: bool,
     ) -> AccessPolicy {
-        for LoadedPlugin {
-            listeners, plugin, ..
-        } in &self.loaded
+        let used = self.loaded.iter().filter(|LoadedPlugin { listeners, .. }| {
+            listeners.is_empty() || listeners.iter().any(|name| name == label)
+        });
+        for LoadedPlugin { plugin, .. } in used.clone().filter(|loaded| !loaded.settings.is_shadow)
         {
-            if !listeners.is_empty() && !listeners.iter().any(|name| name == label) {
-                continue;
-            }
+            let shadows = used.clone().filter_map(|loaded| loaded.shadow.as_ref());
+            let shadows = shadows.filter(|shadow| shadow.is_shadow_of(plugin));
             access = match plugin {
                 Plugin::Auth(_) if !authenticates => access,
-                Plugin::Auth(plugin) => access.with_authenticator(plugin.clone()),
-                Plugin::Acl(plugin) => access.with_authorizer(plugin.clone()).with_client_details(),
+                Plugin::Auth(plugin) => {
+                    let plugin = shadows.fold(plugin.clone() as _, Shadow::wrap_authenticator);
+                    access.with_authenticator(plugin)
+                }
+                Plugin::Acl(plugin) => {
+                    let plugin = shadows.fold(plugin.clone() as _, Shadow::wrap_authorizer);
+                    access.with_authorizer(plugin).with_client_details()
+                }
                 Plugin::Filter(plugin) => access.with_filter(plugin.clone()).with_client_details(),
                 // Bridges call these plugins directly, not through access policies.
                 Plugin::Bridge(_) | Plugin::Connector(_) => access,
@@ -286,7 +300,18 @@ impl Plugins {
     pub fn mark_for_reload(&self, name: &str) -> bool {
         let mut loaded = self.loaded.iter();
         let found = loaded.find(|loaded| loaded.name == name);
-        found.map(|loaded| loaded.needs_reload.set(true)).is_some()
+        found
+            .map(|loaded| loaded.needs_reload.store(true, Ordering::Relaxed))
+            .is_some()
+    }
+
+    /// Returns the results of the shadow plugins. `node` is the name of this node.
+    pub fn shadow_reports(&self, node: &str) -> Vec<ShadowReport> {
+        let shadows = self
+            .loaded
+            .iter()
+            .filter_map(|loaded| loaded.shadow.as_ref());
+        shadows.map(|shadow| shadow.report(node)).collect()
     }
 
     /// Returns the statistics of all plugins.
@@ -294,13 +319,15 @@ impl Plugins {
         self.loaded.iter().map(stats_of).collect()
     }
 
-    /// Returns the JSON Schema of each plugin, followed by those of the connectors. Null stands for a missing schema.
-    pub fn schemas(&self) -> Vec<serde_json::Value> {
-        let schemas = self
-            .loaded
-            .iter()
-            .map(|it| it.plugin.manifest().schema.clone());
-        schemas.map(Option::unwrap_or_default).collect()
+    /// Returns the JSON Schemas of the plugins and connectors that have one.
+    pub fn schemas(&self) -> PluginSchemas {
+        let schema = |loaded: &LoadedPlugin| {
+            Some((
+                loaded.name.clone(),
+                loaded.plugin.manifest().schema.clone()?,
+            ))
+        };
+        self.loaded.iter().filter_map(schema).collect()
     }
 
     /// Describes each plugin for `dunlin check`.
@@ -313,6 +340,7 @@ impl Plugins {
                         }: &LoadedPlugin| {
             let status = plugin.status();
             let what = match status.class {
+                _ if settings.is_shadow => "is a shadow and decides nothing",
                 PluginClass::Auth => "authenticates clients",
                 PluginClass::Acl => "authorizes clients",
                 PluginClass::Filter => "filters published messages",
@@ -336,13 +364,44 @@ impl ConnectorPlugins for Plugins {
     }
 }
 
-fn stats_of(LoadedPlugin { name, plugin, .. }: &LoadedPlugin) -> PluginStats {
+/// Pairs each shadow with its active plugin. A comparison keeps its results if both plugins were reused. `loaded` starts
+/// with the plugins of `config`, in their order.
+fn start_shadows(loaded: &mut [LoadedPlugin], config: &Config) -> Result<(), PluginError> {
+    for (index, wanted) in config.plugins.iter().enumerate() {
+        let is_active = |other: &&LoadedPlugin| wanted.shadows.as_ref() == Some(&other.name);
+        let Some(active) = loaded.iter().find(is_active) else {
+            debug_assert!(wanted.shadows.is_none(), "the configuration was checked");
+            continue;
+        };
+        let LoadedPlugin { plugin, shadow, .. } = &loaded[index];
+        if shadow
+            .as_ref()
+            .is_some_and(|shadow| shadow.is_shadow_of(&active.plugin))
+        {
+            continue;
+        }
+        let invalid = |error| PluginError::Section("plugin", wanted.name.clone(), Box::new(error));
+        let shadow = Shadow::start(plugin, &active.plugin).map_err(invalid)?;
+        loaded[index].shadow = Some(shadow);
+    }
+    Ok(())
+}
+
+fn stats_of(
+    LoadedPlugin {
+        name,
+        plugin,
+        settings,
+        ..
+    }: &LoadedPlugin,
+) -> PluginStats {
     let status = plugin.status();
     let faults = status.faults.iter();
     let numbers = status.metrics.into_iter();
     PluginStats {
         name: name.clone(),
         class: status.class.as_str(),
+        is_shadow: settings.is_shadow,
         version: status.version,
         sha256: hex(&status.sha256),
         breaker: match status.breaker_state {

@@ -47,6 +47,7 @@ pub fn plugin_settings(
             dunlin_config::OnFailure::Pass => OnFailure::Pass,
         },
         is_mapper: false,
+        is_shadow: wanted.shadows.is_some(),
         cases: wanted.cases.clone(),
     })
 }
@@ -79,6 +80,7 @@ pub fn connector_settings(
         },
         on_failure: OnFailure::Refuse,
         is_mapper: false,
+        is_shadow: false,
         cases: wanted.cases.clone(),
     })
 }

@@ -9,6 +9,8 @@ pub struct PluginStats {
     pub name: String,
     /// Plugin class: `auth`, `acl`, `filter`, `bridge` or `connector`.
     pub class: &'static str,
+    /// Whether the plugin is a shadow, whose failures affect no client.
+    pub is_shadow: bool,
     /// Version from the plugin's manifest.
     pub version: String,
     /// SHA-256 of the plugin's file, in hexadecimal.

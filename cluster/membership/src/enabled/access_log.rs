@@ -24,6 +24,8 @@ const DELETIONS_VERSION: u16 = 5;
 const MIN_CLUSTER_VERSION_FOR_SPLIT_CHANGES: u16 = 4;
 /// Cluster version from which all nodes can read the tenants of users.
 const TENANTS_VERSION: u16 = 5;
+/// Cluster version that introduced managed settings.
+const SETTINGS_VERSION: u16 = 5;
 /// Phrase for error messages that describes changes of users and rules that are too large for one Raft proposal.
 const LARGE_CHANGES: &str = "changes of more than 128 KiB (about 1,000 users)";
 /// Maximum time to wait for the result of a command.
@@ -162,6 +164,10 @@ impl ManagedAccessLog for NodeAccessLog {
                 "pending deletions of queues and streams",
             ),
         )
+    }
+
+    fn ensure_cluster_supports_settings(&self) -> LocalFuture<'_, Result<(), CommitError>> {
+        Box::pin(self.ensure_cluster_version(SETTINGS_VERSION, "managed settings"))
     }
 
     fn boxed_clone(&self) -> Box<dyn ManagedAccessLog> {

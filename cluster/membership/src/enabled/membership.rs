@@ -186,11 +186,16 @@ impl Cluster {
         }
     }
 
-    /// Sends the other nodes digests of the files that control client access. The nodes report differences from their
-    /// own files.
-    pub fn publish_file_digests(&self, config: &Config) {
-        if let Some(node) = &self.0 {
-            node.publish_shared_file_digests(problems::file_digests(config));
+    /// Sends the other nodes digests of this node's own settings, and of the files that control client access. The nodes
+    /// report differences. A failover instance sends none, because it has the configuration of its parent.
+    pub fn publish_file_digests(&self, loaded: &LoadedConfig) {
+        if let Some(node) = &self.0
+            && !loaded.is_failover
+        {
+            let config = &loaded.local().config;
+            let mut digests = problems::file_digests(config);
+            digests.extend(problems::setting_digests(config));
+            node.publish_shared_file_digests(digests);
         }
     }
 

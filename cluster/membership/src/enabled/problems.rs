@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_config::Config;
-use dunlin_node::{ClusterProblem, MISSING_FILE_DIGEST, Node, NodeCondition, NodeMemory};
+use dunlin_node::{
+    ClusterProblem, MISSING_FILE_DIGEST, Node, NodeCondition, NodeMemory, SETTING_DIGEST_PREFIX,
+};
 use dunlin_subsystems::process::{machine, usage};
 use dunlin_subsystems::wiring;
 use sha2::{Digest, Sha256};
@@ -107,4 +109,16 @@ pub fn file_digests(config: &Config) -> BTreeMap<String, [u8; 32]> {
     files
         .map(|(name, file)| (name, file.map_or(MISSING_FILE_DIGEST, digest)))
         .collect()
+}
+
+/// Returns SHA-256 digests of the settings that should be the same on all nodes.
+pub fn setting_digests(config: &Config) -> impl Iterator<Item = (String, [u8; 32])> {
+    let marker = (String::new(), String::new());
+    let values = config.shared_values().into_iter().chain([marker]);
+    values.map(|(key, value)| {
+        (
+            format!("{SETTING_DIGEST_PREFIX}{key}"),
+            Sha256::digest(value).into(),
+        )
+    })
 }

@@ -37,6 +37,7 @@ use crate::metadata::reports::AppliedReports;
 use crate::metadata::snapshots::SnapshotTransfers;
 use crate::metadata::state_machine::StateMachine;
 use crate::names;
+use crate::problems::settings::may_publish_digest;
 use crate::problems::unreachable_members;
 
 pub(crate) struct LocalMember {
@@ -234,8 +235,14 @@ impl LocalMember {
             return;
         };
         let store = member.store;
-        if member.digests != self.digests {
-            let digests = self.digests.clone();
+        let digests = self
+            .digests
+            .iter()
+            .filter(|(name, _)| may_publish_digest(name, state));
+        if member.digests.iter().ne(digests.clone()) {
+            let digests = digests
+                .map(|(name, digest)| (name.clone(), *digest))
+                .collect();
             self.proposals.push(Command::Digests { digests }, None);
         }
         let has_partitions = state.version() >= PARTITIONS_VERSION;

@@ -21,8 +21,8 @@ use crate::{
     },
     fault::{Fault, FaultKind, error_chain},
     instance::{
-        InstanceFactory, World, call::Phase, context::PluginContext, hashing::HashingSemaphore,
-        network::NetworkGrants, ticker::Ticker,
+        InstanceFactory, World, call::Phase, context::PluginContext, effects::DiscardingBroker,
+        hashing::HashingSemaphore, network::NetworkGrants, ticker::Ticker,
     },
     plugin::{
         acl::AclWorld,
@@ -113,13 +113,17 @@ fn build<W: World>(
     check_grants(&linked.imports, &manifest, &settings.grants)
         .map_err(|error| format!("{path}: {error}"))?;
     schema::check(manifest.schema.as_ref(), &settings.config)?;
-    let context = new_context(
+    let mut context = new_context(
         runtime,
         name,
         W::CLASS,
         &settings.grants,
         &settings.key_sets,
     )?;
+    if settings.is_shadow {
+        context.broker = Arc::new(DiscardingBroker);
+        context.hashing = Arc::new(HashingSemaphore::new(1));
+    }
     let component = ComponentInfo {
         manifest,
         sha256: linked.sha256,
@@ -128,7 +132,7 @@ fn build<W: World>(
     let config = settings.config.to_string();
     PluginCore::new(
         Arc::clone(&runtime.ticker),
-        context,
+        Arc::new(context),
         limits,
         component,
         factory,
@@ -157,6 +161,7 @@ pub(crate) fn describe<W: World>(
     let factory = InstanceFactory::<W>::new(linked.instance_pre.clone()).map_err(mismatch)?;
     // The context contains no grants, because `describe` may not use anything that needs one.
     let context = new_context(runtime, name, linked.class, &Grants::default(), &[])?;
+    let context = Arc::new(context);
     let mut instance = factory
         .instantiate(&runtime.ticker, &context, Phase::Describing, limits)
         .map_err(|fault| cannot_start(&fault, limits))?;
@@ -186,14 +191,14 @@ fn new_context(
     class: PluginClass,
     grants: &Grants,
     key_sets: &[KeySetSettings],
-) -> Result<Arc<PluginContext>, String> {
+) -> Result<PluginContext, String> {
     let http = match grants.http.as_slice() {
         [] => None,
         // Connectors get no shared HTTP client, because each of their instances has its own.
         _ if class == PluginClass::Connector => None,
         origins => Some(HttpClient::new(origins).map_err(|error| format!("grants.http: {error}"))?),
     };
-    Ok(Arc::new(PluginContext {
+    Ok(PluginContext {
         name: name.into(),
         class,
         log_limit: RateLimiter::new(),
@@ -205,7 +210,7 @@ fn new_context(
         hashing: Arc::clone(&runtime.hashing),
         decision_cache_epoch: AtomicU64::new(0),
         memory_bytes: AtomicUsize::new(0),
-    }))
+    })
 }
 
 /// Checks that the manifest lists every grant that the imports require, and that the configuration

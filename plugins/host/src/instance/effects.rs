@@ -31,6 +31,17 @@ pub trait Broker: Send + Sync + 'static {
     }
 }
 
+/// Broker of shadow plugins, which accepts all requests and executes none.
+pub(crate) struct DiscardingBroker;
+
+impl Broker for DiscardingBroker {
+    fn publish(&self, _: &str, _: &[u8], _: Qos, _: bool) -> Result<(), PublishError> {
+        Ok(())
+    }
+
+    fn disconnect(&self, _: &str) {}
+}
+
 /// Requests to the broker that a plugin has made during one call.
 #[derive(Default)]
 pub(crate) struct PendingBrokerRequests {

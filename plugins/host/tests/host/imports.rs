@@ -103,6 +103,33 @@ fn broker_requests_of_failed_calls_are_discarded() {
 }
 
 #[test]
+fn broker_requests_of_shadows_are_discarded() {
+    let test_host = TestHost::new();
+    let guest = Guest::acl(&format!(
+        "(i32.store8 (i32.const 600) (i32.const 97))
+         (call $publish (i32.const 600) (i32.const 1) (i32.const 600) (i32.const 1)
+           (i32.const 0) (i32.const 0) (i32.const 800))
+         (call $end (i32.const 600) (i32.const 1))
+         {}",
+        acl_answer(0, 0, None)
+    ));
+    let guest = guest.with_manifest(r#","grants":["broker"]"#).with_imports(
+        r#"(import "dunlin:plugin/broker@0.1.0" "publish"
+             (func $publish (param i32 i32 i32 i32 i32 i32 i32)))
+           (import "dunlin:plugin/broker@0.1.0" "disconnect" (func $end (param i32 i32)))"#,
+    );
+    let mut settings = test_host.settings(&guest.component());
+    settings.grants.broker = true;
+    for (is_shadow, executed) in [(true, 0), (false, 1)] {
+        settings.is_shadow = is_shadow;
+        let plugin = test_host.host.load("fixture", &settings).expect("it loads");
+        assert_eq!(ask(&plugin), Decision::Allow);
+        assert_eq!(test_host.broker.published.lock().len(), executed);
+        assert_eq!(test_host.broker.disconnected.lock().len(), executed);
+    }
+}
+
+#[test]
 fn metrics_are_reported() {
     let test_host = TestHost::new();
     let plugin = load(

@@ -13,8 +13,8 @@ use dunlin_config::{
 pub struct Findings {
     /// Description of each plugin.
     pub plugins: Vec<String>,
-    /// JSON Schema of each plugin, followed by those of the connectors.
-    pub schemas: Vec<serde_json::Value>,
+    /// JSON Schemas of the plugins and connectors.
+    pub schemas: dunlin_config::PluginSchemas,
     /// Access of anonymous clients to each listener, in the order of the configuration.
     pub anonymous: Vec<AllowAnonymous>,
     /// Whether clients can log in to any listener, for example with a password.
@@ -52,7 +52,7 @@ pub fn report(loaded: &LoadedConfig, findings: &Findings, machine: &MachineResou
     }
     writeln!(out, "{}", describe_store(&loaded.config)).ok();
     writeln!(out, "{}", describe_limits(&loaded.config, machine)).ok();
-    match print::to_toml(&without_secrets(&loaded.config, &findings.schemas)).as_str() {
+    match print::to_toml(&loaded.config.masked_by(&findings.schemas)).as_str() {
         "" => out.push_str("All other settings have default values.\n"),
         keys => write!(
             out,
@@ -68,23 +68,6 @@ pub fn report(loaded: &LoadedConfig, findings: &Findings, machine: &MachineResou
 pub fn describe_limits(config: &Config, machine: &MachineResources) -> String {
     let share = config.limits.resolve(machine);
     format!("Values of \"auto\" limits on this machine:\n{share}")
-}
-
-/// Masks the secrets of a configuration. Keeps the settings of plugins that their schemas mark as public.
-fn without_secrets(config: &Config, schemas: &[serde_json::Value]) -> Config {
-    let mut masked = config.masked();
-    let plugins = masked.plugins.iter_mut().zip(&config.plugins);
-    let plugins = plugins.map(|(shown, written)| (&mut shown.config, &written.config));
-    let connectors = masked
-        .remote_systems
-        .connectors
-        .iter_mut()
-        .zip(&config.remote_systems.connectors);
-    let connectors = connectors.map(|(shown, written)| (&mut shown.config, &written.config));
-    for ((shown, written), schema) in plugins.chain(connectors).zip(schemas) {
-        *shown = written.masked_by(schema);
-    }
-    masked
 }
 
 fn describe_store(config: &Config) -> String {

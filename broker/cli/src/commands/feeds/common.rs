@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::arguments::{Deletion, FeedTarget};
 use crate::commands::api_client::ApiClient;
-use crate::commands::output::{age, cell, count, parse, show};
+use crate::commands::output::{age, cell, count, node_cell, parse, show};
 use crate::commands::table::{Column, format_items};
 use crate::error::Result;
 
@@ -74,7 +74,7 @@ pub fn details(
         ("name", cell(&summary.name)),
         ("state", cell(&summary.state)),
         ("source", cell(&summary.source)),
-        ("node", cell(&summary.node)),
+        ("node", node_cell(&summary.node)),
         ("messages", cell(summary.messages)),
         ("size", size_cell(summary)),
         ("oldest message", oldest_cell(summary)),
@@ -102,7 +102,7 @@ pub fn details(
 fn partition_table(partitions: &[Partition]) -> String {
     const COLUMNS: [Column<Partition>; 6] = [
         ("PARTITION", |partition| partition.index.to_string()),
-        ("NODE", |partition| cell(&partition.node)),
+        ("NODE", |partition| node_cell(&partition.node)),
         ("MESSAGES", |partition| cell(partition.messages)),
         ("SIZE", |partition| format_bytes(partition.bytes)),
         ("FIRST OFFSET", |partition| cell(partition.first_offset)),

@@ -16,7 +16,7 @@ use crate::arguments::{DeadLetterChoice, Deletion, QueueSettings, QueuesCommand}
 use crate::commands::api_client::ApiClient;
 use crate::commands::operator;
 use crate::commands::output::{
-    cell, count, missing_nodes, name_cell, names, parse, show, topic_cell,
+    cell, count, missing_nodes, name_cell, names, node_cell, parse, show, topic_cell,
 };
 use crate::commands::table::{Column, format_items, shorten};
 use crate::error::{Result, format_err};
@@ -29,7 +29,7 @@ const PAYLOAD_WIDTH: usize = 60;
 const COLUMNS: [Column<Queue>; 10] = [
     ("NAME", |it| cell(&it.summary.name)),
     ("STATE", state_cell),
-    ("NODE", |it| cell(&it.summary.node)),
+    ("NODE", |it| node_cell(&it.summary.node)),
     ("MESSAGES", |it| cell(it.summary.messages)),
     ("SIZE", |it| size_cell(&it.summary)),
     ("OLDEST", |it| oldest_cell(&it.summary)),

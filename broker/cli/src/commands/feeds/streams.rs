@@ -8,7 +8,9 @@ use super::common::{self, oldest_cell, path, size_cell};
 use super::declare;
 use crate::arguments::{FeedTarget, StreamSettings, StreamsCommand};
 use crate::commands::api_client::{ApiClient, with_query};
-use crate::commands::output::{cell, missing_nodes, name_cell, names, print, show, topic_cell};
+use crate::commands::output::{
+    cell, missing_nodes, name_cell, names, node_cell, print, show, topic_cell,
+};
 use crate::commands::table::{Column, format_items};
 use crate::error::{Result, format_err};
 
@@ -17,7 +19,7 @@ const KIND: &str = "stream";
 const COLUMNS: [Column<Stream>; 8] = [
     ("NAME", |it| cell(&it.summary.name)),
     ("STATE", |it| cell(&it.summary.state)),
-    ("NODE", |it| cell(&it.summary.node)),
+    ("NODE", |it| node_cell(&it.summary.node)),
     ("MESSAGES", |it| cell(it.summary.messages)),
     ("SIZE", |it| size_cell(&it.summary)),
     ("OLDEST", |it| oldest_cell(&it.summary)),

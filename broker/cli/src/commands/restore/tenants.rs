@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use dunlin_backup::MergeSummary;
+use dunlin_config::managed::SettingKey;
 use dunlin_subsystems::managed_access::document::Document;
 use dunlin_subsystems::managed_access::error::DocumentError;
 use dunlin_text::printable::printable;
 use dunlin_topic::tenant;
 
-/// Tenants of a backup.
+/// Tenants of a backup that its managed settings don't define.
 pub struct Tenants {
     pub known: BTreeSet<String>,
     /// Names that may be tenants: each appears after the `@` in a user name, but nothing else in the backup shows that
@@ -53,7 +54,15 @@ pub fn record_tenants(
         document.head.origin = format!("{began_at:016x}");
     }
     document.tenants.add(unrecorded);
-    let possible = &endings - &known;
+    let mut possible = &endings - &known;
+    let settings = document.settings.current();
+    for names in [&mut known, &mut possible] {
+        names.retain(|name| {
+            settings
+                .get(&SettingKey::plain("tenants").child(name))
+                .is_none()
+        });
+    }
     Ok(Tenants { known, possible })
 }
 

@@ -1,0 +1,38 @@
+//! `rules/preview`: tries a rule on a message.
+
+use dunlin_api::rules::{RulePreview, RuleTrial};
+use dunlin_config::{AdminRole, StoreKind};
+use dunlin_subsystems::process::blocking::in_background;
+use dunlin_subsystems::rule_preview;
+use tokio::sync::Mutex;
+
+use crate::call::Call;
+use crate::http::reply::Answer;
+use crate::route::Route;
+
+/// Maximum size of a rule together with its message.
+const MAX_BODY_BYTES: usize = 256 << 10;
+
+/// Lets one preview run at a time. The limit of admin connections bounds those that wait.
+static TURN: Mutex<()> = Mutex::const_new(());
+
+pub fn routes() -> Vec<Route> {
+    let about = "Try a rule on a message, without publishing or changing anything";
+    let route = Route::post_json("rules/preview", about, preview).with_role(AdminRole::Admin);
+    vec![route.with_body_limit(MAX_BODY_BYTES)]
+}
+
+async fn preview(call: &Call, trial: RuleTrial) -> Answer<RulePreview> {
+    let code_cache = {
+        let running = call.admin.config.running();
+        let config = &running.current.config;
+        (config.store == StoreKind::Disk).then(|| config.data_dir.join("plugins"))
+    };
+    let turn = TURN.lock().await;
+    let work = move || {
+        // The thread keeps the turn, because it continues if the caller disconnects.
+        let _turn = turn;
+        rule_preview::preview(&trial, code_cache)
+    };
+    Ok(in_background(work).await)
+}

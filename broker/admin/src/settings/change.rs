@@ -1,0 +1,173 @@
+//! Steps that all changes of the managed settings share: the check, the commit and the audit log.
+
+use std::time::{Duration, SystemTime};
+
+use dunlin_api::settings::SettingsChanged;
+use dunlin_config::managed::ManagedSettings;
+use dunlin_config::schema::tree::Origin;
+use dunlin_subsystems::managed_access::document::Document;
+use dunlin_subsystems::managed_access::settings::{Revision, SettingsHistory};
+use dunlin_subsystems::ports::CommitError;
+use dunlin_text::timestamps::unix_millis;
+use tokio::time::Instant;
+
+use super::check::{check_on_all_nodes, expect_writable, refusal};
+use super::status::wait_until_applied;
+use crate::access::change::{commit_failure, requested_version};
+use crate::call::Call;
+use crate::context::Admin;
+use crate::http::guard::Refusal;
+use crate::http::parameter::{Parameter, ParameterType};
+use crate::http::reply::{self, Answer};
+
+pub const PARAMETERS: &[Parameter] = &[
+    Parameter::new(
+        "version",
+        ParameterType::Number,
+        "Fail with 409 unless the managed settings have this version",
+    ),
+    Parameter::new(
+        "dry_run",
+        ParameterType::Flag,
+        "Only check the change and show the differences",
+    ),
+];
+
+/// Time for which a change is repeated if other changes come first.
+const CONFLICT_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Makes the settings that `edit` returns the next version, if all reachable nodes accept them.
+///
+/// # Errors
+/// An error response, if the change is invalid, outdated or cannot be stored.
+pub async fn change(
+    call: &Call,
+    edit: impl Fn(&SettingsHistory) -> Answer<ManagedSettings>,
+) -> Answer<SettingsChanged> {
+    let admin = &call.admin;
+    expect_writable(admin)?;
+    let deadline = Instant::now() + CONFLICT_TIMEOUT;
+    let _turn = admin.config.changing.lock().await;
+    while Instant::now() < deadline {
+        admin
+            .access
+            .ensure_cluster_supports_settings()
+            .await
+            .map_err(commit_failure)?;
+        let base = admin.access.document();
+        let version = base.settings.version();
+        if let Some(expected) = requested_version(call).filter(|expected| *expected != version) {
+            return Err(reply::conflict(&format!(
+                "the managed settings have version {version}, not {expected}, so nothing was changed: check them and try again"
+            )));
+        }
+        if let Some(changed) = try_change(call, &base.settings, edit(&base.settings)?).await? {
+            return Ok(changed);
+        }
+    }
+    Err(reply::conflict(
+        "other changes of the managed settings came first, so nothing was changed: try again",
+    ))
+}
+
+/// Returns `None` if another change came first.
+async fn try_change(
+    call: &Call,
+    base: &SettingsHistory,
+    next: ManagedSettings,
+) -> Answer<Option<SettingsChanged>> {
+    let admin = &call.admin;
+    let stored = base.current();
+    let mut result = SettingsChanged {
+        version: base.version(),
+        warnings: check_values(admin, &stored, &next)?,
+        ..SettingsChanged::default()
+    };
+    if next != stored {
+        let dry_run = call.flag("dry_run") == Some(true);
+        let checked = check_on_all_nodes(call, &next, dry_run).await?;
+        let changes = stored.changes_to(&next, [&admin.schemas_for(&stored), &checked.schemas]);
+        result.changes = changes.iter().map(ToString::to_string).collect();
+        if dry_run {
+            result.nodes = checked.nodes;
+            return Ok(Some(result));
+        }
+        result.version += 1;
+        let revision = Revision {
+            version: result.version,
+            at: unix_millis(SystemTime::now()),
+            by: call.caller.name.clone(),
+            changes: result.changes.clone(),
+            settings: next,
+        };
+        if !commit(call, base, revision).await? {
+            return Ok(None);
+        }
+    }
+    result.nodes = wait_until_applied(admin, result.version).await;
+    Ok(Some(result))
+}
+
+/// Finds the errors that need no files or other nodes. Returns the warnings.
+fn check_values(
+    admin: &Admin,
+    stored: &ManagedSettings,
+    next: &ManagedSettings,
+) -> Answer<Vec<String>> {
+    let current = &admin.config.running().current;
+    current.check_ownership(stored, next).map_err(refusal)?;
+    let merged = current
+        .with_managed(next, admin.uploads().directory())
+        .map_err(refusal)?;
+    let warnings = merged
+        .warnings
+        .iter()
+        .filter(|warning| warning.origin == Origin::Managed);
+    let mut warnings: Vec<_> = warnings.map(ToString::to_string).collect();
+    if admin.tokens.accepted().is_empty() && !merged.config.admin.tokens.is_empty() {
+        warnings.push("the dashboard, metrics and API require a token from now on; `dunlin dashboard` prints a login link".into());
+    }
+    Ok(warnings)
+}
+
+/// Stores the version after `base`. Returns `false` if another change came first.
+async fn commit(call: &Call, base: &SettingsHistory, revision: Revision) -> Answer<bool> {
+    // The token may have been revoked during the check.
+    if !call.admin.tokens.still_admit(&call.caller) {
+        return Err(Refusal::Token.reply());
+    }
+    let mut settings = base.clone();
+    settings.push(revision);
+    let prepare = |document: &Document| {
+        if document.settings != *base {
+            return Err(CommitError::Conflict);
+        }
+        Ok(Document {
+            version: document.version + 1,
+            settings: settings.clone(),
+            ..document.clone()
+        })
+    };
+    let outcome = call
+        .admin
+        .access
+        .change(None, prepare)
+        .await
+        .and_then(|(_, outcome)| outcome);
+    if matches!(outcome, Ok(()) | Err(CommitError::Unconfirmed)) {
+        tracing::info!(
+            target: "audit",
+            caller = call.caller.name,
+            address = call.caller.address.map(tracing::field::display),
+            version = settings.version(),
+            changes = settings.revisions().last().map(|revision| revision.changes.join("; ")),
+            confirmed = outcome.is_ok(),
+            "managed settings changed"
+        );
+    }
+    match outcome {
+        Ok(()) => Ok(true),
+        Err(CommitError::Conflict) => Ok(false),
+        Err(error) => Err(commit_failure(error)),
+    }
+}

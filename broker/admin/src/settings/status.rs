@@ -1,0 +1,103 @@
+//! Whether each node has applied the managed settings.
+
+use std::time::Duration;
+
+use dunlin_api::settings::{NodeSettings, SettingsStatus};
+use dunlin_text::display::split_instance_name;
+use tokio::time::{Instant, sleep};
+
+use crate::access::change::requested_version;
+use crate::call::Call;
+use crate::context::Admin;
+use crate::http::parameter::{Parameter, ParameterType};
+use crate::http::reply::Answer;
+use crate::peers::request::NodeRequest;
+
+pub const VERSION: Parameter = Parameter::new(
+    "version",
+    ParameterType::Number,
+    "Count nodes without this version of the settings as pending",
+);
+/// State of a node that doesn't reply, or is starting.
+pub const UNREACHABLE: &str = "unreachable";
+const PENDING: &str = "pending";
+
+/// Time for which a request waits until the nodes have applied its change.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+pub async fn status(call: &Call) -> Answer<SettingsStatus> {
+    let version =
+        requested_version(call).unwrap_or(call.admin.access.document().settings.version());
+    let nodes = if call.caller.is_node {
+        vec![of_this_node(&call.admin, version)]
+    } else {
+        of_all_nodes(&call.admin, version).await
+    };
+    Ok(SettingsStatus { nodes })
+}
+
+/// Returns the state of each node. Leaves out failover instances, which get the settings from their node.
+pub async fn of_all_nodes(admin: &Admin, version: u64) -> Vec<NodeSettings> {
+    let request =
+        NodeRequest::from_this_node(&format!("/api/v1/settings/status?version={version}"));
+    let (replies, mut missing) = request
+        .send_to_some(&admin.cluster, |name| split_instance_name(name).is_none())
+        .await;
+    let mut nodes = vec![of_this_node(admin, version)];
+    for reply in replies {
+        match reply
+            .parse::<SettingsStatus>()
+            .and_then(|mut status| status.nodes.pop())
+        {
+            Some(state) => nodes.push(NodeSettings {
+                node: reply.node,
+                ..state
+            }),
+            None => missing.push(reply.node),
+        }
+    }
+    nodes.extend(missing.into_iter().map(|node| NodeSettings {
+        node,
+        state: UNREACHABLE.into(),
+        ..NodeSettings::default()
+    }));
+    nodes.sort_by(|one, other| one.node.cmp(&other.node));
+    nodes
+}
+
+/// Waits a limited time until no reachable node is still applying this version.
+pub async fn wait_until_applied(admin: &Admin, version: u64) -> Vec<NodeSettings> {
+    let deadline = Instant::now() + APPLY_TIMEOUT;
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let nodes = of_all_nodes(admin, version).await;
+        if Instant::now() >= deadline || nodes.iter().all(|node| node.state != PENDING) {
+            return nodes;
+        }
+    }
+}
+
+fn of_this_node(admin: &Admin, version: u64) -> NodeSettings {
+    let progress = &admin.access.settings;
+    let has_version = admin.access.document().settings.version() >= version;
+    let error = progress.error().filter(|_| has_version);
+    let has_reached_sessions = admin
+        .listeners
+        .borrow()
+        .access_change_completion()
+        .is_complete();
+    let state = if error.is_some() {
+        "failed"
+    } else if has_version && !progress.is_pending() && has_reached_sessions {
+        "applied"
+    } else {
+        PENDING
+    };
+    NodeSettings {
+        node: admin.name.clone(),
+        state: state.into(),
+        error,
+        pending_restart: admin.config.pending_restart(),
+    }
+}

@@ -1,0 +1,137 @@
+//! Managed settings.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+/// Change of the managed settings. Its parts apply in the order `unset`, `copy`, `toml`, `set`. Keys name list entries
+/// as in `tenants.acme.max_connections`. The text `(secret)` keeps the stored secret of its key.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct SettingsEdit {
+    /// Keys whose values are removed.
+    pub unset: Vec<String>,
+    /// For each key, the key whose value it gets, including secrets. Both must be entries of the same list.
+    pub copy: BTreeMap<String, String>,
+    /// Objects in the syntax of the configuration file. Each replaces the object with the same name.
+    pub toml: Option<String>,
+    /// Whether to start from empty settings, so that objects that the request lacks are removed.
+    pub prune: bool,
+    /// New values by key.
+    pub set: Map<String, Value>,
+}
+
+/// Return to earlier managed settings. Removed or replaced admin tokens don't return.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct SettingsRollback {
+    /// Version to return to. The default is the one before the last change of `key`.
+    #[schemars(range(max = u32::MAX))]
+    pub to: Option<u32>,
+    /// Only this key, such as `plugins.auth`.
+    pub key: Option<String>,
+}
+
+/// Settings that one node asks another one to check.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SettingsCandidate {
+    /// All managed settings after the change.
+    pub settings: Value,
+    /// Whether the change will not be committed.
+    pub dry_run: bool,
+}
+
+/// File for managed settings, such as a plugin or a certificate.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Upload {
+    /// Content in Base64, at most 32 MiB before encoding.
+    pub content_base64: String,
+}
+
+responses! {
+    /// Objects that are managed, or that the configuration of this node defines instead.
+    pub struct Settings {
+        /// Number of changes of the managed settings so far.
+        pub version: u64,
+        /// Objects of the node's configuration, followed by the managed ones.
+        pub objects: Vec<SettingsObject>,
+        /// All managed objects in TOML, with masked secrets.
+        pub toml: String,
+        /// Reason why nobody can change the managed settings.
+        pub read_only: Option<String>,
+    }
+
+    /// Entry of a list, such as `tenants.acme`, or single value, such as `limits.connections`.
+    pub struct SettingsObject {
+        /// Key of the object.
+        pub key: String,
+        /// Whether the object is managed. Others are read-only.
+        pub managed: bool,
+        /// `managed`, or the file or environment variable that defines the object.
+        pub origin: String,
+        /// Whether this node ignores the managed object, because its configuration overrides or disables it.
+        pub ignored: bool,
+        /// Value with masked secrets.
+        pub value: Value,
+        /// The object as a TOML document.
+        pub toml: String,
+    }
+
+    /// Result of a change of the managed settings.
+    pub struct SettingsChanged {
+        /// Version after the request. A dry run, or a request that changes nothing, adds none.
+        pub version: u64,
+        /// Differences, such as `limits.connections: not set -> 20`.
+        pub changes: Vec<String>,
+        /// Warnings about the new settings.
+        pub warnings: Vec<String>,
+        /// Result on each node.
+        pub nodes: Vec<NodeSettings>,
+    }
+
+    /// State of the managed settings on all nodes.
+    pub struct SettingsStatus {
+        /// State of each node.
+        pub nodes: Vec<NodeSettings>,
+    }
+
+    /// State of the managed settings on one node.
+    pub struct NodeSettings {
+        /// Name of the node.
+        pub node: String,
+        /// `applied`, `pending`, `failed`, `unreachable`, or `valid` after a dry run.
+        pub state: String,
+        /// Reason for the state `failed`.
+        pub error: Option<String>,
+        /// Changes of the node's file that wait for a restart.
+        pub pending_restart: Vec<String>,
+    }
+
+    /// Recent changes of the managed settings.
+    pub struct SettingsVersions {
+        /// Versions, newest first.
+        pub versions: Vec<SettingsVersion>,
+    }
+
+    /// Version of the managed settings.
+    pub struct SettingsVersion {
+        /// Number of the version.
+        pub version: u64,
+        /// Time of the change, in milliseconds since 1970.
+        pub at: u64,
+        /// Name of the token that made the change.
+        pub by: Option<String>,
+        /// Differences from the previous version, with masked secrets.
+        pub changes: Vec<String>,
+    }
+
+    /// Uploaded file.
+    pub struct Uploaded {
+        /// Value for a key that names a file: `sha256:` and the digest.
+        pub path: String,
+    }
+}

@@ -1,0 +1,108 @@
+//! Commands for the configuration and the managed settings.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, ValueEnum};
+
+use super::api::ApiOptions;
+use super::confirmation::Confirmation;
+
+/// Subcommands of `dunlin config`.
+#[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
+pub enum ConfigCommand {
+    /// Print the managed settings as TOML, and objects of the node's file as comments. Secrets are masked
+    Get {
+        /// Only this key, such as tenants or tenants.acme.max_connections
+        key: Option<String>,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
+    /// Set values on all nodes, and create the objects around them
+    Set {
+        /// Such as tenants.acme.max_connections=100. The value - is read from standard input, and the path upload:FILE copies a file to all nodes
+        #[arg(required = true, value_name = "KEY=VALUE")]
+        assignments: Vec<String>,
+        #[command(flatten)]
+        options: SettingsOptions,
+    },
+    /// Remove managed values or objects
+    Unset {
+        /// Such as limits.connections or webhooks.orders
+        #[arg(required = true, value_name = "KEY")]
+        keys: Vec<String>,
+        #[command(flatten)]
+        options: SettingsOptions,
+    },
+    /// Create or replace the objects of a file on all nodes
+    Apply {
+        #[command(flatten)]
+        source: SettingsFile,
+        #[command(flatten)]
+        options: SettingsOptions,
+    },
+    /// Check a file on all nodes, and show what applying it would change
+    Diff {
+        #[command(flatten)]
+        source: SettingsFile,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
+    /// List recent changes of the managed settings, with their times and authors
+    History(ApiOptions),
+    /// Show whether each node has applied the managed settings, and pending restarts
+    Status(ApiOptions),
+    /// Undo the last change of the managed settings, or return to a version
+    Rollback {
+        /// Version from `dunlin config history`
+        #[arg(value_name = "VERSION")]
+        to: Option<u32>,
+        /// Only this key, such as tenants.acme
+        #[arg(long)]
+        key: Option<String>,
+        #[command(flatten)]
+        confirmation: Confirmation,
+        #[command(flatten)]
+        options: SettingsOptions,
+    },
+    /// Print configuration keys with their values, defaults and descriptions
+    Reference {
+        /// Show only keys that have all these words in their name, or at the start of a word in their description
+        #[arg(value_name = "WORD")]
+        words: Vec<String>,
+        /// Output format [default: text, or markdown if there is no WORD and the output is not a terminal]
+        #[arg(long)]
+        format: Option<ReferenceFormat>,
+    },
+}
+
+/// Output format of the configuration reference.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum ReferenceFormat {
+    /// One paragraph per key, wrapped to the width of the terminal
+    Text,
+    /// One table with a row per key
+    Markdown,
+}
+
+/// Options of all commands that change managed settings.
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct SettingsOptions {
+    /// Only check the change on all nodes, and show the differences
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Fail unless the managed settings have this version
+    #[arg(long, value_name = "VERSION")]
+    pub if_version: Option<u64>,
+    #[command(flatten)]
+    pub api: ApiOptions,
+}
+
+/// File with managed settings.
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct SettingsFile {
+    /// TOML file with the keys of the configuration, or - for standard input
+    pub file: PathBuf,
+    /// Remove the managed objects that the file lacks
+    #[arg(long)]
+    pub prune: bool,
+}

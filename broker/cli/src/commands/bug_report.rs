@@ -1,0 +1,104 @@
+//! `dunlin report`: collects the state of all nodes in one file for a bug report.
+
+mod allowlist;
+
+use std::env::consts::{ARCH, OS};
+use std::fs;
+use std::path::Path;
+use std::time::SystemTime;
+
+use dunlin_api::cluster::Nodes;
+use dunlin_subsystems::version;
+use dunlin_text::timestamps::{format_utc, unix_millis};
+use serde::Serialize;
+use serde_json::{Map, Value, json};
+
+use self::allowlist::{ROUTES, allowed_fields, allowed_settings};
+use crate::arguments::ApiOptions;
+use crate::commands::api_client::{ApiClient, with_query};
+use crate::commands::output::{missing_nodes, parse, print};
+use crate::error::{Context, Result};
+
+/// Content of the file.
+#[derive(Default, Serialize)]
+struct Report {
+    created_at: String,
+    /// Version and platform of this command, which may differ from those of the nodes.
+    created_by: String,
+    /// Nodes that didn't reply.
+    missing: Vec<String>,
+    /// HTTP status of each request that has failed. The error itself may quote the configuration.
+    failed: Map<String, Value>,
+    /// Settings of each node, without defaults.
+    settings: Map<String, Value>,
+    /// Responses by route.
+    api: Map<String, Value>,
+}
+
+/// Runs `dunlin report`.
+///
+/// # Errors
+/// The file cannot be written, or the broker cannot be reached. In the second case, the file has what was collected.
+pub fn bug_report(options: &ApiOptions, file: &Path) -> Result<()> {
+    let mut report = Report {
+        created_at: format!("{} UTC", format_utc(unix_millis(SystemTime::now()))),
+        created_by: format!("dunlin {} on {OS} {ARCH}", version::TEXT),
+        ..Report::default()
+    };
+    let collected = report.collect(options);
+    let text = serde_json::to_string_pretty(&report)? + "\n";
+    if file == Path::new("-") {
+        print(&text)?;
+        return collected.context("the report is incomplete");
+    }
+    let name = file.display().to_string();
+    fs::write(file, text).context(&name)?;
+    collected.with_context(|| format!("{name} is incomplete"))?;
+    if options.json {
+        let summary = json!({ "file": name, "missing": report.missing });
+        return print(&format!("{summary}\n"));
+    }
+    print(&format!(
+        "{}Saved {name}. Read it before you share it: it has the names of nodes, tenants, queues, bridges and plugins.\n",
+        missing_nodes("response", &report.missing)
+    ))
+}
+
+impl Report {
+    fn collect(&mut self, options: &ApiOptions) -> Result<()> {
+        let api = ApiClient::new_ignoring_invalid_config(options)?;
+        let nodes: Nodes = parse(&api.get("nodes")?)?;
+        self.missing = nodes.missing;
+        for (path, fields) in ROUTES {
+            if *path == "cluster" && nodes.cluster.is_none() {
+                continue;
+            }
+            if let Some(answer) = self.get(&api, path)? {
+                let route = path.split('?').next().unwrap_or(path);
+                self.api
+                    .insert(route.into(), allowed_fields(answer, fields));
+            }
+        }
+        for node in nodes.nodes {
+            if self.missing.contains(&node.name) || node.failover_instance == Some(true) {
+                continue;
+            }
+            let path = with_query("config", &[("node", Some(&node.name))]);
+            if let Some(answer) = self.get(&api, &path)? {
+                self.settings
+                    .insert(node.name, allowed_settings(parse(&answer)?));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a successful response. Only records an error response, because other routes may still work.
+    fn get(&mut self, api: &ApiClient, path: &str) -> Result<Option<Value>> {
+        let (status, answer) = api.fetch("GET", path, None)?;
+        if status.contains(" 200") {
+            return Ok(Some(answer));
+        }
+        self.failed.insert(path.into(), status.trim_end().into());
+        Ok(None)
+    }
+}

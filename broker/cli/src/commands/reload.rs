@@ -1,0 +1,54 @@
+//! `dunlin reload`: reloads the configuration files of all nodes.
+
+use dunlin_api::operations::{NodeReloaded, Reloaded};
+
+use super::api_client::{ApiClient, error_of};
+use super::output::{cell, missing_nodes, show};
+use crate::arguments::ApiOptions;
+use crate::error::Result;
+
+/// Runs `dunlin reload`, and prints the result of each node.
+///
+/// # Errors
+/// The broker cannot be reached, or a node has refused its configuration.
+pub fn reload(options: &ApiOptions, dry_run: bool) -> Result<()> {
+    let path = if dry_run { "reload/check" } else { "reload" };
+    let (_, answer) = ApiClient::new(options)?.fetch("POST", path, None)?;
+    if answer.get("nodes").is_some() {
+        show(options, &answer, |reloaded: Reloaded| {
+            let nodes = reloaded.nodes.iter().map(|node| describe(node, dry_run));
+            String::from_iter(nodes) + &missing_nodes("result", &reloaded.missing)
+        })?;
+    }
+    error_of(&answer).map_or(Ok(()), Err)
+}
+
+fn describe(node: &NodeReloaded, dry_run: bool) -> String {
+    let name = cell(&node.node);
+    if node.error.is_some() {
+        return format!("{name}: refused, keeps its configuration\n");
+    }
+    let (state, verb) = if dry_run {
+        ("valid", "would change")
+    } else {
+        ("reloaded", "changed")
+    };
+    let mut lines = String::new();
+    for change in &node.changed {
+        lines += &format!("  {verb}: {}\n", cell(change));
+    }
+    for change in node.plugins.iter().flatten() {
+        lines += &format!("  {verb}: plugin {}\n", cell(change));
+    }
+    for change in node
+        .pending_restart
+        .as_ref()
+        .unwrap_or(&node.changes_at_restart)
+    {
+        lines += &format!("  changes after a restart: {}\n", cell(change));
+    }
+    if lines.is_empty() {
+        return format!("{name}: {state}, the settings have not changed\n");
+    }
+    format!("{name}: {state}\n{lines}")
+}

@@ -1,0 +1,31 @@
+//! Managed settings: the part of the configuration that operators change through the admin API.
+//!
+//! They have the keys of the configuration file, and pass through the same parser and checks. The unit of ownership is an
+//! *object*: an entry of a list such as `tenants.acme`, or a single value such as `limits.connections`. An object that a
+//! node's own configuration defines belongs to that configuration.
+//!
+//! ```text
+//!  merge                 adds managed settings to the configuration of a node
+//!  changes  confinement  differences for display · files, variables and hosts that settings may name
+//!  secrets  text  files  masks · TOML · references to files
+//!  settings              the values, and their edits
+//!  key  scope            names of values · which of them can be managed
+//! ```
+
+mod changes;
+mod confinement;
+pub(crate) mod files;
+mod key;
+mod merge;
+pub(crate) mod scope;
+mod secrets;
+mod settings;
+#[cfg(test)]
+mod tests;
+mod text;
+
+pub use files::{UPLOAD_PREFIX, for_each_file};
+pub use key::SettingKey;
+pub use merge::LocalObject;
+pub use settings::ManagedSettings;
+pub use text::{format_toml, format_value, parse_toml, parse_value};

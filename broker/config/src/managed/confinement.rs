@@ -1,0 +1,131 @@
+//! Keeps managed settings away from the files, environment variables and hosts that a node has not allowed.
+
+use std::path::{Component, Path};
+
+use hyper::Uri;
+use serde_json::Value as Json;
+
+use super::files::{for_each_text, is_file_key, is_value_in_file, upload_digest};
+use super::key::SettingKey;
+use crate::plugin_path::BUILTIN_PREFIX;
+use crate::schema::diagnostic::Diagnostic;
+use crate::sections::managed::ManagedConfig;
+
+/// Keys whose values are URLs or addresses to which the broker connects.
+const HOST_KEYS: [&str; 7] = [
+    "bridges[].addresses",
+    "connectors[].grants.http",
+    "connectors[].grants.tcp",
+    "plugins[].grants.http",
+    "plugins[].grants.tcp",
+    "plugins[].key_sets[].url",
+    "webhooks[].url",
+];
+
+/// Checks the object `key`. Replaces the digests of uploaded files with their paths in the directory `uploads`.
+pub fn confine(
+    key: &SettingKey,
+    object: &mut Json,
+    allowed: &ManagedConfig,
+    uploads: &Path,
+) -> Vec<Diagnostic> {
+    let mut errors = Vec::new();
+    let around = key.declared();
+    for_each_text(&around, object, &mut |declared, text| {
+        let checked = if is_file_key(declared) {
+            resolve_file(declared, text, allowed, uploads)
+        } else if HOST_KEYS.contains(&declared) {
+            let is_url = declared.ends_with(".url") || declared.ends_with(".http");
+            check_host(host_of(text, is_url), &allowed.hosts)
+        } else if declared.ends_with(".from_env") && !allowed.variables.contains(text) {
+            Err("names a variable that is not in the node's `managed.variables`; set the value itself".into())
+        } else {
+            Ok(())
+        };
+        if let Err(problem) = checked {
+            errors.push(Diagnostic::managed(
+                format!("{key}{}", &declared[around.len()..]),
+                problem,
+            ));
+        }
+    });
+    errors
+}
+
+fn resolve_file(
+    declared: &str,
+    text: &mut String,
+    allowed: &ManagedConfig,
+    uploads: &Path,
+) -> Result<(), String> {
+    let path = Path::new(text);
+    let is_builtin = declared.ends_with("[].path") && text.starts_with(BUILTIN_PREFIX);
+    let leads_up = path.components().any(|step| step == Component::ParentDir);
+    // Every path starts with the empty one.
+    let contains =
+        |directory: &Path| !directory.as_os_str().is_empty() && path.starts_with(directory);
+    if text.is_empty()
+        || is_builtin
+        || !leads_up
+            && allowed
+                .directories
+                .iter()
+                .any(|directory| contains(directory))
+    {
+        return Ok(());
+    }
+    let advice = if is_value_in_file(declared) {
+        // The digest of an upload is public, so it would allow guessing a password.
+        "set the value itself"
+    } else if declared.ends_with("directory") {
+        "add it there"
+    } else if let Some(digest) = upload_digest(text) {
+        *text = uploads.join(digest.to_string()).display().to_string();
+        return Ok(());
+    } else {
+        "write \"upload:FILE\" in `dunlin config` to copy a file to all nodes"
+    };
+    Err(format!(
+        "names a path outside the node's `managed.directories`; {advice}"
+    ))
+}
+
+fn check_host(host: Option<String>, patterns: &[String]) -> Result<(), String> {
+    let matches = |pattern: &String| match (pattern.strip_prefix('*'), &host) {
+        (Some(""), _) => true,
+        (Some(suffix), Some(host)) => {
+            suffix.starts_with('.')
+                && !host.contains(['/', ':'])
+                && host.ends_with(&suffix.to_ascii_lowercase())
+        }
+        (None, Some(host)) => pattern.trim_matches(['[', ']']).eq_ignore_ascii_case(host),
+        (_, None) => false,
+    };
+    if patterns.iter().any(matches) {
+        return Ok(());
+    }
+    Err(format!(
+        "names a host that is not in the node's `managed.hosts` {patterns:?}; add it there, or use another host"
+    ))
+}
+
+/// Returns the host of a URL or of `HOST:PORT` in lower case, or `None` if that is ambiguous.
+fn host_of(address: &str, is_url: bool) -> Option<String> {
+    let host = if is_url {
+        let url: Uri = address
+            .strip_prefix("private:")
+            .unwrap_or(address)
+            .parse()
+            .ok()?;
+        let authority = url
+            .authority()
+            .filter(|authority| !authority.as_str().contains('@'))?;
+        authority.host().to_owned()
+    } else {
+        match address.rsplit_once(':') {
+            Some((host, _)) if host.contains(']') || !host.contains(':') => host.to_owned(),
+            _ => address.to_owned(),
+        }
+    };
+    Some(host.replace(['[', ']'], "").to_ascii_lowercase())
+}

@@ -1,0 +1,215 @@
+use std::path::Path;
+
+use serde_json::json;
+
+use super::*;
+use crate::load::from_toml;
+use crate::{LoadedConfig, PluginSchemas};
+
+const SECRETS: &str = r#"
+admin.tokens = [{ name = "ci", token = "hidden-0123456789" }]
+bridges = [{ name = "a.b", addresses = ["h"], remote_username = "u", remote_password = "hidden-1" }]
+webhooks = [{ name = "w", url = "https://h/hidden-2", topics = ["t"], headers.Key = "hidden-3" }]
+connectors = [{ name = "c", path = "builtin:kafka", config.password = "hidden-4" }]
+[[plugins]]
+name = "p"
+path = "builtin:rules"
+config = { above = 30.5, keys = ["hidden-5", "hidden-6"] }
+key_sets = [{ name = "old", secret = "hidden-7" }, { name = "new", secret = "hidden-8" }]
+"#;
+
+fn settings(text: &str) -> ManagedSettings {
+    parse_toml(Path::new("test"), text)
+        .and_then(TryInto::try_into)
+        .expect("valid settings")
+}
+
+fn key(text: &str) -> SettingKey {
+    text.parse().expect("a key")
+}
+
+fn set(base: &ManagedSettings, name: &str, text: &str) -> Result<ManagedSettings, String> {
+    let value = parse_value(&key(name), text);
+    value
+        .and_then(|value| base.edited([(key(name), Some(value))]))
+        .map_err(|error| error.to_string())
+}
+
+fn merge(file: &str, managed: &str) -> Result<LoadedConfig, String> {
+    let local = from_toml(file).expect("a valid file");
+    local
+        .with_managed(&settings(managed), Path::new("/uploads"))
+        .map_err(|error| error.to_string())
+}
+
+#[test]
+fn values_from_the_command_line_get_the_type_of_their_key() {
+    for (name, text, expected) in [
+        ("tenants.7.max_connections", "5", json!(5)),
+        ("tenants.7.users", "a, b", json!(["a", "b"])),
+        ("tenants.7", "{}", json!({ "name": "7" })),
+        (
+            "admin.tokens.ci.token",
+            "1234567890123456",
+            json!("1234567890123456"),
+        ),
+        (
+            "webhooks.\"a.b\".body_template",
+            "{{ payload }}",
+            json!("{{ payload }}"),
+        ),
+        ("plugins.p.config.password", "12#34", json!("12#34")),
+        ("plugins.p.config.password", "\"12\"", json!("12")),
+        (
+            "plugins.p.config.rules.0",
+            r#"{"above": 1.5}"#,
+            json!({ "above": 1.5 }),
+        ),
+    ] {
+        let changed = set(&ManagedSettings::default(), name, text).expect(name);
+        assert_eq!(changed.get(&key(name)), Some(&expected));
+    }
+}
+
+#[test]
+fn only_reloadable_objects_can_be_managed() {
+    for (name, expected) in [
+        ("limits.sessions", "needs a restart"),
+        ("managed.hosts", "cannot be managed"),
+        ("admin.token", "cannot be managed"),
+        ("queues.q.key", "dunlin queues"),
+        ("tenants.a", "must be a table"),
+        ("rate_limits.3.user", "from 0 to 0"),
+    ] {
+        let error = set(&ManagedSettings::default(), name, "1").expect_err(name);
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn the_file_owns_its_objects() {
+    let file = "limits.topic_levels = 128\n[[tenants]]\nname = 'a'";
+    let managed = "limits = { topic_levels = 5, topic_length = 9 }\ntenants = [{ name = 'a', users = ['x'] }, { name = 'b' }]";
+    let merged = merge(file, managed).expect("valid");
+    let expected = from_toml("limits.topic_length = 9\ntenants = [{ name = 'a' }, { name = 'b' }]")
+        .expect("valid");
+    assert_eq!(merged.config, expected.config);
+    assert_eq!(merged.warnings.len(), 2);
+    let error = merged
+        .check_ownership(&ManagedSettings::default(), &merged.managed)
+        .expect_err("read-only");
+    assert!(error.text.contains("dunlin.toml:1"), "{error}");
+    assert_eq!(
+        merged.check_ownership(&merged.managed, &merged.managed),
+        Ok(())
+    );
+    let error = merge(file, "tenants = [{ name = 'b', user = 1 }]").expect_err("a typo");
+    assert!(error.starts_with("tenants.b.user: unknown key"), "{error}");
+    assert!(merge(file, "limits = { 0 = 1, a = 2 }").is_err());
+    assert!(
+        merge("managed.enabled = false", managed)
+            .expect("valid")
+            .config
+            .tenants
+            .is_empty()
+    );
+}
+
+#[test]
+fn files_variables_and_hosts_need_the_permission_of_the_node() {
+    let file = "managed = { directories = ['/secrets', ''], variables = ['KEY'], hosts = ['*.example.org', '::1'] }";
+    let digest = "ab".repeat(32);
+    let plugin = |keys: &str| {
+        merge(
+            file,
+            &format!("[[plugins]]\nname = 'p'\npath = 'sha256:{digest}'\n{keys}"),
+        )
+    };
+    for allowed in [
+        "config.a.from_file = '/secrets/a'",
+        "config.a.from_env = 'KEY'",
+        "grants.http = ['private:a.example.org']",
+        "grants.http = ['private:https://A.example.org:1']",
+        "grants.tcp = ['[::1]:5', '*.db.example.org:*']",
+    ] {
+        assert_eq!(
+            plugin(allowed).expect(allowed).config.plugins[0].path,
+            Path::new("/uploads").join(&digest)
+        );
+    }
+    for refused in [
+        "cases = '/secrets/../other'",
+        "cases = '/secrets2/a'",
+        "cases = 'sha256:../a'",
+        "cases = 'builtin:/../a'",
+        "tls.authorities = ['/other']",
+        "config.from_file = '/other'",
+        "config.a = [{ b.from_env = 'HOME' }]",
+        &format!("key_sets = [{{ name = 'k', secret_file = 'sha256:{digest}' }}]"),
+        "key_sets = [{ name = 'k', url = 'https://other.test/a.example.org' }]",
+        "grants.http = ['https://a.example.org@other.test']",
+        "grants.tcp = ['badexample.org:1']",
+        "grants.tcp = ['*:1']",
+        "grants.tcp = ['x://a.example.org/.other.test:1']",
+    ] {
+        let error = plugin(refused).expect_err(refused);
+        assert!(error.contains("the node's `managed."), "{error}");
+    }
+}
+
+#[test]
+fn secrets_are_hidden_and_survive_a_round_trip() {
+    let stored = settings(SECRETS);
+    let schemas = PluginSchemas::from([(
+        "p".into(),
+        json!({ "properties": { "above": { "writeOnly": false } } }),
+    )]);
+    let text = format_toml(stored.masked(&schemas).values());
+    let changes = format!(
+        "{:?}",
+        stored.changes_to(&ManagedSettings::default(), [&schemas; 2])
+    );
+    for shown in [&text, &changes] {
+        assert!(
+            !shown.contains("hidden") && shown.contains("30.5"),
+            "{shown}"
+        );
+    }
+    assert_eq!(settings(&text).unmasked(&stored), Ok(stored));
+    let unknown = settings("tenants = [{ name = 'a', later_key = 'hidden' }]").masked(&schemas);
+    assert!(!format_toml(unknown.values()).contains("hidden"));
+}
+
+#[test]
+fn a_mask_never_gets_the_secret_of_another_entry() {
+    let stored = settings(SECRETS);
+    let shown = stored.masked(&PluginSchemas::new());
+    let without = |name| {
+        shown
+            .edited([(key(name), None)])
+            .expect(name)
+            .unmasked(&stored)
+    };
+    let next = without("plugins.p.key_sets.old").expect("entries have names");
+    assert_eq!(
+        next.get(&key("plugins.p.key_sets.new.secret")),
+        Some(&json!("hidden-8"))
+    );
+    assert!(without("plugins.p.config.keys.0").is_err());
+    let moved = set(&shown, "webhooks.w.url", "https://other/(secret)").expect("a text");
+    assert!(moved.unmasked(&stored).is_err());
+
+    let users = |list: &str| {
+        settings(&format!(
+            "plugins = [{{ name = 'p', config.users = [{list}] }}]"
+        ))
+    };
+    let stored = users("{ user = 'a', key = '1' }, { user = 'b', key = '2' }");
+    let shifted = users("{ user = 'b', key = '(secret)' }, { user = 'c', key = '3' }");
+    assert_eq!(
+        shifted.unmasked(&stored),
+        Ok(users(
+            "{ user = 'b', key = '2' }, { user = 'c', key = '3' }"
+        ))
+    );
+}

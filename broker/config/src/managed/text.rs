@@ -1,0 +1,92 @@
+//! Managed settings as text, for files and the command line.
+
+use std::path::Path;
+
+use serde_json::Value as Json;
+
+use super::key::SettingKey;
+use super::scope::kind_of;
+use crate::schema::diagnostic::Diagnostic;
+use crate::schema::json;
+use crate::schema::tree::{Origin, Value};
+use crate::{file, print};
+
+/// Parses a TOML document. `name` identifies it in errors.
+///
+/// # Errors
+/// The first syntax error, with its line.
+pub fn parse_toml(name: &Path, text: &str) -> Result<Json, Diagnostic> {
+    Ok(json::from_value(&file::parse(&name.into(), text)?.value))
+}
+
+/// Parses a value from the command line. It has TOML's syntax, but texts need no quotes, and lists of texts no brackets.
+///
+/// # Errors
+/// The value starts like a list or table, but has a syntax error.
+pub fn parse_value(key: &SettingKey, text: &str) -> Result<Json, Diagnostic> {
+    let kind = kind_of(&key.declared());
+    let parsed = parse_toml(Path::new(""), &format!("value = {text}"))
+        .map(|mut table| table["value"].take());
+    let is_text = matches!(kind, "text" | "a path");
+    if !is_text && text.starts_with(['[', '{']) {
+        return parsed.or_else(|error| {
+            serde_json::from_str(text).map_err(|_| {
+                Diagnostic::managed(
+                    key,
+                    format!(
+                        "{}; write lists and tables as in TOML, and put texts in quotes",
+                        error.text
+                    ),
+                )
+            })
+        });
+    }
+    if kind.starts_with("a list") {
+        return Ok(text
+            .split(',')
+            .map(str::trim)
+            .filter(|entry| !entry.is_empty())
+            .collect());
+    }
+    Ok(match parsed {
+        Ok(quoted @ Json::String(_)) if text.ends_with(['"', '\'']) => quoted,
+        // TOML would read the password `12#34` as a number and a comment.
+        Ok(value @ (Json::Number(_) | Json::Bool(_))) if !is_text && !text.contains('#') => value,
+        _ => text.into(),
+    })
+}
+
+/// Formats a table as a TOML document.
+pub fn format_toml(table: &Json) -> String {
+    let mut text = String::new();
+    if let Value::Table(entries) = for_display(table) {
+        print::table(&entries, "", &mut text);
+    }
+    text
+}
+
+/// Formats a value as one line of TOML.
+pub fn format_value(value: &Json) -> String {
+    print::inline(&for_display(value))
+}
+
+fn for_display(value: &Json) -> Value {
+    let mut value = json::to_node(value, &Origin::Managed).value;
+    put_names_first(&mut value);
+    value
+}
+
+fn put_names_first(value: &mut Value) {
+    match value {
+        Value::List(nodes) => nodes
+            .iter_mut()
+            .for_each(|node| put_names_first(&mut node.value)),
+        Value::Table(entries) => {
+            entries.sort_by_key(|(key, _)| key != "name");
+            entries
+                .iter_mut()
+                .for_each(|(_, node)| put_names_first(&mut node.value));
+        }
+        _ => {}
+    }
+}

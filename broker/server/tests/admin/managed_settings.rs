@@ -1,0 +1,191 @@
+//! Managed settings and deployed plugins on a single broker.
+
+use std::io::BufReader;
+use std::net::TcpListener;
+use std::process::Command;
+
+use dunlin_codec::{Qos, ReasonCode};
+use dunlin_testkit::http::ReceivedRequest;
+use dunlin_testkit::managed::{get, log_in_with, request};
+use dunlin_testkit::settings::{
+    LOGIN_KEYS, expect_error, expect_output, log_in_with_plugin, write_login_plugin,
+};
+use dunlin_testkit::{Daemon, LISTENER, Program, binary};
+use serde_json::json;
+
+#[test]
+fn a_setting_applies_at_once_survives_a_crash_and_can_be_undone() {
+    let mut daemon = Daemon::with("");
+    expect_output(
+        &daemon,
+        "config set tenants.acme.max_connections=1 --dry-run",
+        "Not saved",
+    );
+    assert_eq!(get(&daemon, "tenants")["tenants"], json!([]));
+    expect_output(
+        &daemon,
+        "config set tenants.acme.max_connections=1",
+        "applied",
+    );
+    assert_eq!(get(&daemon, "tenants")["tenants"][0]["name"], "acme");
+    expect_output(
+        &daemon,
+        "config set limits.topic_levels 7",
+        "limits.topic_levels: not set -> 7",
+    );
+    daemon.crash();
+    daemon.start_again();
+    assert_eq!(get(&daemon, "tenants")["tenants"][0]["name"], "acme");
+    expect_output(&daemon, "config get limits.topic_levels", "7");
+    expect_error(
+        &daemon,
+        "config rollback --if-version 1",
+        "version 2, not 1",
+    );
+    expect_output(&daemon, "config rollback", "7 -> not set");
+    expect_output(&daemon, "config get limits.topic_levels", "128");
+    expect_output(&daemon, "config rollback 0", "version 4");
+    assert_eq!(get(&daemon, "tenants")["tenants"], json!([]));
+}
+
+#[test]
+fn an_invalid_change_alters_nothing() {
+    let daemon = Daemon::with("limits.connections = 10\nmanaged.hosts = ['127.0.0.1']\n");
+    for (change, error) in [
+        ("limits.connections=5", "is read-only"),
+        ("limits.conections=5", "did you mean"),
+        ("limits.sessions=5", "needs a restart"),
+        ("plugins.p.path=dunlin.toml", "managed.directories"),
+        ("plugins.p.path=builtin:rule", "did you mean"),
+        (
+            "webhooks.w.url=http://127.0.0.2:1 webhooks.w.topics=t",
+            "managed.hosts",
+        ),
+    ] {
+        expect_error(
+            &daemon,
+            &format!("config set tenants.a={{}} {change}"),
+            error,
+        );
+    }
+    assert_eq!(get(&daemon, "settings")["version"], 0);
+    expect_output(&daemon, "config get", "# connections = 10");
+    let disabled = Daemon::with("managed.enabled = false\n");
+    expect_error(&disabled, "config set tenants.a={}", "turned off");
+}
+
+#[test]
+fn a_webhook_keeps_its_secret_and_never_shows_it() {
+    let server = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = server.local_addr().expect("an address");
+    let mut daemon = Daemon::with("");
+    let text = format!(
+        "\u{FEFF}[[webhooks]]\r\nname = 'app'\r\nurl = 'http://{address}/hunter1'\r\ntopics = ['old']\r\nheaders.Key = 'hunter2'\r\n"
+    );
+    std::fs::write(
+        daemon.file("app.toml"),
+        Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes)),
+    )
+    .expect("a file");
+    let mut shown = expect_output(&daemon, "config apply app.toml", "version 1");
+    let exported = expect_output(&daemon, "config get", "(secret)");
+    daemon.write("app.toml", &exported);
+    expect_output(&daemon, "config diff app.toml --prune", "No differences");
+    daemon.write("app.toml", &exported.replace("old", "new"));
+    shown += &expect_output(&daemon, "config apply app.toml", r#"["old"] -> ["new"]"#);
+    daemon.client("one").publish("new", b"x", Qos::AtLeastOnce);
+    let received =
+        ReceivedRequest::read(&mut BufReader::new(server.accept().expect("a request").0))
+            .expect("a request");
+    assert!(received.head.contains("/hunter1") && received.head.contains("hunter2"));
+    shown += &daemon.expect_log("managed settings changed");
+    shown.extend(
+        ["settings", "settings/history", "config"].map(|path| get(&daemon, path).to_string()),
+    );
+    assert!(
+        !shown.contains("hunter") && !daemon.has_logged("hunter"),
+        "{shown}"
+    );
+}
+
+#[test]
+fn a_token_is_revoked_despite_an_invalid_file_and_no_rollback_revives_it() {
+    let daemon = Daemon::with("");
+    let status = |method, path| {
+        daemon
+            .http_with(
+                method,
+                path,
+                "Authorization: Bearer 0123456789abcdef\r\n",
+                "",
+            )
+            .0
+    };
+    expect_output(
+        &daemon,
+        "config set admin.tokens.ci.token=0123456789abcdef admin.tokens.ci.role=operate admin.tokens.other.token=fedcba9876543210",
+        "require a token",
+    );
+    assert_eq!(status("GET", "/api/v1/settings"), 200);
+    for path in [
+        "/api/v1/settings",
+        "/api/v1/settings/rollback",
+        "/api/v1/settings/uploads",
+        "/api/v1/settings/check",
+    ] {
+        assert_eq!(status("POST", path), 403);
+    }
+    daemon.configure("limits.connexions = 1\n");
+    expect_error(&daemon, "reload", "did you mean");
+    expect_output(&daemon, "config unset admin.tokens.ci", "applied");
+    assert_eq!(status("GET", "/api/v1/settings"), 401);
+    expect_output(&daemon, "config rollback", "stay invalid");
+    assert_eq!(status("GET", "/api/v1/settings"), 401);
+    let copy = json!({ "copy": { "tenants.a.name": "admin.tokens.other.token" } });
+    assert_eq!(request(&daemon, "POST", "settings", &copy).0, 422);
+}
+
+#[test]
+fn a_pending_restart_is_reported_until_the_change_is_undone() {
+    let daemon = Daemon::with("");
+    daemon.configure(&format!("limits.sessions = 5\n{LISTENER}"));
+    for command in ["reload --dry-run", "reload", "reload", "config status"] {
+        expect_output(&daemon, command, "after a restart: limits.sessions");
+    }
+    daemon.configure(LISTENER);
+    assert!(!expect_output(&daemon, "reload", "reloaded").contains("restart"));
+}
+
+#[test]
+fn a_restored_backup_has_the_deployed_plugin_and_never_starts_without_it() {
+    let daemon = Daemon::with("");
+    write_login_plugin(&daemon, 1);
+    expect_output(
+        &daemon,
+        &format!("plugin deploy auth.wasm {LOGIN_KEYS}"),
+        "applied",
+    );
+    expect_output(&daemon, "backup saved", "Saved");
+    let restore = || {
+        let directory = tempfile::tempdir().expect("a directory");
+        Program::start(
+            Command::new(binary())
+                .current_dir(&directory)
+                .arg("restore")
+                .arg(daemon.file("saved"))
+                .args(["--data-dir", "dunlin-data"]),
+        )
+        .succeed();
+        directory
+    };
+    let restored = Daemon::prepared(restore(), LISTENER);
+    log_in_with_plugin(&restored, "one");
+    assert_ne!(
+        log_in_with(&restored, "ada", "wrong").1,
+        ReasonCode::Success
+    );
+    let damaged = restore();
+    std::fs::remove_dir_all(damaged.path().join("dunlin-data/uploads")).expect("a directory");
+    let (_, error) = Daemon::refused(Command::new(binary()), damaged, LISTENER);
+    assert!(error.contains("missing or damaged"), "{error}");
+}

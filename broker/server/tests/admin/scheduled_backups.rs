@@ -1,0 +1,91 @@
+//! Scheduled backups of a single broker.
+
+use std::fs::{self, File};
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use dunlin_codec::Qos;
+use dunlin_testkit::{Daemon, LISTENER, Wait};
+use rustix::process::Signal;
+use tempfile::TempDir;
+
+use crate::backup::{dunlin, output};
+
+const SAVED: &str = "scheduled backup saved";
+
+fn files(daemon: &Daemon, directory: &str) -> Vec<PathBuf> {
+    let entries = fs::read_dir(daemon.file(directory)).expect("a directory");
+    entries
+        .map(|entry| entry.expect("an entry").path())
+        .collect()
+}
+
+#[test]
+fn the_schedule_survives_restarts_and_a_wrong_clock() {
+    let mut daemon = Daemon::with("backup = { interval = '1d', keep = 1 }\n");
+    daemon.expect_log(SAVED);
+    let first = files(&daemon, "dunlin-data/backups").remove(0);
+    let metadata = first.metadata().expect("a file");
+    assert_eq!(metadata.permissions().mode() & 0o777, 0o600);
+    daemon
+        .client("one")
+        .publish_retained("kept", b"1", Qos::AtLeastOnce);
+    daemon.crash();
+    daemon.start_again();
+    daemon.expect_metric("backup_last_bytes", metadata.len());
+    assert_eq!(daemon.metric("backup_overdue_seconds"), 0);
+    assert_eq!(daemon.metric("backup_completed_total"), 0);
+
+    daemon.crash();
+    let next_year = SystemTime::now() + Duration::from_secs(365 * 86_400);
+    File::open(&first)
+        .and_then(|file| file.set_modified(next_year))
+        .expect("a file");
+    let foreign = first.with_file_name("dunlin-20200101T000000Z-00000000-1.backup");
+    fs::write(&foreign, "").expect("a file");
+    daemon.start_again();
+    daemon.expect_log(SAVED);
+    assert!(!first.exists());
+    fs::remove_file(foreign).expect("the backup of another broker is kept");
+
+    let directory = TempDir::new().expect("a directory");
+    let mut restore = dunlin(&directory, &["restore"]);
+    restore.args(files(&daemon, "dunlin-data/backups"));
+    output(restore);
+    let restored = Daemon::prepared(directory, LISTENER);
+    let mut client = restored.client("two");
+    client.subscribe("kept", Qos::AtLeastOnce);
+    client.expect_message("kept", b"1");
+}
+
+#[test]
+fn a_failure_raises_an_alarm_and_is_retried() {
+    let mut daemon = Daemon::with("");
+    daemon.write("saved", "not a directory");
+    daemon.configure(&format!(
+        "backup = {{ interval = '1s', directory = 'saved' }}\n{LISTENER}"
+    ));
+    daemon.signal(Signal::HUP);
+    Wait::seconds(30).every_ms(200).until("the alarm", || {
+        let (_, metrics) = daemon.http("GET", "/metrics", "");
+        metrics.contains("dunlin_alarms_active{kind=\"backup_failed\"} 1")
+    });
+    fs::remove_file(daemon.file("saved")).expect("a file");
+    daemon.expect_log(SAVED);
+    daemon.expect_metric("backup_failing", 0);
+}
+
+#[test]
+fn a_backup_leaves_room_for_the_store() {
+    let space = rustix::fs::statvfs(std::env::temp_dir()).expect("a file system");
+    let reserve = space.f_bavail * space.f_frsize / 4 * 3;
+    let mut daemon = Daemon::with(&format!(
+        "backup.interval = '1d'\nlimits.disk_reserve = {reserve}\n"
+    ));
+    daemon.expect_log("lower `backup.keep`");
+    assert!(files(&daemon, "dunlin-data/backups").is_empty());
+    daemon
+        .client("one")
+        .publish_retained("kept", b"1", Qos::AtLeastOnce);
+}

@@ -1,0 +1,135 @@
+//! Managed settings and deployed plugins in a cluster.
+
+use std::collections::BTreeSet;
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::thread::scope;
+use std::time::Duration;
+
+use dunlin_codec::{Qos, ReasonCode};
+use dunlin_testkit::managed::{get, log_in_with};
+use dunlin_testkit::settings::{
+    LOGIN_KEYS, expect_error, expect_output, log_in_with_plugin, write_login_plugin,
+};
+use dunlin_testkit::{Daemon, Wait};
+
+use crate::nodes::three_nodes_with;
+use crate::replication::expect_replicas;
+
+const NAMES: &str = "cluster.name = \"dunlin-{node}\"\n";
+const WAIT: Wait = Wait::seconds(60).every_ms(50);
+
+/// Waits until at least this number of processes run a plugin, all in the same version. Returns its digest.
+fn expect_one_version(node: &Daemon, processes: usize) -> String {
+    WAIT.ok(|| {
+        let answer = get(node, "plugins");
+        let plugins = answer["plugins"].as_array().expect("a list");
+        let mut digests: BTreeSet<_> = plugins
+            .iter()
+            .map(|plugin| plugin["sha256"].to_string())
+            .collect();
+        digests
+            .pop_first()
+            .filter(|_| digests.is_empty() && plugins.len() >= processes)
+            .ok_or(answer.to_string())
+    })
+}
+
+/// Runs `operate` at a node with a subscriber, while a client of another node keeps logging in and publishing to it.
+fn under_load(node: &Daemon, publisher: &mut Daemon, operate: impl FnOnce()) {
+    let mut reader = log_in_with_plugin(node, "reader");
+    reader.subscribe("load", Qos::AtMostOnce);
+    scope(|threads| {
+        let (_running, stopped) = channel::<()>();
+        let reader = &mut reader;
+        threads.spawn(move || {
+            while stopped.recv_timeout(Duration::from_millis(20)) == Err(RecvTimeoutError::Timeout)
+            {
+                let mut writer = log_in_with_plugin(publisher, "writer");
+                writer.publish("load", b"x", Qos::AtLeastOnce);
+                reader.expect_message("load", b"x");
+                writer.disconnect();
+            }
+        });
+        operate();
+    });
+    reader.ping();
+    reader.disconnect();
+}
+
+#[test]
+fn a_plugin_is_deployed_under_load_while_a_node_is_down_and_then_rolled_back() {
+    let [one, mut two, mut three] = three_nodes_with(NAMES);
+    expect_replicas(&one, 3);
+    write_login_plugin(&one, 1);
+    expect_output(
+        &one,
+        &format!("plugin deploy auth.wasm {LOGIN_KEYS}"),
+        "Saved",
+    );
+    let first = expect_one_version(&one, 3);
+    three.crash();
+    // The third process is now the failover instance.
+    expect_one_version(&one, 3);
+    under_load(&one, &mut two, || {
+        write_login_plugin(&one, 2);
+        expect_output(&one, "plugin deploy auth.wasm", "dunlin-2: unreachable");
+        one.write(
+            "cases",
+            r#"{"name": "anyone", "authenticate": {"client_id": "a"}, "expect": {"granted": {}}}"#,
+        );
+        expect_error(&one, "plugin deploy auth.wasm --cases cases", "anyone");
+        one.write("auth.wasm", "broken");
+        expect_error(&one, "plugin deploy auth.wasm", "nothing was changed");
+    });
+    let second = expect_one_version(&one, 3);
+    assert_ne!(first, second);
+
+    let stored = format!("dunlin-data/uploads/{}", first.trim_matches('"'));
+    std::fs::write(three.file(&stored), "damaged").expect("a file");
+    three.start_again();
+    assert_ne!(log_in_with(&three, "ada", "wrong").1, ReasonCode::Success);
+    assert_eq!(
+        get(&three, "plugins?node=dunlin-2")["plugins"][0]["sha256"].to_string(),
+        second
+    );
+    under_load(&two, &mut three, || {
+        expect_output(&two, "plugin rollback auth", "Saved as version 3");
+    });
+    assert_eq!(expect_one_version(&one, 3), first);
+}
+
+#[test]
+fn differing_files_are_reported_and_each_node_can_refuse_a_change() {
+    let mut nodes = three_nodes_with(&format!("{NAMES}tenants = [{{ name = 'own-{{node}}' }}]\n"));
+    WAIT.ok(|| {
+        let troubles = get(&nodes[0], "cluster")["troubles"].to_string();
+        troubles
+            .contains("tenants.own-2 (dunlin-0, dunlin-1 versus dunlin-2)")
+            .then_some(())
+            .ok_or(troubles)
+    });
+    expect_error(
+        &nodes[0],
+        "config set tenants.own-2.max_sessions=1",
+        "dunlin-2: tenants.own-2: is read-only",
+    );
+    scope(|threads| {
+        for (number, node) in nodes.iter_mut().enumerate() {
+            threads.spawn(move || {
+                expect_output(
+                    node,
+                    &format!("config set tenants.shared-{number}={{}}"),
+                    "Saved",
+                )
+            });
+        }
+    });
+    for node in &nodes {
+        WAIT.some("all changes", || {
+            (get(node, "config").to_string().matches("\"shared-").count() == 3).then_some(())
+        });
+    }
+    nodes[1].configure("limits.connexions = 1\n");
+    expect_error(&nodes[0], "reload", "dunlin-2: reloaded");
+    expect_error(&nodes[0], "reload --dry-run", "dunlin-1: refused");
+}

@@ -1,0 +1,128 @@
+//! Decides when a scheduled backup is due. It uses the monotonic clock, so changes of the system clock have no effect.
+
+use std::time::{Duration, Instant, SystemTime};
+
+use super::directory::SavedBackup;
+
+/// Pause after the first failure. It doubles with each further one, up to [`MAX_RETRY_DELAY`].
+const FIRST_RETRY_DELAY: Duration = Duration::from_secs(10);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(1800);
+
+/// State of the scheduled backups on this node.
+#[derive(Default)]
+pub struct BackupSchedule {
+    /// Value of `backup.interval`. Zero if this process makes no backups.
+    pub interval: Duration,
+    /// Newest backup of this node, with the time at which it was complete.
+    pub own: Option<(SavedBackup, Instant)>,
+    pub is_running: bool,
+    /// Number of backups that this process has completed.
+    pub completed: u64,
+    /// Number of failed attempts of this process.
+    pub failures: u64,
+    /// Time of the newest known backup of any node.
+    newest_at: Option<Instant>,
+    due_since: Option<Instant>,
+    failure: Option<Failure>,
+}
+
+/// Last attempt of this node to make the backup that is due.
+struct Failure {
+    error: String,
+    at: Instant,
+    retry_delay: Duration,
+}
+
+impl BackupSchedule {
+    /// Continues after the newest backup in the directory. A backup from the future has an unknown age, so the next one
+    /// is due at once.
+    pub fn resume(&mut self, newest: Option<SavedBackup>, now: Instant, wall: SystemTime) {
+        self.own = newest.and_then(|backup| {
+            let age = wall.duration_since(backup.written_at).ok()?;
+            Some((backup, now.checked_sub(age)?))
+        });
+        self.newest_at = self.own.as_ref().map(|(_, at)| *at);
+        self.failure = None;
+    }
+
+    /// Notes the age of another node's newest backup.
+    pub fn record_remote(&mut self, age: Duration, now: Instant) {
+        self.newest_at = self.newest_at.max(now.checked_sub(age));
+    }
+
+    /// Notes the result of an attempt of this node.
+    pub fn record_attempt(&mut self, result: Result<SavedBackup, String>, now: Instant) {
+        self.is_running = false;
+        match result {
+            Ok(backup) => {
+                self.completed += 1;
+                self.own = Some((backup, now));
+                self.newest_at = Some(now);
+            }
+            Err(error) => {
+                self.failures += 1;
+                let doubled = self.failure.as_ref().map(|last| last.retry_delay * 2);
+                let retry_delay = doubled.unwrap_or(FIRST_RETRY_DELAY).min(MAX_RETRY_DELAY);
+                self.failure = Some(Failure {
+                    error,
+                    at: now,
+                    retry_delay,
+                });
+            }
+        }
+        self.update(now);
+    }
+
+    /// Notes and returns whether a backup is due.
+    pub fn update(&mut self, now: Instant) -> bool {
+        let is_recent = self.newest_at.is_some_and(|at| now - at < self.interval);
+        if self.interval.is_zero() || is_recent {
+            self.due_since = None;
+            self.failure = None;
+            return false;
+        }
+        self.due_since.get_or_insert(now);
+        true
+    }
+
+    /// Returns how long this process has been waiting for the backup that is due.
+    pub fn overdue(&self, now: Instant) -> Duration {
+        self.due_since.map_or(Duration::ZERO, |since| now - since)
+    }
+
+    /// Returns why this node has failed to make the backup that is due.
+    pub fn error(&self) -> Option<&str> {
+        self.failure.as_ref().map(|failure| failure.error.as_str())
+    }
+
+    /// Returns whether an attempt has failed, and the pause after it is over.
+    pub fn is_retry_due(&self, now: Instant) -> bool {
+        let failure = self.failure.as_ref();
+        failure.is_some_and(|failure| now - failure.at >= failure.retry_delay.min(self.interval))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failures_are_retried_until_any_node_succeeds() {
+        let second = Duration::from_secs(1);
+        let mut now = Instant::now();
+        let mut schedule = BackupSchedule {
+            interval: second * 86_400,
+            ..BackupSchedule::default()
+        };
+        for delay in [10, 20, 40, 80, 160, 320, 640, 1280, 1800, 1800] {
+            schedule.record_attempt(Err("full".into()), now);
+            assert!(!schedule.is_retry_due(now + second * (delay - 1)));
+            now += second * delay;
+            assert!(schedule.is_retry_due(now));
+        }
+        schedule.record_remote(second * 400, now);
+        assert!(!schedule.update(now + second * 85_999));
+        assert_eq!(schedule.error(), None);
+        assert!(schedule.update(now + second * 86_000));
+    }
+}
