@@ -30,6 +30,8 @@ const FILES: &[(&str, &str)] = &files! {
     "refused.css" "refused.js"
     "dead-letters.js" "feed-dialogs.js" "feeds.css" "feeds.js" "queues.js"
     "replay.js" "stored.js" "streams.js"
+    "managed.js" "settings-dialogs.js" "settings.css" "rules.js" "rule-editor.js" "rule-preview.js"
+    "presence.js" "shadows.js" "user-import.js" "user-sheet.js"
 };
 
 /// Serves a file of the dashboard; returns `None` for other paths.

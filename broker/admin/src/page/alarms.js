@@ -4,6 +4,7 @@
 import { poll, query } from "./api.js";
 import { banCauseButton } from "./ban-dialogs.js";
 import { fill, h } from "./dom.js";
+import { withCode } from "./forms.js";
 import { choice, chosen, heading, icon, search } from "./parts.js";
 import { count, link, moment, nodeList, span } from "./words.js";
 
@@ -55,7 +56,7 @@ export async function alarms(signal) {
 /** @param {Alarm} alarm */
 function row({ kind, subject, title, text, page: [page = "overview", ...item], nodes, raised_at: from, cleared_at: until }) {
   return h("tr", { "data-id": [kind, subject, from].join("/") },
-    h("td", h("a", { href: link(page, ...item), "data-row": "" }, title), h("p", text),
+    h("td", h("a", { href: link(page, ...item), "data-row": "" }, title), h("p", withCode(text)),
       h("small", "Reported by " + nodeList(nodes)), banCauseButton(kind, subject)),
     h("td", until ? [icon("pass"), "Cleared ", h("time", moment(until))] : [icon("warn"), "Active"]),
     h("td", { "data-label": "Raised" }, moment(from)),

@@ -51,7 +51,7 @@ export const get = async (path, signal) => json(await request("GET", path, { sig
 export function post(path, body) {
   const answer = request("POST", path, { body }).then(json);
   // The first user makes a token necessary, which keeps this browser tab logged in. The caller handles errors.
-  if (!token && path.startsWith("users")) {
+  if (!token && /^(access\/)?users/.test(path)) {
     tokenArrival = answer.then((result) => { if (result.admin_token) keepToken(result.admin_token); }, () => {});
   }
   return answer;

@@ -3,17 +3,18 @@
 import { poll, post, query } from "./api.js";
 import { fill, h } from "./dom.js";
 import { confirmAction, facts, heading, icon, notify } from "./parts.js";
-import { bytes, count, nodeLabel, queueForecast, since, some } from "./words.js";
+import { shadowPlugins } from "./shadows.js";
+import { bytes, count, nodeLabel, nodeList, queueForecast, since, some } from "./words.js";
 
 /** Seconds between updates of the page, and the maximum number of message rates in a line chart. */
 const UPDATE_SECONDS = 2, MAX_RATES = 40;
 
 export async function bridges(signal) {
-  const bridgeList = h("ul.works"), pluginList = h("ul.works"), bridgeRates = new Rates(), pluginRates = new Rates();
+  const bridgeList = h("ul.works"), pluginList = h("ul.works.plugins"), bridgeRates = new Rates(), pluginRates = new Rates();
   // The plugin of a connector shows the state of its connector, so both lists are drawn after each answer.
   let systems = [], loaded = null;
   const showPlugins = () => loaded && fill(pluginList, loaded.length
-    ? loaded.map(([one, rates]) => plugin(one, rates, systems.find((system) => idOf(system) === idOf(one))))
+    ? loaded.map(([copies, rates]) => plugin(copies, rates, systems))
     : h("li.nothing", "No plugins. Configure them with [[plugins]]."));
   await Promise.all([
     poll(signal, UPDATE_SECONDS, () => "bridges", ({ bridges }) => {
@@ -24,13 +25,18 @@ export async function bridges(signal) {
       showPlugins();
     })(),
     poll(signal, UPDATE_SECONDS, () => "plugins", ({ plugins }) => {
-      loaded = plugins.map((one) => [one, pluginRates.of(one, one.calls)]);
+      loaded = groups(plugins, ({ name }) => name).map((copies) => {
+        // The sum jumps when a node joins or returns, so each set of nodes has its own rates.
+        const id = { name: copies[0].name, node: copies.map(({ node }) => node).sort().join() };
+        return [copies, pluginRates.of(id, copies.reduce((sum, { calls }) => sum + calls, 0))];
+      });
       showPlugins();
     })(),
   ]);
   return { body: [
     heading("Bridges and plugins", "State and throughput of bridges, webhooks, connectors and plugins"),
     h("section", h("h2", "Bridges, webhooks and connectors"), bridgeList), h("section", h("h2", "Plugins"), pluginList),
+    shadowPlugins(signal),
   ] };
 }
 
@@ -42,8 +48,9 @@ function bridge(one, rates) {
   // The API replaces the path of a webhook's URL, because it may contain a secret.
   const hidePath = (text) => text?.replaceAll("/(secret)", "/…");
   return row(one, rates, {
-    to: (isWebhook ? "Webhook to " : isConnector ? "Connector to " : "Bridge to ") + hidePath(one.address), shape,
-    state: state + ": " + one.topics.join(", "), error: one.connected && !one.blocking_message ? skipped : hidePath(one.last_error),
+    to: (isWebhook ? "Webhook to " : isConnector ? "Connector to " : "Bridge to ") + hidePath(one.address),
+    states: h("p", icon(shape), state + ": " + one.topics.join(", ")),
+    error: one.connected && !one.blocking_message ? skipped : hidePath(one.last_error),
     figures: facts([
       ["Queued", one.queue_limit && queueText(one)],
       ["Queue size", one.queue_limit_bytes ? `${bytes(one.queued_bytes)} of ${bytes(one.queue_limit_bytes)}`
@@ -81,19 +88,29 @@ function queueText({ queued_messages: queued, queue_limit: limit, queue_limited_
   return `${count(Math.min(queued, limit))} of ${count(limit)}` + (queued > limit ? `, and ${count(queued - limit)} in flight` : "");
 }
 
-/** Describes a plugin. `system` is the remote system with its name that runs on its node, if there is one. */
-function plugin(one, rates, system) {
-  const faults = Object.entries(one.faults).filter(([, times]) => times > 0), open = one.breaker === "open";
-  const [shape, state] = one.class === "connector" ? (system ? condition(system) : ["away", "Standby"])
-    : open ? ["bad", "Paused after repeated failures"] : [faults.length ? "warn" : "on", "Working"];
-  return row(one, rates, {
-    to: `${one.class} ${one.version}`, shape, state,
-    error: faults.length > 0 && `Failed calls: ${faults.map(([kind, times]) => `${kind} ${count(times)}`).join(", ")}.`,
-    verb: "Reload", path: "reload", done: `${one.name} was reloaded.`, kind: "plugins",
+/** Describes a plugin in one row. `copies` has its state on each node, and nodes with the same state share a line. */
+function plugin(copies, rates, systems) {
+  const [{ name, class: kind, version, sha256 }] = copies, isMixed = copies.some((one) => one.sha256 !== sha256);
+  const described = copies.map((one) => {
+    const system = systems.find((other) => idOf(other) === idOf(one));
+    const faults = Object.entries(one.faults).filter(([, times]) => times > 0).map(([fault, times]) => `${fault} ${count(times)}`);
+    const [shape, state] = one.class === "connector" ? (system ? condition(system) : ["away", "Standby"])
+      : one.breaker === "open" ? ["bad", "Paused after repeated failures"] : [faults.length ? "warn" : "on", "Working"];
+    const note = (isMixed ? `, version ${one.version} (${one.sha256.slice(0, 8)})` : "") + (faults.length ? `. Failed calls: ${faults.join(", ")}.` : "");
+    return { node: one.node, shape, state, note };
+  });
+  return row({ name }, rates, {
+    to: isMixed ? [icon("warn"), "Different versions"] : `${kind} ${version}`,
+    states: groups(described, ({ state, note }) => state + note).map((same) =>
+      h("p", icon(same[0].shape), `${same[0].state} on ${nodeList(same.map(({ node }) => node).sort())}`, same[0].note)),
+    verb: "Reload", path: "reload", done: `${name} was reloaded.`, kind: "plugins",
   });
 }
 
-function row({ name, node }, rates, { to, shape, state, error, figures, more, verb, path, done, kind }) {
+/** Groups the entries that have the same key. */
+const groups = (entries, key) => [...new Set(entries.map(key))].map((wanted) => entries.filter((entry) => key(entry) === wanted));
+
+function row({ name, node }, rates, { to, states, error, figures, more, verb, path, done, kind }) {
   const most = Math.max(...rates, 1);
   const line = rates.map((rate, i) => `${(MAX_RATES - rates.length + i) * 3} ${(18 - (rate / most) * 16).toFixed(1)}`);
   const act = async () => {
@@ -101,7 +118,7 @@ function row({ name, node }, rates, { to, shape, state, error, figures, more, ve
     notify(done);
   };
   return h("li", { "data-id": idOf({ name, node }) }, h("div", h("h3", name), h("p", to), node && h("p", "on " + nodeLabel(node))),
-    h("div", h("p", icon(shape), state), error && h("p.error", error), figures, more),
+    h("div", states, error && h("p.error", error), figures, more),
     h("svg.lately", { viewBox: "0 0 117 20", "aria-hidden": "true" },
       line.length > 0 && h("path", { d: "M" + line.join("L") })),
     h("div.number", h("b", rates.length ? count(rates.at(-1)) : "–"), h("small", "per second")),

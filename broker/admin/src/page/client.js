@@ -4,6 +4,7 @@ import { follow, poll, post, query, remove } from "./api.js";
 import { banClientButton } from "./ban-dialogs.js";
 import { fill, h, throttled } from "./dom.js";
 import { bar, confirmAction, facts, icon, notify, topicText } from "./parts.js";
+import { lastSeen } from "./presence.js";
 import { byteRate, messageRate, shortened } from "./rates.js";
 import { bytes, clock, count, link, nodeLabel, queueForecast, since, some, span, visibleName } from "./words.js";
 
@@ -33,6 +34,7 @@ export function client(signal, changed) {
    * trace.
    */
   let id, nodeName, trace = null, packets = [];
+  let hasSession = false;
 
   const path = () => id && clientPath(id);
   const update = poll(signal, 2, path, (one) => one.client_id === id && show(one), handleMissing);
@@ -45,13 +47,18 @@ export function client(signal, changed) {
     return update();
   }
   function handleMissing({ status }) {
-    if (status === 404) {
-      fill(node, head(), h("p", "No session has this client ID. The session may have ended, or the client was refused."),
-        h("a", { href: refusalsLink(id) }, "Search refused clients"));
-    }
+    if (status === 404) showMissing(id);
     return status === 404;
   }
+  async function showMissing(wanted) {
+    hasSession = false;
+    const seen = await lastSeen(wanted, signal);
+    if (wanted !== id || hasSession) return;
+    fill(node, head(), seen || h("p", "No session has this client ID. The session may have ended, or the client was refused."),
+      h("a", { href: refusalsLink(id) }, "Search refused clients"));
+  }
   function show(one) {
+    hasSession = true;
     const isConnected = one.state !== "away", isRemoteSystem = typeof one.remote_connected === "boolean";
     nodeName = one.node;
     const state = isConnected ? [icon("on"), "Connected"] : [icon("away"), "Offline"];

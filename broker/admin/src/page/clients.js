@@ -102,7 +102,7 @@ export async function clients(signal) {
       h("td.number.medium", messageRate(one.sent_per_second)),
       h("td.number.widest", byteRate(one.sent_bytes_per_second)),
       h("td.number", queued ? count(queued) : "–"), h("td.number.wide", at > 0 ? since(at) : "–"),
-      h("td.name.widest", shortened(one.user ?? "–", USER_LENGTH)), h("td.name.wide", nodeLabel(one.node)),
+      h("td.widest", h("span.user", shortened(one.user ?? "–", USER_LENGTH))), h("td.name.wide", nodeLabel(one.node)),
       h("td.widest", one.version ?? "–"));
   }
   function select(id) {

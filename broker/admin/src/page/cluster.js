@@ -2,6 +2,7 @@
 
 import { poll, get, post } from "./api.js";
 import { fill, h } from "./dom.js";
+import { live } from "./live.js";
 import { map } from "./map.js";
 import { confirmAction, bar, commands, facts, heading, icon, notify, showDialog } from "./parts.js";
 import { bytes, count, isRunning, list, nodeLabel, outageStart, some, span, splitInstanceName, word } from "./words.js";
@@ -41,6 +42,8 @@ function summary(nodes, cluster) {
   if (!cluster.leader) return `${running} No leader: a majority of the voters is unreachable.`;
   if (lost.length) return `${running} ${list(lost.map(({ name, status }) => `${name} is ${status}`))}.`;
   if (nodes.length === 1) return "One node. Three nodes tolerate one failure.";
+  const differences = live.overview.attention.filter(({ kind }) => kind === "cluster_files");
+  if (differences.length) return [running, " ", icon("warn"), h("a", { href: "#overview" }, "Their settings or files differ"), "."];
   const all = nodes.length === 2 ? "Both" : "All " + word(nodes.length).toLowerCase();
   const then = tolerated ? `The cluster tolerates ${some(tolerated, "failure")}.` : "Three nodes tolerate one failure.";
   return `${all} nodes are in sync. ${then}`;

@@ -2,6 +2,7 @@
 // Shared parts of the pages Queues and Streams: a list, and a panel for the selected entry. "Feed" means either.
 
 import { get, poll } from "./api.js";
+import { chart } from "./chart.js";
 import { fill, h } from "./dom.js";
 import { declare, deleteFeed } from "./feed-dialogs.js";
 import { withCode } from "./forms.js";
@@ -33,6 +34,8 @@ import { bytes, count, link, nodeLabel, nodeList, since, some } from "./words.js
 const UPDATE_SECONDS = 2;
 /** Maximum number of workers or readers in the panel. */
 const MAX_CONSUMERS = 100;
+/** Maximum number of values in the chart. */
+const MAX_SAMPLES = 300;
 
 /**
  * Creates the page for queues or for streams.
@@ -48,10 +51,18 @@ export async function feedPage(kind, signal) {
   /** @type {T[]} */
   let feeds = [];
   let selected = "";
+  /** Numbers of messages by feed since the page was opened, oldest first. @type {{ at: number, counts: Map<string, number> }[]} */
+  let samples = [];
+  const plot = chart("Messages", [{ get values() { return samples.map(({ counts }) => counts.get(selected) ?? null); } }],
+    { age: (back) => (Date.now() - samples[samples.length - 1 - back].at) / 1000 });
+  // With an ID, `fill` moves the chart instead of copying it into another element.
+  plot.node.dataset.id = "chart";
   const { role } = await get("access", signal);
   const refresh = poll(signal, UPDATE_SECONDS, () => page, (/** @type {Record<string, T[]> & { missing: string[] }} */ response) => {
     const { missing } = response;
     feeds = response[page];
+    const counted = feeds.filter(({ state }) => state !== "unavailable" && state !== "degraded");
+    samples = [...samples, { at: Date.now(), counts: new Map(counted.map((feed) => [feed.name, feed.messages])) }].slice(-MAX_SAMPLES);
     table.hidden = !feeds.length;
     fill(notes, !feeds.length && [h("p", `No ${page}. Add one here, or with:`), commands(kind.example)],
       missing.length > 0 && h("p", icon("warn"), `No response from ${nodeList(missing)}.`),
@@ -68,8 +79,9 @@ export async function feedPage(kind, signal) {
     fill(rows, feeds.map((feed) => row(kind, feed, feed.name === selected)));
     const feed = feeds.find(({ name }) => name === selected);
     panel.hidden = !selected;
+    if (feed) plot.draw();
     fill(panel, selected && [h("header", h("h2", selected), h("a.close", { href: link(page), "aria-label": "Close" }, "×")),
-      feed ? details(kind, feed, editor) : h("p", `No ${kind.name} has this name.`)]);
+      feed ? details(kind, feed, editor, plot.node) : h("p", `No ${kind.name} has this name.`)]);
   }
   await refresh();
   const add = h("button.main", { disabled: !editor.mayDeclare, onclick: () => declare(editor) }, `Add ${kind.name} …`);
@@ -97,8 +109,8 @@ function row(kind, feed, isSelected) {
     h("td", found.length ? found.map(({ shape, title }) => h("div", icon(shape), title)) : h("div", icon("on"), "Running")));
 }
 
-/** @template {Feed} T @param {Kind<T>} kind @param {T} feed @param {Editor} editor */
-function details(kind, feed, editor) {
+/** @template {Feed} T @param {Kind<T>} kind @param {T} feed @param {Editor} editor @param {Element} plot */
+function details(kind, feed, editor, plot) {
   const { definition, source, node } = feed, isAvailable = feed.state !== "unavailable";
   const disabled = !editor.mayDeclare || source === "configuration";
   return [
@@ -107,7 +119,7 @@ function details(kind, feed, editor) {
       problems(kind, feed).map(({ shape, title, text }) => h("p", icon(shape), h("b", title + ". "), withCode(text)))),
     h("div.tools", h("button", { disabled, onclick: () => declare(editor, feed) }, definition ? "Edit …" : "Declare …"),
       h("button.danger", { disabled, onclick: () => deleteFeed(editor, feed) }, "Delete …")),
-    isAvailable && [figures(kind, feed), h("div.tools", kind.tools(feed, editor)),
+    isAvailable && [figures(kind, feed), h("div.tools", kind.tools(feed, editor)), plot,
       h("h3", kind.consumersTitle), consumers(kind, feed)],
     feed.partitions && [h("h3", "Partitions"), h("ul.plain", feed.partitions.map((partition) => h("li",
       h("span", `${partition.index}: ${partition.node ? nodeLabel(partition.node) : "unavailable"}`),

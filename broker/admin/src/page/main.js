@@ -18,8 +18,10 @@ import { cluster } from "./cluster.js";
 import { explain } from "./explain.js";
 import { messages } from "./messages.js";
 import { overview } from "./overview.js";
+import { presence } from "./presence.js";
 import { queues } from "./queues.js";
 import { refused } from "./refused.js";
+import { rules } from "./rules.js";
 import { settings } from "./settings.js";
 import { streams } from "./streams.js";
 import { tenants } from "./tenants.js";
@@ -27,7 +29,8 @@ import { topics } from "./topics.js";
 import { users } from "./users.js";
 
 const pages = {
-  overview, clients, topics, messages, queues, streams, cluster, refused, alarms, explain, bridges, users, bans, tenants, settings,
+  overview, clients, topics, messages, queues, streams, rules, presence,
+  cluster, refused, alarms, explain, bridges, users, bans, tenants, settings,
 };
 /** Delay in milliseconds before a loading indicator appears. */
 const LOADING_DELAY = 300;
@@ -162,6 +165,11 @@ function keyboard(event) {
   rows[at < 0 ? 0 : Math.min(Math.max(at + step, 0), rows.length - 1)]?.focus();
 }
 
+// The fragment of the address selects the page, so the skip link must not change it.
+$(".skip").onclick = (event) => {
+  event.preventDefault();
+  $("main").focus();
+};
 $("nav button").onclick = ({ currentTarget: more }) =>
   more.setAttribute("aria-expanded", more.getAttribute("aria-expanded") !== "true");
 addEventListener("hashchange", () => {

@@ -3,6 +3,7 @@
 import { banCauseButton } from "./ban-dialogs.js";
 import { busiest } from "./busiest.js";
 import { fill, h } from "./dom.js";
+import { withCode } from "./forms.js";
 import { historyCharts } from "./history.js";
 import { live } from "./live.js";
 import { commands, facts, icon } from "./parts.js";
@@ -11,10 +12,14 @@ import { bytes, clock, count, isRunning, link, outageStart, some, span } from ".
 
 /** Maximum number of characters in the title and the text of a problem, which can contain client IDs of any length. */
 const TITLE_LENGTH = 100, TEXT_LENGTH = 800;
+/** Number of problems that are listed at first. */
+const FIRST_PROBLEMS = 3;
 
 export async function overview(signal) {
   const top = h("header.summary"), problems = h("section.problems"), totals = h("section.totals");
-  let outages = [];
+  /** IDs of the problems whose details are shown. */
+  const expanded = new Set();
+  let outages = [], showsAll = false;
   const busy = busiest(), charts = historyCharts(signal, (latest) => {
     outages = latest;
     show();
@@ -25,12 +30,30 @@ export async function overview(signal) {
     const about = h("small", `Version ${now.version}, up for ${span(now.uptime_seconds)}`);
     fill(top, h("div", headline(now), about), members(now));
     problems.hidden = !now.attention.length;
-    fill(problems, h("h2", "Problems"), h("ul.attention", now.attention.map((one) => problem(one, outages))));
+    const listed = showsAll ? now.attention : now.attention.slice(0, FIRST_PROBLEMS);
+    fill(problems, h("ul.attention", { "aria-label": "Problems" }, listed.map(problem)), now.attention.length > FIRST_PROBLEMS
+      && h("button.raw", { onclick: toggleAll }, showsAll ? "Show fewer" : `Show all ${some(now.attention.length, "problem")}`));
     busy.show(now.busiest_clients);
     fill(totals, h("header", h("h2", "Totals"), h("a", { href: "#refused" }, "Refused and dropped")), facts([
       ["Sessions", count(now.sessions)], ["Subscriptions", count(now.subscriptions)],
       ["Retained", count(now.retained - (now.retained_system ?? 0))], ["Queued", count(now.queued_messages)],
       ["Dropped today", h("a", { href: "#refused" }, count(now.dropped_today))], ["Memory", bytes(now.memory_bytes)]]));
+  }
+  function toggleAll() {
+    showsAll = !showsAll;
+    show();
+  }
+  function problem({ kind, subject, title, text, page, action }) {
+    const id = kind ? kind + "/" + subject : title + text, isOpen = expanded.has(id);
+    const onclick = () => {
+      if (!expanded.delete(id)) expanded.add(id);
+      show();
+    };
+    return h("li", { "data-id": id },
+      h("h2", icon("warn"), withoutMiddle(title, TITLE_LENGTH), kind === "node_unreachable" && outageStart(outages, subject)),
+      h("div", banCauseButton(kind, subject), h("a", { href: link(...page), "data-row": "" }, action),
+        h("button.raw", { onclick, "aria-expanded": String(isOpen) }, "Details")),
+      isOpen && h("p", withCode(withoutMiddle(text, TEXT_LENGTH))));
   }
   await charts.update();
   show();
@@ -57,9 +80,3 @@ function members({ members = [], nodes }) {
     return h("li", h("a", { href: "#cluster" }, icon(shape), h("b", name), " ", h("small", about.join(", "))));
   }));
 }
-
-const problem = ({ kind, subject, title, text, page, action }, outages) =>
-  h("li", { "data-id": kind ? kind + "/" + subject : title + text }, icon("warn"),
-    h("div", h("h3", withoutMiddle(title, TITLE_LENGTH), kind === "node_unreachable" && outageStart(outages, subject)),
-      h("p", withoutMiddle(text, TEXT_LENGTH)),
-      h("a", { href: link(...page), "data-row": "" }, action), banCauseButton(kind, subject)));

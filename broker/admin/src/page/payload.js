@@ -65,7 +65,7 @@ export const fromApi = ({ payload, payload_base64: base64, bytes, sparkplug }) =
 
 /**
  * Returns the payload as a number for a chart. Returns null if it is no number, or too large to be exact.
- * @param {Payload} payload
+ * @param {{ text: string | null }} payload
  */
 export function numberOf({ text }) {
   const trimmed = text?.trim() ?? "";

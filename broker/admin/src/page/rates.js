@@ -44,4 +44,4 @@ export const messageRate = (rate) => (rate ? (rate < 10 ? rate.toFixed(1) : coun
  * Formats bytes per second.
  * @param {number | undefined} rate
  */
-export const byteRate = (rate) => (rate ? bytes(Math.max(rate, 1)).replace("bytes", "B") + "/s" : "–");
+export const byteRate = (rate) => (rate ? bytes(Math.max(rate, 1)).replace(/bytes?/, "B") + "/s" : "–");

@@ -1,9 +1,10 @@
 // @ts-check
-// Panel of a topic: its latest and retained messages, its recent or stored values, and a chart if they are numbers.
+// Panel of a topic: its latest and retained messages, its recent or stored values, and a chart of numbers or JSON fields.
 
 import { follow, get, poll, post, query, remove } from "./api.js";
 import { chart } from "./chart.js";
 import { fill, h } from "./dom.js";
+import { leaves, parseContainer } from "./json.js";
 import { confirmAction, icon, notify } from "./parts.js";
 import { fromApi, numberOf, outline, preview, rawButton } from "./payload.js";
 import { publisher } from "./publisher.js";
@@ -24,6 +25,8 @@ import { bytes, clock, count, link, moment, nodeLabel, nodeList, visibleName } f
 
 /** Number of recent values that are listed at first, and at most. */
 const FIRST_VALUES = 8, MAX_VALUES = 100;
+/** Maximum number of JSON fields that the chart offers. */
+const MAX_FIELDS = 50;
 /** Time in milliseconds within which a sampled message appears in the history. */
 const HISTORY_DELAY = 2000;
 
@@ -86,6 +89,7 @@ function content(name, signal) {
     },
   });
   plot.node.hidden = true;
+  const field = h("select", { hidden: true, "aria-label": "Field in the chart", onchange: draw });
 
   function draw() {
     if (!history) return;
@@ -98,10 +102,15 @@ function content(name, signal) {
     fill(current, showsLatest && message(latest, false), retained && message(retained, true),
       !latest && !retained && h("p", "No retained or recent messages."),
       messages > 0 && h("p", `About ${rate(messages)} messages/s, ${bytes(size)}/s`));
-    points = [...values].reverse().map((value) => {
-      const payload = fromApi(value);
-      return { at: value.at ?? 0, number: numberOf(payload), text: payload.text };
-    });
+    const numbers = values.map(numbersIn), paths = [...new Set(numbers.flatMap((found) => [...found.keys()]))].slice(0, MAX_FIELDS);
+    const path = paths.includes(field.value) ? field.value : paths[0];
+    fill(field, paths.map((value) => h("option", { value }, value || "Payload")));
+    if (field.value !== path) field.value = path;
+    field.hidden = values.length < 2 || !paths.some(Boolean);
+    points = values.map(({ at }, index) => {
+      const text = numbers[index].get(path) ?? null;
+      return { at: at ?? 0, number: numberOf({ text }), text };
+    }).reverse();
     plot.node.hidden = points.filter(({ number }) => number !== null).length < 2;
     if (!plot.node.hidden) plot.draw();
     const more = () => {
@@ -121,7 +130,7 @@ function content(name, signal) {
     const payload = fromApi(value);
     const load = async () => (isRetained && payload.data.length < payload.size
       ? fromApi(await get("retained/" + encodeURIComponent(name), signal)) : payload);
-    return h("section", h("p", h("span", isRetained ? [icon("retained"), "Retained"] : "Latest",
+    return h("section", h("p", h("span", isRetained ? [icon("retained"), "Retained"] : streamed.length ? "Latest" : "Latest sample",
       value.at !== null && ", " + clock(value.at), `, QoS ${value.qos}, ${bytes(value.bytes)}`), rawButton(name, load)),
     outline(payload));
   }
@@ -157,7 +166,18 @@ function content(name, signal) {
   // Long names wrap after a slash.
   const levels = visibleName(name).split("/").flatMap((level, i) => [i > 0 && [h("i", "/"), h("wbr")], level]);
   return [h("header", h("h2", levels), h("a.close", { href: "#topics", "aria-label": "Close" }, "×")),
-    current, stored.node, plot.node, recent, tools, publisher(name)];
+    current, stored.node, field, plot.node, recent, tools, publisher(name)];
+}
+
+/**
+ * Returns the numbers in a payload, as published, by their JSON paths. A plain number has an empty path.
+ * @param {ApiValue} value
+ */
+function numbersIn({ payload = "" }) {
+  const container = parseContainer(payload);
+  /** @type {[string, string][]} */
+  const all = container ? leaves(container) : [["", payload]];
+  return new Map(all.filter(([, text]) => numberOf({ text }) !== null));
 }
 
 /**

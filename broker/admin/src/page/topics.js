@@ -23,7 +23,7 @@ const MAX_INDENT = 10;
 const ESTIMATE = "Estimate for the last 10 seconds, including the topics below";
 const COLUMNS = [
   { label: "Topic", sort: "topic" },
-  { label: "Value" },
+  { label: "Sampled value" },
   { label: "Messages/s", sort: "messages", classes: ".number", hint: ESTIMATE },
   { label: "Bytes/s", sort: "bytes", classes: ".number.wide", hint: ESTIMATE },
 ];
@@ -150,7 +150,8 @@ const indent = (depth) => Array.from({ length: Math.min(depth, MAX_INDENT) }, ()
  * Explains why the page may be incomplete.
  * @param {Level} level
  */
-const remarks = ({ history_enabled: isEnabled, history_full: isFull, missing }) => [
+const remarks = ({ history_enabled: isEnabled, history_full: isFull, total, missing }) => [
+  isEnabled && total > 0 && h("p", "Values are sampled: after a burst, they may not be the latest, unless they are retained."),
   !isEnabled && h("p", "Rates and recent values are disabled, because admin.topic_history_bytes is 0."),
   isFull && h("p", "The least recently used topics without a retained message are no longer listed. ",
     "Increase admin.topic_history_bytes to keep more."),

@@ -4,6 +4,8 @@
 import { post, query, remove } from "./api.js";
 import { fill, h } from "./dom.js";
 import { field, formDialog, select, textInput, withCode } from "./forms.js";
+import { commands } from "./parts.js";
+import { generatePassword } from "./user-sheet.js";
 import { nodeList } from "./words.js";
 
 /**
@@ -122,5 +124,12 @@ function open(editor, { title, fields = [], effects, verb, send, done }) {
 }
 
 /** @param {string} label */
-const passwordField = (label) =>
-  field(label, h("input", { name: "password", type: "password", required: true, autocomplete: "new-password" }));
+function passwordField(label) {
+  const shown = h("div");
+  const input = h("input", { name: "password", type: "password", required: true, autocomplete: "new-password", oninput: () => fill(shown) });
+  function onclick() {
+    input.value = generatePassword();
+    fill(shown, h("small", "Copy it now. The broker only keeps its hash."), commands(input.value));
+  }
+  return h("div.fields", field(label, input), h("div", h("button", { type: "button", onclick }, "Generate password")), shown);
+}

@@ -5,6 +5,7 @@ import { get, poll, query } from "./api.js";
 import { fill, h } from "./dom.js";
 import { heading, icon, search, topicText } from "./parts.js";
 import { addRule, addUser, changePassword, deleteRule, deleteUser, describeClients } from "./user-dialogs.js";
+import { importUsers } from "./user-import.js";
 import { count, link, list, visibleName } from "./words.js";
 
 /** @typedef {import("./user-dialogs.js").Access} Access */
@@ -53,7 +54,8 @@ export async function users(signal) {
     fill(tabs, tab("Users", "#users", !showsRules), tab("Access rules", "#users/rules", showsRules));
     const obstacle = showsRules ? access.cannot_create_rules : access.cannot_create_users;
     const onclick = () => (showsRules ? addRule(editor) : addUser(editor));
-    fill(tools, h("button.main", { onclick, disabled: Boolean(obstacle) }, showsRules ? "Add rule …" : "Add user …"));
+    fill(tools, !showsRules && h("button", { onclick: () => importUsers(editor), disabled: Boolean(obstacle) }, "Import …"),
+      h("button.main", { onclick, disabled: Boolean(obstacle) }, showsRules ? "Add rule …" : "Add user …"));
     const listeners = list(showsRules ? access.rule_listeners : access.user_listeners);
     fill(note, obstacle ? [icon("warn"), `Read-only: ${obstacle}.`] : [
       showsRules ? `Managed rules apply on ${listeners}. A client's own rules are checked before those for all `

@@ -42,6 +42,12 @@ export const printableLines = (text) =>
 export const visibleName = (name) => printable(name).replace(INVISIBLE, escaped)
   .replace(/ {2,}|^ | $/g, (spaces) => "␣".repeat(spaces.length));
 
+/** Splits the broker's name for a topic or client ID into its tenant, which may be empty, and the name that clients use. */
+export function splitTenant(name) {
+  const [, tenant = "", local = name] = name.match(/^\$tenant\/([\w-]+)[/:](.*)$/s) ?? [];
+  return { tenant, local };
+}
+
 /** Formats a number for the start of a sentence. Numbers below ten become words. */
 export const word = (number) =>
   ["No", "One", "Two", "Three", "Four", "Five", "Six", "Seven", "Eight", "Nine"][number] ?? count(number);
@@ -74,7 +80,7 @@ export function bytes(number) {
   const units = ["bytes", "KiB", "MiB", "GiB", "TiB"];
   const power = Math.min(Math.floor(Math.log2(Math.max(number, 1)) / 10), units.length - 1);
   const size = number / 1024 ** power;
-  return (power && size < 10 ? size.toFixed(1) : count(size)) + "\u00a0" + units[power];
+  return (power && size < 10 ? size.toFixed(1) : count(size)) + "\u00a0" + (Math.round(number) === 1 ? "byte" : units[power]);
 }
 
 /** Returns the rows for the age of a queue's oldest message, and the estimated time until the queue is full or drained. */

@@ -112,8 +112,10 @@ async fn respond(
     let filter = TopicFilter::new_bounded(filter, usize::MAX)
         .map_err(|error| reply::bad_request(&format!("invalid topic filter: {error}")))?;
     let sort = call.text("sort").unwrap_or("topic");
+    let wants_all = filter.as_str() == "#" && call.text("filter").is_none();
     let selection = Selection {
         filter,
+        tenants_filter: TopicFilter::new("$tenant/#").ok().filter(|_| wants_all),
         search: call.text("search").map(str::to_lowercase),
         prefix,
         sort,
@@ -173,15 +175,23 @@ async fn merge(admin: &Admin, selection: &Selection<'_>, nodes: &[NodeActivity])
             yield_now().await;
         }
     }
+    for filter in selection.filters() {
+        add_retained(admin, filter, &mut rows).await;
+    }
+    rows.into_page()
+}
+
+async fn add_retained(admin: &Admin, filter: TopicFilter<'_>, rows: &mut Rows<'_>) {
+    rows.start_scan();
     let mut from = None;
     loop {
-        let step = admin.router.scan_retained(selection.filter, from.as_ref());
+        let step = admin.router.scan_retained(filter, from.as_ref());
         for (topic, _) in &step.matches {
             rows.add_retained(topic);
         }
         from = step.next;
         if from.is_none() {
-            return rows.into_page();
+            return;
         }
         yield_now().await;
     }

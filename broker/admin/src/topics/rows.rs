@@ -35,6 +35,8 @@ pub struct Rows<'a> {
     /// Rows whose topics have a retained message, but no recent traffic. They all have the rate 0 and are added in the
     /// order of the result, so rows beyond the first page can't appear on it and are only counted.
     retained_rows: Vec<(String, Row)>,
+    /// Number of `retained_rows` from earlier scans.
+    scan_start: usize,
     /// Name of the row to which the previous retained topic without recent traffic belonged, even if that row is not on
     /// the page. Further topics of the same row must not count as a new row.
     current: Option<String>,
@@ -49,6 +51,7 @@ impl<'a> Rows<'a> {
             active_topics: HashSet::new(),
             active_rows: HashMap::new(),
             retained_rows: Vec::new(),
+            scan_start: 0,
             current: None,
             total_rows: 0,
             total_topics: 0,
@@ -69,6 +72,11 @@ impl<'a> Rows<'a> {
         self.total_rows = self.active_rows.len();
     }
 
+    /// Starts on the retained topics of another filter, which may sort before those that were added so far.
+    pub fn start_scan(&mut self) {
+        self.scan_start = self.retained_rows.len();
+    }
+
     /// Adds a topic with a retained message.
     pub fn add_retained(&mut self, topic: &str) {
         let name = self.selection.row_name_for_topic(topic);
@@ -82,7 +90,7 @@ impl<'a> Rows<'a> {
         if self.current.as_deref() != Some(name) {
             name.clone_into(self.current.get_or_insert_default());
             self.total_rows += 1;
-            let has_room = self.retained_rows.len() <= self.selection.limit;
+            let has_room = self.retained_rows.len() - self.scan_start <= self.selection.limit;
             if has_room && self.selection.is_after_cursor(name) {
                 self.retained_rows.push((name.to_owned(), Row::default()));
             }
@@ -131,6 +139,7 @@ mod tests {
     fn level(prefix: &'static str) -> Selection<'static> {
         Selection {
             filter: TopicFilter::new("#").expect("a filter"),
+            tenants_filter: None,
             search: None,
             prefix: Some(prefix),
             sort: "topic",

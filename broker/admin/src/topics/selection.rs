@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use dunlin_subsystems::topic_history::Rate;
-use dunlin_topic::{TopicFilter, TopicName};
+use dunlin_topic::{TopicFilter, TopicName, tenant};
 
 /// Values of the parameter `sort`.
 pub const SORT_KEYS: &[&str] = &["topic", "messages", "bytes"];
@@ -11,6 +11,8 @@ pub const SORT_KEYS: &[&str] = &["topic", "messages", "bytes"];
 /// Topics that a request asks for.
 pub struct Selection<'a> {
     pub filter: TopicFilter<'a>,
+    /// Filter for the topics of all tenants, if the request is for all topics. `#` doesn't match them.
+    pub tenants_filter: Option<TopicFilter<'a>>,
     /// Text in lower case that the topics must contain.
     pub search: Option<String>,
     /// For a level of the topic tree: the levels above it, each followed by a slash. `None` for a flat list.
@@ -26,6 +28,11 @@ impl Selection<'_> {
     /// Returns the name of the row that a topic belongs to, or `None` if the topic is not selected. In a list, that is
     /// the topic itself. In a level of the tree, it is the topic up to that level.
     pub fn row_name_for_topic<'t>(&self, topic: &'t str) -> Option<&'t str> {
+        // Like the broker's own topics with a leading `$`, those of tenants only appear on request.
+        let has_all_tenants = self.tenants_filter.is_some() || self.prefix == Some(tenant::PREFIX);
+        if has_all_tenants && tenant::local(topic).starts_with('$') {
+            return None;
+        }
         if let Some(search) = &self.search
             && !topic.to_lowercase().contains(search)
         {
@@ -38,9 +45,15 @@ impl Selection<'_> {
         Some(&topic[..prefix.len() + rest.find('/').unwrap_or(rest.len())])
     }
 
-    /// Returns whether a topic matches the topic filter.
+    /// Returns the topic filters. No topic matches more than one.
+    pub fn filters(&self) -> impl Iterator<Item = TopicFilter<'_>> {
+        [self.filter].into_iter().chain(self.tenants_filter)
+    }
+
+    /// Returns whether a topic matches one of the topic filters.
     pub fn matches_filter(&self, topic: &str) -> bool {
-        TopicName::new_bounded(topic, usize::MAX).is_ok_and(|topic| self.filter.matches(topic))
+        TopicName::new_bounded(topic, usize::MAX)
+            .is_ok_and(|topic| self.filters().any(|filter| filter.matches(topic)))
     }
 
     /// Returns whether a row comes after the previous page.

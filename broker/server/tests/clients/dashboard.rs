@@ -45,9 +45,9 @@ fn the_dashboard_works_over_https() {
 
 #[test]
 fn the_dashboard_manages_users_and_rules() {
-    let (_broker, url) = Broker::with_dashboard(temp_dir(), "");
+    let (broker, url) = Broker::with_dashboard(temp_dir(), "");
     let mut command = chromium("users.cjs");
-    command.args([SCREENSHOTS, &url]);
+    command.args([SCREENSHOTS, &url, &format!("mqtt://{}", broker.address())]);
     let output = Program::start(&mut command).succeed();
     assert_eq!(output, ["ok"]);
 }
@@ -138,9 +138,22 @@ fn the_dashboard_bans_and_unbans() {
 #[test]
 fn the_dashboard_shows_the_usage_of_tenants() {
     let tenants = "tenants = [{ name = 'acme', max_connections = 5, max_stored_bytes = 1024 }, { name = 'zenith' }]\n";
-    let (broker, url) = Broker::with_dashboard(temp_dir(), tenants);
+    let settings = format!("presence.enabled = true\n{tenants}");
+    let (broker, url) = Broker::with_dashboard(temp_dir(), &settings);
     let mut command = chromium("tenants.cjs");
     command.args([SCREENSHOTS, &url, &format!("mqtt://{}", broker.address())]);
+    assert_eq!(Program::start(&mut command).succeed(), ["ok"]);
+}
+
+#[test]
+fn the_dashboard_changes_settings_and_previews_rules() {
+    let directory = temp_dir();
+    let file = directory.path().join("dunlin.toml");
+    let settings = tokens_for_roles() + "tenants = [{ name = 'zenith' }]\n";
+    let (broker, url) = Broker::with_dashboard(directory, &settings);
+    let mut command = chromium("settings.cjs");
+    let mqtt = format!("mqtt://{}", broker.address());
+    command.args([SCREENSHOTS, &url, &mqtt, TOKEN]).arg(file);
     assert_eq!(Program::start(&mut command).succeed(), ["ok"]);
 }
 

@@ -15,6 +15,8 @@ const PAGES = {
   messages: "Subscribe to a topic filter",
   queues: "dunlin queues add",
   streams: "dunlin streams add",
+  rules: "No rules yet",
+  presence: "Presence is off",
   cluster: "dunlin cluster init",
   refused: "Nothing has been refused or dropped",
   explain: "Check whether a message would be delivered",

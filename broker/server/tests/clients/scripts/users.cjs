@@ -1,10 +1,44 @@
 // Manages users and rules in the dashboard of a new broker, with the keyboard only.
 //
-// Arguments: directory for screenshots, and URL of the dashboard.
+// Arguments: directory for screenshots, URL of the dashboard, and MQTT URL of the broker.
 "use strict";
+const mqtt = require("mqtt");
 const { withPage } = require("./chromium.cjs");
 
-const [screenshots, url] = process.argv.slice(2);
+const [screenshots, url, broker] = process.argv.slice(2);
+
+/** Logs in with imported and generated passwords. */
+async function importUsers(page) {
+  const logIn = async (username, password) => (await mqtt.connectAsync(broker, { username, password, reconnectPeriod: 0 })).endAsync();
+  const press = (label) => page.click("dialog button:enabled", label);
+  await page.send("Page.setDownloadBehavior", { behavior: "deny" });
+  await page.call(() => {
+    const create = URL.createObjectURL;
+    URL.createObjectURL = (blob) => create(globalThis.saved = blob);
+  });
+  await page.activate("Import …");
+  for (const [csv, expected] of [["name,pasword\neve,x", "needs a header"], ["name\nada", "ada exists already"],
+    ['Name;Password\neve;"ä;""b"\npump;', /2 new[^]*1 generated password/]]) {
+    await page.enter("CSV", csv);
+    await press("Review");
+    await page.shows(expected);
+    await page.until("an enabled button", () => !document.querySelector("dialog .main").disabled);
+  }
+  await page.capture(screenshots, "users-import");
+  await press("Import");
+  await page.shows("2 users imported.");
+  await logIn("eve", 'ä;"b');
+  await logIn("pump", (await page.call(() => globalThis.saved.text())).match(/"pump",(\w{28})/)[1]);
+
+  await page.shows(/pump\s+Managed[^]*Version\s7/);
+  await page.activate("Password of eve");
+  await page.activate("Generate password");
+  const password = await page.call(() => document.querySelector("dialog pre").textContent);
+  await page.screenshot(`${screenshots}/users-generate.png`);
+  await press("Change");
+  await page.shows("Password changed.");
+  await logIn("eve", password);
+}
 
 withPage(async (page) => {
   const closed = () => page.until("no dialog", () => !document.querySelector("dialog"));
@@ -64,6 +98,7 @@ withPage(async (page) => {
   await page.activate("Delete bob");
   await page.activate("Delete");
   await page.until("no bob", () => !document.querySelector("table").innerText.includes("bob"));
+  await importUsers(page);
   const errors = page.output.filter((line) => !/status of (400|409)/.test(line));
   if (errors.length) throw new Error(errors.join("\n"));
 }).then(() => console.log("ok"), (error) => {

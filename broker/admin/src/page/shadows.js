@@ -1,0 +1,38 @@
+// @ts-check
+// Requests that shadow plugins would treat differently from the active plugins.
+
+import { poll } from "./api.js";
+import { fill, h } from "./dom.js";
+import { facts, icon, topicText } from "./parts.js";
+import { clientLink, shortened } from "./rates.js";
+import { count, moment, nodeList, since, some } from "./words.js";
+
+/**
+ * @typedef {{ client_id: string, user: string | null, action: string, topic: string | null, active: string, shadow: string,
+ *   count: number, at: number }} Difference
+ * @typedef {{ name: string, shadows: string, nodes: string[], since: number, compared: number, different: number,
+ *   skipped: number, omitted: number, differences: Difference[] }} Shadow
+ */
+
+/** Creates a section for each shadow plugin, and keeps them up to date. @param {AbortSignal} signal */
+export function shadowPlugins(signal) {
+  const node = h("div.view");
+  poll(signal, 3, () => "plugins/shadows", (/** @type {{ shadows: Shadow[], missing: string[] }} */ { shadows, missing }) =>
+    fill(node, shadows.map(section), shadows.length > 0 && missing.length > 0 && h("p", icon("warn"), `No results from ${nodeList(missing)}.`)))();
+  return node;
+}
+
+/** @param {Shadow} shadow */
+const section = ({ name, shadows, nodes, since: start, compared, different, skipped, omitted, differences }) =>
+  h("section.review", { "data-id": name }, h("h2", `Shadow plugin ${name}`),
+    h("p", `Runs beside ${shadows} without deciding, on ${nodeList(nodes)}, since ${moment(start)}`),
+    facts([["Compared", count(compared)], ["Different", [icon(different ? "warn" : "pass"), count(different)]], ["Skipped", count(skipped)]]),
+    differences.length > 0 && h("table.access",
+      h("thead", h("tr", ["Client", "Request", "Active → shadow", "Occurrences"].map((title) => h("th", title)))), h("tbody", differences.map(row))),
+    omitted > 0 && h("p", `Not listed: ${some(omitted, "request")}.`));
+
+/** @param {Difference} difference */
+const row = ({ client_id: id, user, action, topic, active, shadow, count: times, at }) => h("tr",
+  h("td.topic", clientLink(id), user !== null && h("small", " user " + shortened(user))),
+  h("td.topic", action, topic !== null && [" ", h("code", topicText(topic))]), h("td", active, " → ", h("b", shadow)),
+  h("td.source", `${count(times)}, last ${since(at)} ago`));

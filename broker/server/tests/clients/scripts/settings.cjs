@@ -1,0 +1,163 @@
+// @ts-check
+// Changes managed settings and rules, reloads a file, and reads the differences of a shadow plugin.
+//
+// Arguments: directory for screenshots, URL of the dashboard, MQTT URL, start of the tokens, and configuration file.
+"use strict";
+const assert = require("node:assert/strict");
+const { createHash } = require("node:crypto");
+const fs = require("node:fs");
+const mqtt = require("mqtt");
+const { withPage } = require("./chromium.cjs");
+
+const [screenshots, url, broker, token, file] = process.argv.slice(2);
+
+const post = (page, path, body) => page.call(async (path, body) => (await import("./api.js")).post(path, body), path, body);
+const press = (page, label) => page.click("dialog[open] button:enabled", label);
+
+async function close(page, label = "Done") {
+  await press(page, label);
+  await page.until("no dialog", () => !document.querySelector("dialog"));
+}
+
+async function apply(page) {
+  await press(page, "Apply");
+  await page.shows(/Saved as version \d+[^]*Applied/);
+  await close(page);
+}
+
+async function changeSettings(page) {
+  await page.open(url + "#settings/managed");
+  await page.shows(/tenants\.zenith\s+Read-only, from [^\n]*dunlin\.toml[^\n]*\s+View/);
+  await page.click("button:enabled", "Add settings");
+  const { result } = await page.send("Runtime.evaluate", { expression: "document.querySelector('[type=file]')" });
+  await page.send("DOM.setFileInputFiles", { objectId: result.objectId, files: [__filename] });
+  const digest = createHash("sha256").update(fs.readFileSync(__filename)).digest("hex");
+  await page.until("the path of the upload", (path) => document.querySelector("textarea").value.includes(path), "sha256:" + digest);
+  await page.enter("TOML", '[[tenants]]\nname = "acme"\nmax_conections = 5');
+  await press(page, "Review");
+  await page.shows("max_connections");
+  await page.enter("TOML", '[[tenants]]\nname = "acme"\nmax_connections = 5');
+  await press(page, "Review");
+  await page.shows(/tenants\.acme\.max_connections: 5[^]*Valid/);
+  await page.capture(screenshots, "settings-add");
+
+  await post(page, "settings", { set: { "limits.connections": 500 } });
+  await press(page, "Apply");
+  await page.shows("Someone else has changed the settings");
+  await press(page, "Review");
+  await apply(page);
+  await page.shows(/tenants\.acme\s+Managed/);
+  await page.capture(screenshots, "settings-managed");
+
+  await page.click("[aria-label='Edit limits.connections']");
+  await page.enter("TOML", "limits.connections = 600");
+  await press(page, "Review");
+  await page.shows("500 → 600");
+  await apply(page);
+  await page.shows("limits.connections = 600");
+  await page.click("[aria-label='Delete limits.connections']");
+  await apply(page);
+
+  await page.click("a", "History");
+  await page.shows(/4 \(current\)[^]*by admin[^]*600 → not set/);
+  await page.capture(screenshots, "settings-history");
+  await page.click("button", "Roll back to 2");
+  await apply(page);
+  await page.click("a", "Managed");
+  await page.shows("limits.connections = 500");
+}
+
+async function reloadFile(page) {
+  const original = fs.readFileSync(file, "utf8");
+  for (const [line, expected] of [["colour = 1", /Result of the reload[^]*Failed[^]*colour/], ['data_dir = "other"', /Reloaded\s+Needs a restart:\s+data_dir/]]) {
+    fs.writeFileSync(file, line + "\n" + original);
+    await page.click("button", "Reload files");
+    await press(page, "Reload");
+    await page.shows(expected);
+    await page.screenshot(`${screenshots}/settings-reload.png`);
+    await close(page);
+  }
+  fs.writeFileSync(file, original);
+}
+
+async function writeRule(page, sensor) {
+  await page.open(url + "#rules");
+  await page.click("button:enabled", "Add rule");
+  await page.type("sensors/+");
+  await page.activate("Add condition");
+  await page.type("{payload.celsius}");
+  await page.enter("Value", "30");
+  await page.enter("Result topic", "alerts/{1}");
+  await page.until("the recent message", () => document.querySelector("[name=sample-payload]").value.includes("31.5"));
+  for (const [payload, expected] of [["{paylod}", /payload: [^]*paylod/], ["{payload.kelvin}", /cannot derive[^]*kelvin/],
+    ['{"fahrenheit": {payload.celsius|multiply:1.8|add:32|round:1}}', /alerts\/hall QoS 1\s+\{"fahrenheit": 88.7\}/]]) {
+    await page.enter("Result payload", payload);
+    await press(page, "Preview");
+    await page.shows(expected);
+  }
+  await page.capture(screenshots, "rule-editor");
+  await page.enter("Message payload", '{"celsius": 20}');
+  await press(page, "Preview");
+  await page.shows("No result");
+  await press(page, "Review");
+  await apply(page);
+  await page.shows("if {payload.celsius} > 30");
+  await page.capture(screenshots, "rule-list");
+
+  await page.click("[aria-label='Edit rule 1 of rules']");
+  await page.enter("Value", "5");
+  await press(page, "Review");
+  await page.shows(/Differences\s+\S+: 30 → 5\s+\S+ Valid/);
+  await apply(page);
+  await sensor.subscribeAsync("alerts/#");
+  const alert = new Promise((resolve) => sensor.once("message", (_, payload) => resolve(JSON.parse(payload))));
+  await sensor.publishAsync("sensors/hall", '{"celsius": 10}');
+  assert.deepEqual(await alert, { fahrenheit: 50 });
+  await page.shows("> 5");
+  await page.click("[aria-label='Delete rule 1 of rules']");
+  await apply(page);
+  await page.shows("No rules.");
+}
+
+async function checkPreviewLimits(page) {
+  const message = { topic: "a", payload: JSON.stringify({ list: Array(30).fill(1) }) };
+  const preview = (rule) => post(page, "rules/preview", { rule: { filter: "a", topic: "b", ...rule }, message });
+  const split = await preview({ direction: "out", split: "{payload.list}" });
+  assert.deepEqual([split.error, split.total, split.messages.length], [null, 30, 20]);
+  assert.match((await preview({ filter: "c" })).error, /doesn't match/);
+  assert.match((await preview({ format: "text", payload: { from_file: file } })).error, /payload.*string/);
+}
+
+async function compareShadow(page, sensor) {
+  const acl = (topic) => ({ path: "builtin:acl-pattern", limits: { deadline: "50ms" }, config: { rules: [{ topic }], otherwise: "deny" } });
+  await post(page, "settings", { set: { "plugins.acl": acl("sensors/attic"), "plugins.next": { ...acl("other"), shadows: "acl" } } });
+  await sensor.publishAsync("sensors/attic", "{}", { qos: 1 });
+  await page.open(url + "#bridges");
+  await page.shows(/Shadow plugin next[^]*publish sensors\/attic\s+allow → deny/);
+  await page.capture(screenshots, "shadows");
+}
+
+withPage(async (page) => {
+  const sensor = await mqtt.connectAsync(broker, { clientId: "sensor" });
+  await sensor.publishAsync("sensors/hall", '{"celsius": 31.5}', { qos: 1 });
+  await page.look({});
+  await page.open(`${url}#token=${encodeURIComponent(token + " as admin")}`);
+  await page.shows("up for");
+  await page.activate("Skip to content");
+  assert.equal(await page.call(() => document.activeElement.id), "main");
+  await changeSettings(page);
+  await writeRule(page, sensor);
+  await checkPreviewLimits(page);
+  await compareShadow(page, sensor);
+  await page.open(url + "#settings/managed");
+  await reloadFile(page);
+
+  await page.call((token) => sessionStorage.setItem("token", token), token + " as read");
+  await page.send("Page.reload");
+  await page.shows(/tenants\.acme\s+Managed\s+View[^]*Changes need the role admin/);
+  assert.deepEqual(page.output.filter((line) => !/status of (409|422)/.test(line)), []);
+  console.log("ok");
+}).then(() => process.exit(0), (error) => {
+  console.error(error);
+  process.exit(1);
+});
