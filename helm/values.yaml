@@ -5,7 +5,7 @@ resources:
   requests: { cpu: 500m, memory: 1Gi }
   limits: { memory: 1Gi } # determines the limits of the broker
 storage:
-  size: 10Gi # per node
+  size: 10Gi # per node; determines limits.disk, the space for queues and streams
   class: "" # storage class; empty for the default of the cluster
 
 access:
@@ -32,6 +32,11 @@ monitoring: # objects for the Prometheus operator and the Grafana sidecar
   dashboard: false
   labels: {}
   disabledRules: [] # names of alerts to leave out
+
+backup: # scheduled backups of the whole cluster; see operate/backup.md
+  interval: "" # such as 1d; none if empty
+  keep: null # number of backups that a node keeps; 7 by default
+  existingClaim: "" # volume claim that all nodes can mount (ReadWriteMany); if empty, backups stay on the nodes' disks
 
 # Changes of these lists apply without a restart. Entries have the keys of [[queues]] and [[streams]] in dunlin.toml.
 queues: [] # work queues, such as [{ name: jobs, topics: ["jobs/#"], max_bytes: 1 GiB }]

@@ -62,7 +62,38 @@
 {{- range $key := list "queues" "streams" }}
 {{- with get $.Values $key }}{{ $_ := set $chart $key (concat . (get $.Values.config $key | default list)) }}{{ end }}
 {{- end }}
+{{- /* An upgrade adds no budget, because the disks may already hold more. Versions before 0.3 have no limits.disk. */}}
+{{- $installed := dig "data" "dunlin.toml" "" (lookup "v1" "ConfigMap" .Release.Namespace (include "dunlin.name" .)) }}
+{{- $has_no_budget := and $installed (not (regexMatch `(?m)^limits\.disk = ` $installed)) }}
+{{- if not (or $has_no_budget (.Values.config.limits).disk (regexMatch `^v?0\.[12]([.-]|$)` (.Values.image.tag | default ""))) }}
+{{- $_ := set $chart "limits" (dict "disk" (include "dunlin.disk-budget" .)) }}
+{{- end }}
+{{- $_ := set $chart "backup" (include "dunlin.backup" . | fromJson) }}
 {{- include "dunlin.toml" (dict "path" "" "table" (mergeOverwrite (deepCopy .Values.config) $chart)) }}
+{{- end }}
+
+{{- /* Returns the limits.disk that the broker would choose on a disk of storage.size. The broker cannot measure this size on
+       volumes that share a file system, such as emptyDir and local-path. */}}
+{{- define "dunlin.disk-budget" -}}
+{{- $mebibytes := div (include "dunlin.bytes" .Values.storage.size) 1048576 }}
+{{- $default_reserve := 64 }}
+{{- $copies := (.Values.config.cluster).copies | default 2 }}
+{{- div (sub $mebibytes $default_reserve) (mul 2 $copies) | max 8 }} MiB
+{{- end }}
+
+{{- /* Returns the table `backup` as JSON. Keys without a value are left out, so that `dunlin config set` can manage them. */}}
+{{- define "dunlin.backup" -}}
+{{- $values := .Values.backup | default dict }}
+{{- $table := dict }}
+{{- range $key := list "interval" "keep" }}
+{{- with get $values $key }}{{ $_ := set $table $key . }}{{ end }}
+{{- end }}
+{{- if $values.existingClaim }}
+{{- $_ := set $table "directory" (printf "/backups/%s" (include "dunlin.name" .)) }}
+{{- else if and $values.interval (eq (toString (.Values.persistence).enabled) "false") }}
+{{- fail "backup.interval: without persistence, backups would be lost with their pod; set backup.existingClaim" }}
+{{- end }}
+{{- toJson $table }}
 {{- end }}
 
 {{- /* Returns the data of the ConfigMap. */}}

@@ -28,7 +28,8 @@ spec:
 {{- end }}
 {{- if .Values.monitoring.rules }}
 {{- $pods := printf "namespace=%q,pod=~%q" .Release.Namespace (printf "%s-[0-9]+" $name) }}
-{{- $rules := .Files.Get "files/alerts.yaml" | replace "$pods" $pods | replace "$replicas" (toString .Values.replicas) | fromYaml }}
+{{- $rules := .Files.Get "files/alerts.yaml" | replace `(count(up{job="dunlin"}) or vector(1))` (toString .Values.replicas) }}
+{{- $rules = $rules | replace `job="dunlin"` $pods | replace "$labels.instance" "$labels.pod" | replace "by (instance," "by (pod," | fromYaml }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule

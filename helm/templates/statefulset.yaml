@@ -86,6 +86,9 @@ spec:
             {{- include "dunlin.container-security" . | nindent 12 }}
           volumeMounts:
             {{- include "dunlin.mounts" . | nindent 12 }}
+            {{- if (.Values.backup).existingClaim }}
+            - { name: backups, mountPath: /backups }
+            {{- end }}
         {{- with .Values.sidecars }}
         {{- include "dunlin.extra-containers" (list $ .) | nindent 8 }}
         {{- end }}
@@ -105,6 +108,10 @@ spec:
           {{- end }}
         {{- with include "dunlin.other-volumes" . | trim }}
         {{- . | nindent 8 }}
+        {{- end }}
+        {{- with (.Values.backup).existingClaim }}
+        - name: backups
+          persistentVolumeClaim: { claimName: {{ . | quote }} }
         {{- end }}
         {{- if not $is_persistent }}
         - name: data

@@ -29,6 +29,13 @@ KUBERNETES = ["1.30", "1.33", "1.35", "1.37"]
 FOREIGN = {"PodMonitor", "PrometheusRule", "Certificate"}
 
 FEEDS = {"queues": [{"name": "jobs", "topics": ["jobs/#"]}], "streams": [{"name": "history", "topics": ["sensors/#"]}]}
+# Other features whose panels need data. The webhook gets no messages.
+MONITORED = {
+    "backup.interval": "1d",
+    "config.tenants": [{"name": "acme", "max_stored_bytes": "1 MiB"}],
+    "config.webhooks": [{"name": "app", "url": f"http://dunlin-0.dunlin-peers.{NAMESPACE}.svc:9883/", "topics": ["unused"]}],
+    "config.plugins": [{"name": "json", "path": "builtin:filter-json", "config": {"rules": [{"topics": ["unused"]}]}}],
+}
 
 # Groups of chart values that are tested in all combinations.
 CHOICES = [
@@ -153,6 +160,8 @@ def mistakes():
         ({"queues": [{"name": "jobs"}]}, "topics is required"),
         ({"queues": [{"name": "jobs", "topics": ["a"], "ack_timeout": "soon"}]}, "ack_timeout"),
         ({"streams": [{"name": "log", "topics": ["a"], "ack_timeout": "1s"}]}, "ack_timeout is not allowed"),
+        ({"backup.interval": "daily"}, "backup.interval"),
+        ({"backup.interval": "1d", "persistence.enabled": False}, "set backup.existingClaim"),
         ({"files.users": {}}, "files"),
     ]
     for values, part in wrong:
@@ -296,7 +305,7 @@ def nodes():
             helm_test(pods)
             keep_configuration(pods, upgrade(cluster, {"config.limits.packet_size": 54321})[0])
             add_user(pods, upgrade(cluster, {"access.users.ada": "secret"})[0])
-            declare_feeds(pods, upgrade(cluster, FEEDS)[0])
+            declare_feeds(pods, upgrade(cluster, FEEDS | MONITORED)[0])
             scrape(pods, [0, 1, 2], pods.secret("dunlin-metrics")["token"])
             restart(pods)
             fall_back(pods)

@@ -51,6 +51,18 @@ ALERTS = [
     ("DunlinQueueWithoutWorkers", 'dunlin_queue_workers{pod="dunlin-1",queue="jobs"}', "3 0x60", None),
     ("DunlinQueueBlocked", 'dunlin_queue_blocked{pod="dunlin-1",queue="jobs"}', "0 1x60", None),
     ("DunlinStreamReadersLoseMessages", 'dunlin_stream_skipped_total{pod="dunlin-1",stream="log"}', "0+1x60", None),
+    ("DunlinBridgeFailing", 'dunlin_bridge_failing{pod="dunlin-1",bridge="app"}', "0 1x60", None),
+    ("DunlinBridgeLagging", 'dunlin_bridge_queue_age_seconds{pod="dunlin-1",bridge="app"}', "0+60x60", None),
+    ("DunlinBridgeLosesMessages", 'dunlin_bridge_skipped_total{pod="dunlin-1",bridge="app"}', "0+1x60", None),
+    ("DunlinPluginPaused", 'dunlin_plugin_breaker_open{pod="dunlin-1",plugin="auth"}', "1x38 0 1x20", None),
+    ("DunlinPluginFaults", 'dunlin_plugin_faults_total{pod="dunlin-1",plugin="auth"}', "0+1x60", None),
+    ("DunlinTenantStorageLow", 'dunlin_tenant_queued_bytes{pod="dunlin-1",tenant="acme"}', "35x60", None),
+    ("DunlinTenantRefused", 'dunlin_tenant_connections_refused_total{pod="dunlin-1",tenant="acme"}', "0+1x60", None),
+    ("DunlinScrubFailing", 'dunlin_alarms_active{pod="dunlin-1",kind="scrub_failing"}', "1x60", "dunlin-1"),
+    ("DunlinNodesDiffer", 'dunlin_cluster_troubles{pod="dunlin-1",kind="files"}', "0 1x60", None),
+    ("DunlinSettingsFailed", 'dunlin_alarms_active{pod="dunlin-1",kind="settings_failed"}', "1x60", "dunlin-1"),
+    ("DunlinBackupFailed", 'dunlin_backup_failures_total{pod="dunlin-1"}', "0 1x60", "dunlin-1"),
+    ("DunlinBackupOverdue", 'dunlin_backup_overdue_seconds{pod="dunlin-1"}', "6000+60x60", None),
 ]
 
 
@@ -69,6 +81,10 @@ def healthy():
         gauges = {"full": 0, "blocked": 0, "dead_letters": 0, "workers": workers, "oldest_message_age_seconds": age}
         series |= {f'dunlin_queue_{name}{{pod="dunlin-1",queue="{queue}"}}': f"{it}x90" for name, it in gauges.items()}
     series |= {'dunlin_stream_skipped_total{pod="dunlin-1",stream="log"}': "5x90"}
+    # An idle webhook is not connected. Every node has a copy of a tenant's retained messages.
+    series |= {f'dunlin_bridge_{name}{{pod="dunlin-1",bridge="app"}}': "0x90" for name in ("connected", "failing")}
+    for name, size in [("queued", 10), ("retained", 40), ("max_stored", 100)]:
+        series |= {f'dunlin_tenant_{name}_bytes{{pod="dunlin-{number}",tenant="acme"}}': f"{size}x90" for number in range(3)}
     return series | {'dunlin_authentications_denied_total{pod="dunlin-0"}': "0+1x90"}
 
 
@@ -95,6 +111,11 @@ def alerts():
         wanted = {"rule_files": ["rules.yaml"], "evaluation_interval": "1m", "tests": tests}
         (Path(directory) / "tests.yaml").write_text(yaml.safe_dump(wanted))
         run(PROMETHEUS / "promtool", "check", "rules", "rules.yaml", cwd=directory)
+        run(PROMETHEUS / "promtool", "test", "rules", "tests.yaml", cwd=directory)
+        # Without Helm, the same file works with the labels that Prometheus adds by default.
+        plain = json.dumps(wanted | {"rule_files": [str(CHART / "files/alerts.yaml")], "tests": tests[:3]})
+        plain = plain.replace(f'namespace=\\"{NAMESPACE}', 'job=\\"dunlin').replace("pod=", "instance=")
+        (Path(directory) / "tests.yaml").write_text(plain.replace(", pod)", ", instance)"))
         run(PROMETHEUS / "promtool", "test", "rules", "tests.yaml", cwd=directory)
     without = render({"monitoring": {"rules": True, "disabledRules": names[:1]}})["PrometheusRule", "dunlin"]["spec"]
     assert [rule["alert"] for rule in without["groups"][0]["rules"]] == names[1:]

@@ -19,6 +19,7 @@ EXTENSIONS: Values = {
     "commonLabels": {"team": "iot", "app.kubernetes.io/name": "other"},
     "podAntiAffinityPreset": "hard",
     "persistence.enabled": False,
+    "backup": {"interval": "1d", "keep": 3, "existingClaim": "saved"},
     "openshift": True,
     "env": [{"name": "A", "value": "1"}, {"name": "DUNLIN_FALLBACK_CONFIG", "value": "false"}],
     "envFrom": [{"secretRef": {"name": "app"}}],
@@ -42,7 +43,7 @@ def pods(objects: Objects) -> list[Any]:
 
 def options() -> None:
     """Tests that each value changes the intended fields."""
-    for test in [extensions, security, external_service, pre_stop, cluster_keys, feeds, name, old_image, reused_values]:
+    for test in [extensions, security, external_service, pre_stop, cluster_keys, feeds, disks, managed, name, old_image, reused_values]:
         test()
 
 
@@ -143,6 +144,30 @@ def feeds() -> None:
     assert config["queues"] == values["queues"] + values["config.queues"], config
     assert config["streams"] == values["streams"], config
     assert pod_of(objects["StatefulSet", "dunlin"]) == pod_of(render()["StatefulSet", "dunlin"])
+
+
+def config_of(values: Values) -> dict[str, Any]:
+    return tomllib.loads(render(values)["ConfigMap", "dunlin"]["data"]["dunlin.toml"])
+
+
+def disks() -> None:
+    """The disk budget follows `storage.size`, and backups can have their own volume."""
+    assert config_of({"config.limits.sessions": 5})["limits"] == {"disk": "2544 MiB", "sessions": 5}
+    assert config_of({"storage.size": "1Gi", "config.cluster.copies": 3})["limits"] == {"disk": "160 MiB"}
+    assert config_of({"config.limits.disk": "auto"})["limits"] == {"disk": "auto"}
+    assert "limits" not in config_of({"image.tag": "0.2.0"})
+    backup = config_of(EXTENSIONS | {"config.backup.node": "dunlin-1"})["backup"]
+    assert backup == {"interval": "1d", "keep": 3, "directory": "/backups/dunlin", "node": "dunlin-1"}
+    pod = node(EXTENSIONS)
+    assert {"name": "backups", "persistentVolumeClaim": {"claimName": "saved"}} in pod["volumes"]
+    assert {"name": "backups", "mountPath": "/backups"} in pod["containers"][0]["volumeMounts"]
+
+
+def managed() -> None:
+    """Managed settings can be limited. By default, the chart leaves the backups to them."""
+    limits = {"enabled": False, "hosts": [], "directories": ["/etc/dunlin/keys"], "variables": ["KEY"]}
+    config = config_of({"config.managed": limits})
+    assert config["managed"] == limits and "backup" not in config, config
 
 
 def name() -> None:

@@ -155,6 +155,11 @@ def schema(reference: str) -> Schema:
         monitoring=closed(
             podMonitor=FLAG, rules=FLAG, dashboard=FLAG, labels=FREE, disabledRules=TEXTS
         ),
+        backup=closed(
+            interval={"type": "string", "pattern": f"^({DURATION})?$"},
+            keep=config["properties"]["backup"]["properties"]["keep"],
+            existingClaim=TEXT,
+        ),
         queues=feeds(config, "queues"),
         streams=feeds(config, "streams"),
         config=config,
