@@ -127,6 +127,12 @@ fn check_values(
     if admin.tokens.accepted().is_empty() && !merged.config.admin.tokens.is_empty() {
         warnings.push("the dashboard, metrics and API require a token from now on; `dunlin dashboard` prints a login link".into());
     }
+    if !stored.only_tokens().is_empty()
+        && merged.config.admin.all_tokens().is_empty()
+        && !admin.listeners.borrow().has_logins()
+    {
+        warnings.push("without a token or logins, every user of the broker's machine has full access to the API; set `admin.token` to prevent that".into());
+    }
     Ok(warnings)
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use dunlin_api::settings::{NodeSettings, SettingsCandidate};
 use dunlin_config::PluginSchemas;
 use dunlin_config::managed::ManagedSettings;
+use dunlin_text::display::split_instance_name;
 use hyper::StatusCode;
 use serde_json::json;
 use tokio::task::spawn_local;
@@ -62,6 +63,8 @@ pub async fn check_on_all_nodes(
 ) -> Answer<Checked> {
     let admin = &call.admin;
     let mut nodes = status::of_all_nodes(admin, 0).await;
+    // Failover instances get the settings and their files from their node.
+    nodes.retain(|node| split_instance_name(&node.node).is_none());
     let reachable: Vec<_> = nodes
         .iter()
         .filter(|node| node.state != UNREACHABLE)

@@ -37,13 +37,11 @@ pub async fn status(call: &Call) -> Answer<SettingsStatus> {
     Ok(SettingsStatus { nodes })
 }
 
-/// Returns the state of each node. Leaves out failover instances, which get the settings from their node.
+/// Returns the state of each node. Includes the failover instances that reply, because they enforce access rules too.
 pub async fn of_all_nodes(admin: &Admin, version: u64) -> Vec<NodeSettings> {
     let request =
         NodeRequest::from_this_node(&format!("/api/v1/settings/status?version={version}"));
-    let (replies, mut missing) = request
-        .send_to_some(&admin.cluster, |name| split_instance_name(name).is_none())
-        .await;
+    let (replies, mut missing) = request.send_to_all(&admin.cluster).await;
     let mut nodes = vec![of_this_node(admin, version)];
     for reply in replies {
         match reply
@@ -57,6 +55,7 @@ pub async fn of_all_nodes(admin: &Admin, version: u64) -> Vec<NodeSettings> {
             None => missing.push(reply.node),
         }
     }
+    missing.retain(|name| split_instance_name(name).is_none());
     nodes.extend(missing.into_iter().map(|node| NodeSettings {
         node,
         state: UNREACHABLE.into(),

@@ -148,11 +148,13 @@ fn collect_objects<'j>(
                 "needs a list of tables; in TOML, write [[{path}]]"
             ))
         })? {
-            let name = entry["name"]
-                .as_str()
-                .filter(|name| !name.is_empty() && names.insert(*name));
-            let name =
-                name.ok_or_else(|| refuse("each entry must be a table with its own `name`"))?;
+            let name = entry["name"].as_str().filter(|name| !name.is_empty());
+            let name = name.ok_or_else(|| refuse("each entry must be a table with a `name`"))?;
+            if !names.insert(name) {
+                return Err(refuse(&format!(
+                    "has two entries named {name:?}; rename or remove one"
+                )));
+            }
             objects.push((key.child(name), entry));
         }
     } else if matches!(&*path, "" | "admin") || SECTIONS.contains(&&*path) {

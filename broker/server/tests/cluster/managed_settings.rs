@@ -72,7 +72,8 @@ fn a_plugin_is_deployed_under_load_while_a_node_is_down_and_then_rolled_back() {
     expect_one_version(&one, 3);
     under_load(&one, &mut two, || {
         write_login_plugin(&one, 2);
-        expect_output(&one, "plugin deploy auth.wasm", "dunlin-2: unreachable");
+        let output = expect_output(&one, "plugin deploy auth.wasm", "dunlin-2: unreachable");
+        assert!(output.contains("replica of dunlin-2"), "{output}");
         one.write(
             "cases",
             r#"{"name": "anyone", "authenticate": {"client_id": "a"}, "expect": {"granted": {}}}"#,

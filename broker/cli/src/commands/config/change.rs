@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::arguments::{Confirmation, SettingsOptions};
 use crate::commands::api_client::{ApiClient, with_query};
-use crate::commands::output::{cell, parse, show};
+use crate::commands::output::{cell, node_cell, parse, show};
 use crate::error::{Result, bail};
 
 /// Changes the managed settings.
@@ -50,7 +50,11 @@ pub fn describe_nodes(nodes: &[NodeSettings]) -> String {
             ("pending", _) => ", see `dunlin config status`".into(),
             _ => String::new(),
         };
-        text += &format!("{}: {}{details}\n", cell(&node.node), cell(&node.state));
+        text += &format!(
+            "{}: {}{details}\n",
+            node_cell(&node.node),
+            cell(&node.state)
+        );
         for change in &node.pending_restart {
             text += &format!("  changes after a restart: {}\n", cell(change));
         }
