@@ -87,6 +87,11 @@ impl MemberRebalancing<'_> {
         if self.router.pending_messages(&donor.client_id) > donor.queue_len() {
             outcome = self.reassign_unacknowledged_messages(donor);
         }
+        // The store's thread can finish a load right after the queue was found empty. Nothing would then request another
+        // check, so the need is also noted beforehand.
+        let backlogs = &self.router.queues.capacity.backlogs;
+        let read_ahead_bytes = backlogs.memory().read_ahead_bytes;
+        let needed_load = donor.needs_load(read_ahead_bytes);
         // A connected member keeps half of its messages, so that two busy members don't swap them back and forth.
         let limit = if is_offline {
             MAX_MESSAGES_REASSIGNED_PER_STEP
@@ -100,14 +105,7 @@ impl MemberRebalancing<'_> {
 
         donor.set_loads_backlog_without_client(is_offline && donor.deferred().messages > 0);
         self.router.read_ahead(donor);
-        let read_ahead_bytes = self
-            .router
-            .queues
-            .capacity
-            .backlogs
-            .memory()
-            .read_ahead_bytes;
-        if donor.needs_load(read_ahead_bytes) {
+        if needed_load || donor.needs_load(read_ahead_bytes) {
             outcome = outcome.max(MoveOutcome::Waiting);
         }
         outcome
