@@ -237,6 +237,12 @@ impl Daemon {
         }
     }
 
+    /// Like [`expect_log`](Self::expect_log), but also accepts a line that was already read, such as one from the start.
+    pub fn expect_log_since_start(&mut self, text: &str) -> String {
+        let earlier = self.before.iter().find(|line| line.contains(text)).cloned();
+        earlier.unwrap_or_else(|| self.expect_log(text))
+    }
+
     /// Returns whether a log line that was already read contains `text`.
     pub fn has_logged(&self, text: &str) -> bool {
         self.before.iter().any(|line| line.contains(text))

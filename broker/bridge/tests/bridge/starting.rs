@@ -52,6 +52,12 @@ fn a_bridge_with_start_type_once_ends_with_its_connection() {
         ..bridge("once", far.port, out())
     };
     let mut running = RunningBridge::start_connected(settings, near.socket());
+    // Mosquitto resets a connection with unread data, so wait until it has read everything.
+    let mut there = TestClient::connect_tcp(far.port, Options::default());
+    there.subscribe("t", Qos::AtLeastOnce);
+    let mut here = TestClient::connect_unix(&near.socket(), Options::default());
+    here.publish("t", b"last", Qos::AtLeastOnce, false);
+    assert_eq!(there.next().payload, b"last");
     far.stop();
     let why = running.join().expect_err("it does not come back");
     assert!(why.0.contains("closed the connection"), "{why}");

@@ -168,7 +168,7 @@ fn refused_subscriptions_are_reported() {
         let topics =
             "{ filter = \"a/b/c\", direction = \"in\" }, { filter = \"fine\", direction = \"in\" }";
         let mut near = bridged(port, &more, topics);
-        let line = near.expect_log("broker refused a subscription of the bridge, so this topic is not forwarded: check the reason and that broker's access rules");
+        let line = near.expect_log_since_start("broker refused a subscription of the bridge, so this topic is not forwarded: check the reason and that broker's access rules");
         for part in ["bridge=\"cloud\"", "a/b/c", reason] {
             assert!(line.contains(part), "{part} in {line}");
         }

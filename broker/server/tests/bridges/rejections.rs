@@ -165,9 +165,7 @@ fn rejected_defaults_are_turned_off() {
         "outgoing_retain = false",
         "qos = 1 in topics",
     ] {
-        if !near.has_logged(setting) {
-            near.expect_log(setting);
-        }
+        near.expect_log_since_start(setting);
     }
 }
 

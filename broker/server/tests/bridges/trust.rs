@@ -19,7 +19,8 @@ fn the_system_certificates_are_trusted_by_default() {
     let port = far.listener(1).port();
     let settings = format!("{LISTENER}{}", bridge(port, "tls = {}", BOTH));
     let mut stranger = Daemon::start(&settings);
-    let line = stranger.expect_log("bridge has no connection to the remote broker, retrying");
+    let line =
+        stranger.expect_log_since_start("bridge has no connection to the remote broker, retrying");
     assert!(line.contains("was not issued by a trusted CA"), "{line}");
 
     let mut program = Command::new(binary());
