@@ -70,8 +70,8 @@ impl AdminTokens {
         created.as_ref().map(|created| created.token.clone())
     }
 
-    /// Accepts `tokens`. If requests need a token, but the local `config` has none with the role `admin`, the broker also
-    /// creates one, because commands on its machine can't read managed tokens.
+    /// Replaces the accepted tokens. Also creates an admin token if `needs_token` is set and the local `config` lacks one,
+    /// because commands on the broker's machine can't read managed tokens.
     ///
     /// Returns the previous tokens if the accepted tokens have changed.
     pub fn update(

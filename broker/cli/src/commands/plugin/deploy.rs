@@ -125,15 +125,15 @@ fn upload_cases(client: &ApiClient, deployment: &Deployment) -> Result<Option<St
     if let Some(cases) = &deployment.cases {
         return values::upload(client, cases).map(Some);
     }
-    let beside = deployment.file.with_file_name("cases.jsonl");
-    if builtin_name(&deployment.file).is_some() || !beside.exists() {
+    let default_cases = deployment.file.with_file_name("cases.jsonl");
+    if builtin_name(&deployment.file).is_some() || !default_cases.exists() {
         return Ok(None);
     }
     eprintln!(
         "Testing with {} and the deployed settings; see --cases, --no-cases and --plugin-config.",
-        beside.display()
+        default_cases.display()
     );
-    values::upload(client, &beside).map(Some)
+    values::upload(client, &default_cases).map(Some)
 }
 
 fn read_json(file: &Path) -> Result<Value> {
