@@ -125,6 +125,10 @@ pub enum Denial {
     /// (reason code 0x86).
     #[error("bad user name or password")]
     BadCredentials,
+    /// A token has failed its verification. The text names the cause for operators, and an
+    /// [`AccessPolicy`](crate::AccessPolicy) refuses the client with [`Denial::BadCredentials`].
+    #[error("{0}")]
+    BadToken(&'static str),
     /// An authenticator knows the client but doesn't let it connect (reason code 0x87).
     #[error("not authorized")]
     NotAuthorized,

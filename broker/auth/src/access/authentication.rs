@@ -180,6 +180,11 @@ impl AuthOutcome {
                     plugin().map(|it| format!("{it}: {cause}")),
                 )
             }
+            AuthenticatorOutcome::Denied(Denial::BadToken(cause)) => {
+                let details =
+                    plugin().map_or_else(|| cause.into(), |refusal| format!("{refusal}: {cause}"));
+                Self::Denied(Denial::BadCredentials, Some(details))
+            }
             AuthenticatorOutcome::Denied(denial) => Self::Denied(denial, plugin()),
             AuthenticatorOutcome::Continue { data, state } => Self::Continue(AuthExchange {
                 data,

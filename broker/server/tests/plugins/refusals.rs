@@ -66,6 +66,24 @@ fn refused_logins_name_the_plugin_and_the_user() {
     }
 
     let valid = token(r#"{"sub":"pump","exp":4102444800}"#);
+    for (user, password, cause) in [
+        ("late", expired, "token expired"),
+        (
+            "forged",
+            format!("{valid}AAAA"),
+            "token malformed or not signed",
+        ),
+        ("endless", token(r#"{"sub":"pump"}"#), "no `exp`"),
+    ] {
+        assert_eq!(
+            login(&daemon, user, Some(&password)).1,
+            ReasonCode::BadUserNameOrPassword
+        );
+        let line = daemon.expect_log("client refused");
+        assert!(line.contains(cause), "{line}");
+        let (_, drops) = daemon.http("GET", "/api/v1/drops", "");
+        assert!(drops.contains(cause), "{drops}");
+    }
     let (mut client, _) = login(&daemon, "pump", Some(&valid));
     assert_eq!(outcome(&mut client, "other"), ReasonCode::NotAuthorized);
     let line = daemon.expect_log("publish denied");

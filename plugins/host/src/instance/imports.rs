@@ -60,6 +60,7 @@ fn define(linker: &mut Linker<InstanceState>, class: PluginClass) -> wasmtime::R
         call: &state.call,
         hashing: &state.context.hashing,
         key_sets: &state.context.key_sets,
+        token_refusal: &mut state.token_refusal,
     })?;
     contract::broker::add_to_linker::<_, BrokerImport<'static>>(linker, |state| BrokerImport {
         call: &state.call,

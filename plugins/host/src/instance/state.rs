@@ -31,6 +31,8 @@ pub(crate) struct InstanceState {
     pub(crate) batch_metadata: BatchMetadata,
     /// Sparkplug payloads in the running call. Empty between calls.
     pub(crate) sparkplug: SparkplugPayloads,
+    /// Reason why `crypto.verify-token` has refused the last token. `None` if it has accepted it.
+    pub(crate) token_refusal: Option<&'static str>,
 }
 
 impl InstanceState {
@@ -44,6 +46,7 @@ impl InstanceState {
             network: None,
             batch_metadata: BatchMetadata::default(),
             sparkplug: SparkplugPayloads::default(),
+            token_refusal: None,
         }
     }
 }

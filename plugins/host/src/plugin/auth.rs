@@ -136,7 +136,7 @@ impl AuthPlugin {
                 };
                 let result = core.call(caller, TimeLimit::Until(until), |store, guest| {
                     provide_network(store.data_mut(), network.as_deref())?;
-                    let mut outcome = ask_guest(store, guest, &request, reply.as_ref())?;
+                    let mut outcome = ask_with_token_cause(store, guest, &request, reply.as_ref())?;
                     if let CheckedOutcome::Granted(grant) = &mut outcome {
                         Recheck::add_plugin_name_to_recheck_attribute(grant, &core.context.name)
                             .map_err(GuestError::InvalidAnswer)?;
@@ -181,7 +181,7 @@ impl Authenticator for AuthPlugin {
             matches!(
                 self.answer(request.clone(), Some(Reply::default())).await,
                 Ok(CheckedOutcome::Denied(
-                    Denial::BadCredentials | Denial::NotAuthorized
+                    Denial::BadCredentials | Denial::BadToken(_) | Denial::NotAuthorized
                 ))
             )
         })
@@ -221,6 +221,24 @@ fn provide_network(
         state.network = Some(network.map_err(wasmtime::Error::msg)?);
     }
     Ok(())
+}
+
+/// Calls [`ask_guest`], and adds the cause to a denial that follows a failed verification of a
+/// token. The answer of a plugin has no field for it.
+fn ask_with_token_cause(
+    store: &mut Store<InstanceState>,
+    guest: &auth::Guest,
+    request: &ConnectRequest,
+    reply: Option<&Reply>,
+) -> Result<CheckedOutcome, GuestError> {
+    store.data_mut().token_refusal = None;
+    let outcome = ask_guest(store, guest, request, reply)?;
+    Ok(match (outcome, store.data().token_refusal) {
+        (CheckedOutcome::Denied(Denial::BadCredentials), Some(cause)) => {
+            CheckedOutcome::Denied(Denial::BadToken(cause))
+        }
+        (outcome, _) => outcome,
+    })
 }
 
 /// Passes an authentication request, or the client's `reply` to an earlier step, to a plugin
