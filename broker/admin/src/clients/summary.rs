@@ -3,7 +3,7 @@
 use dunlin_api::clients::Client;
 use dunlin_codec::Version;
 use dunlin_connection::BRIDGE_CLIENT_ID_PREFIX;
-use dunlin_router::Session;
+use dunlin_router::{Session, TrafficRates};
 use dunlin_time::Monotonic;
 use serde_json::Value;
 
@@ -12,7 +12,8 @@ use crate::context::Admin;
 
 /// Describes a client whose session is on this node.
 pub fn summary(admin: &Admin, session: &Session, now: Monotonic) -> Client {
-    let (info, rates) = (session.client_info(), session.traffic_rates(now));
+    let info = session.client_info();
+    let rates = traffic_rates(admin, session, now);
     let connected = session.is_connected();
     let user = admin.listeners.borrow().user_of(session);
     Client {
@@ -52,8 +53,8 @@ pub fn field(admin: &Admin, session: &Session, now: Monotonic, name: &str) -> Va
         "queued_bytes" => session.queued_bytes().into(),
         "received_per_second" => round_rate(session.traffic_rates(now).received).into(),
         "received_bytes_per_second" => round_rate(session.traffic_rates(now).received_bytes).into(),
-        "sent_per_second" => round_rate(session.traffic_rates(now).sent).into(),
-        "sent_bytes_per_second" => round_rate(session.traffic_rates(now).sent_bytes).into(),
+        "sent_per_second" => round_rate(traffic_rates(admin, session, now).sent).into(),
+        "sent_bytes_per_second" => round_rate(traffic_rates(admin, session, now).sent_bytes).into(),
         _ => {
             debug_assert_eq!(name, "client_id", "every sortable field has a value");
             Value::from(&*session.client_id)
@@ -69,6 +70,16 @@ pub fn state(is_connected: bool) -> &'static str {
 /// Rounds a rate to one decimal place.
 pub fn round_rate(per_second: f64) -> f64 {
     (per_second * 10.0).round() / 10.0
+}
+
+fn traffic_rates(admin: &Admin, session: &Session, now: Monotonic) -> TrafficRates {
+    let mut rates = session.traffic_rates(now);
+    // A bridge, webhook or connector keeps taking messages from its session while it can deliver none.
+    if is_remote_connected(admin, session) == Some(false) {
+        rates.sent = 0.0;
+        rates.sent_bytes = 0.0;
+    }
+    rates
 }
 
 fn version_name(version: Version) -> &'static str {
