@@ -106,6 +106,8 @@ impl Cluster {
         None
     }
 
+    pub fn serve_listener(&self, _: &'static str, _: impl Fn(Box<dyn ByteStream>) + 'static) {}
+
     pub fn serve_nodes(
         &self,
         _: &Arc<Router>,

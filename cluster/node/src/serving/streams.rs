@@ -15,18 +15,18 @@ use crate::node::streams::StreamWithClientHeader;
 use crate::serving::relay::{acknowledge_client_header, read_description};
 
 /// From now on, passes each stream from another node to `serve` if its header names `listener`. All other streams are
-/// queued until [`accept_relayed_clients`] runs. Call it once, before that function.
+/// queued until [`accept_relayed_clients`] runs. Call it once for each listener.
 pub fn route_peer_streams_of_listener(
     node: &Node,
     listener: &'static str,
     serve: impl Fn(LinkStream) + 'static,
 ) {
-    start_reading_stream_headers(node, move |described| {
-        if *described.client.listener != *listener {
-            return Some(described);
+    let mut streams = node.incoming_streams().take_streams_of_listener(listener);
+    start_reading_stream_headers(node);
+    spawn_local(async move {
+        while let Some(described) = streams.recv().await {
+            serve(described.stream);
         }
-        serve(described.stream);
-        None
     });
 }
 
@@ -36,7 +36,7 @@ pub async fn accept_relayed_clients<E: Display + 'static>(
     node: Arc<Node>,
     accept: Rc<impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> Result<(), E> + 'static>,
 ) {
-    start_reading_stream_headers(&node, Some);
+    start_reading_stream_headers(&node);
     let Some(mut streams) = node.incoming_streams().take_streams_with_header() else {
         return;
     };
@@ -55,12 +55,9 @@ pub async fn accept_relayed_clients<E: Display + 'static>(
 }
 
 /// Starts a task that reads the header (listener and client) of each stream that another node opens, unless the task
-/// already runs. `filter` either consumes a stream, or returns it to be queued for [`accept_relayed_clients`].
-fn start_reading_stream_headers(
-    node: &Node,
-    filter: impl Fn(StreamWithClientHeader) -> Option<StreamWithClientHeader> + 'static,
-) {
-    let Some((mut opened, queue)) = node.incoming_streams().take_streams_awaiting_header() else {
+/// already runs.
+fn start_reading_stream_headers(node: &Node) {
+    let Some((mut opened, sorter)) = node.incoming_streams().take_streams_awaiting_header() else {
         return;
     };
     let describe = Rc::new(async move |mut stream: LinkStream| {
@@ -68,14 +65,11 @@ fn start_reading_stream_headers(
             Ok(description) => description,
             Err(error) => return log_failure(&error),
         };
-        if let Some(described) = filter(StreamWithClientHeader {
+        sorter.enqueue(StreamWithClientHeader {
             stream,
             client,
             needs_confirmation,
-        }) {
-            // Sending fails only during shutdown.
-            let _ = queue.send(described);
-        }
+        });
     });
     spawn_local(async move {
         while let Some(stream) = opened.recv().await {
