@@ -7,15 +7,19 @@ use serde_json::Value;
 use super::MetricSample;
 use super::broker::{counters, gauges};
 use crate::call::Call;
+use crate::http::parameter::NODE;
 use crate::http::reply::Answer;
 use crate::route::Route;
 
 pub fn routes() -> Vec<Route> {
-    vec![Route::get(
-        "stats",
-        "Counters and gauges of this node",
-        get_counters_and_gauges,
-    )]
+    vec![
+        Route::get(
+            "stats",
+            "Counters and gauges of a node",
+            get_counters_and_gauges,
+        )
+        .with_parameters(&[NODE]),
+    ]
 }
 
 async fn get_counters_and_gauges(call: &Call) -> Answer<Stats> {

@@ -13,7 +13,7 @@ use dunlin_text::timestamps::{format_utc, unix_millis};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use self::allowlist::{ROUTES, allowed_fields, allowed_settings};
+use self::allowlist::{ROUTES, STATS_FIELDS, allowed_fields, allowed_settings};
 use crate::arguments::ApiOptions;
 use crate::commands::api_client::{ApiClient, with_query};
 use crate::commands::output::{missing_nodes, parse, print};
@@ -31,6 +31,8 @@ struct Report {
     failed: Map<String, Value>,
     /// Settings of each node, without defaults.
     settings: Map<String, Value>,
+    /// Counters and gauges of each node and failover instance.
+    stats: Map<String, Value>,
     /// Responses by route.
     api: Map<String, Value>,
 }
@@ -80,7 +82,15 @@ impl Report {
             }
         }
         for node in nodes.nodes {
-            if self.missing.contains(&node.name) || node.failover_instance == Some(true) {
+            if self.missing.contains(&node.name) {
+                continue;
+            }
+            let path = with_query("stats", &[("node", Some(&node.name))]);
+            if let Some(answer) = self.get(&api, &path)? {
+                self.stats
+                    .insert(node.name.clone(), allowed_fields(answer, STATS_FIELDS));
+            }
+            if node.failover_instance == Some(true) {
                 continue;
             }
             let path = with_query("config", &[("node", Some(&node.name))]);

@@ -19,7 +19,6 @@ pub const ROUTES: &[(&str, &str)] = &[
         "nodes name status role version replicas outdated_replicas node problems kind unavailable_stores owner replica moving to",
     ),
     ("overview", "version attention kind missing"),
-    ("stats", "gauges counters"),
     ("alarms?limit=200", "alarms kind nodes missing"),
     (
         "history?range=1h",
@@ -47,6 +46,9 @@ pub const ROUTES: &[(&str, &str)] = &[
     ("store/scrub", "nodes node running last damaged missing"),
     ("settings/status", "nodes node state"),
 ];
+
+/// Allowed objects of the route `stats`, which is requested for each node.
+pub const STATS_FIELDS: &str = "gauges counters";
 
 /// Beginnings of the descriptions of settings whose values are quantities.
 const QUANTITIES: [&str; 3] = ["a number", "a size", "a duration"];
