@@ -4,5 +4,6 @@ pub mod change;
 mod listing;
 pub mod rules;
 pub mod status;
+mod tenant_checks;
 pub mod transfer;
 pub mod users;

@@ -8,6 +8,7 @@ mod describe;
 mod list;
 mod merge;
 mod messages;
+mod ownership;
 mod request;
 mod stored;
 

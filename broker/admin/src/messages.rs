@@ -8,5 +8,6 @@ mod reply_subscriber;
 mod request_reply;
 pub mod retained;
 pub mod sparkplug;
+mod tenant_drops;
 pub mod topics;
 pub mod trace;

@@ -15,7 +15,7 @@ use crate::http::stream::{self, Download, Stream};
 use crate::peers::replies::NodeReplies;
 
 /// Maximum size of a request body, unless its route has another limit.
-const MAX_BODY_BYTES: usize = 2 << 20;
+pub const MAX_BODY_BYTES: usize = 2 << 20;
 
 /// Function that handles the requests of a route, and whose result is the type of the route's response.
 pub trait Handler<T>: AsyncFn(&Call) -> Answer<T> + Copy + Send + Sync + 'static {}
@@ -65,6 +65,10 @@ pub struct Route {
     pub merge: Option<Box<dyn Fn(NodeReplies) -> Reply + Send + Sync>>,
     /// Whether the audit log includes the `topic` in the request body.
     pub logs_topic: bool,
+    /// Whether a GET route hands out messages or credentials, so that the audit trail records its requests.
+    pub is_export: bool,
+    /// Whether callers that are limited to a tenant may use the route.
+    pub is_open_to_tenants: bool,
 }
 
 impl Route {
@@ -89,6 +93,8 @@ impl Route {
             handler: Box::new(move |call| Box::pin(async move { to_reply(handler(&call).await) })),
             merge: None,
             logs_topic: false,
+            is_export: false,
+            is_open_to_tenants: false,
         }
     }
 
@@ -216,12 +222,32 @@ impl Route {
         }
     }
 
+    /// Records the requests of a GET route in the audit trail.
+    #[must_use]
+    pub fn audited_as_export(self) -> Self {
+        Route {
+            is_export: true,
+            ..self
+        }
+    }
+
+    /// Admits callers that are limited to a tenant. The handler must keep them from the data of others.
+    #[must_use]
+    pub fn open_to_tenants(self) -> Self {
+        Route {
+            is_open_to_tenants: true,
+            ..self
+        }
+    }
+
     /// Makes all nodes of the cluster handle requests that match the route. `merge` combines their replies.
     #[must_use]
     pub fn on_all_nodes<T: Response>(self, merge: fn(NodeReplies) -> Answer<T>) -> Self {
         Route {
             content: T::CONTENT,
-            merge: Some(Box::new(move |replies| to_reply(merge(replies)))),
+            merge: Some(Box::new(move |replies: NodeReplies| {
+                to_reply(replies.without_refusals().and_then(merge))
+            })),
             ..self
         }
     }
@@ -231,7 +257,10 @@ impl Route {
     #[must_use]
     pub fn on_all_nodes_with_first_success(self) -> Self {
         Route {
-            merge: Some(Box::new(NodeReplies::first_success)),
+            merge: Some(Box::new(|replies: NodeReplies| {
+                let checked = replies.without_refusals();
+                checked.map_or_else(|refusal| refusal, NodeReplies::first_success)
+            })),
             ..self
         }
     }

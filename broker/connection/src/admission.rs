@@ -1,6 +1,5 @@
 //! Limits for the number of client connections: in total, per listener and per address.
 
-pub(crate) mod ban_gate;
 pub(crate) mod bans;
 mod short_names;
 
@@ -12,13 +11,14 @@ use std::time::Duration;
 
 use dunlin_auth::{AccessPolicy, network_of};
 use dunlin_metrics::Counter;
-use dunlin_time::WallTime;
+use dunlin_time::{Monotonic, WallTime};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use crate::admission::bans::BanList;
 use crate::admission::short_names::MissingTenantSuffixWarnings;
+use crate::quotas::TenantQuotas;
 use crate::rate::recent::RecentRates;
 use crate::rate::shared::SharedRates;
 
@@ -125,6 +125,18 @@ impl Admissions {
         };
         admissions.set_limits(limits);
         Arc::new(admissions)
+    }
+
+    /// Charges a message that comes from no connection to the rate limits of a tenant. Returns whether they allow it.
+    pub fn try_charge_tenant(
+        &self,
+        tenant: &str,
+        quotas: &TenantQuotas,
+        bytes: u64,
+        now: Monotonic,
+    ) -> bool {
+        self.shared_rates
+            .try_charge_tenant(tenant, quotas.rates, bytes, now)
     }
 
     /// Logs once if a rule or ban names a tenant's user as `USER` instead of `USER@TENANT`, and therefore doesn't apply.

@@ -20,6 +20,7 @@ curl -H "Authorization: Bearer $TOKEN" http://127.0.0.1:9883/api/v1/clients
 ```
 
 - Each request names the lowest role that its token needs. The roles are `read`, `operate` and `admin`, and each includes the previous ones.
+- A token or person that is limited to a tenant can only make the requests that are marked as open to tenants.
 - A part of a path in braces is a string unless the request describes it. All other parameters belong in the query.
 - Bodies are JSON objects unless a request names another type. An optional field may be missing.
 - `clients[].node` is the field `node` of each element of `clients`, and `*` stands for any key of a map.
@@ -102,6 +103,8 @@ def common_parameters(rows: list[Row]) -> list[Row]:
 
 def request(schemas: Schemas, title: str, operation: dict[str, Any], common: list[Row]) -> Section:
     about = re.sub(r"Requires a token with the role (\w+)\.", r"Role: `\1`.", description(operation))
+    if operation.get("x-open-to-tenants"):
+        about += " Open to tenants."
     lines = [f"{escape(operation['summary']).removesuffix('.')}. {about}".strip(), ""]
     rows = parameter_rows(schemas, operation)
     if own := [row for row in rows if row not in common]:

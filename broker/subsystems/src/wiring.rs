@@ -18,5 +18,5 @@ pub use error::ListenerError;
 pub(crate) use limits::router_settings;
 pub use limits::{effective_limits, system_queue_limits};
 pub use options::{connection_limits, server_options};
-pub use quotas::configure_tenants;
+pub use quotas::{configure_tenants, tenant_quotas};
 pub(crate) use sockets::{load_transport, socket_settings};

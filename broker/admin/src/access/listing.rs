@@ -9,9 +9,11 @@ use hyper::StatusCode;
 use tokio::task::spawn_blocking;
 
 use crate::call::Call;
+use crate::http::guard::Caller;
 use crate::http::parameter::{AFTER, LIMIT, NODE, Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
 use crate::peers::replies::sort_and_take_page;
+use crate::tenant_scope::OwnUsers;
 
 /// Query parameters for listing users or access rules.
 pub const PARAMETERS: &[Parameter] = &[
@@ -28,6 +30,8 @@ pub const PARAMETERS: &[Parameter] = &[
 /// Request for a page, and the users and rules to list.
 pub struct Listing {
     pub document: Arc<Document>,
+    pub caller: Caller,
+    pub own_users: OwnUsers,
     policies: Vec<(String, Arc<AccessPolicy>)>,
     /// Search text in lower case.
     search: String,
@@ -40,6 +44,8 @@ impl Listing {
     pub async fn respond<T: Send + 'static>(call: &Call, list: fn(&Listing) -> T) -> Answer<T> {
         let listing = Listing {
             document: call.admin.access.document(),
+            caller: call.caller.clone(),
+            own_users: OwnUsers::of(call),
             policies: call.admin.listeners.borrow().policies(),
             search: call.text("search").unwrap_or_default().to_lowercase(),
             after: call.text(AFTER.name).unwrap_or_default().to_owned(),
@@ -49,9 +55,13 @@ impl Listing {
         page.map_err(|error| reply::error(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()))
     }
 
-    /// Returns the access policies of the listeners.
+    /// Returns the access policies of the listeners. A tenant's caller gets none, because their files are the operator's.
     pub fn policies(&self) -> impl Iterator<Item = &AccessPolicy> {
-        self.policies.iter().map(|(_, policy)| &**policy)
+        let visible = self
+            .policies
+            .iter()
+            .filter(|_| !self.own_users.is_limited());
+        visible.map(|(_, policy)| &**policy)
     }
 
     /// Returns whether a text contains the search text.

@@ -12,22 +12,27 @@ use hyper::StatusCode;
 use super::change::{self, VERSION};
 use super::listing::{self, Listing};
 use super::status::Scope;
+use super::tenant_checks;
 use crate::call::Call;
 use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
 use crate::route::Route;
+use crate::tenant_scope::{self, OwnUsers};
 
 pub fn routes() -> Vec<Route> {
     let page = async |call: &Call| Listing::respond(call, list).await;
     vec![
         Route::get("acl", "Managed rules and the rules of ACL files", page)
-            .with_parameters(listing::PARAMETERS),
+            .with_parameters(listing::PARAMETERS)
+            .open_to_tenants(),
         Route::post_json("acl", "Create a managed rule", create)
             .with_parameters(&[VERSION, CONFIRM])
-            .with_role(AdminRole::Admin),
+            .with_role(AdminRole::Admin)
+            .open_to_tenants(),
         Route::delete("acl/{rule}", "Delete a managed rule", delete)
             .with_parameters(&[VERSION, CONFIRM])
-            .with_role(AdminRole::Admin),
+            .with_role(AdminRole::Admin)
+            .open_to_tenants(),
     ]
 }
 
@@ -45,7 +50,10 @@ fn list(listing: &Listing) -> Rules {
         let rules = file.rules();
         rules.map(move |(line, rule)| (Some(path.as_str()), line, rule_record(rule)))
     });
-    let managed = listing.document.rules.iter();
+    let managed =
+        listing.document.rules.iter().filter(|(_, rule)| {
+            tenant_checks::owns_rule(&listing.caller, &listing.own_users, rule)
+        });
     let managed = managed.map(|(id, rule)| (None, *id, rule.clone()));
     let found = managed.chain(configured).filter(|(_, _, rule)| {
         listing.matches(&rule.topic) || rule.user.as_ref().is_some_and(|it| listing.matches(it))
@@ -70,14 +78,19 @@ fn list(listing: &Listing) -> Rules {
 }
 
 async fn create(call: &Call, rule: RuleRecord) -> Answer<RuleCreated> {
-    let (user, edit) = (rule.user.clone(), Edit::CreateRule(rule));
-    let scope = Scope::of(&call.admin);
+    tenant_checks::check_rule_names(call, &rule)?;
+    let user = rule.user.clone();
+    let edit = Edit::CreateRule(rule.clone());
+    let scope = Scope::for_caller(call);
     change::access_document_to_change(call, scope.reason_rules_cannot_be_created()).await?;
-    let check =
-        |base: &Document| require_confirmation(call, scope.effect_of_creating_first_rule(base));
+    let check = |base: &Document| {
+        tenant_checks::check_new_rule(call, base, &rule)?;
+        require_confirmation(call, scope.effect_of_creating_first_rule(base))
+    };
     let (base, change) = change::commit(call, &edit, check).await?;
     let short_name = user
         .as_deref()
+        .filter(|_| call.caller.tenant.is_none())
         .and_then(|user| call.admin.short_name_warning(user));
     let unknown = user.filter(|user| !base.users.contains_key(user) && scope.lacks_user(user));
     let warning = unknown.map(|user| {
@@ -93,16 +106,30 @@ async fn create(call: &Call, rule: RuleRecord) -> Answer<RuleCreated> {
 }
 
 async fn delete(call: &Call) -> Answer<AccessChanged> {
-    let scope = Scope::of(&call.admin);
-    change::access_document_to_change(call, scope.reason_access_is_read_only()).await?;
-    let id = call.text("rule").and_then(|id| id.parse().ok());
-    let edit = Edit::DeleteRule(id.unwrap_or_default());
+    let scope = Scope::for_caller(call);
+    let base = change::access_document_to_change(call, scope.reason_access_is_read_only()).await?;
+    let id: Option<u32> = call.text("rule").and_then(|id| id.parse().ok());
+    let id = id.unwrap_or_default();
+    // Rules never change, and their IDs are not reused, so this check stays true until the commit.
+    let is_own = |rule| tenant_checks::owns_rule(&call.caller, &OwnUsers::of(call), rule);
+    if call.caller.tenant.is_some() && !base.rules.get(&id).is_some_and(is_own) {
+        return Err(reply::not_found(&format!(
+            "no managed rule of the tenant has the ID {id}"
+        )));
+    }
+    let edit = Edit::DeleteRule(id);
     let check =
         |base: &Document| require_confirmation(call, scope.effect_of_deleting_last_rule(base));
     Ok(change::commit(call, &edit, check).await?.1)
 }
 
 fn require_confirmation(call: &Call, effect: Option<String>) -> Answer<()> {
+    if let Some(tenant) = &call.caller.tenant
+        && effect.is_some()
+    {
+        let what = "only the broker's operator can create the first rule or delete the last one, which affects all clients";
+        return Err(tenant_scope::refusal(tenant, what));
+    }
     match effect.filter(|_| call.flag(CONFIRM.name) != Some(true)) {
         Some(effect) => {
             let what =

@@ -1,21 +1,29 @@
 //! `access`: the version of the managed users and rules, and the effects that the next change would have.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dunlin_api::access::Access;
 use dunlin_auth::{AccessPolicy, AllowAnonymous};
 use dunlin_subsystems::managed_access::document::Document;
+use dunlin_subsystems::managed_access::leftovers;
 
+use super::tenant_checks;
 use crate::call::Call;
 use crate::context::Admin;
 use crate::http::parameter::{NODE, Parameter, ParameterType};
 use crate::http::reply::Answer;
 use crate::route::Route;
+use crate::tenant_scope::OwnUsers;
 
 pub fn routes() -> Vec<Route> {
     let about =
         "Version and number of managed users and rules, and the listeners to which they apply";
-    vec![Route::get("access", about, status).with_parameters(&[NODE, VERSION])]
+    vec![
+        Route::get("access", about, status)
+            .with_parameters(&[NODE, VERSION])
+            .open_to_tenants(),
+    ]
 }
 
 const VERSION: Parameter = Parameter::new(
@@ -25,6 +33,10 @@ const VERSION: Parameter = Parameter::new(
 );
 const NO_DATA_DIR: &str = "managed users and rules are stored in data_dir, which this broker does not use because \
                            of store = \"memory\"";
+const FIRST_USER: &str =
+    "the broker's operator must create the first user, because it makes all clients log in";
+const FIRST_RULE: &str =
+    "the broker's operator must create the first rule, because it restricts all clients";
 
 async fn status(call: &Call) -> Answer<Access> {
     let admin = &call.admin;
@@ -32,7 +44,10 @@ async fn status(call: &Call) -> Answer<Access> {
         admin.access.wait_for(version).await;
     }
     let document = admin.access.document();
-    let scope = Scope::of(admin);
+    let scope = Scope::for_caller(call);
+    if scope.is_for_tenant {
+        return Ok(tenant_status(call, &scope, &document));
+    }
     Ok(Access {
         version: document.version,
         users: document.users.len(),
@@ -48,12 +63,37 @@ async fn status(call: &Call) -> Answer<Access> {
     })
 }
 
+fn tenant_status(call: &Call, scope: &Scope, document: &Document) -> Access {
+    let own = OwnUsers::of(call);
+    let users = document.users.keys().filter(|name| own.contains(name));
+    let rules = document
+        .rules
+        .values()
+        .filter(|rule| tenant_checks::owns_rule(&call.caller, &own, rule));
+    let first_rule = scope
+        .effect_of_creating_first_rule(document)
+        .map(|_| FIRST_RULE);
+    Access {
+        version: document.version,
+        users: users.count(),
+        rules: rules.count(),
+        cannot_create_users: scope.reason_users_cannot_be_created().map(Into::into),
+        cannot_create_rules: scope
+            .reason_rules_cannot_be_created()
+            .or(first_rule)
+            .map(Into::into),
+        role: call.caller.role.as_str().into(),
+        ..Access::default()
+    }
+}
+
 /// The parts of the broker that managed users and rules affect.
 pub struct Scope {
     /// Names and access policies of the listeners.
     pub policies: Vec<(String, Arc<AccessPolicy>)>,
     is_writable: bool,
     needs_admin_token: bool,
+    is_for_tenant: bool,
 }
 
 impl Scope {
@@ -62,7 +102,31 @@ impl Scope {
             policies: admin.listeners.borrow().policies(),
             is_writable: admin.access.is_writable(),
             needs_admin_token: !admin.tokens.accepted().is_empty(),
+            is_for_tenant: false,
         }
+    }
+
+    /// Returns the scope with the restrictions of the caller's tenant.
+    pub fn for_caller(call: &Call) -> Self {
+        Scope {
+            is_for_tenant: call.caller.tenant.is_some(),
+            ..Scope::of(&call.admin)
+        }
+    }
+
+    /// Returns the name of a password file or ACL file for responses. A tenant's caller sees no paths.
+    pub fn file_label(&self, path: String) -> String {
+        if self.is_for_tenant {
+            "a file of the broker's operator".into()
+        } else {
+            path
+        }
+    }
+
+    /// Returns the [labels](Self::file_label) of the ACL files that have rules for a user.
+    pub fn files_with_rules(&self, user: &str) -> BTreeSet<String> {
+        let paths = leftovers::files_with_rules(&self.policies, user).into_iter();
+        paths.map(|path| self.file_label(path)).collect()
     }
 
     /// Returns why managed users and rules cannot be changed, or `None` if they can.
@@ -72,6 +136,9 @@ impl Scope {
 
     /// Returns why users cannot be created.
     pub fn reason_users_cannot_be_created(&self) -> Option<&'static str> {
+        if self.is_for_tenant && !self.effects_of_creating_first_user().is_empty() {
+            return self.reason_access_is_read_only().or(Some(FIRST_USER));
+        }
         let is_unused = self.listeners(AccessPolicy::uses_managed_users).is_empty();
         self.reason_access_is_read_only().or(is_unused.then_some(
             "no listener would accept a managed user, because each has its own password_file or takes user names \

@@ -14,6 +14,7 @@ use dunlin_subsystems::managed_access::leftovers;
 
 use super::change::{self, VERSION};
 use super::status::Scope;
+use super::tenant_checks;
 use super::users::{
     generated_admin_token_if_caller_has_none, password_file_overriding_user, unknown_tenants,
 };
@@ -21,6 +22,7 @@ use crate::call::Call;
 use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
 use crate::route::Route;
+use crate::tenant_scope::OwnUsers;
 
 pub fn routes() -> Vec<Route> {
     vec![
@@ -31,7 +33,8 @@ pub fn routes() -> Vec<Route> {
         )
         .with_parameters(&[VERSION, REPLACE])
         .with_body_limit(MAX_BODY_BYTES)
-        .with_role(AdminRole::Admin),
+        .with_role(AdminRole::Admin)
+        .open_to_tenants(),
         Route::post_json(
             "access/users/check",
             "Preview an import of users, without changing anything",
@@ -39,13 +42,16 @@ pub fn routes() -> Vec<Route> {
         )
         .with_parameters(&[VERSION])
         .with_body_limit(MAX_BODY_BYTES)
-        .with_role(AdminRole::Admin),
+        .with_role(AdminRole::Admin)
+        .open_to_tenants(),
         Route::post(
             "access/users/export",
             "All managed users with their password hashes",
             export,
         )
-        .with_role(AdminRole::Admin),
+        .audited_as_export()
+        .with_role(AdminRole::Admin)
+        .open_to_tenants(),
     ]
 }
 
@@ -61,24 +67,26 @@ const MAX_BODY_BYTES: usize = 32 << 20;
 type Hashes = BTreeMap<String, String>;
 
 async fn import(call: &Call, records: UserRecords) -> Answer<UsersImported> {
-    let scope = Scope::of(&call.admin);
+    let scope = Scope::for_caller(call);
     change::access_document_to_change(call, scope.reason_users_cannot_be_created()).await?;
-    let users = validate(records)?;
+    let users = validate(call, records)?;
     let edit = Edit::ImportUsers {
         users: users.clone(),
         may_replace: call.flag(REPLACE.name) == Some(true),
     };
-    let refuse_files = |base: &Document| match plan(&scope, base, &users).in_files.first() {
-        Some(User {
-            name,
-            file: Some(file),
-            ..
-        }) => Err(reply::conflict(&format!(
-            "user {name:?} exists already in {file}"
-        ))),
-        _ => Ok(()),
+    let check = |base: &Document| {
+        let plan = plan(&scope, base, &users);
+        let checked = match plan.in_files.first() {
+            Some(User {
+                name,
+                file: Some(file),
+                ..
+            }) => Err(format!("user {name:?} exists already in {file}")),
+            _ => tenant_checks::check_user_count(call, base, plan.counts.created),
+        };
+        checked.map_err(|what| reply::conflict(&what))
     };
-    let (base, change) = change::commit(call, &edit, refuse_files).await?;
+    let (base, change) = change::commit(call, &edit, check).await?;
     let mut done = plan(&scope, &base, &users);
     done.warnings.extend(unknown_tenants(call, users.keys()));
     Ok(UsersImported {
@@ -93,16 +101,20 @@ async fn import(call: &Call, records: UserRecords) -> Answer<UsersImported> {
 }
 
 async fn check(call: &Call, records: UserRecords) -> Answer<ImportPlan> {
-    let scope = Scope::of(&call.admin);
+    let scope = Scope::for_caller(call);
     let base =
         change::access_document_to_change(call, scope.reason_users_cannot_be_created()).await?;
-    let users = validate(records)?;
+    let users = validate(call, records)?;
     let mut plan = plan(&scope, &base, &users);
     plan.warnings.extend(unknown_tenants(call, users.keys()));
     let edit = Edit::ImportUsers {
         users,
         may_replace: true,
     };
+    if let Err(what) = tenant_checks::check_user_count(call, &base, plan.counts.created) {
+        plan.obstacle = Some(what);
+        return Ok(plan);
+    }
     let obstacle = match edit.apply(&base) {
         Ok(next) => {
             let checked = call.admin.access.check(&base, next).await;
@@ -117,15 +129,17 @@ async fn check(call: &Call, records: UserRecords) -> Answer<ImportPlan> {
 
 async fn export(call: &Call) -> Answer<UserRecords> {
     let document = call.admin.access.document();
+    let own = OwnUsers::of(call);
+    let users = document.users.iter().filter(|(name, _)| own.contains(name));
     tracing::info!(
         target: "audit",
         caller = call.caller.name,
         address = call.caller.address.map(tracing::field::display),
-        users = document.users.len(),
+        users = users.clone().count(),
         version = document.version,
         "password hashes exported"
     );
-    let users = document.users.iter().map(|(name, hash)| UserRecord {
+    let users = users.map(|(name, hash)| UserRecord {
         name: name.clone(),
         password_hash: hash.clone(),
     });
@@ -133,13 +147,17 @@ async fn export(call: &Call) -> Answer<UserRecords> {
     Ok(UserRecords { users })
 }
 
-fn validate(records: UserRecords) -> Answer<Hashes> {
+fn validate(call: &Call, records: UserRecords) -> Answer<Hashes> {
+    let own = OwnUsers::of(call);
     let mut users = Hashes::new();
     for (index, user) in records.users.into_iter().enumerate() {
         let invalid =
             |field, what: &str| reply::bad_request(&format!("users[{index}].{field}: {what}"));
         check_user_name(&user.name).map_err(|what| invalid("name", &what))?;
         check_hash(&user.password_hash).map_err(|what| invalid("password_hash", &what))?;
+        own.check(&user.name)?;
+        tenant_checks::check_hash_cost(&call.caller, &user.password_hash)
+            .map_err(|what| invalid("password_hash", &what))?;
         if users.insert(user.name, user.password_hash).is_some() {
             return Err(invalid("name", "an earlier user has the same name"));
         }
@@ -162,7 +180,7 @@ fn plan(scope: &Scope, base: &Document, users: &Hashes) -> ImportPlan {
             (None, None) => new.push(name),
             (None, file) => plan.in_files.push(User {
                 name: name.clone(),
-                file,
+                file: file.map(|path| scope.file_label(path)),
                 ..User::default()
             }),
         }

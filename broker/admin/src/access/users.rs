@@ -7,6 +7,7 @@ use dunlin_api::access::{
 };
 use dunlin_auth::{AccessPolicy, hash_password};
 use dunlin_config::AdminRole;
+use dunlin_subsystems::managed_access::document::Document;
 use dunlin_subsystems::managed_access::edit::{
     DEFAULT_DENY_TOPIC, Edit, MAX_HASH_BYTES, MAX_PASSWORD_BYTES, check_hash,
 };
@@ -20,9 +21,11 @@ use tokio::task::spawn_blocking;
 use super::change::{self, VERSION};
 use super::listing::{self, Listing};
 use super::status::Scope;
+use super::tenant_checks;
 use crate::call::Call;
 use crate::http::reply::{self, Answer};
 use crate::route::Route;
+use crate::tenant_scope::OwnUsers;
 
 pub fn routes() -> Vec<Route> {
     let page = async |call: &Call| Listing::respond(call, list).await;
@@ -32,24 +35,28 @@ pub fn routes() -> Vec<Route> {
             "Managed users and the users of password files",
             page,
         )
-        .with_parameters(listing::PARAMETERS),
+        .with_parameters(listing::PARAMETERS)
+        .open_to_tenants(),
         Route::post_json("users", "Create a managed user", create)
             .with_parameters(&[VERSION])
-            .with_role(AdminRole::Admin),
+            .with_role(AdminRole::Admin)
+            .open_to_tenants(),
         Route::post_json(
             "users/{name}",
             "Change the password of a managed user, whose clients stay connected",
             set_password,
         )
         .with_parameters(&[VERSION])
-        .with_role(AdminRole::Admin),
+        .with_role(AdminRole::Admin)
+        .open_to_tenants(),
         Route::delete(
             "users/{name}",
             "Delete a managed user with its connections, sessions and managed rules",
             delete,
         )
         .with_parameters(&[VERSION])
-        .with_role(AdminRole::Admin),
+        .with_role(AdminRole::Admin)
+        .open_to_tenants(),
     ]
 }
 
@@ -65,7 +72,11 @@ fn list(listing: &Listing) -> Users {
         let names = users.file().users();
         names.map(move |name| (name, Some(path.as_str())))
     });
-    let managed = listing.document.users.keys();
+    let managed = listing
+        .document
+        .users
+        .keys()
+        .filter(|name| listing.own_users.contains(name));
     let all = managed.map(|name| (name.as_str(), None)).chain(configured);
     // The space sorts a name before longer names that start with it.
     let key = |name, file: Option<&str>| format!("{name} :{}", file.unwrap_or_default());
@@ -85,22 +96,27 @@ fn list(listing: &Listing) -> Users {
 
 async fn create(call: &Call, user: NewUser) -> Answer<UserCreated> {
     let name = user.name;
-    let scope = Scope::of(&call.admin);
+    OwnUsers::of(call).check(&name)?;
+    let scope = Scope::for_caller(call);
     change::access_document_to_change(call, scope.reason_users_cannot_be_created()).await?;
     let policies = scope.policies.iter().map(|(_, policy)| &**policy);
     if let Some(file) = password_file_overriding_user(policies, &name) {
+        let file = scope.file_label(file);
         let what = format!("user {name:?} exists already in {file}");
         return Err(reply::conflict(&what));
     }
-    let hash = new_hash(user.password, user.password_hash).await?;
+    let hash = new_hash(call, user.password, user.password_hash).await?;
     let edit = Edit::CreateUser {
         name: name.clone(),
         hash,
     };
-    let (base, change) = change::commit(call, &edit, |_| Ok(())).await?;
+    let check = |base: &Document| {
+        tenant_checks::check_user_count(call, base, 1).map_err(|what| reply::conflict(&what))
+    };
+    let (base, change) = change::commit(call, &edit, check).await?;
     let managed = base.rules_of(&name).into_iter();
     let mut places: Vec<_> = managed.map(|id| format!("managed rule {id}")).collect();
-    places.extend(leftovers::files_with_rules(&scope.policies, &name));
+    places.extend(scope.files_with_rules(&name));
     let warning = (!places.is_empty()).then(|| {
         format!(
             "Rules for this name exist already, and apply to the new user: {}.",
@@ -146,21 +162,23 @@ pub fn unknown_tenants<'a>(
 }
 
 async fn set_password(call: &Call, user: NewPassword) -> Answer<AccessChanged> {
-    let scope = Scope::of(&call.admin);
+    let scope = Scope::for_caller(call);
     let base = change::access_document_to_change(call, scope.reason_access_is_read_only()).await?;
     let name = call.text("name").unwrap_or_default().to_owned();
+    OwnUsers::of(call).check(&name)?;
     if !base.users.contains_key(&name) {
         refuse_user_from_password_file(&scope, &name)?;
     }
-    let hash = new_hash(user.password, user.password_hash).await?;
+    let hash = new_hash(call, user.password, user.password_hash).await?;
     let edit = Edit::SetPassword { name, hash };
     Ok(change::commit(call, &edit, |_| Ok(())).await?.1)
 }
 
 async fn delete(call: &Call) -> Answer<UserDeleted> {
-    let scope = Scope::of(&call.admin);
+    let scope = Scope::for_caller(call);
     let base = change::access_document_to_change(call, scope.reason_access_is_read_only()).await?;
     let name = call.text("name").unwrap_or_default().to_owned();
+    OwnUsers::of(call).check(&name)?;
     if !base.users.contains_key(&name) {
         refuse_user_from_password_file(&scope, &name)?;
     }
@@ -173,12 +191,14 @@ async fn delete(call: &Call) -> Answer<UserDeleted> {
     let (base, change) = change::commit(call, &edit, |_| Ok(())).await?;
     let mut deleted = base.rules_of(&name);
     deleted.retain(|_| removes_rules);
-    let files = leftovers::files_with_rules(&scope.policies, &name).into_iter();
+    let files = scope.files_with_rules(&name).into_iter();
     let in_files = files.map(|file| {
         format!("{file} still has rules for this name. Remove them, or they apply to the next user of this name.")
     });
     let were_last = needs_a_rule && !deleted.is_empty() && deleted.len() == base.rules.len();
-    let replaced = were_last.then(|| {
+    let own = OwnUsers::of(call);
+    deleted.retain(|id| tenant_checks::owns_rule(&call.caller, &own, &base.rules[id]));
+    let replaced = (were_last && call.caller.tenant.is_none()).then(|| {
         format!(
             "The user had the last rules. The new rule `deny {DEFAULT_DENY_TOPIC}` keeps all topics denied that no \
              rule allows."
@@ -209,6 +229,7 @@ fn refuse_user_from_password_file(scope: &Scope, name: &str) -> Answer<()> {
     let mut policies = scope.policies.iter();
     match policies.find_map(|(_, policy)| password_file_with_user(policy, name)) {
         Some(file) => {
+            let file = scope.file_label(file);
             let what = format!(
                 "user {name:?} is in {file}, which is read-only here: change it with `dunlin passwd`"
             );
@@ -235,10 +256,12 @@ fn password_file_with_user(policy: &AccessPolicy, name: &str) -> Option<String> 
 }
 
 /// Returns the hash to store for a request, which has either a password or its hash.
-async fn new_hash(password: Option<Value>, given: Option<Value>) -> Answer<String> {
+async fn new_hash(call: &Call, password: Option<Value>, given: Option<Value>) -> Answer<String> {
     let problem = match (password, given) {
         (Some(password), None) => return hash(password).await,
-        (None, Some(Value::String(text))) => match check_hash(&text) {
+        (None, Some(Value::String(text))) => match check_hash(&text)
+            .and_then(|()| tenant_checks::check_hash_cost(&call.caller, &text))
+        {
             Ok(()) => return Ok(text),
             Err(problem) => format!("password_hash: {problem}"),
         },

@@ -2,22 +2,28 @@
 
 use std::rc::Rc;
 
-use dunlin_text::percent::encode;
-use hyper::body::Incoming;
+use bytes::Bytes;
+use hyper::body::{Body as _, Incoming};
+use hyper::http::request::Parts;
 use hyper::{Method, Request, StatusCode};
-use serde_json::Value;
 use tokio::task::spawn_local;
 
 use super::table::ROUTES;
+use crate::audit::requests::AuditedRequest;
 use crate::call::{self, Call};
 use crate::context::Admin;
+use crate::context::audit::notes;
 use crate::http::guard::{Caller, Refusal};
 use crate::http::parameter::ParameterType;
 use crate::http::query;
 use crate::http::reply::{self, Answer, Reply};
 use crate::peers::replies::{NodeReplies, NodeReply};
 use crate::peers::request::NodeRequest;
-use crate::route::Route;
+use crate::route::{MAX_BODY_BYTES, Route};
+use crate::tenant_scope::{self, shares::Slots};
+
+/// Changes and other requests with a body. They hold memory, and changes continue after their connection has closed.
+static TENANT_CHANGES: Slots = Slots::new("unfinished changes", 64);
 
 /// Handles a request below `/api/v1/` whose caller is known. Checks whether the caller's role allows it.
 pub async fn handle(admin: Rc<Admin>, caller: Caller, request: Request<Incoming>) -> Reply {
@@ -44,8 +50,34 @@ async fn handle_request(
 ) -> Answer<Reply> {
     let (head, body) = request.into_parts();
     let path = head.uri.path().trim_start_matches("/api/v1/");
-    let (route, mut arguments) = find(&head.method, path)?;
-    check_role(&caller, route)?;
+    let (route, arguments) = find(&head.method, path)?;
+    let mut audited = AuditedRequest {
+        caller: &caller,
+        route,
+        path,
+        parameters: Vec::new(),
+        body: Bytes::new(),
+    };
+    let answer = check_and_respond(&admin, &mut audited, arguments, &head, body);
+    let (answer, notes) = notes::collect(answer).await;
+    let reply = answer.unwrap_or_else(|refusal| refusal);
+    audited.record(&admin.audit, &reply, notes).await;
+    Ok(reply)
+}
+
+/// Reads the parameters and the body into `request`, and runs the handler if the request is valid and allowed.
+async fn check_and_respond(
+    admin: &Rc<Admin>,
+    request: &mut AuditedRequest<'_>,
+    mut arguments: Vec<(&'static str, String)>,
+    head: &Parts,
+    body: Incoming,
+) -> Answer<Reply> {
+    let AuditedRequest { caller, route, .. } = *request;
+    // The entry of a refused request needs the parameters too, because they may name its target.
+    let parameters = query::parse(head.uri.query(), &route.parameters);
+    request.parameters = parameters.clone().unwrap_or_default();
+    check_role(caller, route)?;
     for (name, value) in &arguments {
         let kind = ParameterType::for_placeholder(name);
         if !kind.accepts(value) {
@@ -53,35 +85,37 @@ async fn handle_request(
             return Err(reply::bad_request(&what));
         }
     }
-    let parameters = query::parse(head.uri.query(), &route.parameters);
-    let parameters = parameters.map_err(|what| reply::bad_request(&what))?;
-    let body = call::read_body(body, route.max_body_bytes).await?;
+    parameters.map_err(|what| reply::bad_request(&what))?;
+    let tenant = caller.tenant.as_deref();
+    // The node that has received a request counts it.
+    let is_counted = !caller.is_node && (route.method != "GET" || !body.is_end_stream());
+    let _slot = TENANT_CHANGES.take(tenant.filter(|_| is_counted))?;
+    let max_bytes = match tenant {
+        Some(_) => route.max_body_bytes.min(MAX_BODY_BYTES),
+        None => route.max_body_bytes,
+    };
+    request.body = call::read_body(body, max_bytes).await?;
     // The token may have been revoked while the body was on its way.
-    if !admin.tokens.still_admit(&caller) {
+    if !admin.tokens.still_admit(caller) {
         return Err(Refusal::Token.reply());
     }
-    let node_request = NodeRequest::new(&caller, &head, &parameters, &body);
-    // The audit log must name the client, even if its ID is not in the path.
-    let id = parameters.iter().find(|(name, _)| *name == "id");
-    let id = id.map_or_else(String::new, |(_, id)| format!("?id={}", encode(id)));
-    arguments.extend(parameters);
-    let topic = route.logs_topic.then(|| topic_of(&body)).flatten();
+    let node_request = NodeRequest::new(caller, head, &request.parameters, &request.body);
+    arguments.extend(request.parameters.clone());
     let call = Call {
-        admin,
+        admin: admin.clone(),
         caller: caller.clone(),
         arguments,
-        body,
+        body: request.body.clone(),
     };
+    request.record_own_removal(&call).await;
     let reply = respond(route, call, &node_request).await;
-    if route.method != "GET" {
-        let what = format!("{} {path}{id}", route.method);
-        log(&caller, &what, topic.as_deref(), reply.status());
-    }
+    request.log(reply.status());
     Ok(reply)
 }
 
 /// Checks whether the caller's role allows a route.
 pub(crate) fn check_role(caller: &Caller, route: &Route) -> Answer<()> {
+    tenant_scope::check_route(caller, route.is_open_to_tenants)?;
     if caller.role >= route.role {
         return Ok(());
     }
@@ -160,21 +194,24 @@ pub(crate) fn find(method: &Method, path: &str) -> Result<Found, Reply> {
     })
 }
 
-/// Returns the value of the field `topic` in a JSON request body.
-fn topic_of(body: &[u8]) -> Option<String> {
-    let body: Value = serde_json::from_slice(body).ok()?;
-    body["topic"].as_str().map(str::to_owned)
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::audit::requests::{OTHER_KINDS, REQUEST_FIELDS, RESPONSE_FIELDS};
 
-/// Writes an audit log entry for a request that changes something.
-pub(crate) fn log(caller: &Caller, what: &str, topic: Option<&str>, status: StatusCode) {
-    tracing::info!(
-        target: "audit",
-        caller = caller.name,
-        address = caller.address.map(tracing::field::display),
-        request = what,
-        topic,
-        status = status.as_u16(),
-        "admin request"
-    );
+    #[test]
+    fn the_tables_of_the_audit_trail_name_existing_routes() {
+        let described = REQUEST_FIELDS
+            .iter()
+            .chain(RESPONSE_FIELDS)
+            .map(|(path, _)| path);
+        for path in OTHER_KINDS.iter().map(|(path, _)| path).chain(described) {
+            assert!(
+                ROUTES
+                    .iter()
+                    .any(|route| route.method == "POST" && route.path == *path),
+                "{path}"
+            );
+        }
+    }
 }

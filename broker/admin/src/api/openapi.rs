@@ -47,6 +47,7 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
     let mut operation = json!({
         "summary": route.about,
         "description": format!("Requires a token with the role {}.", route.role.as_str()),
+        "x-open-to-tenants": route.is_open_to_tenants,
         "parameters": parameters.collect::<Vec<_>>(),
         "responses": {
             status: { "description": route.about },

@@ -16,7 +16,7 @@ use crate::operations::{backup, bridges, listeners, plugins, reload, scrub, sett
 use crate::overview::{alarms, events, exchange, history, summary};
 use crate::route::Route;
 use crate::topics::{list as topic_list, values};
-use crate::{access, explain, feeds, rules};
+use crate::{access, audit, explain, feeds, rules, sign_in};
 
 /// All routes of the API.
 pub static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
@@ -57,11 +57,9 @@ pub static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         backup::routes(),
         scrub::routes(),
         stats::routes(),
-        vec![Route::get(
-            "openapi.json",
-            "This API, as OpenAPI 3.1",
-            describe,
-        )],
+        audit::routes(),
+        sign_in::routes(),
+        vec![Route::get("openapi.json", "This API, as OpenAPI 3.1", describe).open_to_tenants()],
     ];
     modules.into_iter().flatten().collect()
 });

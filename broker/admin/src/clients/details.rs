@@ -19,6 +19,7 @@ use crate::http::reply::{self, Answer};
 use crate::peers::replies::{NodeReplies, NodeReply};
 use crate::queue_state::{ClientQueueState, finite_limit};
 use crate::route::{NoContent, Route};
+use crate::tenant_scope;
 
 /// Time limit for a connection to return details about its client, and for other nodes to confirm that they received
 /// the client's will message.
@@ -39,20 +40,24 @@ pub fn routes() -> Vec<Route> {
     vec![
         Route::get("clients/{id}", "One client and its session", details_of)
             .with_parameters(&[NODE])
-            .on_all_nodes(merge_details),
+            .on_all_nodes(merge_details)
+            .open_to_tenants(),
         Route::delete("clients/{id}", "Disconnect a client (0x98)", disconnect)
             .with_parameters(&[SESSION, NODE])
-            .on_all_nodes_with_first_success(),
+            .on_all_nodes_with_first_success()
+            .open_to_tenants(),
         Route::get(
             "client",
             "One client, with its ID as a parameter",
             details_of,
         )
         .with_parameters(&[ID, NODE])
-        .on_all_nodes(merge_details),
+        .on_all_nodes(merge_details)
+        .open_to_tenants(),
         Route::delete("client", about_disconnect, disconnect)
             .with_parameters(&[ID, SESSION, NODE])
-            .on_all_nodes_with_first_success(),
+            .on_all_nodes_with_first_success()
+            .open_to_tenants(),
     ]
 }
 
@@ -76,6 +81,7 @@ pub fn refuse_queue_or_stream_client_id(client_id: &str) -> Answer<()> {
 
 fn find(call: &Call) -> Answer<Arc<Session>> {
     let id = call.text("id").unwrap_or_default();
+    tenant_scope::check_name(&call.caller, id)?;
     refuse_queue_or_stream_client_id(id)?;
     let session = call.admin.router.session(id);
     session.ok_or_else(|| reply::not_found("no session has this client ID"))

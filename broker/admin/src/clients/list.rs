@@ -19,6 +19,7 @@ use crate::context::Admin;
 use crate::http::parameter::{AFTER, LIMIT, NODE, Parameter, ParameterType};
 use crate::http::reply::Answer;
 use crate::route::Route;
+use crate::tenant_scope;
 
 const STATES: &[&str] = &["connected", "away", "queued"];
 
@@ -65,7 +66,11 @@ const PARAMETERS: &[Parameter] = &[
 
 pub fn routes() -> Vec<Route> {
     let route = Route::get("clients", "Clients with their rates", list).with_parameters(PARAMETERS);
-    vec![route.on_all_nodes(|answers| Ok(merge_pages(answers)))]
+    vec![
+        route
+            .on_all_nodes(|answers| Ok(merge_pages(answers)))
+            .open_to_tenants(),
+    ]
 }
 
 /// Search criteria for sessions.
@@ -164,7 +169,9 @@ async fn list(call: &Call) -> Answer<Clients> {
     let mut page = BTreeMap::new();
     let mut add = |session: Arc<Session>| {
         let is_connected = session.is_connected();
-        if !search.matches(admin, &session, is_connected) {
+        if !tenant_scope::owns(&call.caller, &session.client_id)
+            || !search.matches(admin, &session, is_connected)
+        {
             return;
         }
         total += 1;
@@ -177,6 +184,7 @@ async fn list(call: &Call) -> Answer<Clients> {
     };
     if order == Order::BY_CLIENT_ID
         && search.is_empty()
+        && call.caller.tenant.is_none()
         && let Some(sessions) =
             sessions_from_index(&admin.router, after.unwrap_or_default(), limit + 1).await
     {

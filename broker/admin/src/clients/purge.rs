@@ -16,6 +16,7 @@ use crate::http::parameter::NODE;
 use crate::http::reply::{self, Answer};
 use crate::peers::replies::{NodeReplies, NodeReply};
 use crate::route::Route;
+use crate::tenant_scope;
 
 /// Maximum time that a purge request waits for the disk. Below the 30 s for which a forwarding node waits.
 const TIMEOUT: Duration = Duration::from_secs(25);
@@ -26,7 +27,8 @@ pub fn routes() -> Vec<Route> {
     vec![
         Route::post("client/purge", about, purge_client_queue)
             .with_parameters(&[ID, NODE])
-            .on_all_nodes_with_first_success(),
+            .on_all_nodes_with_first_success()
+            .open_to_tenants(),
         Route::post("bridges/{name}/purge", about_bridge, purge_bridge_queue)
             .with_parameters(&[NODE])
             .on_all_nodes(add_up),
@@ -66,6 +68,7 @@ fn add_up(mut replies: NodeReplies) -> Answer<Purged> {
 }
 
 async fn purge_client_queue(call: &Call) -> Answer<Purged> {
+    tenant_scope::check_name(&call.caller, call.text("id").unwrap_or_default())?;
     // Refuse the client IDs of the internal sessions that buffer messages on their way to another node. Purging one
     // would delete the messages of many clients.
     let id = call

@@ -15,6 +15,7 @@ use crate::http::parameter::{AFTER, LIMIT, NODE, Parameter, ParameterType};
 use crate::http::reply::Answer;
 use crate::peers::replies::{NodeReplies, sort_and_take_page};
 use crate::route::Route;
+use crate::tenant_scope;
 
 const PARAMETERS: &[Parameter] = &[
     Parameter::new(
@@ -30,7 +31,12 @@ const PARAMETERS: &[Parameter] = &[
 
 pub fn routes() -> Vec<Route> {
     let route = Route::get("subscriptions", "Subscriptions by filter", list);
-    vec![route.with_parameters(PARAMETERS).on_all_nodes(merge)]
+    vec![
+        route
+            .with_parameters(PARAMETERS)
+            .on_all_nodes(merge)
+            .open_to_tenants(),
+    ]
 }
 
 /// Returns the key by which the list of subscriptions is sorted: topic filter, then client ID.
@@ -73,6 +79,9 @@ async fn list(call: &Call) -> Answer<Subscriptions> {
     let mut page: BTreeMap<String, (Arc<Session>, SubscriptionBuf)> = BTreeMap::new();
     let mut has_more = false;
     let mut add_session = |session: Arc<Session>| {
+        if !tenant_scope::owns(&call.caller, &session.client_id) {
+            return;
+        }
         for subscription in router.subscriptions_of(&session) {
             if filter.is_some_and(|filter| subscription.as_str() != filter) {
                 continue;
@@ -84,11 +93,14 @@ async fn list(call: &Call) -> Answer<Subscriptions> {
         }
     };
     if let Some(client_id) = call.text("client") {
+        tenant_scope::check_name(&call.caller, client_id)?;
         router
             .session(client_id)
             .into_iter()
             .for_each(&mut add_session);
-    } else if let Some(entries) = subscriptions_from_index(router, after, filter, limit + 1).await {
+    } else if call.caller.tenant.is_none()
+        && let Some(entries) = subscriptions_from_index(router, after, filter, limit + 1).await
+    {
         // `page` is a map, so it merges subscriptions with equal sort keys and can have fewer entries than were found.
         // Use the number of found subscriptions to decide whether another page follows.
         has_more = entries.len() > limit;

@@ -9,6 +9,7 @@ use crate::call::Call;
 use crate::http::parameter::LIMIT;
 use crate::http::reply::{self, Answer};
 use crate::route::Route;
+use crate::tenant_scope;
 
 /// Maximum number of IDs in a request.
 const MAX_IDS: usize = 1000;
@@ -21,13 +22,16 @@ pub fn routes() -> Vec<Route> {
             "Dead letters of a queue",
             list,
         )
-        .with_parameters(&[LIMIT, AFTER]),
-        Route::post_json("queues/{name}/dead-letters/retry", about_retry, retry),
+        .with_parameters(&[LIMIT, AFTER])
+        .audited_as_export()
+        .open_to_tenants(),
+        Route::post_json("queues/{name}/dead-letters/retry", about_retry, retry).open_to_tenants(),
         Route::post_json(
             "queues/{name}/dead-letters/delete",
             "Delete dead letters",
             delete,
-        ),
+        )
+        .open_to_tenants(),
     ]
 }
 
@@ -37,16 +41,24 @@ async fn list(call: &Call) -> Answer<DeadLetters> {
         let letters = call.admin.feeds.feeds.dead_letters(&id, from, limit).await;
         letters.map_err(|error| failure(&id, error))
     };
-    let letters = read(page_start(call).unwrap_or(0), call.limit()).await?;
+    let mut letters = read(page_start(call).unwrap_or(0), call.limit()).await?;
     // Read one more dead letter to find out whether another page follows. A short page isn't necessarily the last one,
     // because large messages shorten it.
     let following = match letters.last() {
         Some(last) => read(last.position + 1, 1).await?.pop(),
         None => None,
     };
+    // The operator may have given the queue other topics in the past.
+    letters.retain(|letter| tenant_scope::owns(&call.caller, letter.message.topic()));
+    for letter in &mut letters {
+        if !tenant_scope::owns(&call.caller, &letter.consumer) {
+            letter.consumer.clear();
+        }
+    }
     let letters = letters.into_iter().map(|letter| DeadLetter {
-        message: stored::preview(&letter.message),
+        message: stored::preview(&call.caller, &letter.message),
         id: letter.id,
+        explanation: Some(dunlin_queues::explain_failure(&letter.reason)),
         reason: letter.reason,
         worker: letter.consumer,
         deliveries: letter.deliveries,

@@ -17,6 +17,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
 use super::changes::{CONFIRM, Transition};
+use super::ownership;
 use super::request::{refuse_configured, stored_messages};
 use crate::access::change;
 use crate::call::Call;
@@ -64,6 +65,7 @@ pub fn routes() -> Vec<Route> {
             route
                 .with_role(AdminRole::Admin)
                 .with_confirmation_response::<Unconfirmed>()
+                .open_to_tenants()
         })
         .into()
 }
@@ -98,7 +100,10 @@ async fn patch(call: &Call, kind: FeedKind) -> Answer<Declared> {
 async fn apply(call: &Call, id: &FeedId, edit: &Edit) -> Answer<Declared> {
     let admin = &call.admin;
     let stored = stored_messages(call, id).await;
+    // `commit` tries the edit before its check, and the errors of an edit quote the old settings.
+    ownership::check_change(&call.caller, &admin.access.document(), id, edit, stored)?;
     let check = |base: &Document| {
+        ownership::check_change(&call.caller, base, id, edit, stored)?;
         let transition = Transition::new(base, id, edit)?;
         transition.check_partitions(call)?;
         transition.check_confirmation(call, stored)
@@ -137,6 +142,7 @@ fn changeable_feed_id(call: &Call, kind: FeedKind) -> Answer<FeedId> {
     }
     let id = FeedId::new(kind, call.text("name").unwrap_or_default());
     let id = id.map_err(|error| reply::bad_request(&error.to_string()))?;
+    ownership::check_name(&call.caller, id.name())?;
     refuse_configured(call, &id, "change it there")?;
     Ok(id)
 }

@@ -21,19 +21,22 @@ pub fn routes() -> Vec<Route> {
             "queues/{name}/purge",
             "Delete the messages of a queue that no worker has",
             purge,
-        ),
+        )
+        .open_to_tenants(),
         Route::delete(
             "queues/{name}",
             "Delete a queue with its messages and dead letters",
             async |call: &Call| delete(call, Queue).await,
         )
-        .with_role(AdminRole::Admin),
+        .with_role(AdminRole::Admin)
+        .open_to_tenants(),
         Route::delete(
             "streams/{name}",
             "Delete a stream with its messages",
             async |call: &Call| delete(call, Stream).await,
         )
-        .with_role(AdminRole::Admin),
+        .with_role(AdminRole::Admin)
+        .open_to_tenants(),
     ]
 }
 

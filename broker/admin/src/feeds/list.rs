@@ -3,11 +3,12 @@
 
 use dunlin_api::feeds::{Queue, Queues, Stream, Streams};
 use dunlin_queues::{FeedId, FeedKind, FeedStatus, ManageError};
-use dunlin_topic::TopicFilter;
+use dunlin_topic::{TopicFilter, tenant};
 use serde::de::DeserializeOwned;
 
 use super::describe::{self, KnownFeed};
 use super::merge::{self, Described};
+use super::ownership;
 use super::request::{failure, feed_id_from_path};
 use crate::call::Call;
 use crate::context::Admin;
@@ -16,6 +17,7 @@ use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::Answer;
 use crate::peers::replies::{NodeReplies, NodeReply};
 use crate::route::Route;
+use crate::tenant_scope;
 
 const TOPIC: Parameter = Parameter::new(
     "topic",
@@ -25,19 +27,24 @@ const TOPIC: Parameter = Parameter::new(
 
 pub fn routes() -> Vec<Route> {
     vec![
-        Route::get("queues", "Declared queues with their state", queues).on_all_nodes(merge_queues),
+        Route::get("queues", "Declared queues with their state", queues)
+            .on_all_nodes(merge_queues)
+            .open_to_tenants(),
         Route::get("queues/{name}", "One queue and its workers", queue)
-            .on_all_nodes(merge_one::<Queue>),
+            .on_all_nodes(merge_one::<Queue>)
+            .open_to_tenants(),
         Route::get("streams", "Streams with their state", streams)
             .with_parameters(&[TOPIC])
-            .on_all_nodes(merge_streams),
+            .on_all_nodes(merge_streams)
+            .open_to_tenants(),
         Route::get("streams/{name}", "One stream and its readers", stream)
-            .on_all_nodes(merge_one::<Stream>),
+            .on_all_nodes(merge_one::<Stream>)
+            .open_to_tenants(),
     ]
 }
 
 async fn queues(call: &Call) -> Answer<Queues> {
-    let all = known_feeds(&call.admin, |id| id.kind() == FeedKind::Queue).await;
+    let all = known_feeds(call, |id| id.kind() == FeedKind::Queue).await;
     let queues = all.iter().map(|it| describe::queue(&call.admin, it));
     let queues = merge::by_name(queues);
     let missing = Vec::new();
@@ -45,10 +52,16 @@ async fn queues(call: &Call) -> Answer<Queues> {
 }
 
 async fn streams(call: &Call) -> Answer<Streams> {
-    let mut all = known_feeds(&call.admin, |id| id.kind() == FeedKind::Stream).await;
+    let mut all = known_feeds(call, |id| id.kind() == FeedKind::Stream).await;
+    // `dunlin sub --since` asks for a filter as its MQTT client uses it.
+    let wanted = call.text("topic").map(|topic| match &call.caller.tenant {
+        Some(own) if tenant::of(topic).is_none() => tenant::topic(own, topic),
+        _ => topic.to_owned(),
+    });
     // The route has checked the parameter.
-    if let Some(Ok(wanted)) =
-        (call.text("topic")).map(|it| TopicFilter::new_bounded(it, usize::MAX))
+    if let Some(Ok(wanted)) = wanted
+        .as_deref()
+        .map(|it| TopicFilter::new_bounded(it, usize::MAX))
     {
         all.retain(|stream| {
             let mut topics = stream.definition.iter().flat_map(|it| &it.topics);
@@ -75,13 +88,20 @@ async fn find<T: Described>(
     describe: fn(&Admin, &KnownFeed) -> T,
 ) -> Answer<T> {
     let id = feed_id_from_path(call, kind)?;
-    let parts = known_feeds(&call.admin, |other| other.whole() == id).await;
+    let parts = known_feeds(call, |other| other.whole() == id).await;
     let found = merge::by_name(parts.iter().map(|part| describe(&call.admin, part))).pop();
     found.ok_or_else(|| failure(&id, ManageError::NotFound))
 }
 
-async fn known_feeds(admin: &Admin, is_wanted: impl Fn(&FeedId) -> bool) -> Vec<KnownFeed> {
-    let hosted = feed_state::statuses_on_this_node(admin, &is_wanted).await;
+async fn known_feeds(call: &Call, is_wanted: impl Fn(&FeedId) -> bool) -> Vec<KnownFeed> {
+    let admin = &call.admin;
+    let is_wanted = |id: &FeedId| is_wanted(id) && ownership::is_visible(call, id);
+    let mut hosted = feed_state::statuses_on_this_node(admin, &is_wanted).await;
+    for status in &mut hosted {
+        status
+            .consumers
+            .retain(|consumer| tenant_scope::owns(&call.caller, &consumer.client_id));
+    }
     let catalog = admin.feeds.feeds.catalog();
     let is_elsewhere = |id: &FeedId| is_wanted(id) && !hosted.iter().any(|status| status.id == *id);
     let elsewhere = catalog

@@ -13,11 +13,13 @@ use tokio::time::Instant;
 use super::request::{AFTER, failure, feed_id_from_path};
 use super::stored;
 use crate::call::Call;
+use crate::http::guard::Caller;
 use crate::http::parameter::{FILTER, LIMIT, Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
 use crate::http::stream;
 use crate::messages::sparkplug::Decoder;
 use crate::route::Route;
+use crate::tenant_scope;
 
 /// Client ID under which API requests appear among the readers of a stream.
 const READER: &str = "$admin";
@@ -57,7 +59,9 @@ pub fn routes() -> Vec<Route> {
     vec![
         route
             .with_parameters(PARAMETERS)
-            .with_json_lines_response::<StreamMessage>(),
+            .with_json_lines_response::<StreamMessage>()
+            .audited_as_export()
+            .open_to_tenants(),
     ]
 }
 
@@ -66,8 +70,9 @@ async fn messages(call: &Call) -> Answer<StreamMessages> {
     let mut reader = open(call, &id).await?;
     if call.text("format") == Some("jsonl") {
         let limit = call.count("limit").unwrap_or(usize::MAX);
+        let caller = call.caller.clone();
         return Err(stream::lines(move |output| {
-            export(id, reader, limit, output)
+            export(caller, id, reader, limit, output)
         }));
     }
     let deadline = Instant::now() + PAGE_READ_TIME_LIMIT;
@@ -81,7 +86,7 @@ async fn messages(call: &Call) -> Answer<StreamMessages> {
         for (partition, item) in batch.map_err(|error| failure(&id, error))? {
             messages.push(StreamMessage {
                 offset: item.number,
-                message: stored::preview(&item.message),
+                message: stored::preview(&call.caller, &item.message),
                 partition,
             });
         }
@@ -95,6 +100,7 @@ async fn messages(call: &Call) -> Answer<StreamMessages> {
 }
 
 async fn export(
+    caller: Caller,
     id: FeedId,
     mut reader: HistoryReader,
     mut remaining: usize,
@@ -108,7 +114,7 @@ async fn export(
                 for (partition, item) in batch {
                     let message = StreamMessage {
                         offset: item.number,
-                        message: stored::with_full_payload(&item.message),
+                        message: stored::with_full_payload(&caller, &item.message),
                         partition,
                     };
                     write_line(&mut lines, &message);
@@ -148,10 +154,15 @@ async fn open(call: &Call, id: &FeedId) -> Answer<HistoryReader> {
         Some(&offset) => Cursor::Offset { epoch: 0, offset },
         None => starts.cursor(partition, now_ms),
     };
+    let filter = call
+        .text(FILTER.name)
+        .map(|filter| tenant_scope::filter(&call.caller, filter));
+    let filter = filter.transpose()?;
     let consumer = Consumer {
         client_id: READER.into(),
-        filter: call.text(FILTER.name).map(Into::into),
-        tenant: None,
+        // The operator may have given the stream other topics in the past.
+        tenant: call.caller.tenant.clone().filter(|_| filter.is_none()),
+        filter,
     };
     let range = |partition| (start(partition), ends.cursor(partition, now_ms));
     let reader = HistoryReader::open(&call.admin.feeds.feeds, id, consumer, range).await;

@@ -6,6 +6,7 @@ use dunlin_queues::{FeedId, FeedKind, ManageError};
 use hyper::StatusCode;
 use tokio::time::{Instant, sleep};
 
+use super::ownership;
 use crate::call::Call;
 use crate::http::parameter::{self, Parameter, ParameterType};
 use crate::http::reply::{self, Answer, Reply};
@@ -21,10 +22,15 @@ pub const AFTER: Parameter = Parameter {
 };
 
 /// Returns the ID of the queue or stream named in the URL path, without checking that it exists. An invalid name
-/// results in an error response.
+/// results in an error response. For a tenant's caller, so does any name but those of the tenant's queues and streams.
 pub fn feed_id_from_path(call: &Call, kind: FeedKind) -> Answer<FeedId> {
-    FeedId::new(kind, call.text("name").unwrap_or_default())
-        .map_err(|error| reply::not_found(&error.to_string()))
+    let name = call.text("name").unwrap_or_default();
+    ownership::check_name(&call.caller, name)?;
+    let id = FeedId::new(kind, name).map_err(|error| reply::not_found(&error.to_string()))?;
+    if !ownership::is_visible(call, &id) {
+        return Err(failure(&id, ManageError::NotFound));
+    }
+    Ok(id)
 }
 
 /// Returns the position at which the requested page begins, unless it is the first page.

@@ -4,20 +4,22 @@ use dunlin_api::feeds::{StoredMessage, UserProperty};
 use dunlin_api::messages::Payload;
 use dunlin_session::{Message, Provenance};
 
+use crate::http::guard::Caller;
 use crate::messages::payload::{payload_excerpt, payload_preview};
+use crate::tenant_scope;
 
 /// Describes a message with the start of its payload.
-pub fn preview(message: &Message) -> StoredMessage {
-    describe(message, payload_preview(message.payload()))
+pub fn preview(caller: &Caller, message: &Message) -> StoredMessage {
+    describe(caller, message, payload_preview(message.payload()))
 }
 
 /// Converts a stored message for an API response, with its whole payload instead of a preview.
-pub fn with_full_payload(message: &Message) -> StoredMessage {
+pub fn with_full_payload(caller: &Caller, message: &Message) -> StoredMessage {
     let payload = message.payload();
-    describe(message, payload_excerpt(payload, payload.len()))
+    describe(caller, message, payload_excerpt(payload, payload.len()))
 }
 
-fn describe(message: &Message, content: Payload) -> StoredMessage {
+fn describe(caller: &Caller, message: &Message, content: Payload) -> StoredMessage {
     let (provenance, properties) = (
         Provenance::decode(message.provenance()),
         message.properties(),
@@ -30,7 +32,9 @@ fn describe(message: &Message, content: Payload) -> StoredMessage {
     StoredMessage {
         topic: message.topic().into(),
         at: provenance.map(|it| it.accepted_ms),
-        client_id: publisher.filter(|id| !id.is_empty()).map(Into::into),
+        client_id: publisher
+            .filter(|id| !id.is_empty() && tenant_scope::owns(caller, id))
+            .map(Into::into),
         qos: message.qos() as u8,
         bytes: message.payload().len(),
         content,

@@ -10,6 +10,7 @@ use dunlin_text::percent::encode;
 use dunlin_text::timestamps::unix_millis;
 use hyper::StatusCode;
 
+use super::tenant_drops;
 use crate::call::Call;
 use crate::http::parameter::{LIMIT, NODE, Parameter, ParameterType};
 use crate::http::reply::Answer;
@@ -35,7 +36,11 @@ const PARAMETERS: &[Parameter] = &[
 pub fn routes() -> Vec<Route> {
     let about =
         "Recently refused clients and refused or dropped messages with the reason, latest first";
-    vec![Route::get("drops", about, list).with_parameters(PARAMETERS)]
+    vec![
+        Route::get("drops", about, list)
+            .with_parameters(PARAMETERS)
+            .open_to_tenants(),
+    ]
 }
 
 /// Lower-case search texts that a listed incident must contain.
@@ -78,6 +83,12 @@ async fn list(call: &Call) -> Answer<Drops> {
 fn own_entries(call: &Call, filter: &Filter) -> Drops {
     let incidents = call.admin.router.metrics().incidents();
     let mut records = incidents.recent(0);
+    let mut omitted = incidents.omitted();
+    if call.caller.tenant.is_some() {
+        tenant_drops::restrict(call, &mut records);
+        // The count includes all tenants.
+        omitted = 0;
+    }
     let events: BTreeSet<_> = records.iter().map(|it| it.incident.event).collect();
     records.retain(|record| filter.matches_record(record));
     let shown = records.iter().take(call.limit());
@@ -86,7 +97,7 @@ fn own_entries(call: &Call, filter: &Filter) -> Drops {
         drops: shown.collect(),
         total: Some(records.len() as u64),
         reasons: events.into_iter().map(capitalize).collect(),
-        omitted: incidents.omitted(),
+        omitted,
         missing: Vec::new(),
     }
 }

@@ -6,19 +6,28 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use dunlin_api::messages::{MAX_REPLY_TIMEOUT_MS, Publish, Published};
 use dunlin_codec::{PropertiesBuf, Property, Qos, ReasonCode};
+use dunlin_connection::PublishRefusal;
 use dunlin_metrics::Counter;
 use dunlin_router::Publication;
+use dunlin_session::MessageParts;
 use dunlin_subsystems::message_limits::{MessageLimits, refusal_on_full_disk};
+use dunlin_subsystems::wiring::tenant_quotas;
+use hyper::StatusCode;
 
 use super::publisher::publish_as_operator;
 use super::request_reply;
 use crate::call::Call;
 use crate::http::reply::{self, Answer};
 use crate::route::Route;
+use crate::tenant_scope;
 
 pub fn routes() -> Vec<Route> {
     let about = "Publish a message, and optionally wait for the reply";
-    vec![Route::post_json("publish", about, publish).logs_topic()]
+    vec![
+        Route::post_json("publish", about, publish)
+            .logs_topic()
+            .open_to_tenants(),
+    ]
 }
 
 fn payload(request: &Publish) -> Result<Vec<u8>, String> {
@@ -48,10 +57,19 @@ fn properties(request: &Publish, limits: &MessageLimits) -> Result<PropertiesBuf
         let added = properties.push(Property::CorrelationData(data.as_bytes()));
         added.map_err(|_| "correlation_data: must have at most 65,535 bytes")?;
     }
+    if let Some(kind) = &request.content_type {
+        // Clients may disconnect if a string has control characters.
+        if !kind.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+            return Err("content_type: must be printable ASCII".into());
+        }
+        let added = properties.push(Property::ContentType(kind));
+        added.map_err(|error| format!("content_type: {error}"))?;
+    }
     Ok(properties)
 }
 
 async fn publish(call: &Call, mut request: Publish) -> Answer<Published> {
+    tenant_scope::check_name(&call.caller, &request.topic)?;
     if let Some(milliseconds) = request.reply_timeout_ms {
         if !(1..=MAX_REPLY_TIMEOUT_MS).contains(&milliseconds) {
             let what = format!("reply_timeout_ms: must be from 1 to {MAX_REPLY_TIMEOUT_MS}");
@@ -67,7 +85,10 @@ async fn publish(call: &Call, mut request: Publish) -> Answer<Published> {
     let topic = limits.check(&request.topic, &payload, qos);
     let topic = topic.map_err(|error| reply::bad_request(&error.to_string()))?;
     let properties = properties(&request, &limits).map_err(|what| reply::bad_request(&what))?;
+    let now = call.admin.router.now().wall;
+    let expiry = request.expiry_seconds;
     let message = Publication {
+        expires: expiry.map(|seconds| MessageParts::expires_at(seconds, now)),
         forwarded: properties.as_properties().as_bytes(),
         ..Publication::from_server(topic, qos, request.retain, &payload)
     };
@@ -84,6 +105,11 @@ async fn send(call: &Call, message: Publication<'_>) -> Answer<Published> {
     if let Some(cause) = refusal_on_full_disk(is_storage_low, message.qos, message.retain) {
         return Ok(quota_exceeded(call, Counter::PublishesStorageFull, cause));
     }
+    if let Some(tenant) = &call.caller.tenant
+        && let Some(refused) = apply_quotas(call, tenant, &message)?
+    {
+        return Ok(refused);
+    }
     if message.retain
         && let Err(limit) = call.admin.router.check_retained(&message.parts())
     {
@@ -97,6 +123,40 @@ async fn send(call: &Call, message: Publication<'_>) -> Answer<Published> {
         reason_code: published.reason() as u8,
         ..Published::default()
     })
+}
+
+/// Counts a message towards the quotas of the caller's tenant. Returns the response if the tenant has no room for it.
+fn apply_quotas(call: &Call, tenant: &str, message: &Publication<'_>) -> Answer<Option<Published>> {
+    let admin = &call.admin;
+    let account = admin.router.tenants().account(tenant);
+    let bytes =
+        (message.topic.as_str().len() + message.forwarded.len() + message.payload.len()) as u64;
+    let quotas = tenant_quotas(&admin.config.running().current.config);
+    let now = admin.router.now().monotonic;
+    if let Some(quotas) = quotas.get(tenant)
+        && !admin
+            .admissions
+            .try_charge_tenant(tenant, quotas, bytes, now)
+    {
+        account.throttled.add(1);
+        let what = "nothing was published: the tenant has reached its messages_per_second or bytes_per_second";
+        return Err(reply::error(StatusCode::TOO_MANY_REQUESTS, what));
+    }
+    account.received.add(1);
+    account.received_bytes.add(bytes);
+    // Clearing a retained message frees space.
+    let may_take_space = if message.retain {
+        !message.payload.is_empty()
+    } else {
+        message.qos != Qos::AtMostOnce
+    };
+    if may_take_space && account.is_full() {
+        account.refused_messages.add(1);
+        let refusal = PublishRefusal::TenantFull;
+        let cause = refusal.cause().unwrap_or_default();
+        return Ok(Some(quota_exceeded(call, refusal.counter(), cause)));
+    }
+    Ok(None)
 }
 
 /// Counts a message that the broker has no room for, and answers with the reason code that a client would get.

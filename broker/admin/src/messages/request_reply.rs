@@ -15,6 +15,7 @@ use super::reply_subscriber::ReplySubscriber;
 use crate::call::Call;
 use crate::http::guard::Refusal;
 use crate::http::reply::{self, Answer, Reply};
+use crate::tenant_scope::shares::Slots;
 
 /// Time limit for the subscription to a response topic.
 const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -23,6 +24,7 @@ const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_WAITING: usize = 32;
 
 static WAITING: Semaphore = Semaphore::const_new(MAX_WAITING);
+static TENANT_WAITING: Slots = Slots::new("requests that wait for replies", MAX_WAITING);
 
 /// Gives a request a random response topic and correlation data, unless it has its own.
 pub fn add_defaults(request: &mut Publish) -> Answer<()> {
@@ -43,6 +45,7 @@ pub async fn publish_and_wait(
     reply_timeout: Duration,
     publish: impl Future<Output = Answer<Published>>,
 ) -> Answer<Published> {
+    let _slot = TENANT_WAITING.take(call.caller.tenant.as_deref())?;
     let Ok(_permit) = WAITING.try_acquire() else {
         let what = format!(
             "nothing was published: {MAX_WAITING} requests already wait for replies on this node"

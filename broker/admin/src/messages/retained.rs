@@ -15,6 +15,7 @@ use crate::call::Call;
 use crate::http::parameter::{FILTER, LIMIT, Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
 use crate::route::{NoContent, Route};
+use crate::tenant_scope;
 
 const PARAMETERS: &[Parameter] = &[
     FILTER,
@@ -29,21 +30,24 @@ const PARAMETERS: &[Parameter] = &[
 
 pub fn routes() -> Vec<Route> {
     vec![
-        Route::get("retained", "Retained messages by topic", list).with_parameters(PARAMETERS),
+        Route::get("retained", "Retained messages by topic", list)
+            .with_parameters(PARAMETERS)
+            .open_to_tenants(),
         Route::get(
             "retained/{topic}",
             "A retained message with its payload",
             details,
-        ),
-        Route::delete("retained/{topic}", "Delete a retained message", delete),
+        )
+        .open_to_tenants(),
+        Route::delete("retained/{topic}", "Delete a retained message", delete).open_to_tenants(),
     ]
 }
 
 async fn list(call: &Call) -> Answer<RetainedMessages> {
     let (limit, router) = (call.limit(), &call.admin.router);
+    let filter = tenant_scope::filter(&call.caller, call.text("filter").unwrap_or("#"))?;
     // The parameters `filter` and `after` are valid, because the route has checked them.
-    let Ok(filter) = TopicFilter::new_bounded(call.text("filter").unwrap_or("#"), usize::MAX)
-    else {
+    let Ok(filter) = TopicFilter::new_bounded(&filter, usize::MAX) else {
         return Err(reply::bad_request("filter: must be a topic filter"));
     };
     let after = call
@@ -82,6 +86,7 @@ fn summary(message: &Message, now: ClockReading) -> RetainedSummary {
 
 fn find(call: &Call) -> Answer<Message> {
     let topic = call.text("topic").unwrap_or_default();
+    tenant_scope::check_name(&call.caller, topic)?;
     let topic = TopicName::new_bounded(topic, usize::MAX);
     let topic = topic.map_err(|error| reply::bad_request(&format!("topic: {error}")))?;
     let message = call.admin.router.retained_message(topic);

@@ -1,6 +1,7 @@
 //! `topics`: streams the latest message of each topic.
 
 use std::collections::HashMap;
+use std::hash::BuildHasher;
 use std::time::Duration;
 
 use dunlin_api::topics::{LiveTopic, TopicEvent};
@@ -15,6 +16,7 @@ use crate::http::parameter::{FILTER, NODE};
 use crate::http::reply::{self, Answer};
 use crate::http::stream::{self, Stream};
 use crate::route::Route;
+use crate::tenant_scope;
 
 /// Interval between events on the stream of topics.
 const EVENT_INTERVAL: Duration = Duration::from_millis(250);
@@ -26,11 +28,15 @@ const MAX_COUNTED_TOPICS: usize = 100_000;
 
 pub fn routes() -> Vec<Route> {
     let about = "Stream of the latest message of each topic, at most four times a second";
-    vec![Route::get("topics", about, stream_topics).with_parameters(&[FILTER, NODE])]
+    vec![
+        Route::get("topics", about, stream_topics)
+            .with_parameters(&[FILTER, NODE])
+            .open_to_tenants(),
+    ]
 }
 
 async fn stream_topics(call: &Call) -> Answer<Stream<TopicEvent>> {
-    let filter = call.text("filter").unwrap_or("#");
+    let filter = tenant_scope::filter(&call.caller, call.text("filter").unwrap_or("#"))?;
     let Ok(subscription) = SubscriptionBuf::new(filter) else {
         let what = "filter: must be a topic filter, such as sensors/%23";
         return Err(reply::bad_request(what));
@@ -43,15 +49,17 @@ async fn stream_topics(call: &Call) -> Answer<Stream<TopicEvent>> {
     let router = call.admin.router.clone();
     let observer = router.observe(subscription);
     Ok(stream::from_task(async move |sender| {
-        let mut counts: HashMap<Box<str>, u64> = HashMap::new();
+        // The keys are hashes, so that long topics need no more memory than short ones.
+        let mut counts: HashMap<u64, u64> = HashMap::new();
         loop {
             sleep(EVENT_INTERVAL).await;
             let mut topics = Vec::new();
             for (topic, seen) in observer.take() {
-                if counts.len() >= MAX_COUNTED_TOPICS && !counts.contains_key(&topic) {
+                let key = counts.hasher().hash_one(&topic);
+                if counts.len() >= MAX_COUNTED_TOPICS && !counts.contains_key(&key) {
                     continue;
                 }
-                let count = counts.entry(topic).or_default();
+                let count = counts.entry(key).or_default();
                 *count += seen.count;
                 if topics.len() < MAX_TOPICS_PER_EVENT {
                     topics.push(describe(&seen.message, router.system_ms(), *count));

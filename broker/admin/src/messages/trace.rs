@@ -13,6 +13,7 @@ use crate::http::stream::{self, Sender, Stream};
 use crate::peers::events;
 use crate::peers::request::NodeRequest;
 use crate::route::Route;
+use crate::tenant_scope;
 
 const PARAMETERS: &[Parameter] = &[
     Parameter::new(
@@ -31,14 +32,27 @@ const PARAMETERS: &[Parameter] = &[
 
 pub fn routes() -> Vec<Route> {
     let about = "Stream of a client's packets, or of messages by topic";
-    vec![Route::get("trace", about, trace).with_parameters(PARAMETERS)]
+    vec![
+        Route::get("trace", about, trace)
+            .with_parameters(PARAMETERS)
+            .audited_as_export()
+            .open_to_tenants(),
+    ]
 }
 
 async fn trace(call: &Call) -> Answer<Stream<TraceEvent>> {
+    let is_for_tenant = call.caller.tenant.is_some();
     let (subject, query) = match (call.text("client"), call.text("topic")) {
-        (Some(id), None) => (
-            TraceFilter::Client(id.into()),
-            format!("client={}", encode(id)),
+        (Some(id), None) => {
+            tenant_scope::check_name(&call.caller, id)?;
+            (
+                TraceFilter::Client(id.into()),
+                format!("client={}", encode(id)),
+            )
+        }
+        (None, Some(filter)) if is_for_tenant => (
+            TraceFilter::TenantTopic(tenant_scope::filter(&call.caller, filter)?.into()),
+            format!("topic={}", encode(filter)),
         ),
         (None, Some(filter)) => (
             TraceFilter::Topic(filter.into()),
@@ -58,7 +72,7 @@ async fn trace(call: &Call) -> Answer<Stream<TraceEvent>> {
     let cluster = call.admin.cluster.clone();
     Ok(stream::from_task(async move |sender| {
         if is_single_node {
-            return send_packets(trace, clock, &sender).await;
+            return send_packets(trace, clock, is_for_tenant, &sender).await;
         }
         let mut remote_events = events::subscribe(question, &cluster).await;
         let remote_packets = async {
@@ -66,12 +80,23 @@ async fn trace(call: &Call) -> Answer<Stream<TraceEvent>> {
                 sender.send(&event).await;
             }
         };
-        tokio::join!(send_packets(trace, clock, &sender), remote_packets);
+        tokio::join!(
+            send_packets(trace, clock, is_for_tenant, &sender),
+            remote_packets
+        );
     }))
 }
 
-async fn send_packets(mut trace: Trace, clock: ClockReading, sender: &Sender<TraceEvent>) {
-    while let Some(packet) = trace.next().await {
+async fn send_packets(
+    mut trace: Trace,
+    clock: ClockReading,
+    is_for_tenant: bool,
+    sender: &Sender<TraceEvent>,
+) {
+    while let Some(mut packet) = trace.next().await {
+        if is_for_tenant {
+            packet.note = packet.note.as_deref().and_then(outcome);
+        }
         let missed = trace.skipped();
         if missed > 0 {
             sender.send(&TraceEvent::Missed { packets: missed }).await;
@@ -79,6 +104,14 @@ async fn send_packets(mut trace: Trace, clock: ClockReading, sender: &Sender<Tra
         let packet = Box::new(describe(packet, clock));
         sender.send(&TraceEvent::Packet(packet)).await;
     }
+}
+
+/// Reduces a note to the outcome, because its details name the operator's files, plugins and queues.
+fn outcome(note: &str) -> Option<String> {
+    let mut outcomes = ["denied", "refused", "dropped", "no matching subscribers"].into_iter();
+    outcomes
+        .find(|outcome| note.starts_with(outcome))
+        .map(Into::into)
 }
 
 fn describe(traced: TracedPacket, clock: ClockReading) -> Packet {

@@ -15,14 +15,21 @@ use crate::tenant_state;
 pub fn routes() -> Vec<Route> {
     let route = Route::get("tenants", "Tenants with their quotas and usage", list);
     vec![
-        route.with_parameters(&[NODE]).on_all_nodes(merge),
+        route
+            .with_parameters(&[NODE])
+            .on_all_nodes(merge)
+            .open_to_tenants(),
         delete::route(),
     ]
 }
 
 async fn list(call: &Call) -> Answer<Tenants> {
+    let mut tenants = tenant_state::all(&call.admin);
+    if let Some(own) = &call.caller.tenant {
+        tenants.retain(|tenant| tenant.name == *own);
+    }
     Ok(Tenants {
-        tenants: tenant_state::all(&call.admin),
+        tenants,
         missing: Vec::new(),
     })
 }

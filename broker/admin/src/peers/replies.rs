@@ -63,6 +63,20 @@ impl NodeReply {
 }
 
 impl NodeReplies {
+    /// Counts other nodes as missing if they refuse the caller, as release 0.3.0 does for the callers of tenants.
+    ///
+    /// # Errors
+    /// The first reply, if it refuses the caller.
+    pub fn without_refusals(mut self) -> Answer<Self> {
+        let is_refusal = |reply: &NodeReply| reply.status == StatusCode::FORBIDDEN;
+        if let Some(own) = self.replies.first().filter(|own| is_refusal(own)) {
+            return Err(own.reply());
+        }
+        let refusals = self.replies.extract_if(.., |reply| is_refusal(reply));
+        self.missing.extend(refusals.map(|reply| reply.node));
+        Ok(self)
+    }
+
     /// Returns the bodies of the successful replies, and the sorted names of the nodes that didn't reply or whose reply
     /// can't be read. Other nodes that reply with an error, such as starting ones, are left out of both.
     ///
@@ -156,6 +170,32 @@ pub fn sort_and_take_page<T>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn nodes_that_refuse_the_caller_are_missing() {
+        let merged = |own, other| {
+            let replies = [("own", own), ("old", other)].map(|(node, status)| NodeReply {
+                node: node.into(),
+                status,
+                value: Value::Null,
+            });
+            let replies = NodeReplies {
+                replies: replies.into(),
+                missing: Vec::new(),
+                limit: 1,
+            };
+            let checked = replies.without_refusals();
+            checked
+                .map(|all| (all.replies.len(), all.missing))
+                .map_err(|reply| reply.status())
+        };
+        let refused = StatusCode::FORBIDDEN;
+        assert_eq!(
+            merged(StatusCode::OK, refused),
+            Ok((1, vec!["old".to_owned()]))
+        );
+        assert_eq!(merged(refused, refused), Err(refused));
+    }
 
     #[test]
     fn entries_with_the_same_key_stay_on_one_page() {

@@ -28,6 +28,7 @@ use crate::api::dispatch;
 use crate::http::body::Body;
 use crate::http::reply::{self, Reply};
 use crate::peers::identity;
+use crate::tenant_scope::shares::Slots;
 
 /// Maximum number of connections to the admin address. When it is reached, a new connection replaces the oldest
 /// unauthenticated one. If all connections are authenticated, the new one waits.
@@ -44,6 +45,8 @@ const LIFETIME: Duration = Duration::from_secs(60);
 const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(45);
 /// Time in which a client that has lost its access may read the end of its event stream.
 const REVOKED_STREAM_TIMEOUT: Duration = Duration::from_secs(2);
+
+static TENANT_STREAMS: Slots = Slots::new("event streams", MAX_STREAMS);
 
 /// Admin connection that may be closed to make room for a new one, as long as no request on it was authenticated.
 struct EvictableConnection {
@@ -128,6 +131,8 @@ async fn connection(stream: TcpStream, context: &ConnectionContext, streams: Arc
         }
         Err(_) => return tracing::debug!(%address, "TLS handshake on the admin address timed out"),
     };
+    // The connection ends with its stream, which frees the slot.
+    let tenant_slot = Cell::new(None);
     let stream_duration = Cell::new(Duration::ZERO);
     let answer = service_fn(|request| async {
         // A reload may have enabled TLS since the connection was opened.
@@ -136,6 +141,11 @@ async fn connection(stream: TcpStream, context: &ConnectionContext, streams: Arc
         }
         let reply = limit_streams(handle(context, request).await, &streams);
         if let Body::Stream(stream) = reply.body() {
+            let reader = context.stream_reader.get();
+            match TENANT_STREAMS.take(reader.and_then(|(_, caller)| caller.tenant.as_deref())) {
+                Ok(slot) => tenant_slot.set(slot),
+                Err(refusal) => return Ok(refuse_stream(refusal)),
+            }
             stream_duration.set(stream.max_duration());
         }
         Ok::<_, Infallible>(reply)
@@ -167,15 +177,18 @@ fn limit_streams(mut reply: Reply, streams: &Arc<Semaphore>) -> Reply {
             Ok(permit) => events.permit = Some(permit),
             Err(_) => {
                 let what = format!("limit of {MAX_STREAMS} event streams reached: close one first");
-                let mut refusal = reply::error(StatusCode::SERVICE_UNAVAILABLE, &what);
-                // Close the connection: it is already registered as having a stream, and can't start a second one.
-                let close = HeaderValue::from_static("close");
-                refusal.headers_mut().insert(CONNECTION, close);
-                return refusal;
+                return refuse_stream(reply::error(StatusCode::SERVICE_UNAVAILABLE, &what));
             }
         }
     }
     reply
+}
+
+/// Makes a refusal close its connection, which is already registered as having a stream, and can't start a second one.
+fn refuse_stream(mut refusal: Reply) -> Reply {
+    let close = HeaderValue::from_static("close");
+    refusal.headers_mut().insert(CONNECTION, close);
+    refusal
 }
 
 /// Handles API requests that another node sends over `stream`. `client` describes their caller: an API client of the

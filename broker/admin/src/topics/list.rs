@@ -6,7 +6,7 @@ use dunlin_api::topics::{Topic, TopicValue, Topics};
 use dunlin_session::Message;
 use dunlin_subsystems::topic_history::Rate;
 use dunlin_text::percent::encode;
-use dunlin_topic::{TopicFilter, TopicName};
+use dunlin_topic::{TopicFilter, TopicName, tenant};
 use tokio::task::yield_now;
 
 use super::activity::{self, NodeActivity, TOPICS_PER_STEP};
@@ -21,6 +21,7 @@ use crate::messages::sparkplug::Decoder;
 use crate::peers::replies::NodeReplies;
 use crate::peers::request::NodeRequest;
 use crate::route::Route;
+use crate::tenant_scope;
 
 /// Maximum number of bytes of a retained payload in a row of the topic list.
 const ROW_PAYLOAD_BYTES: usize = 1024;
@@ -63,15 +64,20 @@ pub fn routes() -> Vec<Route> {
     let about_list = "Retained and recently used topics with estimated rates and latest values";
     let about_tree = "One level of the topic tree; rates include the topics below each entry";
     vec![
-        Route::get("topics/list", about_list, list).with_parameters(LIST_PARAMETERS),
-        Route::get("topics/tree", about_tree, tree).with_parameters(TREE_PARAMETERS),
+        Route::get("topics/list", about_list, list)
+            .with_parameters(LIST_PARAMETERS)
+            .open_to_tenants(),
+        Route::get("topics/tree", about_tree, tree)
+            .with_parameters(TREE_PARAMETERS)
+            .open_to_tenants(),
     ]
 }
 
 async fn list(call: &Call) -> Answer<Topics> {
     let target = request_path_for_other_nodes(call, "list", LIST_PARAMETERS);
     let default = default_filter(call.text("search").unwrap_or_default());
-    respond(call, target, call.text("filter").unwrap_or(&default), None).await
+    let filter = own_filter(call, call.text("filter").unwrap_or(&default))?;
+    respond(call, target, &filter, None).await
 }
 
 /// Returns the topic filter for a search request that has no `filter`. `#` doesn't match topics that start with `$`, so
@@ -91,7 +97,16 @@ async fn tree(call: &Call) -> Answer<Topics> {
         prefix.push('/');
     }
     let target = request_path_for_other_nodes(call, "tree", TREE_PARAMETERS);
-    respond(call, target, &format!("{prefix}#"), Some(&prefix)).await
+    let filter = own_filter(call, &format!("{prefix}#"))?;
+    respond(call, target, &filter, Some(&prefix)).await
+}
+
+/// Limits a filter to the caller's tenant. Its topics are below `$tenant/` in the tree, so that level is open too.
+fn own_filter(call: &Call, filter: &str) -> Answer<String> {
+    match filter.strip_prefix(tenant::PREFIX) {
+        Some("#") if call.caller.tenant.is_some() => tenant_scope::filter(&call.caller, "#"),
+        _ => tenant_scope::filter(&call.caller, filter),
+    }
 }
 
 /// Returns the path and query with which other nodes get the request.
@@ -146,6 +161,7 @@ async fn respond(
     let (mut topics, mut decoder) = (rows.collect::<Vec<_>>(), Decoder::new(&admin.router));
     for Topic { topic, value, .. } in &mut topics {
         if let Some(value) = value {
+            tenant_scope::hide_foreign_client(&call.caller, &mut value.client_id);
             decoder.annotate(topic, &mut value.content, value.bytes);
         }
     }

@@ -12,6 +12,7 @@ use crate::http::reply::Answer;
 use crate::messages::sparkplug::Decoder;
 use crate::peers::replies::NodeReplies;
 use crate::route::Route;
+use crate::tenant_scope;
 
 /// Maximum number of bytes of the retained payload in the response.
 const RETAINED_PAYLOAD_BYTES: usize = 64 * 1024;
@@ -21,11 +22,12 @@ pub fn routes() -> Vec<Route> {
         "Recent values of a topic, newest first, with its estimated rates and its retained message";
     let topic = Parameter::new("topic", ParameterType::Topic, "Name of the topic").required();
     let route = Route::get("topics/values", about, values).with_parameters(&[topic, LIMIT]);
-    vec![route.on_all_nodes(merge)]
+    vec![route.on_all_nodes(merge).open_to_tenants()]
 }
 
 async fn values(call: &Call) -> Answer<TopicValues> {
     let (admin, name) = (&call.admin, call.text("topic").unwrap_or_default());
+    tenant_scope::check_name(&call.caller, name)?;
     let table = admin.topic_history.table();
     let (entry, now) = (table.get(name), admin.router.now().wall);
     let rate = entry.map(|entry| entry.window.rate(now));
@@ -42,6 +44,7 @@ async fn values(call: &Call) -> Answer<TopicValues> {
     let mut values: Vec<_> = values.take(call.limit()).collect();
     let mut decoder = Decoder::new(&admin.router);
     for value in retained.iter_mut().chain(&mut values) {
+        tenant_scope::hide_foreign_client(&call.caller, &mut value.client_id);
         decoder.annotate(name, &mut value.content, value.bytes);
     }
     Ok(TopicValues {

@@ -15,6 +15,9 @@ const DEFAULT_COST: Argon2Cost = Argon2Cost {
     passes: 2,
     lanes: 1,
 };
+/// Costs of other schemes that also take tens of milliseconds.
+const USUAL_PBKDF2_ROUNDS: u32 = 100_000;
+const USUAL_BCRYPT_COST: u32 = 10;
 const DEFAULT_SALT_BYTES: usize = 16;
 const DEFAULT_DIGEST_BYTES: usize = 32;
 
@@ -220,6 +223,18 @@ impl PasswordHash {
     /// thread.
     pub fn is_slow(&self) -> bool {
         self.scheme != Scheme::Sha512
+    }
+
+    /// Returns whether verification takes much more time or memory than for the hashes that the broker creates.
+    pub fn is_expensive(&self) -> bool {
+        match self.scheme {
+            Scheme::Sha512 => false,
+            Scheme::Pbkdf2 { rounds } => rounds > USUAL_PBKDF2_ROUNDS,
+            Scheme::Argon2id(cost) => {
+                cost.memory_kib > DEFAULT_COST.memory_kib || cost.passes > DEFAULT_COST.passes
+            }
+            Scheme::Bcrypt { cost } => cost > USUAL_BCRYPT_COST,
+        }
     }
 
     /// Returns salt and digest, which identify the hash.

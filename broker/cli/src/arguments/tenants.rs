@@ -8,6 +8,11 @@ use super::confirmation::Confirmation;
 /// Subcommands of `dunlin tenants`.
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
 pub enum TenantsCommand {
+    /// List the tenants with their usage and quotas
+    List {
+        #[command(flatten)]
+        api: ApiOptions,
+    },
     /// Delete the users, sessions and messages of a tenant on all nodes. Remove it from the configuration first
     Delete {
         /// Name of the tenant

@@ -89,7 +89,7 @@ impl ApiClient {
     /// The broker cannot be reached or returned an error.
     pub fn dashboard_url(&self) -> Result<String> {
         // This request finds out whether the broker is reachable, and which admin token it accepts.
-        self.get("listeners")?;
+        self.get("access")?;
         let url = self.endpoint.url();
         // The token is in the fragment after `#`, which browsers don't send to the server.
         Ok(match self.credentials.token() {

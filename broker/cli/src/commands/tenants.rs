@@ -1,26 +1,55 @@
-//! `dunlin tenants`: deletes the data of a tenant.
+//! `dunlin tenants`: lists tenants, or deletes the data of one.
 
-use dunlin_api::tenants::TenantDeleted;
+use dunlin_api::tenants::{Tenant, TenantDeleted, Tenants};
+use dunlin_text::display::format_bytes;
 use dunlin_text::percent::encode;
 
 use super::api_client::ApiClient;
-use super::output::{cell, count, show};
-use crate::arguments::TenantsCommand;
+use super::output::{cell, count, missing_nodes, show};
+use super::table::{Column, format_items};
+use crate::arguments::{ApiOptions, Confirmation, TenantsCommand};
 use crate::error::{Result, bail};
 
 const REMAINING_DATA_NOTE: &str = "Backups, and the queues of bridges and of clients outside the tenant, keep their copies. Files in data_dir \
                        contain deleted data until they are compacted.\n";
+
+const COLUMNS: [Column<Tenant>; 7] = [
+    ("TENANT", |tenant| cell(&tenant.name)),
+    ("CONNECTIONS", |tenant| cell(tenant.connections)),
+    ("MAX", |tenant| cell(tenant.max_connections)),
+    ("SESSIONS", |tenant| cell(tenant.sessions)),
+    ("MAX", |tenant| cell(tenant.max_sessions)),
+    ("STORED", |tenant| {
+        format_bytes(tenant.queued_bytes + tenant.retained_bytes)
+    }),
+    ("MAX", |tenant| {
+        cell(tenant.max_stored_bytes.map(format_bytes))
+    }),
+];
 
 /// Runs `dunlin tenants`.
 ///
 /// # Errors
 /// The user has cancelled, or the broker cannot be reached or returned an error.
 pub fn tenants(command: &TenantsCommand) -> Result<()> {
-    let TenantsCommand::Delete {
-        name,
-        confirmation,
-        api,
-    } = command;
+    match command {
+        TenantsCommand::List { api } => list(api),
+        TenantsCommand::Delete {
+            name,
+            confirmation,
+            api,
+        } => delete(name, confirmation, api),
+    }
+}
+
+fn list(api: &ApiOptions) -> Result<()> {
+    let answer = ApiClient::new(api)?.get("tenants")?;
+    show(api, &answer, |all: Tenants| {
+        format_items(COLUMNS, &all.tenants) + &missing_nodes("response", &all.missing)
+    })
+}
+
+fn delete(name: &str, confirmation: &Confirmation, api: &ApiOptions) -> Result<()> {
     if name.is_empty() {
         bail!("the name of the tenant is empty: run `dunlin tenants delete NAME`");
     }

@@ -57,6 +57,33 @@ pub(crate) struct SharedLimitHandle {
 }
 
 impl SharedRates {
+    /// Charges a message to the limits of a tenant for messages and for bytes, unless one is exceeded already.
+    pub fn try_charge_tenant(
+        &self,
+        tenant: &str,
+        limits: [Option<RateLimit>; 2],
+        bytes: u64,
+        now: Monotonic,
+    ) -> bool {
+        let mut charges = Vec::new();
+        for (unit, amount) in [(Unit::Messages, 1), (Unit::Bytes, bytes)] {
+            let Some(limit) = limits[unit as usize] else {
+                continue;
+            };
+            let handle = self.handle_for_shared_limit(Sharers::Tenant(tenant), unit, limit, now);
+            let mut bucket = handle.bucket.lock();
+            bucket.refill(now);
+            if bucket.is_in_debt() {
+                return false;
+            }
+            charges.push((handle.bucket.clone(), amount));
+        }
+        for (bucket, amount) in charges {
+            bucket.lock().take(amount, now);
+        }
+        true
+    }
+
     /// Returns one client's access to the token bucket of a shared limit. A changed limit starts with a new bucket.
     pub fn handle_for_shared_limit(
         &self,

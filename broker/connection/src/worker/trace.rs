@@ -10,7 +10,7 @@ use dunlin_codec::{Decoded, Packet, PacketId, Publish, decode};
 use dunlin_queues::FailedDelivery;
 use dunlin_session::Server;
 use dunlin_time::WallTime;
-use dunlin_topic::{TopicFilter, TopicName};
+use dunlin_topic::{TopicFilter, TopicName, tenant};
 use parking_lot::RwLock;
 use tokio::sync::mpsc;
 
@@ -29,6 +29,8 @@ pub enum TraceFilter {
     Client(Box<str>),
     /// PUBLISH packets from and to all clients except cluster nodes, if their topic matches this filter.
     Topic(Box<str>),
+    /// PUBLISH packets from and to the clients of one tenant. The filter has the prefix of this tenant.
+    TenantTopic(Box<str>),
 }
 
 /// Decoded packet for display.
@@ -217,13 +219,17 @@ impl Watcher {
         match &self.filter {
             TraceFilter::Client(traced) => **traced == *client_id,
             TraceFilter::Topic(_) => true,
+            TraceFilter::TenantTopic(filter) => tenant::of(filter) == tenant::of(client_id),
         }
     }
 
     /// Returns whether the trace shows a message with this topic. `None` stands for a packet other than PUBLISH.
     fn matches(&self, topic: Option<&str>) -> bool {
-        let TraceFilter::Topic(filter) = &self.filter else {
-            return true;
+        let (filter, topic) = match &self.filter {
+            TraceFilter::Client(_) => return true,
+            TraceFilter::Topic(filter) => (&**filter, topic),
+            // Topics lack the prefix in packets, but have it in failed deliveries.
+            TraceFilter::TenantTopic(filter) => (tenant::local(filter), topic.map(tenant::local)),
         };
         let topic = topic.and_then(|topic| TopicName::new_bounded(topic, usize::MAX).ok());
         let filter = TopicFilter::new(filter).ok();

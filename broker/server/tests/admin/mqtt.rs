@@ -9,15 +9,18 @@ use dunlin_codec::{
     SubscriptionOptions, Version, Will, encode,
 };
 
-use dunlin_testkit::{Daemon, Frame, LISTENER, dial};
+use dunlin_testkit::oidc::sign_out;
+use dunlin_testkit::{Daemon, Frame, LISTENER, Wait, dial};
 use rustix::process::Signal;
+
+use crate::sign_in::broker_with_provider;
 
 const TOKENS: &str = "admin.address = \"127.0.0.1:0\"\nadmin.token = \"0123456789abcdef\"\n\
                       admin.tokens = [{ name = \"wall\", token = \"fedcba9876543210\", role = \"read\" }, \
                       { name = \"prometheus\", token = \"scrape-scrape-scrape\", role = \"metrics\" }]\n";
 
 /// Requests a WebSocket upgrade. Returns the status code and the connection.
-fn upgrade(daemon: &Daemon, headers: &str) -> (String, TcpStream) {
+pub fn upgrade(daemon: &Daemon, headers: &str) -> (String, TcpStream) {
     let mut stream = dial(daemon.admin());
     let request = format!(
         "GET /mqtt HTTP/1.1\r\n{headers}Upgrade: websocket\r\nConnection: Upgrade\r\n\
@@ -36,7 +39,7 @@ fn upgrade(daemon: &Daemon, headers: &str) -> (String, TcpStream) {
 }
 
 /// Sends a packet in a WebSocket frame and returns the response.
-fn exchange(stream: &mut TcpStream, packet: &Packet<'_>) -> Frame {
+pub fn exchange(stream: &mut TcpStream, packet: &Packet<'_>) -> Frame {
     let mut bytes = Vec::new();
     encode(packet, Version::Mqtt5, &mut bytes).expect("it has an encoding");
     let header = [
@@ -52,7 +55,7 @@ fn exchange(stream: &mut TcpStream, packet: &Packet<'_>) -> Frame {
     receive(stream)
 }
 
-fn receive(stream: &mut TcpStream) -> Frame {
+pub fn receive(stream: &mut TcpStream) -> Frame {
     let mut header = [0; 2];
     stream.read_exact(&mut header).expect("a frame");
     let mut length = usize::from(header[1]);
@@ -65,7 +68,7 @@ fn receive(stream: &mut TcpStream) -> Frame {
     Frame::take(&mut payload, Version::Mqtt5, u32::MAX).expect("a whole packet")
 }
 
-fn connect(stream: &mut TcpStream, token: &str) -> ReasonCode {
+pub fn connect(stream: &mut TcpStream, token: &str) -> ReasonCode {
     let connect = Connect {
         version: Version::Mqtt5,
         client_id: "page",
@@ -233,4 +236,32 @@ fn the_will_of_a_revoked_token_is_not_published() {
     stream.read_to_end(&mut Vec::new()).expect("it closes");
     watcher.publish("door", b"next", Qos::AtMostOnce);
     watcher.expect_message("door", b"next");
+}
+
+#[test]
+fn a_sign_out_ends_the_connection() {
+    let (daemon, provider) = broker_with_provider();
+    let token = provider.sign_in(&daemon, &daemon);
+    let (_, mut stream) = upgrade(&daemon, "Host: localhost\r\n");
+    assert_eq!(connect(&mut stream, &token), ReasonCode::Success);
+    assert_eq!(sign_out(&daemon, &provider.sign_in(&daemon, &daemon)), 200); assert_eq!(publish(&mut stream), ReasonCode::NoMatchingSubscribers);
+    assert_eq!(sign_out(&daemon, &token), 200);
+    stream.read_to_end(&mut Vec::new()).expect("the end");
+}
+
+#[test]
+fn a_tenant_cannot_take_all_connections() {
+    let daemon = Daemon::with(
+        "tenants = [{ name = 'acme' }]\nadmin.address = '127.0.0.1:0'\nadmin.token = '0123456789abcdef'\n\
+         admin.tokens = [{ name = 'ops@acme', token = 'fedcba9876543210', tenant = 'acme' }]\n",
+    );
+    let open = |token| {
+        let (_, mut stream) = upgrade(&daemon, "Host: localhost\r\n");
+        (connect(&mut stream, token) == ReasonCode::Success).then_some(stream)
+    };
+    let mut streams: Vec<_> = (0..10).filter_map(|_| open("fedcba9876543210")).collect();
+    assert_eq!(streams.len(), 8);
+    assert!(open("0123456789abcdef").is_some());
+    streams.pop();
+    Wait::seconds(20).some("a free connection", || open("fedcba9876543210"));
 }

@@ -17,13 +17,13 @@ pub const MAX_USERS: usize = 25_000;
 pub const MAX_PASSWORD_BYTES: usize = 1_024;
 pub const MAX_HASH_BYTES: usize = 512;
 /// Maximum number of managed rules.
-const MAX_RULES: usize = 10_000;
+pub const MAX_RULES: usize = 10_000;
 /// Maximum number of managed rules for one user, for anonymous clients, or for all clients. The rules of such a group
 /// are checked one by one for each message.
 const MAX_RULES_PER_GROUP: usize = 1_000;
 /// Maximum number of managed queues and streams. It is limited because every node keeps state for forwarding messages
 /// to each of them.
-const MAX_FEEDS: usize = 256;
+pub const MAX_FEEDS: usize = 256;
 const MAX_NAME_BYTES: usize = 256;
 const MAX_TOPIC_BYTES: usize = 1_024;
 

@@ -26,6 +26,11 @@ impl ManagedFeeds {
         self.0.len()
     }
 
+    /// Returns `queue/NAME` or `stream/NAME` for each definition.
+    pub fn keys(&self) -> impl Iterator<Item = &String> {
+        self.0.keys()
+    }
+
     pub fn contains(&self, id: &FeedId) -> bool {
         self.get(id).is_some()
     }

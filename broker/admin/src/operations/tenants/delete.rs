@@ -259,6 +259,17 @@ fn warnings(admin: &Admin, name: &str) -> Vec<String> {
             "A password file still has users named USER@{name}. Remove them: on a broker without tenants, they are ordinary users."
         ));
     }
+    if admin
+        .config
+        .running()
+        .current
+        .config
+        .admin
+        .tenants()
+        .contains(name)
+    {
+        warnings.push("`admin.tokens` or `admin.oidc.roles` still name the tenant. Remove these entries, or they apply to the next tenant of this name.".into());
+    }
     warnings
 }
 

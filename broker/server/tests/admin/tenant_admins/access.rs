@@ -1,0 +1,135 @@
+//! Users and rules.
+
+use dunlin_testkit::managed::{expect_refusal, rule};
+use serde_json::{Value, json};
+
+use super::{ACME, ACME2, OPERATOR, expect_only, start};
+
+const HASH: &str = "$6$MpbEIEOufzknae+h$Kl3J5VgtJ/LPX3AJn+T5/+pABtLuhPYueQ/IfhMbTQqQn+nNUQsb7vSq5W+5FdVm3lsvoD28cGUEq66BofYiwQ==";
+const IMPORT: &str = "POST access/users/import";
+
+fn user(name: &str) -> Value {
+    json!({ "name": name, "password_hash": HASH })
+}
+
+#[test]
+fn a_tenant_manages_only_its_users() {
+    let broker = start(
+        ", users = ['legacy']",
+        Some("user ada@acme\ntopic private\n"),
+    );
+    // The first user would lock out the anonymous clients.
+    ACME.expect(&broker, 403, "POST users", &user("ada@acme"));
+    ACME.expect(
+        &broker,
+        403,
+        IMPORT,
+        &json!({ "users": [user("ada@acme")] }),
+    );
+    OPERATOR.expect(&broker, 200, "POST users", &user("private"));
+    ACME2.expect(
+        &broker,
+        200,
+        IMPORT,
+        &json!({ "users": [user("ada@acme2"), user("lent@acme")] }),
+    );
+    expect_only(
+        &ACME.expect(&broker, 200, "POST users", &user("ada@acme")),
+        "Rules for this name",
+    );
+    ACME.expect(&broker, 200, "POST users", &user("legacy"));
+
+    for name in [
+        "private",
+        "none",
+        "ada@acme2",
+        "ada@acme@acme2",
+        "lent@acme",
+    ] {
+        ACME.expect(&broker, 403, "POST users", &user(name));
+        ACME.expect(&broker, 403, "POST acl", &rule(name, "read", "t"));
+        for method in ["POST", "DELETE"] {
+            ACME.expect(
+                &broker,
+                403,
+                &format!("{method} users/{name}"),
+                &json!({ "password": "x" }),
+            );
+        }
+        for request in [IMPORT, "POST access/users/check"] {
+            ACME.expect(&broker, 403, request, &json!({ "users": [user(name)] }));
+        }
+    }
+    assert_eq!(ACME.get(&broker, "users")["total"], 2);
+    assert_eq!(ACME.get(&broker, "access")["users"], 2);
+    assert_eq!(ACME.get(&broker, "acl")["total"], 0);
+    let exported = ACME.expect(&broker, 200, "POST access/users/export", &Value::Null);
+    assert_eq!(exported["users"], json!([user("ada@acme"), user("legacy")]));
+    for name in ["private", "ada@acme2", "ada@acme"] {
+        expect_refusal(&broker, name);
+    }
+    expect_only(&ACME.get(&broker, "drops"), "ada@acme");
+    expect_only(
+        &ACME.expect(&broker, 200, "DELETE users/ada@acme", &Value::Null),
+        "still has rules",
+    );
+}
+
+#[test]
+fn a_tenant_gets_neither_expensive_hashes_nor_all_users() {
+    let broker = start("", None);
+    let slow = json!({ "name": "slow@acme", "password_hash": HASH.replace("$6$", "$7$2000000$") });
+    OPERATOR.expect(&broker, 200, "POST users", &slow);
+    ACME.expect(&broker, 400, "POST users", &slow);
+    ACME.expect(&broker, 400, IMPORT, &json!({ "users": [slow] }));
+    let users = Vec::from_iter((0..2500).map(|number| user(&format!("{number}@acme"))));
+    ACME.expect(&broker, 409, IMPORT, &json!({ "users": users }));
+    ACME.expect(&broker, 200, IMPORT, &json!({ "users": users[1..] }));
+    ACME.expect(&broker, 409, "POST users", &users[0]);
+    ACME2.expect(&broker, 200, "POST users", &user("ada@acme2"));
+}
+
+#[test]
+fn the_rules_of_a_tenant_affect_only_its_users() {
+    let broker = start("", None);
+    let own = rule("ada@acme", "readwrite", "hall/#");
+    let for_all = json!({ "clients": "all", "access": "deny", "topic": "private/%c" });
+    ACME.expect(&broker, 403, "POST acl?confirm=true", &own);
+    OPERATOR.expect(&broker, 200, "POST acl?confirm=true", &for_all);
+    OPERATOR.expect(
+        &broker,
+        200,
+        "POST acl",
+        &rule("ada@acme", "deny", "$queue/private"),
+    );
+    ACME2.expect(&broker, 200, "POST acl", &rule("ada@acme2", "read", "t"));
+    ACME.expect(&broker, 200, "POST acl", &own);
+    ACME.expect(
+        &broker,
+        200,
+        "POST acl",
+        &rule("ada@acme", "read", "$queue/acme.jobs"),
+    );
+    ACME.expect(&broker, 403, "POST acl", &for_all);
+    for topic in ["#", "+/pump", "$tenant/#", "$queue/#", "$stream/acme2.log"] {
+        expect_only(
+            &ACME.expect(&broker, 403, "POST acl", &rule("ada@acme", "read", topic)),
+            "acme",
+        );
+    }
+    expect_only(&ACME.get(&broker, "acl"), "hall/#");
+    for id in 1..=3 {
+        let request = format!("DELETE acl/{id}");
+        ACME.expect(&broker, 404, &request, &Value::Null);
+        OPERATOR.expect(&broker, 200, &request, &Value::Null);
+    }
+    ACME.expect(&broker, 200, "DELETE acl/4", &Value::Null);
+    ACME.expect(&broker, 403, "DELETE acl/5?confirm=true", &Value::Null);
+}
+
+#[test]
+fn a_tenant_cannot_allow_what_the_acl_file_denies_to_all() {
+    let broker = start("", Some("pattern deny-write firmware/#\n"));
+    ACME.expect(&broker, 403, "POST acl", &rule("ada@acme", "write", "#"));
+    ACME.expect(&broker, 200, "POST acl", &rule("ada@acme", "read", "#"));
+}
