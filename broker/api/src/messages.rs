@@ -48,6 +48,14 @@ pub struct Publish {
     /// Correlation Data as text; default with `reply_timeout_ms`: a random ID.
     #[serde(default)]
     pub correlation_data: Option<String>,
+    /// Content Type, in printable ASCII.
+    #[serde(default)]
+    #[schemars(pattern(r"^[ -~]*$"))]
+    pub content_type: Option<String>,
+    /// Message Expiry Interval in seconds.
+    #[serde(default)]
+    #[schemars(range(max = u32::MAX))]
+    pub expiry_seconds: Option<u32>,
 }
 
 /// Event of `GET trace`, with its name and data.

@@ -83,6 +83,7 @@ fn requests_without_a_reply_end_and_invalid_ones_publish_nothing() {
         ("response_topic", json!("$queue/jobs")),
         ("response_topic", json!("$tenant/a/state")),
         ("correlation_data", json!("x".repeat(70_000))),
+        ("content_type", json!("text\n")),
         ("reply_timeout_ms", json!(0)),
         ("reply_timeout_ms", json!(30_001)),
     ] {
@@ -92,13 +93,19 @@ fn requests_without_a_reply_end_and_invalid_ones_publish_nothing() {
         assert_eq!(status, 400, "{answer}");
         assert!(answer.to_string().contains(field), "{answer}");
     }
-    let body = json!({ "topic": "cmd", "response_topic": "state", "correlation_data": "7" });
+    let body = json!({
+        "topic": "cmd", "response_topic": "state", "correlation_data": "7",
+        "content_type": "text/plain", "expiry_seconds": 600,
+    });
     let answer = succeed(&daemon, "POST", "publish", &body);
     assert_eq!(answer.get("reply"), None);
     let frame = pump.expect_message("cmd", b"");
     let received = frame.publish().properties;
     assert_eq!(received.response_topic(), Some("state"));
     assert_eq!(received.correlation_data(), Some(&b"7"[..]));
+    assert_eq!(received.content_type(), Some("text/plain"));
+    let expiry = received.message_expiry_interval();
+    assert!(matches!(expiry, Some(500..=600)), "{expiry:?}");
 
     let brief = json!({ "topic": "cmd", "reply_timeout_ms": 20 });
     for (body, matched) in [(brief, 1), (command("unused", None), 0)] {
