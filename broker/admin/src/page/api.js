@@ -24,21 +24,25 @@ export function takeToken() {
 
 /** Settles when the last POST that may return a token is answered. */
 let tokenArrival = Promise.resolve();
+/** Holds back all further GET requests of this document, because its token is about to end. */
+export function stopReading() {
+  tokenArrival = new Promise(() => {});
+}
 
-async function request(method, path, { signal, body } = {}) {
+async function request(method, path, { signal, body, base = "api/v1/" } = {}) {
   // The first user ends the event streams before the response with the token arrives. They must not reopen without it.
   if (method === "GET") await tokenArrival;
   const sentToken = token;
   const headers = { "Content-Type": "application/json", ...(token && { Authorization: "Bearer " + token }) };
   const hasBody = ["POST", "PUT", "PATCH"].includes(method);
   const options = { method, headers, signal, body: hasBody ? JSON.stringify(body ?? {}) : undefined };
-  const response = await fetch("api/v1/" + path, options).catch(() => {
+  const response = await fetch(base + path, options).catch(() => {
     throw signal?.aborted ? signal.reason : new RequestError("The broker does not respond.", 0);
   });
   if (response.ok) return response;
   if (response.status === 401 && method === "GET") {
     await tokenArrival;
-    if (token !== sentToken) return request(method, path, { signal });
+    if (token !== sentToken) return request(method, path, { signal, base });
   }
   const text = await response.text();
   let error = text.trim(), details = {};
@@ -59,6 +63,9 @@ export function post(path, body) {
 export const put = async (path, body) => json(await request("PUT", path, { body }));
 export const patch = async (path, body) => json(await request("PATCH", path, { body }));
 export const remove = async (path) => json(await request("DELETE", path));
+/** Requests to the routes for signing in, which are outside the API and need no token. */
+export const getPublic = async (path) => json(await request("GET", path, { base: "" }));
+export const postPublic = async (path, body) => json(await request("POST", path, { body, base: "" }));
 /** Requests a response of any length as a `Blob`. */
 export const getFile = async (path) => (await request("GET", path)).blob().catch(() => {
   throw new RequestError("The download was interrupted.", 0);
@@ -117,13 +124,16 @@ export function poll(signal, seconds, path, show, refused = () => false) {
     const number = ++last, target = path();
     clearTimeout(timer);
     if (!target) return;
+    let isForbidden = false;
     try {
       const response = await get(target, signal);
       if (number === last) show(response);
     } catch (error) {
+      // Each further attempt would be refused too, and appear in the audit trail.
+      isForbidden = error.status === 403;
       if (!refused(error)) throw error;
     } finally {
-      if (number === last && !signal.aborted) schedule();
+      if (number === last && !signal.aborted && !isForbidden) schedule();
     }
   }
   return update;

@@ -2,6 +2,7 @@
 // Dialogs that set and lift bans, and the buttons that open them from other pages.
 
 import { post, remove } from "./api.js";
+import { caller, ownPrefix } from "./caller.js";
 import { fill, h } from "./dom.js";
 import { field, formDialog, select, textInput } from "./forms.js";
 import { shortened } from "./rates.js";
@@ -25,13 +26,14 @@ const DURATIONS = { 600: "10 minutes", 3600: "1 hour", 86400: "1 day", 604800: "
  * @param {() => Promise<unknown>} [refresh]
  */
 export function ban(targets, refresh) {
-  const offered = Object.entries(KINDS).filter(([name]) => !targets || targets[name]);
+  const kinds = allowedKinds();
+  const offered = Object.entries(kinds).filter(([name]) => !targets || targets[name]);
   const kind = select("kind", Object.fromEntries(offered.map(([name, { label }]) => [name, label])));
   const value = textInput("value", { readonly: Boolean(targets) }), effect = h("small", { role: "status" });
   function describe() {
     if (targets) value.value = shortened(targets[kind.value] ?? "");
-    value.placeholder = KINDS[kind.value].example;
-    fill(effect, KINDS[kind.value].effect);
+    value.placeholder = kinds[kind.value].example;
+    fill(effect, kinds[kind.value].effect);
   }
   kind.onchange = describe;
   describe();
@@ -78,6 +80,13 @@ export function banCauseButton(kind, subject) {
   if (kind === "client_flooding") return button("Ban client", { client: subject });
   // Clients of a Unix socket have no address.
   return kind === "login_failures" && /[.:]/.test(subject) && button("Ban address", { address: subject });
+}
+
+/** A tenant cannot ban addresses, because other tenants may share them. @returns {typeof KINDS} */
+function allowedKinds() {
+  if (!caller.tenant) return KINDS;
+  const { client, user } = KINDS;
+  return { client: { ...client, example: ownPrefix() + client.example }, user: { ...user, example: `${user.example}@${caller.tenant}` } };
 }
 
 /** @param {string} label @param {Targets} targets @param {() => Promise<unknown>} [refresh] */

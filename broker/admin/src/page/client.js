@@ -2,11 +2,12 @@
 
 import { follow, poll, post, query, remove } from "./api.js";
 import { banClientButton } from "./ban-dialogs.js";
+import { caller, mayOpen } from "./caller.js";
 import { fill, h, throttled } from "./dom.js";
 import { bar, confirmAction, facts, icon, notify, topicText } from "./parts.js";
 import { lastSeen } from "./presence.js";
 import { byteRate, messageRate, shortened } from "./rates.js";
-import { bytes, clock, count, link, nodeLabel, queueForecast, since, some, span, visibleName } from "./words.js";
+import { bytes, clock, count, link, nodeLabel, queueForecast, since, some, span, splitTenant, visibleName } from "./words.js";
 
 /** Maximum number of packets shown in the trace of a client. */
 const PACKETS = 12;
@@ -19,8 +20,8 @@ const FAILURES = { RETRY: "Retry scheduled", "DEAD LETTER": "Moved to dead lette
 /** Notes in a trace that only name the queues and streams of a message. All others report a problem. */
 const ROUTE_NOTE = /^(stored in|from) (queue|stream) [^;]*$/;
 
-/** Returns the address of the page with the refused logins and messages of a client. */
-export const refusalsLink = (id) => "#refused" + query({ client: id });
+/** Returns the address of the page with the refused logins and messages of a client. Logins lack a tenant's prefix. */
+export const refusalsLink = (id) => "#refused" + query({ client: caller.tenant ? splitTenant(id).local : id });
 
 /** Returns the API path of a client. Browsers remove the segments `.` and `..` from paths. */
 const clientPath = (id, parameters = {}) => (/^\.\.?$/.test(id) ? "client" + query({ id, ...parameters })
@@ -68,9 +69,9 @@ export function client(signal, changed) {
     const [verb, act] = isConnected ? ["Disconnect", disconnect] : ["End session", endSession];
     fill(node, head(), h("p", status, ", session on " + nodeLabel(one.node)),
       h("div.tools", h("button", { onclick: toggle }, trace ? "Stop the trace" : "Trace"),
-        h("a.button", { href: explainLink(one) }, "Explain"),
-        one.when_full && one.queued_messages > 0 && h("button", { onclick: purge }, "Purge queue"),
-        h("button.danger", { onclick: act }, verb),
+        mayOpen("explain") && h("a.button", { href: explainLink(one) }, "Explain"),
+        one.when_full && one.queued_messages > 0 && h("button.operates", { onclick: purge }, "Purge queue"),
+        h("button.danger.operates", { onclick: act }, verb),
         !isRemoteSystem && banClientButton(one, refresh)),
       lines, clientFacts(one, isConnected), h("a", { href: refusalsLink(id) }, "Refused and dropped messages"),
       lists(one));

@@ -1,6 +1,7 @@
 // Clients page: searchable and sortable list of sessions, with a panel for the selected client.
 
 import { poll, query } from "./api.js";
+import { caller } from "./caller.js";
 import { client, refusalsLink } from "./client.js";
 import { fill, h } from "./dom.js";
 import { live } from "./live.js";
@@ -39,9 +40,9 @@ export function sortByRate() {
 
 export async function clients(signal) {
   const rows = h("tbody"), found = h("p"), summary = h("span"), panel = client(signal, () => update());
-  const text = search("Client ID or user", typed), { nodes } = live.overview;
+  const text = search("Client ID or user", typed), nodes = caller.tenant ? [] : live.overview.nodes;
   const state = choice("State", "state", Object.keys(STATES), restart);
-  const node = h("select", { "aria-label": "Node", onchange: restart }, h("option", { value: "" }, "All nodes"),
+  const node = h("select", { "aria-label": "Node", hidden: !nodes.length, onchange: restart }, h("option", { value: "" }, "All nodes"),
     nodes.map(({ name }) => h("option", { value: name }, nodeLabel(name))));
   const back = h("button", { onclick: () => { cursors.pop(); update(); } }, "Back");
   const next = h("button", { onclick: () => { cursors.push(page.next); update(); } }, "Next");
@@ -82,13 +83,15 @@ export async function clients(signal) {
   }
   function nothingFound() {
     if (text.value) return `No client matches "${shortened(text.value)}".`;
+    if (caller.tenant) return chosen(state) === "All" ? "No clients." : "No matching clients.";
     return live.overview.sessions ? "No matching clients." : "No client has connected yet.";
   }
   /** Shows the totals. Both come from one response, that of the list if possible, so that they agree with its rows. */
   function updateSummary() {
-    const { sessions, nodes } = live.overview;
+    // A tenant has no other source, and keeps its last totals while a filter is set.
+    if (!isComplete && caller.tenant) return;
     const [total, connected] = isComplete ? [page.total, page.connected]
-      : [sessions, nodes.reduce((sum, { clients }) => sum + (clients ?? 0), 0)];
+      : [live.overview.sessions, live.overview.nodes.reduce((sum, { clients }) => sum + (clients ?? 0), 0)];
     fill(summary, `${count(connected)} connected, ${count(total - connected)} offline`);
   }
   function row(one) {

@@ -10,7 +10,7 @@ import { link, moment, some } from "./words.js";
 
 /** @typedef {import("./feed-dialogs.js").Editor} Editor */
 /**
- * @typedef {import("./payload.js").ApiValue & { id: string, topic: string, reason: string, worker: string,
+ * @typedef {import("./payload.js").ApiValue & { id: string, topic: string, reason: string, explanation?: string, worker: string,
  *   deliveries: number, failed_at: number, user_properties: { name: string, value: string }[] }} Letter
  */
 /** @typedef {{ dead_letters: Letter[], next: string | null }} Page */
@@ -108,7 +108,7 @@ function describe(letter) {
   return [
     h("div", h("code", topicText(shortened(topic, TEXT_LENGTH))), h("div.content", preview(payload), rawButton(topic, () => payload)),
       h("small", shortened(properties.map(({ name, value }) => `${name}: ${value}`).join(", "), TEXT_LENGTH))),
-    h("div", h("p.error", shortened(reason, TEXT_LENGTH)), h("small", `${moment(at)}, delivery ${deliveries}`,
+    h("div", h("p.error", shortened(letter.explanation ?? reason, TEXT_LENGTH)), h("small", `${moment(at)}, delivery ${deliveries}`,
       worker && [" to ", clientLink(worker)])),
   ];
 }

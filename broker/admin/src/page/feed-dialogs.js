@@ -2,6 +2,7 @@
 // Dialogs that declare, edit and delete queues and streams.
 
 import { patch, put, query, remove } from "./api.js";
+import { caller, fullTopic } from "./caller.js";
 import { fill, h } from "./dom.js";
 import { field, formDialog, select, textInput, withCode } from "./forms.js";
 import { link, nodeList, RequestError, some } from "./words.js";
@@ -52,6 +53,7 @@ export function declare({ kind, has, refresh }, feed) {
   const verb = definition ? "Save" : feed ? "Declare" : "Add";
   const topics = h("textarea", { name: "topics", rows: 3, required: true, autocapitalize: "off", spellcheck: "false" },
     new Text(definition?.topics.join("\n") ?? ""));
+  const settings = kind.settings.filter(({ key }) => key !== "partitions" || !caller.tenant);
   const question = h("div");
   /** Shows the changes that the broker wants to have confirmed. @param {RequestError} error */
   function ask(error) {
@@ -68,18 +70,18 @@ export function declare({ kind, has, refresh }, feed) {
     title: `${definition ? "Edit" : verb} ${kind.name} ${feed?.name ?? ""}`.trim(), verb, refresh,
     content: [
       !feed && field("Name", textInput("name", NAME_RULE)), field("Topic filters, one per line", topics),
-      h("div.pairs", kind.settings.map((setting) => settingField(setting, definition?.[setting.key]))),
+      h("div.pairs", settings.map((setting) => settingField(setting, definition?.[setting.key]))),
       feed && h("small", "The limits also apply to the stored messages."), question,
     ],
     async send(values) {
-      const name = feed?.name ?? values.name;
+      const name = feed?.name ?? fullName(values.name);
       if (!feed && has(name)) throw new RequestError(`A ${kind.name} with this name exists already.`, 409);
-      const given = kind.settings.filter(({ key }) => values[key])
+      const given = settings.filter(({ key }) => values[key])
         .map(({ key, initial }) => [key, typeof initial === "number" ? Number(values[key]) : values[key]]);
-      const entered = { topics: values.topics.split(/\r?\n/).filter(Boolean), ...Object.fromEntries(given) };
+      const entered = { topics: values.topics.split(/\r?\n/).filter(Boolean).map(fullTopic), ...Object.fromEntries(given) };
       const confirm = values.confirm ?? "ask";
       const sent = definition
-        ? patch(`${page}/${name}${query({ confirm })}`, difference(kind, definition, entered))
+        ? patch(`${page}/${name}${query({ confirm })}`, difference(settings, definition, entered))
         : put(`${page}/${name}${query({ replace: "false", confirm })}`, entered);
       const { missing } = await sent.catch(ask);
       // The panel would report a new name as unknown until the list has it.
@@ -103,12 +105,15 @@ export const deleteFeed = ({ kind, refresh }, { name }) => formDialog({
   },
 });
 
+/** Adds the start that the names of a tenant's queues and streams must have. @param {string} name */
+const fullName = (name) => (!caller.tenant || name.startsWith(caller.tenant + ".") ? name : `${caller.tenant}.${name}`);
+
 /**
  * Returns a patch with only the edited values, so that it keeps changes that others have made since the dialog opened.
- * @param {Kind} kind @param {Definition} shown @param {Definition} entered
+ * @param {Setting[]} settings @param {Definition} shown @param {Definition} entered
  */
-function difference(kind, shown, entered) {
-  const edited = kind.settings.map(({ key }) => key).filter((key) => entered[key] !== shown[key]);
+function difference(settings, shown, entered) {
+  const edited = settings.map(({ key }) => key).filter((key) => entered[key] !== shown[key]);
   return {
     ...Object.fromEntries(edited.map((key) => [key, entered[key]])),
     unset: edited.filter((key) => !(key in entered)),

@@ -1,7 +1,8 @@
 // @ts-check
 // Shared parts of the pages Queues and Streams: a list, and a panel for the selected entry. "Feed" means either.
 
-import { get, poll } from "./api.js";
+import { poll } from "./api.js";
+import { caller } from "./caller.js";
 import { chart } from "./chart.js";
 import { fill, h } from "./dom.js";
 import { declare, deleteFeed } from "./feed-dialogs.js";
@@ -57,14 +58,15 @@ export async function feedPage(kind, signal) {
     { age: (back) => (Date.now() - samples[samples.length - 1 - back].at) / 1000 });
   // With an ID, `fill` moves the chart instead of copying it into another element.
   plot.node.dataset.id = "chart";
-  const { role } = await get("access", signal);
+  const { role } = caller;
   const refresh = poll(signal, UPDATE_SECONDS, () => page, (/** @type {Record<string, T[]> & { missing: string[] }} */ response) => {
     const { missing } = response;
     feeds = response[page];
     const counted = feeds.filter(({ state }) => state !== "unavailable" && state !== "degraded");
     samples = [...samples, { at: Date.now(), counts: new Map(counted.map((feed) => [feed.name, feed.messages])) }].slice(-MAX_SAMPLES);
     table.hidden = !feeds.length;
-    fill(notes, !feeds.length && [h("p", `No ${page}. Add one here, or with:`), commands(kind.example)],
+    fill(notes, !feeds.length && (caller.tenant ? h("p", `No ${page}.`)
+      : [h("p", `No ${page}. Add one here, or with:`), commands(kind.example)]),
       missing.length > 0 && h("p", icon("warn"), `No response from ${nodeList(missing)}.`),
       !editor.mayDeclare && h("p", `Adding, editing and deleting ${page} needs the role admin. Your token has the role ${role}.`));
     draw();

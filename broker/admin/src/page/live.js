@@ -2,17 +2,23 @@
 //
 //   opening ──response──▶ live ──no data or error──▶ lost ──response──▶ live
 //      ├──401──▶ login ──token──▶ opening
+//      ├──403──▶ forbidden ──retry──▶ opening
 //      └──503──▶ starting ──▶ opening
+//
+// The statistics are closed to the callers of a tenant, so their dashboard repeats `GET me` instead.
 //
 // Hidden tabs close their stream, because browsers allow only six connections per host for all tabs together.
 
 import { get, stream } from "./api.js";
+import { caller } from "./caller.js";
 import { RequestError } from "./words.js";
 
 /** Maximum number of samples in a chart, one per second. */
 const MAX_SAMPLES = 300;
 /** Time without data in milliseconds after which the connection counts as lost. Statistics arrive every second. */
 const SILENCE_TIMEOUT = 6000;
+/** Pause in milliseconds between the checks of a tenant's connection. */
+const CHECK_PAUSE = 2000;
 const RETRY_SECONDS = [1, 2, 4, 8];
 const HIDDEN = "page hidden";
 
@@ -20,7 +26,7 @@ export const live = {
   state: "opening", problem: "",
   /** Time when the broker last sent data, and time of the next connection attempt. */
   lastContact: 0, nextAttempt: 0,
-  /** Response to `GET overview`, kept up to date by events. */
+  /** Response to `GET overview`, kept up to date by events. It stays null for the callers of a tenant. */
   overview: null,
   /** Samples of each statistic, one per second, oldest first. A sample is null if there was nothing to measure. */
   figures: { in: [], out: [], clients: [], p50_ms: [], p99_ms: [] },
@@ -48,13 +54,13 @@ export async function run(tell) {
       failed = 0;
     } catch (error) {
       if (!(error instanceof RequestError)) console.error(error);
-      if (error.status === 401) setState("login", error.message);
-      else if (error.status === 503 && (!live.overview || /^starting: /.test(error.message))) setState("starting", error.message);
-      else setState("lost", error.message);
       const pause = RETRY_SECONDS[Math.min(failed++, RETRY_SECONDS.length - 1)] * 1000;
       live.nextAttempt = Date.now() + pause;
-      tell("state");
-      await sleep(live.state === "login" ? 2 ** 31 - 1 : pause);
+      if (error.status === 401) setState("login", error.message);
+      else if (error.status === 403) setState("forbidden", error.message);
+      else if (error.status === 503 && (!live.lastContact || /^starting: /.test(error.message))) setState("starting", error.message);
+      else setState("lost", error.message);
+      await sleep(["login", "forbidden"].includes(live.state) ? 2 ** 31 - 1 : pause);
     }
     if (document.hidden) await visible();
   }
@@ -81,6 +87,14 @@ async function listen(tell, setState) {
   wake = () => stop.abort(new RequestError("The token is no longer valid.", 401));
   try {
     resetTimeout();
+    await identify(signal);
+    while (caller.tenant) {
+      resetTimeout();
+      live.lastContact = Date.now();
+      if (live.state !== "live") setState("live");
+      await new Promise((resolve) => setTimeout(resolve, CHECK_PAUSE));
+      await identify(signal);
+    }
     const { figures, ...overview } = await get("overview", signal);
     Object.assign(live, { overview, lastContact: Date.now() });
     for (const name of Object.keys(live.figures)) live.figures[name] = figures[name].slice(-MAX_SAMPLES);
@@ -98,6 +112,18 @@ async function listen(tell, setState) {
     clearTimeout(silence);
     document.removeEventListener("visibilitychange", hide);
   }
+}
+
+/** Asks the broker who the caller is. */
+async function identify(signal) {
+  const me = await get("me", signal);
+  if (caller.role && (me.role !== caller.role || me.tenant !== caller.tenant)) {
+    // The pages and their data belong to the previous permissions.
+    location.reload();
+    throw new RequestError("Your permissions have changed.", 403);
+  }
+  Object.assign(caller, me);
+  if (me.role === "metrics") throw new RequestError("The dashboard needs the role read. You have the role metrics.", 403);
 }
 
 function add(figures) {

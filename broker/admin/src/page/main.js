@@ -1,4 +1,4 @@
-// Entry point of the dashboard: page routing, keyboard shortcuts, login and connection errors.
+// Entry point of the dashboard: page routing, keyboard shortcuts and connection errors.
 //
 // Each page is a function in its own file. It receives a signal that is aborted when the page is left, requests data
 // from the API, and returns its `body`. It may also return functions that handle changes: `select` (the rest of the
@@ -6,11 +6,14 @@
 // `state` (the connection state changed).
 
 import { $, fill, h } from "./dom.js";
-import { get, keepToken, takeToken } from "./api.js";
+import { takeToken } from "./api.js";
+import { caller, mayOpen } from "./caller.js";
 import { reconnect, live, run } from "./live.js";
 import { blank, icon, notify } from "./parts.js";
+import { account, finishSignIn, handleRejectedToken, signInForm } from "./sign-in.js";
 import { RequestError, clock } from "./words.js";
 import { alarms } from "./alarms.js";
+import { audit } from "./audit.js";
 import { bans } from "./bans.js";
 import { bridges } from "./bridges.js";
 import { clients } from "./clients.js";
@@ -24,13 +27,14 @@ import { refused } from "./refused.js";
 import { rules } from "./rules.js";
 import { settings } from "./settings.js";
 import { streams } from "./streams.js";
-import { tenants } from "./tenants.js";
+import { tenantOverview, tenants } from "./tenants.js";
 import { topics } from "./topics.js";
 import { users } from "./users.js";
 
 const pages = {
-  overview, clients, topics, messages, queues, streams, rules, presence,
-  cluster, refused, alarms, explain, bridges, users, bans, tenants, settings,
+  overview: (signal) => (caller.tenant ? tenantOverview(signal) : overview(signal)),
+  clients, topics, messages, queues, streams, rules, presence,
+  cluster, refused, alarms, explain, bridges, users, bans, tenants, audit, settings,
 };
 /** Delay in milliseconds before a loading indicator appears. */
 const LOADING_DELAY = 300;
@@ -39,7 +43,7 @@ let view = {}, left = new AbortController();
 
 async function route() {
   const [wanted, ...rest] = location.hash.slice(1).split("?")[0].split("/").map(decodeURIComponent);
-  const name = pages[wanted] ? wanted : "overview";
+  const name = pages[wanted] && mayOpen(wanted) ? wanted : "overview";
   if (view.name !== name && !await open(name)) return;
   view.select?.(...rest);
 }
@@ -95,12 +99,21 @@ function handleEvent(what, data) {
   const { state } = live;
   document.body.dataset.link = state;
   status();
-  if (state === "live") get("access").then(({ role }) => { document.body.dataset.role = role; });
+  if (caller.role) showCaller();
   if (state === "login") login();
+  else if (state === "forbidden") showUnavailable("No access", live.problem);
   else if (state === "starting") showUnavailable("Broker is starting", live.problem.replace(/^starting: (.)/, (_, first) => first.toUpperCase()) + ".");
-  else if (state === "lost" && !live.overview) showUnavailable("Broker unreachable", live.problem);
+  else if (state === "lost" && !live.lastContact) showUnavailable("Broker unreachable", live.problem);
   else if (state === "live" && !view.name) route();
   else view.state?.();
+}
+
+function showCaller() {
+  $("#account").hidden = !caller.name;
+  fill($("#account"), account());
+  if (live.state !== "live") return;
+  document.body.dataset.role = caller.role;
+  for (const a of document.querySelectorAll("nav a")) a.hidden = !mayOpen(a.hash.slice(1));
 }
 
 function status() {
@@ -126,23 +139,10 @@ function showUnavailable(title, text) {
 function login() {
   left.abort();
   view = {};
-  const submit = (event) => {
-    event.preventDefault();
-    keepToken(event.target.elements.token.value);
-    hasFailed = true;
-    reconnect();
-  };
-  const field = h("input", { type: "password", name: "token", "aria-label": "Token", placeholder: "Token", required: true,
-    autocomplete: "current-password" });
-  // Password managers expect a user name, so the login form contains a hidden one.
-  const user = h("input", { name: "user", autocomplete: "username", value: "admin", hidden: true });
-  show([blank("Sign in", [hasFailed && h("b.error", { role: "alert" }, "Wrong token. "),
-    "Enter an admin token, or run ", h("code", "dunlin dashboard"), " on this broker's machine to get a login link.",
-    hasFailed && [" In a cluster, each node creates its own token, unless all have the same ", h("code", "admin.token"), "."]],
-  h("form.login", { onsubmit: submit }, user, field, h("button.main", "Sign in")))]);
-  field.focus();
+  if (caller.role) return handleRejectedToken();
+  show([signInForm(reconnect)]);
+  $("input[name=token]").focus();
 }
-let hasFailed = false;
 
 // Shortcuts: `/` focuses the search, `j` and `k` move between rows, and Escape leaves a field or closes the panel.
 function keyboard(event) {
@@ -173,9 +173,11 @@ $(".skip").onclick = (event) => {
 $("nav button").onclick = ({ currentTarget: more }) =>
   more.setAttribute("aria-expanded", more.getAttribute("aria-expanded") !== "true");
 addEventListener("hashchange", () => {
-  if (takeToken() && live.state !== "live") reconnect();
-  else if (live.overview && !["login", "starting"].includes(live.state)) route();
+  if (takeToken()) location.reload();
+  else if (live.lastContact && ["live", "lost"].includes(live.state)) route();
 });
+// The Back button can restore a page from before a sign-out.
+addEventListener("pageshow", ({ persisted }) => persisted && location.reload());
 addEventListener("keydown", keyboard);
 // Shows rejected requests as a notice. Errors of aborted requests are ignored, because their page was left.
 addEventListener("unhandledrejection", (event) => {
@@ -187,4 +189,4 @@ addEventListener("unhandledrejection", (event) => {
 });
 setInterval(() => live.state === "lost" && status(), 1000);
 takeToken();
-run(handleEvent);
+finishSignIn().then(() => run(handleEvent));

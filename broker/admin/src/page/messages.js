@@ -1,5 +1,6 @@
-// Messages page: an MQTT client that subscribes and publishes.
+// Messages page: an MQTT client that subscribes, and a form for publishing.
 
+import { fullTopic } from "./caller.js";
 import { fill, h, throttled } from "./dom.js";
 import { connection, inbox, subscribe, unsubscribe } from "./inbox.js";
 import { heading, notify, search, topicText } from "./parts.js";
@@ -53,7 +54,7 @@ export function messages(signal) {
   }
   async function submit(event) {
     event.preventDefault();
-    const field = event.target.elements.filter, filter = field.value;
+    const field = event.target.elements.filter, filter = fullTopic(field.value);
     field.value = "";
     if (!await subscribe(filter)) notify("The maximum is six subscriptions.");
   }

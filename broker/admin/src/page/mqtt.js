@@ -1,5 +1,5 @@
-// MQTT 5 client over WebSocket with QoS 0 to 2. The client reconnects automatically, and then starts a new session with
-// the same subscriptions.
+// MQTT 5 client over WebSocket that subscribes with QoS 0 to 2. It reconnects automatically, and then starts a new
+// session with the same subscriptions.
 
 import { Decoder, encode } from "./packets.js";
 import { RequestError } from "./words.js";
@@ -10,19 +10,13 @@ import { RequestError } from "./words.js";
  */
 const KEEP_ALIVE = 180, PING = 60;
 const RETRY_SECONDS = [1, 2, 4, 8, 16];
-/** Receive Maximum if the server doesn't specify one [MQTT-5 3.2.2.3.3]. */
-const RECEIVE_MAXIMUM = 65535;
-/** Reason code "No matching subscribers". */
-export const NO_MATCHING_SUBSCRIBERS = 0x10;
 
 const REASONS = {
   0x81: "malformed packet", 0x82: "protocol error", 0x86: "invalid user name or password",
   0x87: "not authorized", 0x88: "server unavailable", 0x8b: "server shutting down",
   0x8d: "keep alive timeout", 0x8e: "session taken over",
-  0x8f: "invalid topic filter", 0x90: "invalid topic name",
-  0x93: "too many unacknowledged messages", 0x95: "packet too large", 0x97: "quota exceeded",
-  0x98: "disconnected by an operator", 0x99: "invalid payload format", 0x9a: "retained messages are disabled",
-  0x9b: "QoS not supported", 0x9c: "use another server", 0x9e: "shared subscriptions are disabled",
+  0x8f: "invalid topic filter", 0x95: "packet too large", 0x97: "quota exceeded",
+  0x98: "disconnected by an operator", 0x9c: "use another server", 0x9e: "shared subscriptions are disabled",
 };
 const reason = ({ code, properties }) => properties.reason ?? REASONS[code] ?? "reason code 0x" + code.toString(16);
 
@@ -42,8 +36,6 @@ export class Client {
   #lastId = 0;
   /** Packet IDs of QoS 2 messages that the broker may still resend. */
   #received = new Set();
-  /** Calls of `publish` that wait until the client is connected. */
-  #waitingForConnection = [];
 
   /**
    * Connects to the broker. `stateChanged` is called when `connected` or `problem` changes, and `message` for each
@@ -52,18 +44,6 @@ export class Client {
   constructor(url, { client_id, user, password }, { stateChanged, message }) {
     Object.assign(this, { url, client_id, user, password, stateChanged, message });
     this.#open();
-  }
-
-  /**
-   * Publishes a message. Returns the reason code of the broker's response, or 0 at QoS 0. Waits until the client is
-   * connected.
-   */
-  async publish({ topic, payload, qos, retain, properties }) {
-    await this.#whenConnected();
-    if (retain && this.#limits.retain_available === 0) throw new RequestError(REASONS[0x9a]);
-    if (qos > (this.#limits.maximum_qos ?? 2)) throw new RequestError(REASONS[0x9b]);
-    const packet = { type: "PUBLISH", topic, payload, qos, retain, properties };
-    return qos ? this.#request(packet) : this.#send(packet) ?? 0;
   }
 
   /**
@@ -110,18 +90,12 @@ export class Client {
     const error = new RequestError("The broker may not have received the request: " + this.problem);
     for (const { reject } of this.#pending.values()) reject(error);
     this.#pending.clear();
-    for (const { reject } of this.#waitingForConnection.splice(0)) reject(new RequestError(this.problem));
     this.stateChanged();
     setTimeout(() => this.#open(), RETRY_SECONDS[Math.min(this.#failed++, RETRY_SECONDS.length - 1)] * 1000);
   }
 
-  #whenConnected() {
-    if (this.connected) return undefined;
-    return new Promise((resolve, reject) => this.#waitingForConnection.push({ resolve, reject }));
-  }
-
   #handle(packet) {
-    const { type, id, code } = packet, pending = this.#pending.get(id);
+    const { type, id, code } = packet;
     switch (type) {
       case "CONNACK":
         return code ? this.#fail("The broker refused the connection: ", packet) : this.#connected(packet.properties);
@@ -134,11 +108,7 @@ export class Client {
       case "PUBREL":
         this.#received.delete(id);
         return this.#send({ type: "PUBCOMP", id });
-      case "PUBREC":
-        if (code >= 0x80) return this.#finish(packet);
-        if (pending) pending.code = code;
-        return this.#send({ type: "PUBREL", id });
-      case "PUBACK": case "PUBCOMP": case "SUBACK": case "UNSUBACK":
+      case "SUBACK": case "UNSUBACK":
         return this.#finish(packet);
       case "DISCONNECT":
         return this.#fail("The broker closed the connection: ", packet);
@@ -153,7 +123,6 @@ export class Client {
     const ping = setInterval(() => (socket.readyState === WebSocket.OPEN ? this.#send({ type: "PINGREQ" })
       : clearInterval(ping)), seconds * 1000);
     for (const [filter, id] of this.#subscriptions) this.#subscribe(filter, id);
-    for (const { resolve } of this.#waitingForConnection.splice(0)) resolve();
     this.stateChanged();
   }
 
@@ -162,16 +131,12 @@ export class Client {
     this.#socket.close();
   }
 
-  /**
-   * Sends a packet and returns the reason code of the broker's response. For a QoS 2 message, this is the code in
-   * PUBREC.
-   */
+  /** Sends a packet and waits for the broker's response. */
   #request(packet) {
-    if (this.#pending.size >= (this.#limits.receive_maximum ?? RECEIVE_MAXIMUM)) throw new RequestError(REASONS[0x93]);
     do this.#lastId = (this.#lastId % 65535) + 1; while (this.#pending.has(this.#lastId));
     const id = this.#lastId;
     return new Promise((resolve, reject) => {
-      this.#pending.set(id, { resolve, reject, code: 0 });
+      this.#pending.set(id, { resolve, reject });
       try { this.#send({ ...packet, id }); } catch (error) {
         this.#pending.delete(id);
         reject(error);
@@ -183,7 +148,7 @@ export class Client {
     const pending = this.#pending.get(packet.id);
     this.#pending.delete(packet.id);
     if (packet.code >= 0x80) pending?.reject(new RequestError("The broker rejected the request: " + reason(packet)));
-    else pending?.resolve(packet.code || pending.code);
+    else pending?.resolve();
   }
 
   #send(packet) {

@@ -1,4 +1,4 @@
-// Encoder for the MQTT 5 packets that clients send, and decoder for those that they receive, except AUTH.
+// Encoder for the MQTT 5 packets that subscribers send, and decoder for those that they receive, except AUTH.
 
 const TYPES = ["", "CONNECT", "CONNACK", "PUBLISH", "PUBACK", "PUBREC", "PUBREL", "PUBCOMP", "SUBSCRIBE", "SUBACK",
   "UNSUBSCRIBE", "UNSUBACK", "PINGREQ", "PINGRESP", "DISCONNECT"];
@@ -55,21 +55,18 @@ const BODIES = {
   CONNECT: ({ client_id, user, password, keep_alive, properties: values }) => [text("MQTT"), 5,
     2 | (user ? 128 : 0) | (password ? 64 : 0), two(keep_alive), properties(values), text(client_id),
     user ? text(user) : [], password ? text(password) : []],
-  PUBLISH: ({ topic, id, payload, properties: values }) =>
-    [text(topic), id ? two(id) : [], properties(values), payload],
   SUBSCRIBE: ({ id, filter, options, properties: values }) => [two(id), properties(values), text(filter), options],
   UNSUBSCRIBE: ({ id, filter }) => [two(id), properties(), text(filter)],
   PINGREQ: () => [],
   DISCONNECT: ({ code = 0 }) => [code, properties()],
 };
-/** Encodes the body of PUBACK, PUBREC, PUBREL and PUBCOMP. */
+/** Encodes the body of PUBACK, PUBREC and PUBCOMP. */
 const acknowledgement = ({ id }) => two(id);
 /** Flags that these packet types require in the fixed header [MQTT-5 2.1.3]. */
-const FLAGS = { PUBREL: 2, SUBSCRIBE: 2, UNSUBSCRIBE: 2 };
+const FLAGS = { SUBSCRIBE: 2, UNSUBSCRIBE: 2 };
 
 export function encode(packet) {
-  const { type, qos = 0, retain = false, duplicate = false } = packet;
-  const flags = type === "PUBLISH" ? (duplicate ? 8 : 0) | (qos << 1) | (retain ? 1 : 0) : FLAGS[type] ?? 0;
+  const { type } = packet, flags = FLAGS[type] ?? 0;
   const body = bytes((BODIES[type] ?? acknowledgement)(packet));
   return bytes((TYPES.indexOf(type) << 4) | flags, variable(body.length), body);
 }
@@ -125,7 +122,7 @@ function decode(first, body) {
       const topic = reader.text(), id = qos ? reader.two() : 0, properties = reader.properties();
       return { type, topic, id, qos, retain: !!(first & 1), properties, payload: reader.take(reader.left) };
     }
-    case "PUBACK": case "PUBREC": case "PUBREL": case "PUBCOMP":
+    case "PUBREL":
       return { type, id: reader.two(), code: reader.left ? reader.byte() : 0, properties: reader.properties() };
     case "SUBACK": case "UNSUBACK":
       return { type, id: reader.two(), properties: reader.properties(), code: reader.byte() };

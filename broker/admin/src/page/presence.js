@@ -2,6 +2,7 @@
 // Presence page: the retained state of each client, which outlives its session.
 
 import { get, poll, query } from "./api.js";
+import { caller } from "./caller.js";
 import { fill, h } from "./dom.js";
 import { select } from "./forms.js";
 import { commands, facts, heading, icon, search } from "./parts.js";
@@ -28,9 +29,8 @@ const REASONS = {
 
 /** @param {AbortSignal} signal */
 export async function presence(signal) {
-  /** @type {[{ settings: { key: string, value: string }[] }, { tenants: { name: string }[] }]} */
-  const [{ settings }, { tenants }] = await Promise.all([get("config", signal), get("tenants", signal)]);
-  const isEnabled = settings.some(({ key, value }) => key === "presence.enabled" && value === "true");
+  // The settings are closed to the callers of a tenant.
+  const { isOff, tenants } = caller.tenant ? { isOff: false, tenants: [] } : await readSettings(signal);
   const tenant = select("tenant", Object.fromEntries([["", "Without tenant"], ...tenants.map(({ name }) => [name, name])]), "");
   const rows = h("tbody"), pager = h("footer.pager");
   /** Cursors of the pages up to the current one. */
@@ -42,10 +42,13 @@ export async function presence(signal) {
   tenant.ariaLabel = "Tenant";
   tenant.onchange = () => turnTo([""]);
 
-  const path = () => "topics/list" + query({ filter: stateTopic(tenant.value, "+"), search: topicLevel(text.value), limit: ROWS, after: cursors.at(-1) });
+  const path = () => "topics/list" + query({ filter: stateTopic(caller.tenant ?? tenant.value, "+"), search: topicLevel(text.value),
+    limit: ROWS, after: cursors.at(-1) });
   const update = poll(signal, 5, path, (/** @type {Page} */ { topics, total, next }) => {
     fill(rows, topics.map(row));
-    fill(pager, h("p", some(total, "client")), h("button", { disabled: cursors.length < 2, onclick: () => turnTo(cursors.slice(0, -1)) }, "Back"),
+    const mayBeOff = caller.tenant && !total && !text.value;
+    fill(pager, h("p", mayBeOff ? "No clients. They appear here if the broker's operator has turned presence on." : some(total, "client")),
+      h("button", { disabled: cursors.length < 2, onclick: () => turnTo(cursors.slice(0, -1)) }, "Back"),
       h("button", { disabled: !next, onclick: () => turnTo([...cursors, next ?? ""]) }, "Next"));
   });
   /** @param {string[]} wanted */
@@ -56,7 +59,7 @@ export async function presence(signal) {
   await update();
   const head = h("tr", h("th", "Client"), h("th", "State"), h("th.medium", "Since"), ["User", "Address", "Node"].map((name) => h("th.wide", name)));
   return { body: [heading("Presence", "Latest connect or disconnect of each client, also after its session has ended"),
-    !isEnabled && h("section.alone", h("p", "Presence is off. Turn it on with:"), commands("dunlin config set presence.enabled=true")),
+    isOff && h("section.alone", h("p", "Presence is off. Turn it on with:"), commands("dunlin config set presence.enabled=true")),
     h("div.filters", text, tenants.length > 0 && tenant), h("div.split", h("section", h("table.clients", h("thead", head), rows), pager))] };
 }
 
@@ -69,6 +72,13 @@ export async function lastSeen(id, signal) {
   return state && !state.connected && [h("p", icon("away"), `Offline for ${since(state.ts)}, without a session`), facts([
     ["Last seen", moment(state.ts)], ["Reason", reason(state)], ["User", shortened(state.username ?? "none")],
     ["Address", state.ipaddress], ["Node", nodeLabel(state.node)]])];
+}
+
+/** @param {AbortSignal} signal */
+async function readSettings(signal) {
+  /** @type {[{ settings: { key: string, value: string }[] }, { tenants: { name: string }[] }]} */
+  const [{ settings }, { tenants }] = await Promise.all([get("config", signal), get("tenants", signal)]);
+  return { tenants, isOff: !settings.some(({ key, value }) => key === "presence.enabled" && value === "true") };
 }
 
 /** @param {import("./tree.js").Entry} entry */

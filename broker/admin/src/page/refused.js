@@ -3,6 +3,7 @@
 // `#refused?client=pump&reason=denied&node=north`, or `#refused/CLIENT/REASON` in links of problems.
 
 import { poll, query } from "./api.js";
+import { caller, mayOpen } from "./caller.js";
 import { fill, h } from "./dom.js";
 import { live } from "./live.js";
 import { heading, search, topicText } from "./parts.js";
@@ -53,7 +54,7 @@ export function refused(signal) {
   function select(text = "", wantedReason = "") {
     const given = new URLSearchParams(location.hash.split("?")[1]), wantedNode = given.get("node") ?? "";
     /** @type {{ name: string }[]} */
-    const nodes = /** @type {any} */ (live.overview).nodes;
+    const nodes = caller.tenant ? [] : /** @type {any} */ (live.overview).nodes;
     client.value = given.get("client") ?? text;
     offer(reason, "All reasons", reasons, given.get("reason") ?? wantedReason);
     offer(node, "All nodes", nodes.map(({ name }) => name), wantedNode, nodeLabel);
@@ -77,7 +78,8 @@ export function refused(signal) {
     fill(found, total ? `${count(drops.length)} of ${count(total)} shown.` : nothing,
       omitted > 0 && ` The list is full, and lacks ${some(omitted, "occurrence")}.`,
       missing.length > 0 && ` No response from ${nodeList(missing)}.`,
-      " Messages that bridges, webhooks and connectors drop are counted under ", h("a", { href: "#bridges" }, "Bridges"), ".");
+      mayOpen("bridges") && [" Messages that bridges, webhooks and connectors drop are counted under ",
+        h("a", { href: "#bridges" }, "Bridges"), "."]);
   }
   table.toggleAttribute("hidden", true);
   return { select, body: [heading("Refused and dropped", "Logins, subscriptions and messages, with the reason"),
@@ -106,7 +108,7 @@ function ownTopic(id, topic) {
 /** @param {Entry} entry */
 function row({ at, client_id: id, user, address, topic, reason, text, count: times, node }) {
   const action = reason.startsWith("Publish") ? "publish" : "receive";
-  const canExplain = id && topic && !/[+#]/.test(topic) && !reason.includes("another node");
+  const canExplain = mayOpen("explain") && id && topic && !/[+#]/.test(topic) && !reason.includes("another node");
   const time = new Date(at);
   return h("tr",
     h("td.latest", h("b", since(at) + "\u00a0ago"),

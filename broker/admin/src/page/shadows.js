@@ -25,7 +25,7 @@ export function shadowPlugins(signal) {
 /** @param {Shadow} shadow */
 const section = ({ name, shadows, nodes, since: start, compared, different, skipped, omitted, differences }) =>
   h("section.review", { "data-id": name }, h("h2", `Shadow plugin ${name}`),
-    h("p", `Runs beside ${shadows} without deciding, on ${nodeList(nodes)}, since ${moment(start)}`),
+    h("p", `Compared with ${shadows}, without deciding, on ${nodeList(nodes)}, since ${moment(start)}`),
     facts([["Compared", count(compared)], ["Different", [icon(different ? "warn" : "pass"), count(different)]], ["Skipped", count(skipped)]]),
     differences.length > 0 && h("table.access",
       h("thead", h("tr", ["Client", "Request", "Active → shadow", "Occurrences"].map((title) => h("th", title)))), h("tbody", differences.map(row))),

@@ -1,6 +1,7 @@
 // @ts-check
 // Streams page: declared streams with their readers and problems.
 
+import { fullTopic } from "./caller.js";
 import { h } from "./dom.js";
 import { feedPage } from "./feeds.js";
 import { field, formDialog, textInput } from "./forms.js";
@@ -46,7 +47,7 @@ const askForTopic = () => formDialog({
   title: "Topic history", verb: "Show",
   content: [field("Topic", textInput("topic", { pattern: "[^+#]+", title: "Topic name without + or #" }))],
   async send({ topic }) {
-    location.hash = link("topics", topic);
+    location.hash = link("topics", fullTopic(topic));
     return "";
   },
 });

@@ -1,7 +1,8 @@
 // @ts-check
-// Tenants page: usage and quotas of each tenant.
+// Tenants page: usage and quotas of each tenant. The callers of a tenant get their own as the overview.
 
 import { poll, query } from "./api.js";
+import { caller, ownPrefix } from "./caller.js";
 import { fill, h } from "./dom.js";
 import { bar, commands, facts, heading, icon } from "./parts.js";
 import { bytes, count, link, nodeList } from "./words.js";
@@ -12,6 +13,7 @@ import { bytes, count, link, nodeList } from "./words.js";
  *     | "received_bytes" | "sent_bytes" | "throttled" | "refused_connections" | "refused_messages"
  *     | "stream_bytes" | "buffered_bytes" | "states" | "state_bytes", number>
  *   & Record<"max_connections" | "max_sessions" | "max_stored_bytes" | "messages_per_second" | "bytes_per_second", number | null>} Tenant
+ * @typedef {{ tenants: Tenant[], missing: string[] }} Listing
  * @typedef {(counter: "received" | "sent" | "throttled") => number | undefined} Rates
  */
 
@@ -22,25 +24,18 @@ export async function tenants(signal) {
   const rows = h("tbody"), notes = h("div.notes"), panel = h("aside.panel.feed", { hidden: true, "aria-label": "Selected tenant" });
   const table = h("table.feeds", { "aria-label": "Tenants" }, h("thead", h("tr", h("th", "Name"), h("th.number", "Clients"),
     h("th.number.wide", "In/s"), h("th.number.wide", "Out/s"), h("th.number.medium", "Stored"), h("th", "State"))), rows);
-  /** @type {{ at: number, byName: Map<string, Tenant> }} */
-  let latest = { at: 0, byName: new Map() };
-  let previous = latest, selected = "";
+  const samples = new Samples();
+  let selected = "";
 
-  /** @type {(tenant: Tenant) => Rates} */
-  const ratesOf = (tenant) => (counter) => {
-    const before = previous.byName.get(tenant.name);
-    // The sums fall when a node restarts.
-    return before && Math.max(tenant[counter] - before[counter], 0) * 1000 / (latest.at - previous.at);
-  };
   function draw() {
-    fill(rows, [...latest.byName.values()].map((tenant) => row(tenant, ratesOf(tenant))));
-    const tenant = latest.byName.get(selected);
+    fill(rows, [...samples.latest.byName.values()].map((tenant) => row(tenant, samples.rates(tenant))));
+    const tenant = samples.latest.byName.get(selected);
     panel.hidden = !selected;
     fill(panel, selected && [h("header", h("h2", selected), h("a.close", { href: link("tenants"), "aria-label": "Close" }, "×")),
       tenant ? details(tenant) : h("p", "No tenant has this name.")]);
   }
-  await poll(signal, UPDATE_SECONDS, () => "tenants", (/** @type {{ tenants: Tenant[], missing: string[] }} */ { tenants, missing }) => {
-    [previous, latest] = [latest, { at: performance.now(), byName: new Map(tenants.map((tenant) => [tenant.name, tenant])) }];
+  await poll(signal, UPDATE_SECONDS, () => "tenants", (/** @type {Listing} */ { tenants, missing }) => {
+    samples.add(tenants);
     table.hidden = !tenants.length;
     fill(notes, !tenants.length && [h("p", "No tenants. Add one to the configuration:"), commands("[[tenants]]", 'name = "acme"')],
       missing.length > 0 && h("p", icon("warn"), `No response from ${nodeList(missing)}.`));
@@ -55,6 +50,43 @@ export async function tenants(signal) {
   };
 }
 
+/** @param {AbortSignal} signal */
+export async function tenantOverview(signal) {
+  const state = h("span"), figures = h("section.tenant"), samples = new Samples();
+  await poll(signal, UPDATE_SECONDS, () => "tenants", (/** @type {Listing} */ { tenants, missing }) => {
+    samples.add(tenants);
+    const [tenant] = tenants, rates = samples.rates(tenant), problem = problemOf(tenant, rates);
+    fill(state, icon(problem ? "warn" : "on"), problem || "Working", missing.length > 0 && `. No response from ${nodeList(missing)}.`);
+    fill(figures, h("div.legend", [["Connected", count(tenant.connections)], ["In/s", rate(rates("received"))], ["Out/s", rate(rates("sent"))]]
+      .map(([name, value]) => h("div.key", h("b", value), h("p", name)))), details(tenant));
+  })();
+  return { body: [heading("Tenant " + caller.tenant, state), figures,
+    h("p", "Here, your topics and client IDs start with ", h("code", ownPrefix()), ". Your clients use them without this prefix.")] };
+}
+
+/** The last two responses, whose differences give the rates. */
+class Samples {
+  /** @type {{ at: number, byName: Map<string, Tenant> }} */
+  latest = { at: 0, byName: new Map() };
+  #previous = this.latest;
+
+  /** @param {Tenant[]} tenants */
+  add(tenants) {
+    this.#previous = this.latest;
+    this.latest = { at: performance.now(), byName: new Map(tenants.map((tenant) => [tenant.name, tenant])) };
+  }
+
+  /** @param {Tenant} tenant @returns {Rates} */
+  rates(tenant) {
+    const before = this.#previous.byName.get(tenant.name), seconds = (this.latest.at - this.#previous.at) / 1000;
+    // The sums fall when a node restarts.
+    return (counter) => before && Math.max(tenant[counter] - before[counter], 0) / seconds;
+  }
+}
+
+/** @param {number | undefined} value */
+const rate = (value) => (value === undefined ? "–" : count(value));
+
 /** @param {Tenant} tenant */
 const stored = (tenant) => tenant.queued_bytes + tenant.retained_bytes;
 
@@ -66,7 +98,7 @@ function row(tenant, rates) {
   const problem = problemOf(tenant, rates);
   return h("tr", { "data-id": tenant.name }, h("td.name", h("a", { href: link("tenants", tenant.name) }, tenant.name)),
     h("td.number", usage(tenant.connections, tenant.max_connections, count)),
-    [rates("received"), rates("sent")].map((rate) => h("td.number.wide", rate === undefined ? "–" : count(rate))),
+    h("td.number.wide", rate(rates("received"))), h("td.number.wide", rate(rates("sent"))),
     h("td.number.medium", usage(stored(tenant), tenant.max_stored_bytes, bytes)),
     h("td", problem ? [icon("warn"), problem] : "Working"));
 }

@@ -2,6 +2,7 @@
 // Panel of a topic: its latest and retained messages, its recent or stored values, and a chart of numbers or JSON fields.
 
 import { follow, get, poll, post, query, remove } from "./api.js";
+import { mayOpen } from "./caller.js";
 import { chart } from "./chart.js";
 import { fill, h } from "./dom.js";
 import { leaves, parseContainer } from "./json.js";
@@ -122,8 +123,8 @@ function content(name, signal) {
       Math.min(values.length, MAX_VALUES) > listed && h("button", { type: "button", onclick: more },
         values.length > MAX_VALUES ? `Show the latest ${MAX_VALUES}` : `Show all ${values.length}`),
       missing.length > 0 && h("p", `No values from ${nodeList(missing)}.`));
-    fill(tools, h("a.button", { href: link("explain", "", name, "receive") }, "Explain"),
-      h("button.danger", { disabled: !retained, onclick: clear }, "Delete retained"));
+    fill(tools, mayOpen("explain") && h("a.button", { href: link("explain", "", name, "receive") }, "Explain"),
+      h("button.danger.operates", { disabled: !retained, onclick: clear }, "Delete retained"));
   }
   /** @type {(value: ApiValue, isRetained: boolean) => unknown} */
   function message(value, isRetained) {

@@ -1,6 +1,7 @@
 // @ts-check
 // Topics page: a tree or a list of topics with their latest values and their rates.
 
+import { caller } from "./caller.js";
 import { fill, h } from "./dom.js";
 import { choice, chosen, commands, heading, icon, search } from "./parts.js";
 import { fromApi, preview, rawButton } from "./payload.js";
@@ -83,8 +84,8 @@ export async function topics(signal) {
         : `No topic matches "${searched}".`);
     table.hidden = !total;
     fill(body, rowsOf("", 0));
-    fill(notes, !total && !searched && [
-      h("p", "No messages yet. Publish one with:"), commands("dunlin pub -t greeting -m hello")], remarks(first));
+    fill(notes, !total && !searched && (caller.tenant ? h("p", "No messages yet.")
+      : [h("p", "No messages yet. Publish one with:"), commands("dunlin pub -t greeting -m hello")]), remarks(first));
   }
   /** @type {(prefix: string, depth: number) => unknown[]} */
   function rowsOf(prefix, depth) {

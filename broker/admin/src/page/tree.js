@@ -2,6 +2,7 @@
 // Loads topics from the broker: the open levels of the topic tree, or a flat list.
 
 import { get, query } from "./api.js";
+import { fullTopic } from "./caller.js";
 
 /**
  * Entry in a response to `GET topics/list` or `GET topics/tree`.
@@ -75,7 +76,7 @@ export class Tree {
    * @returns {Promise<Map<string, Level>>}
    */
   async loadList(text, sort, signal) {
-    const wanted = /[+#]/.test(text) && FILTER.test(text) ? { filter: text } : { search: text };
+    const wanted = /[+#]/.test(text) && FILTER.test(text) ? { filter: fullTopic(text) } : { search: text };
     return new Map([["", await get("topics/list" + query({ ...wanted, sort, limit: this.#limit("") }), signal)]]);
   }
 

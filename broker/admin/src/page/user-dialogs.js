@@ -2,6 +2,7 @@
 // Dialogs that change managed users and access rules.
 
 import { post, query, remove } from "./api.js";
+import { caller } from "./caller.js";
 import { fill, h } from "./dom.js";
 import { field, formDialog, select, textInput, withCode } from "./forms.js";
 import { commands } from "./parts.js";
@@ -52,7 +53,7 @@ export const describeClients = ({ clients, user }) =>
 /** @param {Editor} editor */
 export const addUser = (editor) => open(editor, {
   title: "Add user", verb: "Add", done: "User added.",
-  fields: [field("User name", textInput("name")), passwordField("Password")],
+  fields: [field("User name", userInput("name")), passwordField("Password")],
   effects: (access) => access.first_user_effects,
   send: ({ name, password }, parameters) => post("users" + parameters, { name, password }),
 });
@@ -76,9 +77,10 @@ export const deleteUser = (editor, name) => open(editor, {
 
 /** @param {Editor} editor */
 export function addRule(editor) {
-  const name = textInput("user"), user = field("User name", name);
+  const name = userInput("user"), user = field("User name", name);
   const hint = h("small", { hidden: true }, "%u stands for the user name, and %c for the client ID.");
-  const clients = select("clients", { user: "One user", all: "All clients", anonymous: "Clients without a user name" });
+  const clients = select("clients", { user: "One user",
+    ...(!caller.tenant && { all: "All clients", anonymous: "Clients without a user name" }) });
   clients.onchange = () => {
     user.hidden = name.disabled = clients.value !== "user";
     hint.hidden = clients.value !== "all";
@@ -122,6 +124,9 @@ function open(editor, { title, fields = [], effects, verb, send, done }) {
     },
   });
 }
+
+/** @param {string} name */
+const userInput = (name) => textInput(name, { placeholder: caller.tenant && "ada@" + caller.tenant });
 
 /** @param {string} label */
 function passwordField(label) {

@@ -2,6 +2,7 @@
 // Dialog that imports users from CSV, after showing the effects.
 
 import { post, query } from "./api.js";
+import { caller } from "./caller.js";
 import { fill, h } from "./dom.js";
 import { field, formDialog, select, textArea, withCode } from "./forms.js";
 import { saveFile } from "./parts.js";
@@ -14,7 +15,8 @@ const PASSWORDS_FILE = "passwords.csv";
 
 /** @param {import("./user-dialogs.js").Editor} editor */
 export function importUsers(editor) {
-  const csv = textArea("csv", "", { rows: 6, required: true, placeholder: "name,password\nada,correct horse\npump-1," });
+  const suffix = caller.tenant ? "@" + caller.tenant : "";
+  const csv = textArea("csv", "", { rows: 6, required: true, placeholder: `name,password\nada${suffix},correct horse\npump-1${suffix},` });
   const file = /** @type {HTMLInputElement} */ (h("input", { type: "file", accept: ".csv,.tsv,.txt" }));
   const existing = select("existing", { refuse: "Stop the import", replace: "Replace their passwords" }), effects = h("ul");
   /** Import whose effects are on the screen. @type {{ users: User[], version: string } | null} */

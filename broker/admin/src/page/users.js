@@ -2,6 +2,7 @@
 // Users page: users and access rules, both managed ones and those of the configured files.
 
 import { get, poll, query } from "./api.js";
+import { caller } from "./caller.js";
 import { fill, h } from "./dom.js";
 import { heading, icon, search, topicText } from "./parts.js";
 import { addRule, addUser, changePassword, deleteRule, deleteUser, describeClients } from "./user-dialogs.js";
@@ -57,7 +58,9 @@ export async function users(signal) {
     fill(tools, !showsRules && h("button", { onclick: () => importUsers(editor), disabled: Boolean(obstacle) }, "Import …"),
       h("button.main", { onclick, disabled: Boolean(obstacle) }, showsRules ? "Add rule …" : "Add user …"));
     const listeners = list(showsRules ? access.rule_listeners : access.user_listeners);
-    fill(note, obstacle ? [icon("warn"), `Read-only: ${obstacle}.`] : [
+    const tenantNote = showsRules ? "Rules use topics as your clients see them. The rules of the broker's operator also apply."
+      : `User names end in @${caller.tenant}. Users in the files of the broker's operator are not listed.`;
+    fill(note, obstacle ? [icon("warn"), `Read-only: ${obstacle}.`] : caller.tenant ? tenantNote : [
       showsRules ? `Managed rules apply on ${listeners}. A client's own rules are checked before those for all `
         + "clients. In both groups, Deny comes first. " : `Managed users can log in on ${listeners}. `,
       `Configured files are read-only. Version\u00a0${access.version}.`]);
@@ -70,7 +73,7 @@ export async function users(signal) {
     if (!rows?.length && cursors.length > 1) return turnTo(cursors.slice(0, -1));
     const titles = page.rules ? ["Clients", "Access", "Topic", "Source"] : ["User", "Source"];
     const none = text.value ? `Nothing matches "${text.value}".`
-      : page.rules ? "No rules. Clients may use all topics, unless a plugin restricts them." : "No users.";
+      : page.rules ? ["No rules.", !caller.tenant && " Clients may use all topics, unless a plugin restricts them."] : "No users.";
     fill(table, h("thead", h("tr", titles.map((title) => h("th", title)), h("th.actions", "Actions"))),
       h("tbody", rows?.length ? rows : h("tr", h("td.nothing", { colspan: titles.length + 1 }, none))));
     const first = (cursors.length - 1) * PAGE_SIZE, { next } = page;
@@ -101,8 +104,8 @@ function userRow({ name, managed, file, overridden_by: overriding }, editor) {
   return h("tr", { "data-id": `${name}:${file}` }, h("td", h("code", visibleName(name))), h("td.source", source), h("td.actions",
     h("a.button", { href: link("users", "rules", name), "data-row": true, "aria-label": `Rules of ${name}` }, "Rules"),
     managed && [
-      h("button", { onclick: () => changePassword(editor, name), "aria-label": `Password of ${name}` }, "Password …"),
-      h("button.danger", { onclick: () => deleteUser(editor, name), "aria-label": `Delete ${name}` }, "Delete …"),
+      h("button.administers", { onclick: () => changePassword(editor, name), "aria-label": `Password of ${name}` }, "Password …"),
+      h("button.danger.administers", { onclick: () => deleteUser(editor, name), "aria-label": `Delete ${name}` }, "Delete …"),
     ]));
 }
 
@@ -113,5 +116,5 @@ function ruleRow(rule, editor) {
   return h("tr", { "data-id": source }, h("td", user ? h("code", visibleName(user)) : describeClients(rule)),
     h("td", access.startsWith("deny") && icon("bad"), ACCESS_NAMES[access]), h("td.topic", h("code", topicText(topic))),
     h("td.source", source), h("td.actions", file ? h("small", "Read-only")
-      : h("button.danger", { onclick, "data-row": true, "aria-label": `Delete rule ${id}` }, "Delete …")));
+      : h("button.danger.administers", { onclick, "data-row": true, "aria-label": `Delete rule ${id}` }, "Delete …")));
 }

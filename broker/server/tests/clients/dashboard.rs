@@ -1,5 +1,6 @@
 //! Tests the dashboard in headless Chromium. Saves screenshots of every page in `target/dashboard`.
 
+use std::io::Write;
 use std::process::Command;
 
 use dunlin_testkit::tls::Identity;
@@ -173,9 +174,50 @@ fn a_login_link_works() {
     assert_eq!(output, ["ok"]);
 }
 
+#[test]
+fn people_sign_in_with_openid_connect() {
+    let (input, mut to_script) = std::io::pipe().expect("a pipe");
+    let mut command = chromium("sign-in.cjs");
+    let mut browser = Program::start(command.args([SCREENSHOTS, TOKEN]).stdin(input));
+    let issuer = browser.line_with("http://127.0.0.1:");
+    let settings = format!(
+        "admin.token = '{TOKEN}'\ntenants = [{{ name = 'acme' }}]\n\
+         admin.oidc.issuer = '{issuer}'\nadmin.oidc.client_id = 'dunlin'\n\
+         admin.oidc.client_secret = 'secret: of + the & broker'\n\
+         admin.oidc.scopes = ['openid', 'profile', 'groups']\n\
+         admin.oidc.roles = [{{ value = 'operators', role = 'operate' }}, \
+         {{ value = 'acme-admins', role = 'admin', tenant = 'acme' }}]\n"
+    );
+    let (_broker, url) = Broker::with_dashboard(temp_dir(), &settings);
+    writeln!(to_script, "{url}").expect("the script is running");
+    assert_eq!(browser.succeed().last().expect("output"), "ok");
+}
+
+#[test]
+fn the_dashboard_filters_and_downloads_the_audit_trail() {
+    let (_broker, url) = Broker::with_dashboard(temp_dir(), &tokens_for_roles());
+    let mut command = chromium("audit.cjs");
+    command.args([SCREENSHOTS, &url, TOKEN]);
+    assert_eq!(Program::start(&mut command).succeed(), ["ok"]);
+}
+
+#[test]
+fn the_dashboard_of_a_tenant_makes_no_refused_request() {
+    let settings = format!(
+        "presence.enabled = true\nadmin.token = '{TOKEN}'\n\
+         tenants = [{{ name = 'acme', max_connections = 5 }}, {{ name = 'zenith' }}]\n\
+         admin.tokens = [{{ name = 'grace', token = '{TOKEN} of acme', role = 'admin', tenant = 'acme' }}]\n"
+    );
+    let (broker, url) = Broker::with_dashboard(temp_dir(), &settings);
+    let mut command = chromium("tenant-admin.cjs");
+    let mqtt = format!("mqtt://{}", broker.address());
+    command.args([SCREENSHOTS, &url, &mqtt, TOKEN]);
+    assert_eq!(Program::start(&mut command).succeed(), ["ok"]);
+}
+
 /// Returns the setting for one token per role.
 fn tokens_for_roles() -> String {
-    let tokens = ["read", "operate", "admin"].map(|role| {
+    let tokens = ["metrics", "read", "operate", "admin"].map(|role| {
         format!("{{ name = \"{role}\", token = \"{TOKEN} as {role}\", role = \"{role}\" }}")
     });
     format!("admin.tokens = [{}]\n", tokens.join(", "))

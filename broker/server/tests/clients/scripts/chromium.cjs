@@ -165,6 +165,21 @@ class Page {
     }, selector, text);
   }
 
+  /** Activates the element with this name, and returns the text of the file that the browser then saves. */
+  async download(name, fileName) {
+    const directory = fs.mkdtempSync(path.join(os.tmpdir(), "downloads-")), file = path.join(directory, fileName);
+    try {
+      await this.send("Page.setDownloadBehavior", { behavior: "allow", downloadPath: directory });
+      await this.activate(name);
+      await this.shows(`Saved as ${fileName}.`);
+      // The time limit of `withPage` ends the wait.
+      while (!fs.existsSync(file) || !fs.statSync(file).size) await new Promise((resolve) => setTimeout(resolve, 50));
+      return fs.readFileSync(file, "utf8");
+    } finally {
+      fs.rmSync(directory, { recursive: true });
+    }
+  }
+
   /** Saves screenshots of the phone, dark and light layouts. Fails if the page is wider than the window. */
   async capture(directory, name) {
     fs.mkdirSync(directory, { recursive: true });

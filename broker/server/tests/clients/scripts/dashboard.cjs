@@ -117,7 +117,7 @@ async function useKeyboard(page) {
   await page.type("grüße");
   await page.tabTo("Publish");
   await page.press("Enter");
-  await page.shows("Sent to water/pump-1/command");
+  await page.shows("Published to water/pump-1/command");
   await page.shows("grüße");
 }
 

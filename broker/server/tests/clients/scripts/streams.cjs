@@ -3,9 +3,6 @@
 // Arguments: directory for screenshots, URL of the dashboard, and MQTT URL of the broker.
 "use strict";
 const assert = require("node:assert");
-const fs = require("node:fs");
-const os = require("node:os");
-const path = require("node:path");
 const mqtt = require("mqtt");
 const { withPage } = require("./chromium.cjs");
 
@@ -61,19 +58,9 @@ async function view(page, sensor) {
 async function download(page) {
   await page.open(url + "#topics/" + encodeURIComponent("sensors/vibration"));
   await page.shows(/One message per \d+\sm?s from the stream history\. The export has all messages/);
-  const directory = fs.mkdtempSync(path.join(os.tmpdir(), "downloads-")), file = path.join(directory, "history.jsonl");
-  try {
-    await page.send("Page.setDownloadBehavior", { behavior: "allow", downloadPath: directory });
-    await page.activate("Export");
-    await page.shows("Saved as history.jsonl.");
-    // The time limit of `withPage` ends the wait.
-    while (!fs.existsSync(file) || !fs.statSync(file).size) await new Promise((resolve) => setTimeout(resolve, 50));
-    const messages = fs.readFileSync(file, "utf8").trimEnd().split("\n").map((line) => JSON.parse(line));
-    assert.deepEqual(messages.map(({ topic, payload }) => [topic, payload]),
-      Array.from({ length: VIBRATIONS }, (_, i) => ["sensors/vibration", String(i)]));
-  } finally {
-    fs.rmSync(directory, { recursive: true });
-  }
+  const messages = (await page.download("Export", "history.jsonl")).trimEnd().split("\n").map((line) => JSON.parse(line));
+  assert.deepEqual(messages.map(({ topic, payload }) => [topic, payload]),
+    Array.from({ length: VIBRATIONS }, (_, i) => ["sensors/vibration", String(i)]));
 }
 
 async function leave(page, sensor) {
