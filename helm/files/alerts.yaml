@@ -369,6 +369,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot apply the managed settings"
           description: "`dunlin alarms` shows the error. Correct it, or run `dunlin config rollback`."
+      - alert: DunlinAuditTrailFailing
+        expr: increase(dunlin_audit_write_failures_total{job="dunlin"}[5m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its audit trail"
+          description: "New entries wait in memory, and may be lost. The log contains the error."
       - alert: DunlinBackupFailed
         expr: increase(dunlin_backup_failures_total{job="dunlin"}[1h]) > 0
         labels: { severity: warning }

@@ -1,6 +1,7 @@
 //! Metrics of the broker, for Prometheus and for `GET stats`.
 
 mod alarms;
+mod audit;
 pub mod backups;
 mod bridges;
 mod broker;

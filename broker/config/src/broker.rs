@@ -10,6 +10,7 @@ use crate::schema::scalar::{Scalar, setting_from_scalar};
 use crate::schema::tree::Value;
 use crate::sections::access::AccessConfig;
 use crate::sections::admin::AdminConfig;
+use crate::sections::audit::AuditConfig;
 use crate::sections::backup::BackupConfig;
 use crate::sections::bans::BansConfig;
 use crate::sections::cluster::ClusterConfig;
@@ -84,6 +85,8 @@ section! {
         pub presence: PresenceConfig = PresenceConfig::default(),
         /// Background checks of the files in `data_dir`.
         pub scrub: ScrubConfig = ScrubConfig::default(),
+        /// Audit trail of the admin API.
+        pub audit: AuditConfig = AuditConfig::default(),
         /// Scheduled backups.
         pub backup: BackupConfig = BackupConfig::default(),
         /// Session settings.

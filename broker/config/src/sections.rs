@@ -2,6 +2,8 @@
 
 pub mod access;
 pub mod admin;
+pub mod admin_role;
+pub mod audit;
 pub mod backup;
 pub mod bans;
 pub mod cluster;
@@ -10,6 +12,7 @@ pub mod limits;
 pub mod listener;
 pub mod logging;
 pub mod managed;
+pub mod oidc;
 pub mod opentelemetry;
 pub mod plugin;
 pub mod plugin_tls;

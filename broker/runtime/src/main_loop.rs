@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dunlin_admin::{Admin, ReloadRequest, exchange_conditions};
+use dunlin_admin::{Admin, exchange_conditions};
 use dunlin_config::ConfigRequest;
 use dunlin_subsystems::bridges::Bridges;
 use dunlin_subsystems::housekeeping;
@@ -15,7 +15,7 @@ use crate::broker::Broker;
 use crate::error::Error;
 use crate::file_watch::{FileWatch, until_valid};
 use crate::parent::Parent;
-use crate::reload::{apply_managed_settings, reload};
+use crate::reload::{Trigger, apply_managed_settings, reload};
 use crate::shutdown::shut_down;
 
 /// Time after which managed settings that could not be applied are tried again.
@@ -23,8 +23,8 @@ const SETTINGS_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// An event for the main loop of the broker.
 enum Event {
-    /// Reload the configuration. The sender of the request, if any, gets the result.
-    Reload(Option<ReloadRequest>),
+    /// Reload the configuration.
+    Reload(Trigger),
     /// Apply the newest managed settings.
     SettingsChanged,
     /// Shut down the broker.
@@ -54,7 +54,7 @@ pub async fn run(
     loop {
         let changed = config_changed(request, &mut watch, is_invalid, parent.as_deref_mut());
         match next_event(&mut broker, changed, signals, failback_after).await {
-            Event::Reload(reply) => {
+            Event::Reload(trigger) => {
                 // Record the modification times before reading the files, so that a change during the read causes
                 // another reload.
                 let mut before = FileWatch::new(&broker.loaded);
@@ -67,7 +67,7 @@ pub async fn run(
                     before = before.merge(FileWatch::new(wanted));
                 }
                 let is_accepted = tokio::select! {
-                    is_accepted = reload(&mut broker, wanted, reply) => is_accepted,
+                    is_accepted = reload(&mut broker, wanted, trigger) => is_accepted,
                     // Don't let a reload that waits for a bridge delay the shutdown.
                     () = signals.wait_for_stop() => {
                         shut_down(broker, signals).await;
@@ -147,18 +147,18 @@ async fn next_event(
     };
     tokio::select! {
         request = signals.next() => match request {
-            SignalRequest::Reload => Event::Reload(None),
+            SignalRequest::Reload => Event::Reload(Trigger::Signal),
             SignalRequest::Stop => Event::Stop,
         },
-        () = config_changed => Event::Reload(None),
+        () = config_changed => Event::Reload(Trigger::ChangedFile),
         () = access.settings.wait_for_change(), if applies_settings => Event::SettingsChanged,
         () = sleep(SETTINGS_RETRY_INTERVAL), if applies_settings && access.settings.is_pending() => Event::SettingsChanged,
-        () = sleep(SETTINGS_RETRY_INTERVAL), if !applies_settings && has_failed_reload => Event::Reload(None),
+        () = sleep(SETTINGS_RETRY_INTERVAL), if !applies_settings && has_failed_reload => Event::Reload(Trigger::Internal),
         error = cluster.wait_until_removed() => Event::Removed(error),
         Some(()) = failback => Event::Stop,
-        Some(reply) = broker.reloads.recv() => Event::Reload(Some(reply)),
+        Some(reply) = broker.reloads.recv() => Event::Reload(Trigger::Request(reply)),
         never = housekeeping::watch_memory(router, config, restored, dispatch) => match never {},
-        () = Bridges::wait_for_restart(bridges) => Event::Reload(None),
+        () = Bridges::wait_for_restart(bridges) => Event::Reload(Trigger::Internal),
         never = Bridges::end_orphaned_sessions(bridges, &broker.loaded) => match never {},
         never = topics.run(router, config.sys.interval, listeners, dispatch) => match never {},
     }

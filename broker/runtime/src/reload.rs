@@ -16,6 +16,16 @@ use crate::broker::{Broker, READY_STATUS};
 use crate::error::Error;
 use crate::fallback;
 
+/// Cause of a reload.
+pub enum Trigger {
+    /// Request of the API, whose sender gets the result.
+    Request(ReloadRequest),
+    Signal,
+    ChangedFile,
+    /// The broker restarts a bridge, or repeats a failed reload.
+    Internal,
+}
+
 /// Applies a new configuration, and sends the result to the requester, if there is one. If the configuration is invalid
 /// or cannot be applied, the current one stays in effect. Returns whether the new configuration was accepted.
 ///
@@ -24,7 +34,7 @@ use crate::fallback;
 pub async fn reload(
     broker: &mut Broker,
     wanted: Result<LoadedConfig, Error>,
-    reply: Option<ReloadRequest>,
+    trigger: Trigger,
 ) -> bool {
     broker.supervisor.notify_reloading();
     // Log rotation also sends SIGHUP, and needs the file to be reopened even if the reload fails.
@@ -65,7 +75,8 @@ pub async fn reload(
         }
     }
     let is_accepted = outcome.is_ok();
-    finish(outcome, reply, review);
+    audit(broker, &trigger, outcome.as_ref().ok());
+    finish(outcome, trigger, review);
     is_accepted
 }
 
@@ -122,19 +133,33 @@ async fn switch_to(
     Ok(reloaded)
 }
 
+/// Adds a reload to the audit trail, unless it has the entry of a request. `reloaded` is `None` if it was refused.
+fn audit(broker: &Broker, trigger: &Trigger, reloaded: Option<&Reloaded>) {
+    let has_changes = reloaded.is_some_and(|reloaded| {
+        [&reloaded.live, &reloaded.restart, &reloaded.plugins]
+            .iter()
+            .any(|changes| !changes.is_empty())
+    });
+    let cause = match trigger {
+        // The node of a failover instance records the same reload.
+        _ if broker.loaded.is_failover => return,
+        Trigger::Signal => "signal",
+        Trigger::ChangedFile => "changed file",
+        Trigger::Internal if has_changes => "changed file",
+        Trigger::Internal | Trigger::Request(_) => return,
+    };
+    broker.admin.audit.record_reload(cause, reloaded);
+}
+
 /// Logs and sends the result of a reload. For an accepted reload, first waits until the new access rules apply to all
 /// sessions.
-fn finish(
-    outcome: Result<Reloaded, String>,
-    reply: Option<ReloadRequest>,
-    review: ReviewCompletion,
-) {
+fn finish(outcome: Result<Reloaded, String>, trigger: Trigger, review: ReviewCompletion) {
     let is_accepted = outcome.is_ok();
     let announce = move || {
         if is_accepted {
             tracing::info!("configuration reloaded");
         }
-        if let Some(reply) = reply {
+        if let Trigger::Request(reply) = trigger {
             // Sending fails if the requester has disconnected.
             let _ = reply.send(outcome.map_err(ReloadError::Refused));
         }

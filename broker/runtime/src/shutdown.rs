@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::time::Duration;
 
-use dunlin_admin::Admin;
+use dunlin_admin::{Admin, close_audit_trail};
 use dunlin_codec::ReasonCode;
 use dunlin_router::Router;
 use dunlin_subsystems::clients::drain;
@@ -80,6 +80,7 @@ pub async fn shut_down(mut broker: Broker, signals: &mut Signals) {
             deadline = Instant::now();
         }
     }
+    close_audit_trail(&admin).await;
     admin.cluster.stop().await;
     admin.dispatch.borrow().counters().incidents().summarize();
     let remaining = admin.admissions.connections();

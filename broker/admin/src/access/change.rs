@@ -14,6 +14,8 @@ use hyper::StatusCode;
 use serde_json::{Value, json};
 
 use crate::call::Call;
+use crate::context::Admin;
+use crate::context::audit::notes;
 use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::{self, Reply};
 use crate::peers::request::NodeRequest;
@@ -46,7 +48,7 @@ pub async fn access_document_to_change(
     // The caller may have got the version from a node that is ahead of this one.
     store.wait_for(version).await;
     let document = store.document();
-    if document.version == version {
+    if document.has_access_of_version(version) {
         return Ok(document);
     }
     let what = format!(
@@ -88,12 +90,18 @@ pub async fn commit(
     outcome.map_err(commit_failure)?;
     let review = call.admin.listeners.borrow().access_change_completion();
     review.wait().await;
+    let missing = wait_for_other_nodes(&call.admin, version).await;
+    Ok((base, AccessChanged { version, missing }))
+}
+
+/// Waits until the other nodes have applied a version of the managed document. Returns those that have not confirmed it.
+pub async fn wait_for_other_nodes(admin: &Admin, version: u64) -> Vec<String> {
     let request = NodeRequest::from_this_node(&format!("/api/v1/access?version={version}"));
-    let (replies, mut missing) = request.send_to_all(&call.admin.cluster).await;
+    let (replies, mut missing) = request.send_to_all(&admin.cluster).await;
     let behind = replies.into_iter();
     let behind = behind.filter(|reply| reply.parse().is_none_or(|it: Access| it.version < version));
     missing.extend(behind.map(|reply| reply.node));
-    Ok((base, AccessChanged { version, missing }))
+    missing
 }
 
 /// Returns the response for a change that could not be committed.
@@ -130,6 +138,20 @@ fn audit(call: &Call, base: &Document, edit: &Edit, is_confirmed: bool) {
         }
         Edit::DeleteFeed { id, .. } => return audit_feed(call, id, "delete", None, is_confirmed),
     };
+    notes::add(match (user, rule) {
+        (Some(user), _) => format!("{change} {user}"),
+        (None, Some((id, rule))) => {
+            let clients = rule.user.as_ref().map_or_else(
+                || format!("{} clients", rule.clients),
+                |user| format!("user {user}"),
+            );
+            format!(
+                "{change} {id}: {} {} for {clients}",
+                rule.access, rule.topic
+            )
+        }
+        (None, None) => change.to_owned(),
+    });
     let (id, rule) = rule.unzip();
     tracing::info!(
         target: "audit",
@@ -149,6 +171,7 @@ fn audit(call: &Call, base: &Document, edit: &Edit, is_confirmed: bool) {
         Edit::DeleteUser { rules, .. } => leftovers::log_removed_rules(base, rules),
         Edit::DeleteTenant { name, users, rules } => {
             let version = base.version + 1;
+            note_users("delete user", &Vec::from_iter(users));
             for users in Vec::from_iter(users).chunks(USER_NAMES_PER_AUDIT_ENTRY) {
                 tracing::info!(target: "audit", tenant = name, version, ?users, "users of a deleted tenant removed");
             }
@@ -168,19 +191,33 @@ fn audit_imported(base: &Document, users: &BTreeMap<String, String>) {
         changed.partition(|name| base.users.contains_key(*name));
     let version = base.version + 1;
     for (change, names) in [("create user", created), ("set password", replaced)] {
+        note_users(change, &names);
         for users in names.chunks(USER_NAMES_PER_AUDIT_ENTRY) {
             tracing::info!(target: "audit", change, version, ?users, "users imported");
         }
     }
 }
 
+/// Adds the number of changed users and their first names to the audit trail. The log has all names.
+fn note_users(change: &str, names: &[&String]) {
+    if let Some(first) = names.chunks(USER_NAMES_PER_AUDIT_ENTRY).next() {
+        notes::add(format!("{change} {first:?}, {} in total", names.len()));
+    }
+}
+
 /// Writes the audit log entry for a queue or stream whose definition is set to `settings`, or deleted.
 fn audit_feed(call: &Call, id: &FeedId, verb: &str, settings: Option<Value>, is_confirmed: bool) {
+    let change = format!("{verb} {}", id.kind().as_str());
+    notes::add(format!("{change} {}", id.name()));
+    if let Some(Value::Object(mut fields)) = settings.clone() {
+        fields.retain(|_, value| !value.is_null());
+        notes::add(Value::Object(fields).to_string());
+    }
     tracing::info!(
         target: "audit",
         caller = call.caller.name,
         address = call.caller.address.map(tracing::field::display),
-        change = format!("{verb} {}", id.kind().as_str()),
+        change,
         name = id.name(),
         settings = settings.map(tracing::field::display),
         confirmed = is_confirmed,

@@ -19,6 +19,7 @@ pub fn counters(admin: &Admin) -> Vec<MetricSample> {
     let mut counters: Vec<_> = Counter::ALL.iter().map(total).collect();
     counters.extend(store::counters(&admin.storage));
     counters.extend(super::scrub::counters(admin));
+    counters.extend(super::audit::counters(admin));
     counters.extend(super::backups::counters(admin));
     counters
 }

@@ -13,7 +13,11 @@ use crate::route::Route;
 
 pub fn routes() -> Vec<Route> {
     let about = "Backup of all nodes, as a file for `dunlin restore`";
-    vec![Route::post("backup", about, backup).with_role(AdminRole::Admin)]
+    vec![
+        Route::post("backup", about, backup)
+            .with_role(AdminRole::Admin)
+            .audited_as_export(),
+    ]
 }
 
 async fn backup(call: &Call) -> Answer<Download> {

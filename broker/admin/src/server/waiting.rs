@@ -1,26 +1,34 @@
 //! The part of the API with which operators remove a lost node that a starting node waits for.
 
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use dunlin_api::audit::AuditEntry;
 use dunlin_membership::WaitRequest;
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
-use tokio::time::timeout;
+use tokio::task::spawn_local;
+use tokio::time::{sleep, timeout};
 
 use super::startup::Startup;
 use crate::api::dispatch;
+use crate::audit::requests::AuditedRequest;
+use crate::context::audit::entry::{self, CHANGE};
 use crate::http::guard::{self, Caller};
 use crate::http::reply::{self, Reply};
 
 /// Time limit for a request to a waiting node. Longer than the time limit for removing a node, so that the caller gets
 /// the more specific error of the removal.
 const TIMEOUT: Duration = Duration::from_secs(25);
+/// Interval at which an audit entry checks whether the broker has started.
+const START_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Handles a request for the cluster status or for the removal of a node, while this node waits for a replica of its
 /// store. Returns `None` for other requests, and if this node isn't waiting.
 pub async fn handle(
-    startup: &Startup,
+    startup: &Rc<Startup>,
     request: &Request<Incoming>,
     address: SocketAddr,
 ) -> Option<Reply> {
@@ -60,7 +68,31 @@ pub async fn handle(
         ),
     };
     if request.method() == Method::POST {
-        dispatch::log(&caller, &format!("POST {path}"), None, reply.status());
+        let status = reply.status();
+        let audited = AuditedRequest {
+            caller: &caller,
+            route,
+            path,
+            parameters: Vec::new(),
+            body: Bytes::new(),
+        };
+        audited.log(status);
+        // Failed attempts are only logged, because nothing would bound their number.
+        if !status.is_client_error() {
+            let entry = entry::new(CHANGE, Some(&caller), &format!("POST {path}"), status, "");
+            spawn_local(record_after_start(startup.clone(), entry));
+        }
     }
     Some(reply)
+}
+
+/// Adds an entry to the audit trail, which exists once the broker has started.
+async fn record_after_start(startup: Rc<Startup>, entry: AuditEntry) {
+    loop {
+        if let Ok(admin) = startup.admin() {
+            admin.audit.record(entry);
+            return;
+        }
+        sleep(START_CHECK_INTERVAL).await;
+    }
 }

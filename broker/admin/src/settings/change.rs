@@ -16,6 +16,7 @@ use super::status::wait_until_applied;
 use crate::access::change::{commit_failure, requested_version};
 use crate::call::Call;
 use crate::context::Admin;
+use crate::context::audit::notes;
 use crate::http::guard::Refusal;
 use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
@@ -124,10 +125,21 @@ fn check_values(
         .iter()
         .filter(|warning| warning.origin == Origin::Managed);
     let mut warnings: Vec<_> = warnings.map(ToString::to_string).collect();
-    if admin.tokens.accepted().is_empty() && !merged.config.admin.tokens.is_empty() {
+    for name in merged.config.admin.tenants() {
+        if !merged
+            .config
+            .tenants
+            .iter()
+            .any(|tenant| tenant.name == name)
+        {
+            warnings.push(format!("tokens or people are limited to the unknown tenant {name:?}, and are refused until it exists; add the tenant, or remove them from `admin`"));
+        }
+    }
+    if admin.tokens.accepted().is_empty() && !next.within("admin").is_empty() {
         warnings.push("the dashboard, metrics and API require a token from now on; `dunlin dashboard` prints a login link".into());
     }
-    if !stored.only_tokens().is_empty()
+    if !stored.within("admin").is_empty()
+        && merged.config.admin.oidc.is_none()
         && merged.config.admin.all_tokens().is_empty()
         && !admin.listeners.borrow().has_logins()
     {
@@ -142,6 +154,7 @@ async fn commit(call: &Call, base: &SettingsHistory, revision: Revision) -> Answ
     if !call.admin.tokens.still_admit(&call.caller) {
         return Err(Refusal::Token.reply());
     }
+    let changes = revision.changes.join("; ");
     let mut settings = base.clone();
     settings.push(revision);
     let prepare = |document: &Document| {
@@ -161,12 +174,13 @@ async fn commit(call: &Call, base: &SettingsHistory, revision: Revision) -> Answ
         .await
         .and_then(|(_, outcome)| outcome);
     if matches!(outcome, Ok(()) | Err(CommitError::Unconfirmed)) {
+        notes::add(format!("version {}: {changes}", settings.version()));
         tracing::info!(
             target: "audit",
             caller = call.caller.name,
             address = call.caller.address.map(tracing::field::display),
             version = settings.version(),
-            changes = settings.revisions().last().map(|revision| revision.changes.join("; ")),
+            changes,
             confirmed = outcome.is_ok(),
             "managed settings changed"
         );

@@ -61,6 +61,7 @@ ALERTS = [
     ("DunlinScrubFailing", 'dunlin_alarms_active{pod="dunlin-1",kind="scrub_failing"}', "1x60", "dunlin-1"),
     ("DunlinNodesDiffer", 'dunlin_cluster_troubles{pod="dunlin-1",kind="files"}', "0 1x60", None),
     ("DunlinSettingsFailed", 'dunlin_alarms_active{pod="dunlin-1",kind="settings_failed"}', "1x60", "dunlin-1"),
+    ("DunlinAuditTrailFailing", 'dunlin_audit_write_failures_total{pod="dunlin-1"}', "0+1x60", "dunlin-1"),
     ("DunlinBackupFailed", 'dunlin_backup_failures_total{pod="dunlin-1"}', "0 1x60", "dunlin-1"),
     ("DunlinBackupOverdue", 'dunlin_backup_overdue_seconds{pod="dunlin-1"}', "6000+60x60", None),
 ]

@@ -1,0 +1,302 @@
+//! This node's copy of the cluster's audit trail. Decision 090 explains the design.
+//!
+//! ```text
+//!  entry, notes   content of an entry
+//!  budget         parts of the trail that don't displace each other
+//!  repeats        counts repeated and excess requests
+//!  backlog        entries that wait for the disk
+//!  store          files of each budget; `segment` is one file, `format` its content
+//!  search         pages of matching entries
+//! ```
+
+mod backlog;
+pub mod budget;
+pub mod entry;
+mod format;
+pub mod notes;
+mod repeats;
+pub mod search;
+mod segment;
+pub mod store;
+
+use std::hash::{BuildHasher, RandomState};
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::{Duration, SystemTime};
+
+use dunlin_api::audit::{AuditEntry, AuditPage};
+use dunlin_config::{Config, LoadedConfig, StoreKind};
+use dunlin_log::{Directory, Disk, MemoryDisk, create_private_directory};
+use dunlin_subsystems::node_identity::node_name;
+use dunlin_subsystems::process::blocking::in_background;
+use hyper::StatusCode;
+use tokio::sync::{Mutex, Notify};
+use tokio::time::timeout;
+
+use self::backlog::Backlog;
+use self::budget::Budget;
+use self::entry::{CHANGE, REFUSED, SIGN_IN};
+use self::search::Search;
+use self::segment::Counters;
+use self::store::{Batch, Progress, Store};
+use super::reloaded::Reloaded;
+use crate::http::guard::Caller;
+
+/// Maximum time for which a response or the shutdown waits for the disk.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Handle of the audit trail. Recording an entry never blocks.
+#[derive(Clone)]
+pub struct AuditTrail(Arc<Shared>);
+
+struct Shared {
+    node: String,
+    /// `None` if the trail is kept in memory.
+    directory: Option<PathBuf>,
+    /// Value of `audit.size`.
+    max_bytes: AtomicU64,
+    backlog: parking_lot::Mutex<Backlog>,
+    has_entries: Notify,
+    /// Opened at first use. Users wait for this lock as tasks, so that a stalled disk occupies only one thread.
+    store: Arc<Mutex<Option<Store>>>,
+    /// Held during a search, so that searches use only one core.
+    searching: Arc<Mutex<()>>,
+    is_failing: AtomicBool,
+    counters: Arc<Counters>,
+}
+
+impl AuditTrail {
+    /// Creates the handle, without accessing the disk.
+    pub fn new(loaded: &LoadedConfig) -> Self {
+        let config = &loaded.config;
+        let is_stored = config.store == StoreKind::Disk && !loaded.is_failover;
+        // Each process has a random origin, so a wiped or cloned data directory cannot repeat an ID.
+        let origin = RandomState::new().hash_one(SystemTime::now());
+        AuditTrail(Arc::new(Shared {
+            node: node_name(config),
+            directory: is_stored.then(|| config.data_dir.join("audit")),
+            max_bytes: config.audit.size.0.into(),
+            backlog: Backlog::new(origin).into(),
+            has_entries: Notify::new(),
+            store: Arc::default(),
+            searching: Arc::default(),
+            is_failing: AtomicBool::new(false),
+            counters: Arc::default(),
+        }))
+    }
+
+    /// Records a reload that `trigger` has caused instead of a request. `reloaded` is `None` if it was refused.
+    pub fn record_reload(&self, trigger: &str, reloaded: Option<&Reloaded>) {
+        let (status, details) = match reloaded {
+            Some(reloaded) => {
+                let changes = [
+                    &reloaded.live[..],
+                    &reloaded.restart[..],
+                    &reloaded.plugins[..],
+                ];
+                (StatusCode::OK, changes.concat().join("; "))
+            }
+            None => (
+                StatusCode::UNPROCESSABLE_ENTITY,
+                "configuration refused, see the log".into(),
+            ),
+        };
+        self.record(entry::new(
+            CHANGE,
+            None,
+            &format!("reload ({trigger})"),
+            status,
+            &details,
+        ));
+    }
+
+    /// Records a refused request whose caller is unknown.
+    pub(crate) fn record_unauthenticated(
+        &self,
+        address: Option<SocketAddr>,
+        request: &str,
+        status: StatusCode,
+        reason: &str,
+    ) {
+        // The query is unchecked, and may contain a token.
+        let request = request.split_once('?').map_or(request, |(start, _)| start);
+        self.record(AuditEntry {
+            address: address.map(entry::format_address),
+            ..entry::new(REFUSED, None, request, status, reason)
+        });
+    }
+
+    /// Records a request that its caller may not make.
+    pub(crate) fn record_refusal(
+        &self,
+        caller: &Caller,
+        request: &str,
+        status: StatusCode,
+        reason: &str,
+    ) {
+        self.record(entry::new(REFUSED, Some(caller), request, status, reason));
+    }
+
+    /// Records that a person has signed in.
+    pub(crate) fn record_sign_in(&self, caller: &Caller, details: &str) {
+        self.record(entry::new(
+            SIGN_IN,
+            Some(caller),
+            "POST /sign-in/finish",
+            StatusCode::OK,
+            details,
+        ));
+    }
+
+    /// Records an entry. Returns whether the response should wait for [`flush`](Self::flush).
+    pub(crate) fn record(&self, mut entry: AuditEntry) -> bool {
+        entry.node.clone_from(&self.0.node);
+        let budget = Budget::of(&entry);
+        let is_queued = self.0.backlog.lock().add(budget, entry);
+        if is_queued {
+            self.0.has_entries.notify_one();
+        }
+        is_queued && budget.is_synced()
+    }
+
+    /// Turns the requests that were only counted since the last call into entries. Returns whether any entries wait.
+    pub(crate) fn end_period(&self) -> bool {
+        let mut backlog = self.0.backlog.lock();
+        backlog.end_period();
+        let has_entries = !backlog.is_empty();
+        if has_entries {
+            self.0.has_entries.notify_one();
+        }
+        has_entries
+    }
+
+    /// Waits until this node has recorded an entry since the last call.
+    pub(crate) async fn wait_for_entries(&self) {
+        self.0.has_entries.notified().await;
+    }
+
+    /// Writes the recorded entries. Returns `false` if the disk has failed or is too slow; they then stay in memory.
+    pub(crate) async fn flush(&self) -> bool {
+        if self.0.backlog.lock().is_empty() {
+            return true;
+        }
+        let shared = self.0.clone();
+        let written = self.write(move |store, max_bytes| {
+            let mut outcome = Ok(());
+            for budget in Budget::ALL {
+                let entries = shared.backlog.lock().peek(budget);
+                match store.append(budget, &entries, max_bytes) {
+                    Ok(()) => shared.backlog.lock().remove(budget, entries.len()),
+                    Err(error) => outcome = Err(error),
+                }
+            }
+            outcome
+        });
+        written.await.is_ok()
+    }
+
+    /// Returns entries that a node with this progress lacks, including those that a full disk has refused.
+    pub(crate) async fn next_batch(&self, progress: Progress) -> io::Result<Option<Batch>> {
+        let shared = self.0.clone();
+        self.with_store(move |store| {
+            let stored = store.next_batch(&progress)?;
+            Ok(stored.or_else(|| shared.backlog.lock().next_batch(&progress)))
+        })
+        .await
+    }
+
+    /// Stores entries that another node has sent.
+    pub(crate) async fn import(&self, batch: Batch) -> io::Result<()> {
+        self.write(move |store, max_bytes| store.append(batch.budget, &batch.entries, max_bytes))
+            .await
+    }
+
+    /// Returns a page of the stored entries. Writes continue meanwhile.
+    pub(crate) async fn search(&self, search: Search) -> io::Result<AuditPage> {
+        let turn = self.0.searching.clone().lock_owned().await;
+        let segments = self.with_store(|store| Ok(store.segments())).await?;
+        in_background(move || {
+            let _turn = turn;
+            search.run(segments)
+        })
+        .await
+    }
+
+    /// Reads the files of an existing trail, so that the first change needn't wait for that.
+    pub(crate) async fn load(&self) -> io::Result<()> {
+        let directory = self.0.directory.clone();
+        if in_background(move || directory.is_some_and(|path| path.exists())).await {
+            self.with_store(|_| Ok(())).await?;
+        }
+        Ok(())
+    }
+
+    /// Calls `work` with the store on another thread.
+    pub(crate) async fn with_store<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Store) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let shared = self.0.clone();
+        let mut slot = self.0.store.clone().lock_owned().await;
+        in_background(move || {
+            let store = match slot.take() {
+                Some(store) => store,
+                None => Store::open(shared.open_disk()?, shared.counters.clone())?,
+            };
+            work(slot.insert(store))
+        })
+        .await
+    }
+
+    /// Applies a reloaded configuration.
+    pub(crate) fn configure(&self, config: &Config) {
+        self.0.max_bytes.store(config.audit.size.0, Relaxed);
+    }
+
+    pub(crate) fn counters(&self) -> &Counters {
+        &self.0.counters
+    }
+
+    /// Returns the number of entries that were dropped because too many waited for the disk.
+    pub(crate) fn lost_entries(&self) -> u64 {
+        self.0.backlog.lock().lost
+    }
+
+    /// Calls `work` with the store and `audit.size`. Counts failures and timeouts, and logs the first in a row.
+    async fn write(
+        &self,
+        work: impl FnOnce(&mut Store, u64) -> io::Result<()> + Send + 'static,
+    ) -> io::Result<()> {
+        let max_bytes = self.0.max_bytes.load(Relaxed);
+        let written = self.with_store(move |store| work(store, max_bytes));
+        let written = timeout(WRITE_TIMEOUT, written)
+            .await
+            .map_err(io::Error::from)
+            .flatten();
+        let was_failing = self.0.is_failing.swap(written.is_err(), Relaxed);
+        if let Err(error) = &written {
+            self.0.counters.write_failures.fetch_add(1, Relaxed);
+            if !was_failing {
+                tracing::warn!(%error, "cannot write the audit trail to data_dir, retrying");
+            }
+        }
+        written
+    }
+}
+
+impl Shared {
+    fn open_disk(&self) -> io::Result<Arc<dyn Disk>> {
+        let Some(path) = &self.directory else {
+            return Ok(Arc::new(MemoryDisk::default()));
+        };
+        create_private_directory(path)?;
+        // This process holds the lock of the data directory.
+        Ok(Arc::new(
+            Directory::open_unlocked(path).map_err(io::Error::other)?,
+        ))
+    }
+}

@@ -1,0 +1,145 @@
+//! One file of the audit trail, with a summary that lets readers skip it.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use dunlin_api::audit::AuditEntry;
+use dunlin_log::{Disk, read_zeroing_unreadable_sectors};
+use serde::{Deserialize, Serialize};
+
+use super::budget::Budget;
+use super::entry::parse_id;
+use super::format::{self, Record};
+
+/// Size at which a file is complete at the latest.
+pub const MAX_BYTES: u64 = 256 << 10;
+
+/// Counters of the trail's files since the start.
+#[derive(Default)]
+pub struct Counters {
+    pub deleted_entries: AtomicU64,
+    pub damaged_records: AtomicU64,
+    pub write_failures: AtomicU64,
+}
+
+/// Highest sequence number of each origin.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Sequences(pub BTreeMap<String, u64>);
+
+/// File of a budget.
+#[derive(Clone)]
+pub struct Segment {
+    pub name: String,
+    /// Length of the completed writes.
+    pub bytes: u64,
+    pub entry_count: u64,
+    pub oldest_at: u64,
+    pub newest_at: u64,
+    pub sequences: Sequences,
+    /// Number of damaged records that were reported.
+    damaged: Arc<AtomicU64>,
+    disk: Arc<dyn Disk>,
+    counters: Arc<Counters>,
+}
+
+impl Sequences {
+    /// Returns whether an entry is newer than all known entries of its origin.
+    pub fn lack(&self, entry: &AuditEntry) -> bool {
+        parse_id(&entry.id).is_some_and(|(origin, sequence)| sequence > self.last(origin))
+    }
+
+    /// Returns whether `other` is ahead for any origin.
+    pub fn are_behind(&self, other: &Sequences) -> bool {
+        other
+            .0
+            .iter()
+            .any(|(origin, sequence)| *sequence > self.last(origin))
+    }
+
+    pub fn raise(&mut self, origin: &str, sequence: u64) {
+        if sequence > self.last(origin) {
+            self.0.insert(origin.to_owned(), sequence);
+        }
+    }
+
+    pub fn add(&mut self, entry: &AuditEntry) {
+        if let Some((origin, sequence)) = parse_id(&entry.id) {
+            self.raise(origin, sequence);
+        }
+    }
+
+    fn last(&self, origin: &str) -> u64 {
+        self.0.get(origin).copied().unwrap_or(0)
+    }
+}
+
+impl Segment {
+    /// Creates the summary of an empty file.
+    pub fn new(
+        disk: &Arc<dyn Disk>,
+        counters: &Arc<Counters>,
+        budget: Budget,
+        number: u64,
+    ) -> Self {
+        Segment {
+            name: format::file_name(budget, number),
+            bytes: 0,
+            entry_count: 0,
+            oldest_at: u64::MAX,
+            newest_at: 0,
+            sequences: Sequences::default(),
+            damaged: Arc::default(),
+            disk: disk.clone(),
+            counters: counters.clone(),
+        }
+    }
+
+    /// Adds an entry of the file to the summary.
+    pub fn add(&mut self, entry: &AuditEntry) {
+        self.entry_count += 1;
+        self.oldest_at = self.oldest_at.min(entry.at);
+        self.newest_at = self.newest_at.max(entry.at);
+        self.sequences.add(entry);
+    }
+
+    /// Reads the intact records, and reports new damage.
+    pub fn records(&self) -> io::Result<Vec<Record>> {
+        let file = match self.disk.open(&self.name) {
+            // The oldest file may be deleted during a search.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            file => file?,
+        };
+        // Only the last record of an intact file extends beyond `MAX_BYTES`.
+        let mut bytes = vec![0; self.bytes.min(2 * MAX_BYTES) as usize];
+        read_zeroing_unreadable_sectors(&*file, 0, &mut bytes)?;
+        let records = Vec::from_iter(format::decode(&bytes));
+        let damaged = records.iter().filter(|record| record.is_none()).count() as u64;
+        let reported = self.damaged.fetch_max(damaged, Relaxed);
+        if damaged > reported {
+            self.counters
+                .damaged_records
+                .fetch_add(damaged - reported, Relaxed);
+            tracing::warn!(
+                file = self.name,
+                records = damaged,
+                "the audit trail has damaged records, skipping them"
+            );
+        }
+        Ok(records.into_iter().flatten().collect())
+    }
+
+    /// Reads the intact entries, in the order in which they were written.
+    pub fn entries(&self) -> io::Result<Vec<AuditEntry>> {
+        let entries = self
+            .records()?
+            .into_iter()
+            .filter_map(|record| match record {
+                Record::Entry(entry) => Some(*entry),
+                Record::Deleted(_) => None,
+            });
+        Ok(entries.collect())
+    }
+}

@@ -1,0 +1,44 @@
+//! Audit trail of changes, exports, sign-ins and refused requests.
+
+/// Values of [`AuditEntry::kind`].
+pub const KINDS: [&str; 4] = ["change", "export", "refused", "sign-in"];
+
+responses! {
+    /// Page of the audit trail.
+    pub struct AuditPage {
+        /// Entries, newest first.
+        pub entries: Vec<AuditEntry>,
+        /// Value of `before` for the next page; null on the last page.
+        pub next: Option<String>,
+        /// Nodes that didn't reply, so that their latest entries may be missing.
+        pub missing: Vec<String>,
+    }
+
+    /// Request in the audit trail.
+    pub struct AuditEntry {
+        /// ID of the entry, which is the same on all nodes.
+        pub id: String,
+        /// Time by the clock of `node`, in milliseconds since 1970.
+        pub at: u64,
+        /// Node that received the request.
+        pub node: String,
+        /// `change`, `export`, `refused` or `sign-in`.
+        pub kind: String,
+        /// Name of the token or person; null without a valid token.
+        pub caller: Option<String>,
+        /// Role of the caller.
+        pub role: Option<String>,
+        /// Tenant to which the caller is limited.
+        pub tenant: Option<String>,
+        /// IP address from which the request came.
+        pub address: Option<String>,
+        /// Method, path and parameters, such as `DELETE users/ada`.
+        pub request: String,
+        /// HTTP status of the response.
+        pub status: u16,
+        /// Description of the change, or the reason for the failure.
+        pub details: Option<String>,
+        /// Number of requests that the entry stands for.
+        pub count: u64,
+    }
+}

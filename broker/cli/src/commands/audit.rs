@@ -1,0 +1,114 @@
+//! `dunlin audit`: lists and exports the audit trail.
+
+use std::collections::BTreeSet;
+
+use dunlin_api::audit::{AuditEntry, AuditPage};
+use dunlin_text::timestamps::format_utc;
+use serde_json::Value;
+
+use super::api_client::{ApiClient, with_query};
+use super::output::{cell, missing_nodes, name_cell, parse, print, show, topic_cell};
+use super::table::{Column, format_items};
+use crate::arguments::AuditOptions;
+use crate::error::Result;
+
+/// Number of entries per request of an export.
+const EXPORT_PAGE_SIZE: u16 = 1000;
+
+const COLUMNS: [Column<AuditEntry>; 7] = [
+    ("TIME (UTC)", |entry| format_utc(entry.at)),
+    ("NODE", |entry| cell(&entry.node)),
+    ("CALLER", describe_caller),
+    ("ADDRESS", |entry| cell(&entry.address)),
+    ("KIND", |entry| cell(&entry.kind)),
+    ("STATUS", |entry| cell(entry.status)),
+    ("REQUEST", describe_request),
+];
+
+/// Runs `dunlin audit`.
+///
+/// # Errors
+/// The broker cannot be reached or returned an error.
+pub fn audit(options: &AuditOptions) -> Result<()> {
+    let client = ApiClient::new(&options.api)?;
+    if options.export {
+        return export(&client, options);
+    }
+    let answer = fetch(&client, options, options.limit, options.before.as_deref())?;
+    show(&options.api, &answer, describe)
+}
+
+fn export(client: &ApiClient, options: &AuditOptions) -> Result<()> {
+    let mut before = options.before.clone();
+    let mut missing = BTreeSet::new();
+    loop {
+        let answer = fetch(client, options, EXPORT_PAGE_SIZE, before.as_deref())?;
+        let page: AuditPage = parse(&answer)?;
+        // Print the entries as received, including unknown fields.
+        for entry in answer["entries"].as_array().into_iter().flatten() {
+            print(&format!("{entry}\n"))?;
+        }
+        missing.extend(page.missing);
+        before = page.next;
+        if before.is_none() {
+            eprint!(
+                "{}",
+                missing_nodes("recent entries", &Vec::from_iter(missing))
+            );
+            return Ok(());
+        }
+    }
+}
+
+fn fetch(
+    client: &ApiClient,
+    options: &AuditOptions,
+    limit: u16,
+    before: Option<&str>,
+) -> Result<Value> {
+    let limit = limit.to_string();
+    let since = options.since.map(|at| at.to_string());
+    let until = options.until.map(|at| at.to_string());
+    let parameters = [
+        ("limit", Some(limit.as_str())),
+        ("before", before),
+        ("since", since.as_deref()),
+        ("until", until.as_deref()),
+        ("caller", options.caller.as_deref()),
+        ("tenant", options.tenant.as_deref()),
+        ("kind", options.kind.as_deref()),
+        ("search", options.search.as_deref()),
+    ];
+    client.get(&with_query("audit", &parameters))
+}
+
+fn describe(page: AuditPage) -> String {
+    let mut text = if page.entries.is_empty() {
+        "No entries.\n".to_owned()
+    } else {
+        format_items(COLUMNS, &page.entries)
+    };
+    if let Some(next) = &page.next {
+        text += &format!("For older entries, add --before {}\n", cell(next));
+    }
+    text + &missing_nodes("recent entries", &page.missing)
+}
+
+fn describe_caller(entry: &AuditEntry) -> String {
+    let name = name_cell(&entry.caller);
+    match &entry.tenant {
+        Some(tenant) => format!("{name} ({})", cell(tenant)),
+        None => name,
+    }
+}
+
+fn describe_request(entry: &AuditEntry) -> String {
+    let mut text = topic_cell(&entry.request);
+    if entry.count > 1 {
+        text += &format!(" ({} times)", entry.count);
+    }
+    if let Some(details) = &entry.details {
+        text += &format!(": {}", topic_cell(details));
+    }
+    text
+}
