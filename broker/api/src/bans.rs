@@ -43,6 +43,9 @@ pub struct Ban {
     pub reason: String,
     /// Operator who set the ban; null for an automatic ban.
     pub by: Option<String>,
+    /// Tenant whose caller set the ban. Missing for other bans, which tenants cannot change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
     /// Time of the last change of the ban, in milliseconds since 1970.
     #[serde(default)]
     pub since_at: u64,
@@ -71,8 +74,7 @@ responses! {
         /// Nodes that didn't reply. They fetch the ban later.
         pub missing: Vec<String>,
     } optional {
-        /// Warnings that the banned user name may not match the intended users, or that the ban could not be saved to
-        /// disk and may be lost at a restart.
+        /// Warnings that the banned user name may not match the intended users, or that the ban is not stored yet.
         pub warnings: Option<Vec<String>>,
     }
 
@@ -80,5 +82,8 @@ responses! {
     pub struct Told {
         /// Nodes that didn't reply. They fetch the change later.
         pub missing: Vec<String>,
+    } optional {
+        /// Warnings that the change is not stored yet.
+        pub warnings: Option<Vec<String>>,
     }
 }

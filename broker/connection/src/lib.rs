@@ -60,7 +60,6 @@ mod subscriber;
 mod will_rules;
 mod worker;
 
-pub use admission::ban_gate::{BanGate, MissingBanListReason};
 pub use admission::bans::{Ban, BanList, BanRules, BanTarget, MAX_BANS, TooManyBans};
 pub use admission::{Admission, AdmissionError, AdmissionLimits, Admissions, ListenerAdmissions};
 pub use client::incidents::{TAKEOVER_EVENT, THROTTLED_EVENT};

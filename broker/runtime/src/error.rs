@@ -6,8 +6,8 @@ use std::path::PathBuf;
 
 use dunlin_config::{FallbackError, InvalidConfig};
 use dunlin_membership::ClusterError;
+use dunlin_subsystems::bans::file::BansError;
 use dunlin_subsystems::bridges::BridgeError;
-use dunlin_subsystems::clients::bans::BansError;
 use dunlin_subsystems::logging::LogError;
 use dunlin_subsystems::managed_access::error::AccessError;
 use dunlin_subsystems::partitions::PartitioningChange;

@@ -4,6 +4,7 @@ mod clients;
 mod core;
 mod nodes;
 mod parts;
+mod prepared;
 mod settings;
 
 use std::rc::Rc;
@@ -22,9 +23,8 @@ use dunlin_subsystems::version;
 use dunlin_subsystems::wiring::load_admin_tls;
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
-use tokio::time::timeout;
 
-use self::clients::{CLUSTER_WAIT, serve_clients};
+use self::clients::serve_clients;
 use self::core::Core;
 use self::nodes::serve_nodes;
 use self::parts::Parts;
@@ -91,11 +91,6 @@ pub async fn start(
     admin.set_configuration(&loaded);
     startup.finish(admin.clone());
 
-    if !loaded.is_failover {
-        // Limit the wait for the ban list, because the node must run failovers and handle signals even without it.
-        let bans = admin.admissions.bans();
-        let _ = timeout(CLUSTER_WAIT, bans.gate().wait_until_open()).await;
-    }
     tracing::info!("ready for clients");
     supervisor.notify_ready(READY_STATUS);
     spawn_local(supervisor.clone().run_watchdog(heartbeats));
@@ -124,7 +119,7 @@ fn is_admin_exposed(config: &Config) -> bool {
 /// Applies the admin tokens, now and after each change of the managed document: the first user makes a token necessary.
 fn keep_admin_tokens_updated(admin: &Rc<Admin>) {
     let weak = Rc::downgrade(admin);
-    admin.access.observe(move |_, _| {
+    admin.access.observe_document(move || {
         let Some(admin) = weak.upgrade() else { return };
         let loaded = &admin.config.running().current;
         admin.update_tokens(loaded);

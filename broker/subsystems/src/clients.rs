@@ -1,5 +1,4 @@
-//! Operations on the clients of the broker: stored bans, gradual disconnects, and iteration over sessions.
+//! Operations on the clients of the broker: gradual disconnects and iteration over sessions.
 
-pub mod bans;
 pub mod drain;
 pub mod sessions;

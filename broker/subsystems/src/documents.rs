@@ -5,7 +5,7 @@ use std::path::Path;
 
 use dunlin_api::scrub::ScrubPass;
 
-use crate::clients::bans;
+use crate::bans::file as bans;
 use crate::managed_access::file;
 use crate::protected_file::ProtectedFile;
 

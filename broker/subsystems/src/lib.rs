@@ -7,6 +7,7 @@
 //!  backup                                       collects the stores of all nodes
 //!  scrub                                        finds damaged files, and has them repaired
 //!  feeds                                        definitions of queues and streams, and their thread
+//!  bans                                         connects the ban table with the managed document
 //!  managed_access                               users, rules, queues and streams that operators edit while the broker runs
 //!  housekeeping  bridges  listeners
 //!  clients  storage  internal_connections  telemetry
@@ -28,6 +29,7 @@
 //! Start reading at [`listeners`].
 
 pub mod backup;
+pub mod bans;
 pub mod births;
 pub mod bridges;
 pub mod clients;

@@ -9,6 +9,8 @@
 //!  document    users, rules, queues and streams with their version
 //!  feeds       definitions of queues and streams
 //!  settings    versions of the managed settings; `settings_progress` tells whether the newest is in effect
+//!  sign_ins    people who are signed in through OpenID Connect
+//!  stored_bans bans that operators and tenants have set
 //!  tenants     tenants that have managed users
 //! ```
 //!
@@ -24,6 +26,8 @@ pub mod file;
 pub mod leftovers;
 pub mod settings;
 pub mod settings_progress;
+pub mod sign_ins;
 pub mod store;
+pub mod stored_bans;
 pub mod tenants;
 pub mod waiter;

@@ -133,6 +133,17 @@ impl ProtectedFile {
         replace_file(&self.path, content)
     }
 
+    /// Removes the file and its copy, if they exist.
+    ///
+    /// # Errors
+    /// The directory cannot be written.
+    pub fn remove(&self) -> io::Result<()> {
+        let _writing = WRITING.lock();
+        // The copy goes first, because a copy without its file counts as damage.
+        ignore_not_found(fs::remove_file(copy_path(&self.path)))?;
+        ignore_not_found(fs::remove_file(&self.path))
+    }
+
     /// Returns the intact content of the file or of its copy, at startup. Also tries to repair whichever of the two is
     /// damaged, and only logs it if that fails.
     ///

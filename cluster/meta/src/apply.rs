@@ -256,21 +256,29 @@ impl Transition<'_> {
                 clients,
                 began_at,
             } => self.move_sessions(from, store, &clients, began_at),
-            Command::EditAccess { version, entries } => state.access.edit(version, entries),
+            Command::EditAccess { version, entries } => {
+                state.access.edit(version, entries, state.version)
+            }
             Command::EditAccessPart {
+                version,
+                offset,
+                total,
+                entries,
+            } => state.access.add_part_of_split_change(
+                from,
+                version,
+                offset..total,
+                entries,
+                state.version,
+            ),
+            Command::ImportAccess {
                 version,
                 offset,
                 total,
                 entries,
             } => state
                 .access
-                .add_part_of_split_change(from, version, offset..total, entries),
-            Command::ImportAccess {
-                version,
-                offset,
-                total,
-                entries,
-            } => state.access.import(from, version, offset..total, entries),
+                .import(from, version, offset..total, entries, state.version),
         }
     }
 }

@@ -1,25 +1,25 @@
 //! `bans`: lists, sets and lifts bans of clients, users and addresses.
 
+mod disconnect;
+mod fallback;
+
 use std::collections::HashSet;
-use std::net::IpAddr;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_api::Nothing;
 use dunlin_api::bans::{BanSet, Bans, Request, Told};
-use dunlin_auth::network_of;
-use dunlin_codec::ReasonCode;
-use dunlin_connection::{Ban, BanGate, BanTarget, MAX_BANS, MissingBanListReason};
-use dunlin_router::{Session, is_feed_client_id};
-use dunlin_subsystems::clients::bans::{from_record, to_record};
-use dunlin_subsystems::clients::sessions;
+use dunlin_connection::{Ban, BanTarget};
+use dunlin_subsystems::bans::record::to_record;
+use dunlin_subsystems::ports::CommitError;
+use dunlin_text::percent::encode;
 use dunlin_time::ClockReading;
 use hyper::StatusCode;
-use serde::de::DeserializeOwned;
+use serde_json::json;
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
+use self::disconnect::disconnect;
+use crate::access::change::wait_for_other_nodes;
 use crate::call::Call;
 use crate::context::Admin;
 use crate::http::parameter::{NODE, Parameter, ParameterType};
@@ -27,63 +27,95 @@ use crate::http::reply::{self, Answer};
 use crate::peers::replies::{NodeReplies, NodeReply};
 use crate::peers::request::NodeRequest;
 use crate::route::Route;
+use crate::tenant_scope::{self, OwnUsers};
+
+const ALL: Parameter = Parameter::new(
+    "all",
+    ParameterType::Flag,
+    "Include manual bans that have ended, but are not removed yet",
+);
+const AUTOMATIC: Parameter = Parameter::new(
+    "automatic",
+    ParameterType::Flag,
+    "Lift the ban only if it is automatic",
+);
+/// Interval at which pending changes are stored in the managed document, and expired bans are removed from it.
+const COMMIT_INTERVAL: Duration = Duration::from_secs(2);
+/// Time for which a request waits until its change is in the managed document.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub fn routes() -> Vec<Route> {
-    let about_all = "Include manual bans that ended within the last seven days";
     let about_add = "Ban a client ID, a user name, an address, or a client ID from an address";
     vec![
         Route::get("bans", "Bans with their expiry and reason", list)
-            .with_parameters(&[
-                NODE,
-                Parameter::new(
-                    INCLUDE_LIFTED_BANS_PARAMETER,
-                    ParameterType::Flag,
-                    about_all,
-                ),
-            ])
-            .on_all_nodes(merge_bans),
-        Route::post_json("bans", about_add, add).on_all_nodes(|answers| {
-            merge_change(answers).map(|(set, missing)| BanSet { missing, ..set })
-        }),
-        Route::delete("bans/{kind}/{value}", "Lift a ban", lift).on_all_nodes(|answers| {
-            merge_change(answers).map(|(Nothing {}, missing)| Told { missing })
-        }),
+            .with_parameters(&[NODE, ALL])
+            .on_all_nodes(merge_bans)
+            .open_to_tenants(),
+        Route::post_json("bans", about_add, add).open_to_tenants(),
+        Route::delete("bans/{kind}/{value}", "Lift a ban", lift)
+            .with_parameters(&[AUTOMATIC])
+            .open_to_tenants(),
     ]
 }
 
-const INCLUDE_LIFTED_BANS_PARAMETER: &str = "all";
-/// Interval at which this node fetches the bans from the other nodes.
-const SYNC_INTERVAL: Duration = Duration::from_secs(10);
-/// Interval at which a node that has no ban list yet requests one from the other nodes.
-const RETRY_INTERVAL: Duration = Duration::from_millis(250);
-/// Maximum time that a request to set or lift a ban waits until a newly started node has its ban list.
-const LIST_TIMEOUT: Duration = Duration::from_secs(1);
+/// Disconnects the clients that other nodes have banned, and keeps the managed document up to date. Never returns.
+pub async fn run(admin: Rc<Admin>) {
+    spawn_local(disconnect::follow_other_nodes(admin.clone()));
+    fallback::poll_until_cluster_is_updated(&admin).await;
+    let mut has_failed = false;
+    loop {
+        if admin.bans.has_pending() {
+            // Another node may know that a pending ban was lifted.
+            fallback::fetch_from_nodes(&admin).await;
+        }
+        let outcome = admin.bans.commit().await;
+        if let Err(error) = &outcome
+            && !has_failed
+        {
+            tracing::warn!(%error, "cannot store changed bans, retrying; they apply on this node");
+        }
+        has_failed = outcome.is_err();
+        sleep(COMMIT_INTERVAL).await;
+    }
+}
 
 async fn list(call: &Call) -> Answer<Bans> {
     let clock = call.admin.router.read_clock();
-    let now = clock.wall;
-    let bans = call.admin.admissions.bans();
-    // Don't send an incomplete ban list to another node, which would treat it as complete.
-    match bans.gate().missing().filter(|_| call.caller.is_node) {
-        Some(MissingBanListReason::NeverStored) => return Err(reply::not_found(BanGate::REASON)),
-        Some(MissingBanListReason::Lost) => return Err(reply::conflict(BanGate::REASON)),
-        None => {}
-    }
-    let mut bans = match call.flag(INCLUDE_LIFTED_BANS_PARAMETER) {
-        Some(true) => bans.list_with_lifted(now),
-        _ => bans.list(now),
+    let table = call.admin.admissions.bans();
+    let wants_all = call.flag(ALL.name) == Some(true);
+    let entries = if wants_all {
+        table.list_with_lifted(clock.wall)
+    } else {
+        table.list(clock.wall)
     };
-    bans.sort_by_key(|(_, ban)| ban.until.map_or(u64::MAX, |until| until.0));
-    let bans = bans
-        .iter()
-        .map(|(who, ban)| describe(who, ban, clock))
-        .collect();
-    let missing = Vec::new();
-    let now_at = call.caller.is_node.then(|| clock.date_ms(now));
+    let users = OwnUsers::of(call);
+    let document = call.admin.access.document();
+    // A node that fetches the bans computes their remaining times from the dates and `now_at`.
+    let needs_own_dates = wants_all && call.caller.is_node;
+    let mut bans = Vec::new();
+    for (target, ban) in entries {
+        if check_target(call, &users, &target).is_err() {
+            continue;
+        }
+        let mut record = describe(&target, &ban, clock);
+        if let Some(stored) = document.bans.get(&target)
+            && stored.version == ban.version
+            && !needs_own_dates
+        {
+            record.since_at = stored.since_at;
+            record.until_at = stored.until_at;
+            record.version = (stored.version != stored.since_at).then_some(stored.version);
+        }
+        if users.is_limited() && ban.tenant != call.caller.tenant {
+            record.by = Some("operator".into());
+        }
+        bans.push(record);
+    }
+    bans.sort_by_key(|ban| ban.until_at.unwrap_or(u64::MAX));
     Ok(Bans {
         bans,
-        missing,
-        now_at,
+        missing: Vec::new(),
+        now_at: call.caller.is_node.then(|| clock.date_ms(clock.wall)),
     })
 }
 
@@ -109,186 +141,165 @@ fn merge_bans(answers: NodeReplies) -> Answer<Bans> {
     })
 }
 
-/// Merges the replies of all nodes to a request that sets or lifts a ban. The request succeeds if at least one node
-/// applied it. Also returns the nodes that didn't reply; they fetch the change later, in [`sync_from_nodes`].
-fn merge_change<T: DeserializeOwned>(answers: NodeReplies) -> Answer<(T, Vec<String>)> {
-    match answers.replies.iter().find_map(NodeReply::parse) {
-        Some(done) => Ok((done, answers.missing)),
-        None => Err(answers.first_success()),
-    }
-}
-
-/// Periodically fetches the bans set by operators from other nodes, because this node may have been unreachable when a
-/// ban was set or lifted. Never returns.
-pub async fn sync_from_nodes(admin: Rc<Admin>) {
-    let request_to_nodes = NodeRequest::from_this_node(&format!(
-        "/api/v1/bans?{INCLUDE_LIFTED_BANS_PARAMETER}=true"
-    ));
-    let gate = admin.admissions.bans().gate();
-    loop {
-        let (answers, _) = request_to_nodes.send_to_all(&admin.cluster).await;
-        let mut has_list = false;
-        for part in answers.iter().filter_map(NodeReply::parse::<Bans>) {
-            has_list = true;
-            let known = part.bans.into_iter().filter_map(from_record);
-            // Convert the times with the other node's clock, so that a ban keeps its remaining time if the clocks
-            // differ.
-            let mut clock = admin.router.read_clock();
-            clock.system_ms = part.now_at.unwrap_or(clock.system_ms);
-            for (who, mut ban) in known.filter(|(_, ban)| ban.operator.is_some()) {
-                ban.shift(-clock.system_clock_offset_ms());
-                let (bans, now) = (admin.admissions.bans(), admin.router.now().wall);
-                if bans.merge(&who, &ban, now) {
-                    disconnect(&admin, &who).await;
-                }
-            }
-        }
-        let is_complete = match gate.missing() {
-            None => true,
-            Some(MissingBanListReason::Lost) => has_list,
-            Some(MissingBanListReason::NeverStored) => {
-                has_list || cluster_never_stored_bans(&admin, &answers).await
-            }
-        };
-        if is_complete {
-            gate.open_for_clients();
-            sleep(SYNC_INTERVAL).await;
-        } else {
-            sleep(RETRY_INTERVAL).await;
-        }
-    }
-}
-
-/// Returns whether the replies of the other nodes show that the cluster has never stored a ban list.
-async fn cluster_never_stored_bans(admin: &Admin, replies: &[NodeReply]) -> bool {
-    let Some(nodes) = admin.cluster.view(&admin.router).await else {
-        return false;
-    };
-    if replies
-        .iter()
-        .any(|reply| reply.status != StatusCode::NOT_FOUND)
-    {
-        return false;
-    }
-    let mut others = nodes.others;
-    others.retain(|node| node.failover_instance != Some(true));
-    // Names only filter out failover instances and unknown nodes here. They needn't be unique, so the code below counts
-    // the replies instead of matching each to its node.
-    let is_node = |name: &str| others.iter().any(|node| node.name == name);
-    let replied = replies.iter().filter(|reply| is_node(&reply.node)).count();
-    let links = nodes.own.round_trips.iter();
-    let linked = links.filter(|link| is_node(&link.node)).count();
-    let running = others
-        .iter()
-        .filter(|node| {
-            matches!(
-                node.status.as_deref(),
-                Some("ready" | "unready" | "unreachable")
-            )
-        })
-        .count();
-    // Every node that has finished starting must have replied that it has no ban list. Of all connected nodes, which
-    // include starting ones, half are enough: a start can take long, and a minority of the nodes must not block a new
-    // or updated cluster.
-    replied >= running && 2 * replied >= linked
-}
-
-/// Waits briefly until this node has loaded or received the ban list, and otherwise refuses the request to set or lift
-/// a ban. Without the complete list, the node would be unable to save the change.
-async fn require_list(admin: &Admin) -> Answer<()> {
-    let opened = admin.admissions.bans().gate().wait_until_open();
-    let waited = timeout(LIST_TIMEOUT, opened).await;
-    waited.map_err(|_| reply::conflict(BanGate::REASON))
-}
-
 async fn add(call: &Call, request: Request) -> Answer<BanSet> {
-    let who = BanTarget::parse(&request.kind, &request.value).map_err(reply::bad_request)?;
+    let target = BanTarget::parse(&request.kind, &request.value).map_err(reply::bad_request)?;
+    check_change(call, &target).await?;
     let admin = &call.admin;
-    require_list(admin).await?;
+    let forwarded = NodeRequest::post(&call.caller, "/api/v1/bans".into(), &json!(request));
     let clock = admin.router.read_clock();
-    let now = clock.wall;
-    let seconds = request
-        .seconds
-        .map(|seconds| Duration::from_secs(seconds.into()));
     let ban = Ban {
-        until: seconds.map(|seconds| now + seconds),
+        until: request
+            .seconds
+            .map(|seconds| clock.wall + Duration::from_secs(seconds.into())),
         reason: request
             .reason
             .unwrap_or_else(|| "banned by an operator".into()),
         operator: Some(call.caller.name.clone().unwrap_or_else(|| "admin".into())),
-        updated_at: now,
-        version: clock.date_ms(now),
+        tenant: call.caller.tenant.clone(),
+        updated_at: clock.wall,
+        version: admin.bans.next_version(&target),
     };
-    let warning = match &who {
-        BanTarget::User(user) => admin.short_name_warning(user),
-        _ => None,
-    };
-    let mut answer = BanSet {
-        ban: describe(&who, &ban, clock),
-        missing: Vec::new(),
-        warnings: warning.map(|warning| vec![warning]),
-    };
-    if admin.admissions.bans().add(who.clone(), ban, None).is_err() {
-        let what = format!("limit of {MAX_BANS} manual bans reached: lift some first");
-        return Err(reply::conflict(&what));
+    let record = describe(&target, &ban, clock);
+    let mut warnings = Vec::new();
+    // The warning names the users of other tenants.
+    if let (BanTarget::User(user), None) = (&target, &call.caller.tenant) {
+        warnings.extend(admin.short_name_warning(user));
     }
-    // Use a separate task, which continues if the caller closes its connection. It only fails if the runtime stops.
-    let shared = Rc::clone(admin);
-    let _ = spawn_local(async move { disconnect(&shared, &who).await }).await;
-    if let Err(cause) = admin.save_bans().await {
-        let warning = format!("The ban applies, but a restart may lose it: {cause}.");
-        answer.warnings.get_or_insert_default().push(warning);
-    }
-    Ok(answer)
+    let added = admin.bans.add(target.clone(), ban);
+    added.map_err(|limit| reply::conflict(&limit.to_string()))?;
+    disconnect(admin, &HashSet::from([target])).await;
+    let missing = if store(call, &mut warnings).await {
+        wait_for_other_nodes(admin, admin.access.document().version).await
+    } else {
+        forward(call, &forwarded).await.1
+    };
+    Ok(BanSet {
+        ban: record,
+        missing,
+        warnings: (!warnings.is_empty()).then_some(warnings),
+    })
 }
 
-/// Disconnects all clients that a ban applies to, and discards their wills.
-async fn disconnect(admin: &Admin, who: &BanTarget) {
-    let router = &admin.router;
-    let is_banned = |session: &Arc<Session>| {
-        let info = session.client_info();
-        let comes_from = |address: &IpAddr| {
-            let own = info.address().map(|own| own.ip());
-            own.is_some_and(|own| [own, network_of(own)].contains(address))
+async fn lift(call: &Call) -> Answer<Told> {
+    let kind = call.text("kind").unwrap_or_default();
+    let value = call.text("value").unwrap_or_default();
+    let target = BanTarget::parse(kind, value).map_err(|_| reply::not_found("no such ban"))?;
+    check_change(call, &target).await?;
+    let admin = &call.admin;
+    let mut warnings = Vec::new();
+    let only_automatic = call.flag(AUTOMATIC.name) == Some(true);
+    let is_manual = admin.admissions.bans().manual(&target).is_some();
+    let is_spared = only_automatic && is_manual;
+    let was_banned = !is_spared && admin.bans.lift(&target);
+    let is_stored = was_banned && store(call, &mut warnings).await;
+    if is_stored {
+        wait_for_other_nodes(admin, admin.access.document().version).await;
+    }
+    // Every node gets the request, because each has its own automatic bans. After a stored change, a manual ban on
+    // another node is a newer one.
+    let mut path = format!("/api/v1/bans/{kind}/{}", encode(value));
+    if only_automatic || is_manual && is_stored {
+        path += "?automatic=true";
+    }
+    let (was_banned_elsewhere, missing) =
+        forward(call, &NodeRequest::delete(&call.caller, path)).await;
+    if was_banned || was_banned_elsewhere {
+        let warnings = (!warnings.is_empty()).then_some(warnings);
+        Ok(Told { missing, warnings })
+    } else if missing.is_empty() {
+        Err(reply::not_found("no such ban"))
+    } else {
+        let what = format!(
+            "no such ban on the nodes that responded; missing: {}",
+            missing.join(", ")
+        );
+        Err(reply::not_found(&what))
+    }
+}
+
+/// Refuses a target outside the caller's tenant.
+fn check_target(call: &Call, users: &OwnUsers, target: &BanTarget) -> Answer<()> {
+    match (target, &call.caller.tenant) {
+        (_, None) => Ok(()),
+        (BanTarget::Client(id), _) => tenant_scope::check_name(&call.caller, id),
+        (BanTarget::User(name), _) => users.check(name),
+        (_, Some(own)) => Err(tenant_scope::refusal(
+            own,
+            "its bans have the kind client or user",
+        )),
+    }
+}
+
+/// Checks that a tenant's caller may set or lift the ban of `target` now.
+async fn check_change(call: &Call, target: &BanTarget) -> Answer<()> {
+    let Some(own) = &call.caller.tenant else {
+        return Ok(());
+    };
+    check_target(call, &OwnUsers::of(call), target)?;
+    // Without the current document, this node may not know that the operator has banned the target.
+    if call
+        .admin
+        .access
+        .ensure_cluster_supports_tenants()
+        .await
+        .is_err()
+    {
+        let what = "bans of tenants need a majority of the cluster, and release 0.4.0 on all nodes; nothing was changed";
+        return Err(reply::error(StatusCode::SERVICE_UNAVAILABLE, what));
+    }
+    let known = call.admin.admissions.bans().manual(target);
+    let now = call.admin.router.now().wall;
+    let is_foreign =
+        known.is_some_and(|ban| !ban.is_expired(now) && ban.tenant != call.caller.tenant);
+    let document = call.admin.access.document();
+    if is_foreign
+        || document
+            .bans
+            .get(target)
+            .is_some_and(|ban| ban.tenant != call.caller.tenant)
+    {
+        return Err(tenant_scope::refusal(
+            own,
+            "only the broker's operator may change this ban",
+        ));
+    }
+    Ok(())
+}
+
+/// Makes a change of the ban table durable. Returns whether it is in the managed document.
+async fn store(call: &Call, warnings: &mut Vec<String>) -> bool {
+    let admin = &call.admin;
+    // Another node only forwards changes that it could not store in the document.
+    if !call.caller.is_node {
+        let bans = admin.bans.clone();
+        // Use a separate task, because the timeout must not interrupt a commit.
+        let commit = spawn_local(async move { bans.commit().await });
+        let cause = match timeout(COMMIT_TIMEOUT, commit).await {
+            Ok(Ok(Ok(()))) => return true,
+            Ok(Ok(Err(CommitError::Unavailable(cause) | CommitError::Storage(cause)))) => cause,
+            _ => "the disk or a majority of the cluster has not confirmed it in time".into(),
         };
-        match who {
-            BanTarget::Client(id) => *session.client_id == **id,
-            BanTarget::User(name) => {
-                admin.listeners.borrow().user_of(session).as_deref() == Some(&**name)
-            }
-            BanTarget::Address(address) => comes_from(address),
-            BanTarget::Device(id, address) => *session.client_id == **id && comes_from(address),
+        if admin.bans.is_document_supported() {
+            warnings.push(format!("The change applies on the reachable nodes, which store it as soon as possible: {cause}."));
         }
-    };
-    let visit = |session: Arc<Session>| {
-        if is_banned(&session) {
-            dunlin_router::revoke(
-                router,
-                &session,
-                ReasonCode::AdministrativeAction,
-                "banned by the operator",
-            );
-        }
-    };
-    match who {
-        BanTarget::Client(id) | BanTarget::Device(id, _) => {
-            if let Some(session) = router.session(id).filter(|_| !is_feed_client_id(id)) {
-                visit(session);
-            }
-        }
-        _ => sessions::for_each(router, visit).await,
     }
+    warnings.extend(fallback::save_on_this_node(admin).await.err());
+    false
 }
 
-async fn lift(call: &Call) -> Answer<Nothing> {
-    require_list(&call.admin).await?;
-    let (kind, value) = (call.text("kind"), call.text("value"));
-    let who = BanTarget::parse(kind.unwrap_or_default(), value.unwrap_or_default());
-    let (bans, now) = (call.admin.admissions.bans(), call.admin.router.now().wall);
-    if !who.is_ok_and(|who| bans.lift(&who, now)) {
-        return Err(reply::not_found("no such ban"));
+/// Repeats a caller's request on the other nodes. Returns whether it has changed any of them, and those that missed it.
+async fn forward(call: &Call, request: &NodeRequest) -> (bool, Vec<String>) {
+    if call.caller.is_node {
+        return (false, Vec::new());
     }
-    // Ignore a failure to save: the ban is lifted in memory, and the next attempt to write the file logs the error.
-    let _ = call.admin.save_bans().await;
-    Ok(Nothing {})
+    let (replies, mut missing) = request.send_to_all(&call.admin.cluster).await;
+    let mut has_changed = false;
+    for reply in replies {
+        if reply.status.is_success() {
+            has_changed = true;
+        } else if reply.status != StatusCode::NOT_FOUND {
+            missing.push(reply.node);
+        }
+    }
+    (has_changed, missing)
 }

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use dunlin_config::LoadedConfig;
-use dunlin_connection::{Admissions, BanGate, Traces, stored_tenants};
+use dunlin_connection::{Admissions, Traces, stored_tenants};
 use dunlin_membership::{Cluster, OtherNodesCapacity};
 use dunlin_router::{Dispatch, MemoryPressure, Router, ServiceState};
+use dunlin_subsystems::bans::store::BanStore;
 use dunlin_subsystems::bridges::Bridges;
-use dunlin_subsystems::clients::bans::BanFile;
 use dunlin_subsystems::disk_watch::DiskWatch;
 use dunlin_subsystems::feeds::Declarations;
 use dunlin_subsystems::listeners::Listeners;
@@ -24,7 +24,7 @@ use dunlin_subsystems::storage::damaged::LossNotice;
 use dunlin_subsystems::topic_history::TopicHistory;
 use dunlin_subsystems::uploads::Uploads;
 
-use super::{ActiveConfig, AdminTls, AdminTokens, LiveStats, MqttEndpoint};
+use super::{ActiveConfig, AdminTls, AdminTokens, AuditTrail, LiveStats, MqttEndpoint};
 
 /// State and handles that the admin server needs from the broker.
 pub struct Admin {
@@ -34,6 +34,8 @@ pub struct Admin {
     pub config: ActiveConfig,
     /// Tokens that are accepted on the admin address.
     pub tokens: AdminTokens,
+    /// Changes, exports and refused requests of the whole cluster.
+    pub audit: AuditTrail,
     /// Certificate and key of the admin address.
     pub tls: AdminTls,
     /// Accepts MQTT over WebSocket on the admin address.
@@ -46,8 +48,8 @@ pub struct Admin {
     pub dispatch: Rc<RefCell<Dispatch>>,
     /// Open connections, connection limits and bans.
     pub admissions: Arc<Admissions>,
-    /// File with the bans, unless this process stores none.
-    pub ban_file: Option<Arc<BanFile>>,
+    /// Changes and stores bans.
+    pub bans: Rc<BanStore>,
     /// Storage of messages and sessions.
     pub storage: Storage,
     /// Time spent reading the store at startup.
@@ -97,18 +99,6 @@ impl Admin {
         Uploads::new(&self.config.running().at_start.config.data_dir)
     }
 
-    /// Makes the current bans durable.
-    ///
-    /// # Errors
-    /// Returns the cause of the failure, worded to be part of a message for the operator.
-    pub async fn save_bans(&self) -> Result<(), String> {
-        let Some(file) = &self.ban_file else {
-            return Ok(());
-        };
-        let saved = file.save_now().await;
-        saved.map_err(|error| format!("cannot write bans.json in data_dir: {error}"))
-    }
-
     /// Returns the server certificates, each with the name of its listener, its file and its expiry time. The admin address
     /// counts as a listener.
     pub fn certificates(&self) -> Vec<(String, PathBuf, SystemTime)> {
@@ -123,13 +113,13 @@ impl Admin {
 
     /// Stores a reloaded configuration and updates the accepted tokens.
     pub fn set_configuration(&self, loaded: &LoadedConfig) {
+        self.mqtt_endpoint.set_limits(&loaded.config);
         self.update_tokens(loaded);
-        self.mqtt_endpoint
-            .set_limits(&loaded.config, &self.tokens.accepted());
         let history_bytes = loaded.config.admin.topic_history_bytes;
         self.topic_history.set_budget(history_bytes.0);
         self.feeds.set_configured(&loaded.config);
         self.scrubber.configure(&loaded.config.scrub);
+        self.audit.configure(&loaded.config);
         self.config.replace(loaded);
         self.update_tenants();
     }
@@ -199,30 +189,6 @@ impl Admin {
         names
     }
 
-    /// Applies the admin tokens of a configuration and of the newest managed settings, and disconnects MQTT clients whose
-    /// token is no longer valid.
-    pub fn update_tokens(&self, loaded: &LoadedConfig) {
-        // A revocation must not wait for the other managed settings, which may be slow or fail to apply. Invalid tokens
-        // are left out here, and reported with these settings.
-        let managed = self.access.settings.wanted().only_tokens();
-        let merged = loaded.with_managed(&managed, self.uploads().directory());
-        let local = &loaded.local().config;
-        let tokens = merged
-            .as_ref()
-            .map_or(local, |merged| &merged.config)
-            .admin
-            .all_tokens();
-        let has_logins = self.listeners.borrow().has_logins();
-        if let Some(before) = self
-            .tokens
-            .update(local, tokens, has_logins || !managed.is_empty())
-        {
-            let tokens = self.tokens.accepted();
-            self.mqtt_endpoint
-                .replace_tokens(&before, &tokens, &self.router);
-        }
-    }
-
     /// Returns whether clients should connect to other nodes, because this broker is stopping or an operator drained
     /// it.
     pub fn is_draining(&self) -> bool {
@@ -242,15 +208,10 @@ impl Admin {
             MemoryPressure::Over => other_nodes_capacity.has_node_with_memory,
             _ => false,
         };
-        // A failover instance needs no ban list, because its clients come through another node, which checks the bans.
-        let lacks_bans = self.admissions.bans().gate().missing().is_some()
-            && !self.config.running().at_start.is_failover;
         if self.is_stopping.get() {
             Some("stopping")
         } else if self.listeners.borrow().is_draining() {
             Some("drained by an operator")
-        } else if lacks_bans {
-            Some(BanGate::REASON)
         } else if self.access.settings.is_outdated() && !self.config.running().at_start.is_failover
         {
             Some("the newest managed settings are not applied yet")

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Instant, SystemTime};
 
 use dunlin_backup::{
-    CHUNK_BYTES, Encoder, Entry, FileError, Manifest, SavedStore, chunks,
+    ACCESS_ENTRY, CHUNK_BYTES, Encoder, Entry, FileError, Manifest, SavedStore, chunks,
     complete_interrupted_restore, verify,
 };
 use dunlin_log::{Directory, Disk, LogEnd, inspect, is_segment};
@@ -20,7 +20,7 @@ use dunlin_text::timestamps::unix_millis;
 use serde_json::json;
 
 use super::api_client::ApiClient;
-use super::output::{count, names, print};
+use super::output::{count, node_names, print};
 use super::progress::ProgressBar;
 use super::store::expect_store;
 use crate::arguments::{ApiOptions, BackupOptions};
@@ -59,7 +59,7 @@ pub fn backup(options: &BackupOptions) -> Result<()> {
         json!({ "nodes": nodes, "bytes": bytes, "began_at": began_at }).to_string()
     } else {
         let (stores, seconds) = (count(nodes.len(), "store"), started.elapsed().as_secs_f64());
-        let (nodes, size) = (names(&nodes), format_bytes(bytes));
+        let (nodes, size) = (node_names(&nodes), format_bytes(bytes));
         format!("Saved {stores} ({nodes}): {size} in {seconds:.1} s.")
     };
     if is_standard_output {
@@ -111,13 +111,17 @@ fn save_directory(data: &Path, output: &mut dyn Write) -> Result<Manifest> {
     }
     let mut contents = Vec::new();
     for file in documents::files(data) {
-        if let Some(content) = file.verify().context(file.path.display())?.content {
+        if let Some(mut content) = file.verify().context(file.path.display())?.content {
             let name = file
                 .path
                 .file_name()
                 .unwrap_or_default()
                 .display()
                 .to_string();
+            if name == ACCESS_ENTRY {
+                let document = access_file::decode(&content).context(file.path.display())?;
+                content = access_file::encode_for_backup(&document);
+            }
             let bytes = content.len() as u64;
             entries.push(Entry { name, bytes });
             contents.push(content);

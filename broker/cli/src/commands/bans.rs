@@ -6,7 +6,7 @@ use dunlin_text::timestamps::format_utc;
 use serde_json::json;
 
 use super::api_client::ApiClient;
-use super::output::{cell, missing_nodes, name_cell, names, show};
+use super::output::{cell, missing_nodes, name_cell, node_names, show};
 use super::table::{Column, format_items};
 use crate::arguments::{BanTarget, BansCommand};
 use crate::error::Result;
@@ -49,10 +49,11 @@ pub fn bans(command: BansCommand) -> Result<()> {
         } => {
             let path = format!("bans/{kind}/{}", encode(&value));
             let answer = ApiClient::new(&api)?.request("DELETE", &path, None)?;
-            show(&api, &answer, |Told { missing }| {
+            show(&api, &answer, |Told { missing, warnings }| {
                 format!(
-                    "Unbanned {kind} {}.\n{}",
+                    "Unbanned {kind} {}.\n{}{}",
                     cell(value),
+                    describe_warnings(warnings),
                     describe_nodes_without_ban_change(&missing)
                 )
             })
@@ -81,17 +82,25 @@ fn describe_added(
         None => "permanently".into(),
     };
     let (kind, value) = (cell(ban.kind), cell(ban.value));
-    let mut text = format!("Banned {kind} {value} {end}.\n");
+    format!(
+        "Banned {kind} {value} {end}.\n{}{}",
+        describe_warnings(warnings),
+        describe_nodes_without_ban_change(&missing)
+    )
+}
+
+fn describe_warnings(warnings: Option<Vec<String>>) -> String {
+    let mut text = String::new();
     for warning in warnings.iter().flatten() {
         text += &format!("Warning: {}\n", cell(warning));
     }
-    text + &describe_nodes_without_ban_change(&missing)
+    text
 }
 
 /// Returns a line that lists the nodes on which a change of the bans is not yet in effect, if there are any.
 fn describe_nodes_without_ban_change(missing: &[String]) -> String {
     match missing {
         [] => String::new(),
-        nodes => format!("Not yet in effect on {}.\n", names(nodes)),
+        nodes => format!("Not yet in effect on {}.\n", node_names(nodes)),
     }
 }

@@ -22,10 +22,8 @@ use dunlin_time::{Monotonic, Now, WallTime};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::ban_gate::BanGate;
-
 /// Maximum number of bans. If it is reached, a new ban replaces the expired or automatic one that ends first.
-pub const MAX_BANS: usize = 10_000;
+pub const MAX_BANS: usize = 15_000;
 /// Maximum number of networks whose failed logins are counted.
 const MAX_NETWORKS: usize = 4096;
 /// Maximum number of clients whose abnormally closed connections are counted.
@@ -34,7 +32,7 @@ const CLIENT_SLOTS: usize = 4096;
 const LOGIN_WINDOW: Duration = Duration::from_secs(600);
 /// Period in which a client's abnormally closed connections are added up for automatic bans.
 const BROKEN_CONNECTIONS_WINDOW: Duration = Duration::from_secs(60);
-/// Time for which expired and lifted manual bans are kept, so that nodes that were down can synchronize them.
+/// Time for which expired and lifted manual bans are kept if their end cannot be stored in the managed document.
 const RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// Clients to which a ban applies.
@@ -126,6 +124,8 @@ pub struct Ban {
     pub reason: String,
     /// Name of the operator who set the ban; `None` for automatic bans.
     pub operator: Option<String>,
+    /// Tenant whose caller set the ban.
+    pub tenant: Option<String>,
     /// Time of the last change.
     pub updated_at: WallTime,
     /// Number that grows with each change, usually its date in milliseconds. If two cluster nodes have different
@@ -159,7 +159,6 @@ pub struct BanList {
     broken_connections: Mutex<Vec<BrokenConnections>>,
     hasher: RandomState,
     changed: Notify,
-    gate: BanGate,
 }
 
 /// Failed logins from one network.
@@ -180,11 +179,6 @@ struct BrokenConnections {
 }
 
 impl BanList {
-    /// Returns the gate that blocks connecting clients while this ban list is incomplete.
-    pub fn gate(&self) -> &BanGate {
-        &self.gate
-    }
-
     /// Changes the thresholds for automatic bans.
     pub fn set_rules(&self, rules: BanRules) {
         *self.rules.lock() = rules;
@@ -202,13 +196,20 @@ impl BanList {
     ) -> Result<(), TooManyBans> {
         let mut bans = self.bans.lock();
         if let Some(known) = bans.get(&target) {
+            // An automatic ban must not shorten a manual one.
+            if ban.operator.is_none()
+                && known.operator.is_some()
+                && !known.is_expired(ban.updated_at)
+            {
+                return Ok(());
+            }
             // The stored version of this ban may come from a clock that was ahead, and the new version must still be
             // higher.
             ban.version = ban.version.max(known.next_version(ban.updated_at));
         }
         self.insert_ban(&mut bans, &target, &ban)?;
         drop(bans);
-        log_ban(&target, &ban, from);
+        ban.log(&target, from);
         Ok(())
     }
 
@@ -224,7 +225,7 @@ impl BanList {
         let is_new = !was_banned && !ban.is_expired(now);
         let has_room = self.insert_ban(&mut bans, target, ban).is_ok();
         if is_new && has_room {
-            log_ban(target, ban, None);
+            ban.log(target, None);
         }
         is_new && has_room
     }
@@ -250,22 +251,36 @@ impl BanList {
         Ok(())
     }
 
-    /// Adds a ban that was saved before a restart, unless the list is full.
+    /// Adds a stored ban, even if the list is full.
     pub fn restore(&self, target: BanTarget, ban: Ban) {
         let mut bans = self.bans.lock();
-        if bans.len() < MAX_BANS {
-            bans.insert(target, ban);
-            self.count.store(bans.len(), Relaxed);
-        }
+        bans.insert(target, ban);
+        self.count.store(bans.len(), Relaxed);
     }
 
-    /// Lifts a ban. Returns `false` if the target wasn't banned.
-    pub fn lift(&self, target: &BanTarget, now: WallTime) -> bool {
+    /// Returns the manual ban of a target, which may have ended.
+    pub fn manual(&self, target: &BanTarget) -> Option<Ban> {
+        self.bans
+            .lock()
+            .get(target)
+            .filter(|ban| ban.operator.is_some())
+            .cloned()
+    }
+
+    /// Removes a ban whose end is stored.
+    pub fn forget(&self, target: &BanTarget) {
+        let mut bans = self.bans.lock();
+        bans.remove(target);
+        self.count.store(bans.len(), Relaxed);
+    }
+
+    /// Lifts a ban, and gives this change at least `min_version`. Returns `false` if the target wasn't banned.
+    pub fn lift(&self, target: &BanTarget, now: WallTime, min_version: u64) -> bool {
         let mut bans = self.bans.lock();
         let Some(ban) = bans.get_mut(target).filter(|ban| !ban.is_expired(now)) else {
             return false;
         };
-        ban.version = ban.next_version(now);
+        ban.version = ban.next_version(now).max(min_version);
         ban.until = Some(now);
         ban.updated_at = now;
         self.changed.notify_one();
@@ -328,6 +343,11 @@ impl BanList {
     /// Waits until a ban is added, changed or lifted.
     pub async fn changed(&self) {
         self.changed.notified().await;
+    }
+
+    /// Wakes the task that waits in [`Self::changed`].
+    pub fn notify_changed(&self) {
+        self.changed.notify_one();
     }
 
     /// Counts a wrong password, and bans the client's address if it has sent too many different ones.
@@ -428,6 +448,7 @@ impl BanList {
             until: Some(now.wall + rules.duration),
             reason,
             operator: None,
+            tenant: None,
             updated_at: now.wall,
             version: now.wall.0,
         };
@@ -447,12 +468,35 @@ impl Ban {
         self.updated_at = self.updated_at.shifted(shift_ms);
     }
 
+    /// Logs a new ban. `from` is the last address of the banned client.
+    pub fn log(&self, target: &BanTarget, from: Option<IpAddr>) {
+        let address = match target {
+            BanTarget::Address(address) => from.or(Some(*address)),
+            _ => from,
+        };
+        // Use the system clock for the log, because the time of the store can lag behind it.
+        let date = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+        // The address is the first field, so that tools like fail2ban find it.
+        tracing::warn!(
+            address = address.map(tracing::field::display),
+            kind = target.kind(),
+            value = target.to_string(),
+            expires_unix_seconds = self
+                .until
+                .map(|until| (date + (until - self.updated_at)).as_secs()),
+            operator = self.operator,
+            reason = self.reason,
+            "banned"
+        );
+    }
+
     fn next_version(&self, now: WallTime) -> u64 {
         self.version
             .saturating_add_signed(now.ms_since(self.updated_at).max(1))
     }
 
-    fn is_expired(&self, now: WallTime) -> bool {
+    /// Returns whether the ban has expired or was lifted.
+    pub fn is_expired(&self, now: WallTime) -> bool {
         // Lifting a ban sets `until` to the time of the update. If the node that lifted it has a clock that is ahead,
         // this time is still in the future here, so also compare with `updated_at`.
         self.until
@@ -463,27 +507,6 @@ impl Ban {
         let retention = self.operator.as_ref().map_or(Duration::ZERO, |_| RETENTION);
         self.until.is_some_and(|until| until + retention <= now)
     }
-}
-
-fn log_ban(target: &BanTarget, ban: &Ban, from: Option<IpAddr>) {
-    let address = match target {
-        BanTarget::Address(address) => from.or(Some(*address)),
-        _ => from,
-    };
-    // Use the system clock for the log, because the time of the store can lag behind it.
-    let date = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
-    // The address is the first field, so that tools like fail2ban find it.
-    tracing::warn!(
-        address = address.map(tracing::field::display),
-        kind = target.kind(),
-        value = target.to_string(),
-        expires_unix_seconds = ban
-            .until
-            .map(|until| (date + (until - ban.updated_at)).as_secs()),
-        operator = ban.operator,
-        reason = ban.reason,
-        "banned"
-    );
 }
 
 /// Error: there are already [`MAX_BANS`] active manual bans.

@@ -23,7 +23,7 @@ use crate::connect::connecting::{ConnectingClient, Login, Refusal};
 use crate::connect::deadline::Deadline;
 use crate::connect::relay::{Continuation, ReachedSession, Relay};
 use crate::connect::tenants;
-use crate::connect::verification::{verify, wait_for_bans};
+use crate::connect::verification::verify;
 use crate::listener::{BRIDGE_CLIENT_ID_PREFIX, is_reserved_client_id};
 
 /// Location of the session of a client that was authenticated.
@@ -70,10 +70,6 @@ impl ConnectingClient {
         // Refuse the tenant prefix before authentication, so that plugins don't mistake the client for a client of a tenant.
         if negotiated.client_id.starts_with(tenant::PREFIX) {
             return Err(Refusal::new(&negotiated, reserved_client_id_failure()));
-        }
-        // The node that relays a client has checked its own bans.
-        if !limits.is_bridge && self.pre_authenticated.is_none() {
-            wait_for_bans(self.admission.bans().gate(), &negotiated).await?;
         }
         let access = self.listener.access.load_full();
         tenants::append_listener_tenant_to_user_name(&access, &mut request);
@@ -122,6 +118,8 @@ impl ConnectingClient {
             let failure = denial_failure(&Denial::NotAuthorized);
             return Err(Refusal::new(&negotiated, failure));
         }
+        // The search also waits until this node has the bans that it has missed.
+        self.check_bans(&negotiated, grant.username.as_deref())?;
         let login = AcceptedLogin {
             negotiated,
             grant,

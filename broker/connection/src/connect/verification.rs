@@ -9,14 +9,10 @@ use dunlin_metrics::Timing;
 use dunlin_session::{Failure, Negotiated};
 use tokio::time::{Instant, timeout};
 
-use crate::admission::ban_gate::BanGate;
 use crate::connect::connecting::{ConnectingClient, Refusal};
 
 /// Interval at which a waiting client is checked against new bans, so that the password of a banned client isn't hashed.
 const BAN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Time for which a client waits while this node lacks the ban list. Afterwards, the client is refused, so that it can try
-/// another node.
-const BAN_LIST_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 const TIMEOUT_MESSAGE: &str =
     "timed out waiting for password verification; see limits.authentication_timeout";
@@ -54,24 +50,11 @@ pub(crate) async fn verify(
                 });
             }
             Ok(outcome) => return outcome,
-            Err(_) => client.check_bans(negotiated, request.username.as_deref())?,
+            Err(_) => {
+                client.check_bans_before_login(access, negotiated, request.username.as_deref())?
+            }
         }
         left = limit.saturating_sub(connect_at.elapsed());
     }
     Err(unavailable(TIMEOUT_MESSAGE))
-}
-
-/// Waits until this node has the ban list.
-///
-/// # Errors
-/// No other node has sent the ban list in time.
-pub(crate) async fn wait_for_bans(gate: &BanGate, negotiated: &Negotiated) -> Result<(), Refusal> {
-    if timeout(BAN_LIST_WAIT_TIMEOUT, gate.wait_until_open())
-        .await
-        .is_err()
-    {
-        let failure = Failure::new(ReasonCode::ServerUnavailable, BanGate::REASON);
-        return Err(Refusal::new(negotiated, failure));
-    }
-    Ok(())
 }

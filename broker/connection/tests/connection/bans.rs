@@ -39,6 +39,7 @@ fn ban(admissions: &Admissions, target: BanTarget) {
         until: None,
         reason: "it is broken".into(),
         operator: None,
+        tenant: None,
         updated_at: WallTime(0),
         version: 0,
     };

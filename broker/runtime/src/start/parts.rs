@@ -5,12 +5,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use dunlin_admin::{ActiveConfig, Admin, AdminTokens, LiveStats, MqttEndpoint, Startup};
+use dunlin_admin::{
+    ActiveConfig, Admin, AdminTokens, AuditTrail, LiveStats, MqttEndpoint, Startup,
+};
 use dunlin_config::{Config, LoadedConfig};
 use dunlin_connection::Admissions;
 use dunlin_membership::{Cluster, Failover};
+use dunlin_subsystems::bans::store::BanStore;
 use dunlin_subsystems::bridges::Bridges;
-use dunlin_subsystems::clients::bans::{self, BanFile};
 use dunlin_subsystems::disk_watch::DiskWatch;
 use dunlin_subsystems::feeds::Declarations;
 use dunlin_subsystems::internal_connections::ConnectorFactory;
@@ -41,7 +43,7 @@ pub struct Parts {
     /// Opens the local connections through which other nodes exchange messages.
     pub node_connectors: ConnectorFactory,
     pub bridges: Rc<RefCell<Bridges>>,
-    ban_file: Option<Arc<BanFile>>,
+    bans: Rc<BanStore>,
     admissions: Arc<Admissions>,
     disk: DiskWatch,
     pub failover: Option<Rc<Failover>>,
@@ -77,12 +79,6 @@ impl Parts {
 
         let limits = AcceptLimits::from_config(config);
         let admissions = Admissions::new(limits.admission);
-        let ban_file = restore_bans(loaded, &core, &admissions)?;
-        spawn_local(apply_downtime_to_expiry(
-            core.storage.clone(),
-            router.clone(),
-            admissions.clone(),
-        ));
         cluster.evict_moved_sessions(router, &core.dispatch);
 
         let plugins = Plugins::start(loaded, router, &core.dispatch)?;
@@ -102,13 +98,23 @@ impl Parts {
         });
         let listeners = Rc::new(RefCell::new(Listeners::new(shared, plugins)));
         let access = open_managed_access(loaded, cluster, &listeners, &bridges, &core.feeds)?;
+        // The bans of this node's own document are mirrored first, so that a joining broker brings them into the cluster.
+        let (bans, earlier_bans) =
+            BanStore::open(loaded, admissions.clone(), router.clone(), access.clone())?;
+        access.start_following()?;
+        spawn_local(apply_downtime_to_expiry(
+            core.storage.clone(),
+            router.clone(),
+            admissions.clone(),
+            earlier_bans,
+        ));
         Ok(Parts {
             access,
             listeners,
             mqtt_endpoint,
             node_connectors,
             bridges,
-            ban_file,
+            bans,
             admissions,
             disk,
             failover,
@@ -129,6 +135,7 @@ impl Parts {
         let core = self.core;
         Admin {
             name: node_identity::node_name(config),
+            audit: AuditTrail::new(&active.running().current),
             config: active,
             tokens,
             tls: startup.tls().clone(),
@@ -137,7 +144,7 @@ impl Parts {
             router: core.router,
             dispatch: core.dispatch,
             admissions: self.admissions,
-            ban_file: self.ban_file,
+            bans: self.bans,
             storage: core.storage,
             disk: self.disk,
             recovery_time: core.recovery_time,
@@ -157,21 +164,6 @@ impl Parts {
             other_nodes_capacity: Cell::default(),
         }
     }
-}
-
-/// Reads the stored bans, and starts to save their changes. Returns `None` if this process has no file for bans.
-fn restore_bans(
-    loaded: &LoadedConfig,
-    core: &Core,
-    admissions: &Arc<Admissions>,
-) -> Result<Option<Arc<BanFile>>, Error> {
-    let has_cluster = core.router.cluster().is_some();
-    let Some(path) = bans::restore(loaded, admissions, has_cluster)? else {
-        return Ok(None);
-    };
-    let file = BanFile::new(path, admissions.clone(), core.router.clone());
-    spawn_local(file.clone().save_on_change());
-    Ok(Some(file))
 }
 
 /// Loads the users, access rules, queues and streams that are managed through the API. Applies the users and rules to

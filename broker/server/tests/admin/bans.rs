@@ -3,8 +3,19 @@
 use std::io::Write;
 
 use dunlin_codec::{Connect, ReasonCode, Version};
+use dunlin_testkit::managed::{delete, get, request, succeed, user};
 use dunlin_testkit::{Client, Daemon, LISTENER, Wait};
-use serde_json::Value;
+use serde_json::{Value, json};
+
+const FILE: &str = "dunlin-data/bans.json";
+
+fn ban_of(client_id: &str) -> Value {
+    json!({ "kind": "client", "value": client_id })
+}
+
+fn document(daemon: &Daemon) -> String {
+    std::fs::read_to_string(daemon.file("dunlin-data/access.json")).unwrap_or_default()
+}
 
 fn connect(client_id: &str) -> Connect<'_> {
     Connect {
@@ -77,6 +88,9 @@ fn a_banned_user_is_disconnected_and_others_are_not() {
     assert_eq!(daemon.ask(&as_user("other", "ada")).1, ReasonCode::Banned);
     // Wait until the ban of user ada expires.
     Wait::seconds(30).until("the ban expires", || bans(&daemon).is_empty());
+    Wait::seconds(30).until("the ban is removed", || {
+        !document(&daemon).contains("user/ada")
+    });
     assert_eq!(daemon.ask(&as_user("other", "ada")).1, ReasonCode::Success);
 }
 
@@ -106,6 +120,11 @@ fn guessing_passwords_leads_to_a_logged_ban() {
     let refused = ask(&daemon, "192.0.2.8", "d");
     assert_eq!(refused, ReasonCode::BadUserNameOrPassword);
     assert_eq!(bans(&daemon)[0]["value"], "192.0.2.7");
+    Wait::seconds(30).until("the ban is saved", || daemon.file(FILE).exists());
+    daemon.crash();
+    daemon.start_again();
+    assert_eq!(ask(&daemon, "192.0.2.7", "d"), ReasonCode::Banned);
+    assert_eq!(get(&daemon, "access")["version"], 0);
 }
 
 #[test]
@@ -171,4 +190,116 @@ fn commands_add_list_and_delete_bans() {
     run("bans add user ada --for 10", false, "with a unit");
     run("bans add user ada --for 0s", false, "at least 1s");
     run("bans list", true, "No bans.");
+}
+
+#[test]
+fn the_file_of_an_earlier_release_is_imported_once() {
+    let mut daemon = Daemon::with("");
+    let start_with_file = |daemon: &mut Daemon| {
+        daemon.crash();
+        daemon.write(
+            FILE,
+            r#"[{"kind":"client","value":"pump","until_at":null,"reason":"","by":"ada"}]"#,
+        );
+        daemon.start_again();
+        Wait::seconds(30).until("the file is removed", || !daemon.file(FILE).exists());
+        daemon.ask(&connect("pump")).1
+    };
+    assert_eq!(start_with_file(&mut daemon), ReasonCode::Banned);
+    assert!(document(&daemon).contains(r#""format": 2"#));
+    delete(&daemon, "bans/client/pump");
+    assert_eq!(start_with_file(&mut daemon), ReasonCode::Success);
+}
+
+#[test]
+fn bans_apply_without_a_writable_disk() {
+    let memory = Daemon::with("store = \"memory\"\n");
+    let broken = Daemon::with("");
+    let obstacles =
+        ["access", "bans"].map(|name| broken.file(&format!("dunlin-data/{name}.json.new")));
+    for obstacle in &obstacles {
+        std::fs::create_dir(obstacle).expect("a directory");
+    }
+    for (daemon, warns) in [(&memory, false), (&broken, true)] {
+        let answer = succeed(daemon, "POST", "bans", &ban_of("pump"));
+        assert_eq!(answer.to_string().contains("a restart may lose it"), warns);
+        assert_eq!(daemon.ask(&connect("pump")).1, ReasonCode::Banned);
+        delete(daemon, "bans/client/pump");
+        assert_eq!(daemon.ask(&connect("pump")).1, ReasonCode::Success);
+    }
+    succeed(&broken, "POST", "bans", &ban_of("valve"));
+    std::fs::remove_dir(&obstacles[0]).expect("a directory");
+    Wait::seconds(30).until("the ban is stored", || document(&broken).contains("valve"));
+}
+
+#[test]
+fn a_ban_is_no_change_of_users_and_rules() {
+    let mut daemon = Daemon::with("");
+    succeed(&daemon, "POST", "bans", &ban_of("pump"));
+    succeed(&daemon, "POST", "users?version=0", &user("ada"));
+    let first = daemon.expect_log_since_start("managed users and rules applied");
+    assert!(first.contains("users=1"), "{first}");
+    delete(&daemon, "bans/client/pump");
+    assert_eq!(
+        request(&daemon, "POST", "users?version=1", &user("bob")).0,
+        409
+    );
+    succeed(&daemon, "POST", "users?version=2", &user("bob"));
+}
+
+#[test]
+fn a_tenant_changes_only_its_own_bans_within_its_own_limit() {
+    let daemon = Daemon::with(
+        r#"
+tenants = [{ name = "acme" }, { name = "other" }]
+admin.tokens = [
+    { name = "root", token = "root-0123456789abcdef", role = "admin" },
+    { name = "acme", token = "acme-0123456789abcdef", role = "admin", tenant = "acme" },
+]
+"#,
+    );
+    let ask = |caller: &str, method: &str, path: &str, body: Value| {
+        let headers = format!(
+            "Authorization: Bearer {caller}-0123456789abcdef\r\nContent-Type: application/json\r\n"
+        );
+        daemon.http_with(
+            method,
+            &format!("/api/v1/bans{path}"),
+            &headers,
+            &body.to_string(),
+        )
+    };
+    for (caller, kind, value, reason_bytes, status) in [
+        ("acme", "user", "ada@acme", 1, 200),
+        ("acme", "user", "eve@acme", 1, 200),
+        ("root", "user", "eve@acme", 1, 200),
+        ("acme", "user", "eve@acme", 1, 403),
+        ("acme", "user", "eve@other", 1, 403),
+        ("acme", "client", "pump", 1, 403),
+        ("acme", "address", "192.0.2.7", 1, 403),
+        ("acme", "client", "$tenant/acme/pump", 200_000, 200),
+        ("acme", "client", "$tenant/acme/valve", 60_000, 409),
+        ("root", "user", "eve@other", 60_000, 200),
+    ] {
+        let ban = json!({ "kind": kind, "value": value, "reason": "x".repeat(reason_bytes) });
+        assert_eq!(ask(caller, "POST", "", ban).0, status, "{caller} {value}");
+    }
+    for (name, status) in [
+        ("ada@acme", 200),
+        ("eve@acme", 403),
+        ("eve@other", 403),
+        ("bob@other", 403),
+    ] {
+        assert_eq!(
+            ask("acme", "DELETE", &format!("/user/{name}"), Value::Null).0,
+            status,
+            "{name}"
+        );
+    }
+    let listed = ask("acme", "GET", "", Value::Null).2;
+    assert!(
+        listed.contains("eve@acme")
+            && !listed.contains("eve@other")
+            && !listed.contains("ada@acme")
+    );
 }

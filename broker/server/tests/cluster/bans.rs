@@ -1,16 +1,21 @@
-//! Nodes that have no ban list admit no banned client.
+//! Bans in a cluster: with damaged files, without a majority, and during a rolling update.
 
 use std::fs;
 
 use dunlin_codec::{Connect, ReasonCode, Version};
-use dunlin_testkit::Daemon;
+use dunlin_testkit::managed::{delete, get, log_in, succeed, user};
+use dunlin_testkit::{Daemon, free_port};
+use rustix::process::Signal;
+use serde_json::{Value, json};
 
 use crate::failover::WAIT;
-use crate::nodes::{NO_FAILOVER, three_nodes_with};
+use crate::mixed::cluster_of;
+use crate::nodes::{
+    NO_FAILOVER, cluster_address, expect_voters, init_cluster, node, three_nodes_with,
+};
+use crate::reference::{current_binary, reference_binary};
 
-const FILES: [&str; 2] = ["dunlin-data/bans.json", "dunlin-data/bans.json.copy"];
-const MARK: &str = "dunlin-data/cluster/bans-stored";
-const BAN: &str = r#"{"kind": "client", "value": "pump"}"#;
+const FILE: &str = "dunlin-data/bans.json";
 
 fn connect(node: &Daemon, client_id: &str) -> ReasonCode {
     let connect = Connect {
@@ -22,84 +27,130 @@ fn connect(node: &Daemon, client_id: &str) -> ReasonCode {
     node.ask(&connect).1
 }
 
-fn expect_stored_ban(node: &Daemon) {
-    WAIT.until("the ban is stored", || {
-        let copy = fs::read_to_string(node.file(FILES[1])).unwrap_or_default();
-        copy.contains("pump") && node.file(MARK).exists()
-    });
+fn ban(node: &Daemon, client_id: &str) -> Value {
+    succeed(
+        node,
+        "POST",
+        "bans",
+        &json!({ "kind": "client", "value": client_id }),
+    )
 }
 
-/// Changes the files of the first two nodes while the third one is down.
-fn restart_two_nodes(change_first: fn(&Daemon), change_second: fn(&Daemon)) -> [Daemon; 3] {
-    let mut nodes = three_nodes_with(&format!("{NO_FAILOVER}cluster.name = \"n{{node}}\"\n"));
-    assert_eq!(nodes[0].http("POST", "/api/v1/bans", BAN).0, 200);
-    nodes.iter().for_each(expect_stored_ban);
-    for node in &nodes {
-        WAIT.until("the cluster has version 5", || {
-            let (_, text) = node.http("GET", "/api/v1/cluster", "");
-            let status: serde_json::Value = serde_json::from_str(&text).expect("JSON");
-            status["cluster_version"].as_u64() >= Some(5)
-        });
-    }
+fn expect_stored_ban(node: &Daemon, client_id: &str) {
+    WAIT.until("the ban is only in the document", || {
+        let document = fs::read_to_string(node.file("dunlin-data/access.json")).unwrap_or_default();
+        document.contains(client_id) && !node.file(FILE).exists()
+    });
+    assert_eq!(connect(node, client_id), ReasonCode::Banned);
+}
+
+#[test]
+fn nodes_with_damaged_files_get_the_bans_from_the_metadata_log() {
+    let mut nodes = three_nodes_with(NO_FAILOVER);
+    let mut client = nodes[1].client("pump");
+    let long = json!({ "kind": "user", "value": "é".repeat(30_000), "reason": "\"".repeat(9_000) });
+    succeed(&nodes[0], "POST", "bans", &long);
+    ban(&nodes[0], "pump");
+    client.expect_end(ReasonCode::AdministrativeAction);
     nodes.iter_mut().for_each(Daemon::crash);
-    change_first(&nodes[0]);
-    change_second(&nodes[1]);
-    nodes[..2].iter_mut().for_each(Daemon::launch_again);
-    nodes
-}
-
-fn expect_wait_for_third_node(change_first: fn(&Daemon), change_second: fn(&Daemon)) {
-    let mut nodes = restart_two_nodes(change_first, change_second);
     for node in &mut nodes[..2] {
-        node.expect_start();
-        assert_eq!(connect(node, "pump"), ReasonCode::ServerUnavailable);
-        let (status, text) = node.http("GET", "/readyz", "");
-        assert!(status == 503 && text.contains("bans"), "{status} {text}");
-    }
-    assert_eq!(nodes[0].http("POST", "/api/v1/bans", BAN).0, 409);
-    assert!(!nodes[0].file(FILES[0]).exists());
-    nodes[2].start_again();
-    for node in &nodes {
-        WAIT.until("clients are admitted", || {
-            connect(node, "valve") == ReasonCode::Success
-        });
-        assert_eq!(connect(node, "pump"), ReasonCode::Banned);
-        expect_stored_ban(node);
-    }
-}
-
-fn delete_list_and_mark(node: &Daemon) {
-    delete_list(node);
-    fs::remove_file(node.file(MARK)).expect("a file");
-}
-
-fn delete_list(node: &Daemon) {
-    for file in FILES {
-        fs::remove_file(node.file(file)).expect("a file");
-    }
-}
-
-#[test]
-fn nodes_with_deleted_or_damaged_bans_wait_for_an_intact_list() {
-    expect_wait_for_third_node(delete_list, |node| {
-        for file in FILES {
-            node.write(file, "damaged");
+        for file in [
+            "access.json",
+            "access.json.copy",
+            "bans.json",
+            "bans.json.copy",
+        ] {
+            node.write(&format!("dunlin-data/{file}"), "damaged");
         }
-    });
-}
-
-#[test]
-fn a_node_that_never_had_bans_does_not_replace_a_lost_list() {
-    expect_wait_for_third_node(delete_list, delete_list_and_mark);
-}
-
-#[test]
-fn a_majority_that_never_had_bans_serves_without_the_last_node() {
-    let mut nodes = restart_two_nodes(delete_list_and_mark, delete_list_and_mark);
+        node.launch_again();
+    }
     for node in &mut nodes[..2] {
         node.expect_start();
-        WAIT.until("clients are admitted", || {
+        assert_eq!(connect(node, "pump"), ReasonCode::Banned);
+        expect_stored_ban(node, "pump");
+        let listed = get(node, "bans").to_string();
+        assert!(
+            listed.contains(&long["value"].to_string())
+                && listed.contains(&long["reason"].to_string())
+        );
+    }
+}
+
+#[test]
+fn changes_without_a_majority_apply_at_once_and_are_stored_later() {
+    let mut nodes = three_nodes_with(NO_FAILOVER);
+    ban(&nodes[0], "valve");
+    nodes[1..].iter_mut().for_each(Daemon::crash);
+    let answer = ban(&nodes[0], "pump");
+    assert!(
+        answer["warnings"].to_string().contains("majority"),
+        "{answer}"
+    );
+    assert_eq!(connect(&nodes[0], "pump"), ReasonCode::Banned);
+    delete(&nodes[0], "bans/client/valve");
+    nodes[0].crash();
+    nodes.iter_mut().for_each(Daemon::launch_again);
+    for node in &mut nodes {
+        node.expect_start();
+        expect_stored_ban(node, "pump");
+        WAIT.until("the lifted ban ends", || {
             connect(node, "valve") == ReasonCode::Success
         });
+    }
+}
+
+#[test]
+fn a_broker_brings_its_users_and_bans_into_a_cluster_that_only_has_bans() {
+    let (directory, token) = init_cluster();
+    let first = Daemon::prepared(directory, &node(0, ""));
+    ban(&first, "pump");
+    let mut second = Daemon::start(&node(0, ""));
+    ban(&second, "valve");
+    succeed(&second, "POST", "users", &user("ada"));
+    second.crash();
+    let join = format!(
+        "cluster.join = [\"{}\"]\ncluster.token = \"{token}\"\n",
+        cluster_address(&first)
+    );
+    second.configure(&node(0, &join));
+    second.start_again();
+    for node in [&first, &second] {
+        expect_stored_ban(node, "pump");
+        expect_stored_ban(node, "valve");
+        assert_eq!(get(node, "access")["users"], 1);
+        log_in(node, "ada");
+    }
+}
+
+#[test]
+fn bans_work_during_a_rolling_update_and_are_imported_afterwards() {
+    let old = reference_binary();
+    let new = current_binary();
+    let mut nodes = cluster_of([old.as_path(), &new, &new], free_port(), NO_FAILOVER);
+    expect_voters(&nodes[1], 3);
+    for (place, kept, lifted) in [(0, "pump", "door"), (1, "valve", "lamp")] {
+        assert_eq!(ban(&nodes[place], kept)["warnings"], Value::Null);
+        ban(&nodes[place], lifted);
+        delete(&nodes[1 - place], &format!("bans/client/{lifted}"));
+    }
+    let check = |node: &Daemon| {
+        for (kept, lifted) in [("pump", "door"), ("valve", "lamp")] {
+            assert_eq!(connect(node, kept), ReasonCode::Banned);
+            assert_ne!(connect(node, lifted), ReasonCode::Banned);
+        }
+    };
+    let restart = |node: &mut Daemon| {
+        node.signal(Signal::TERM);
+        node.wait();
+        node.install(&new);
+        node.start_again();
+    };
+    restart(&mut nodes[1]);
+    nodes.iter().for_each(check);
+    restart(&mut nodes[0]);
+    for node in &nodes {
+        expect_stored_ban(node, "pump");
+        expect_stored_ban(node, "valve");
+        check(node);
     }
 }

@@ -119,8 +119,10 @@ fn store_everything(broker: &mut Daemon) {
     begin_flows(broker, &mut publisher);
     let body = r#"{"kind":"client","value":"banned"}"#;
     assert_eq!(broker.http("POST", "/api/v1/bans", body).0, 200);
-    let bans = broker.file("dunlin-data/bans.json");
-    while !std::fs::read_to_string(&bans).is_ok_and(|text| text.contains("banned")) {
+    // Release 0.3.0 writes bans.json after its response.
+    let has_ban =
+        |file| std::fs::read_to_string(broker.file(file)).is_ok_and(|text| text.contains("banned"));
+    while !has_ban("dunlin-data/access.json") && !has_ban("dunlin-data/bans.json") {
         thread::sleep(Duration::from_millis(20));
     }
     // The connection of this client breaks. The delay of its will ends after this broker has stopped, so the next

@@ -4,8 +4,8 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use dunlin_codec::{Property, Publish, Qos, Version};
-use dunlin_testkit::managed::{get, succeed};
+use dunlin_codec::{Property, Publish, Qos, ReasonCode, Version};
+use dunlin_testkit::managed::{get, log_in_with, succeed};
 use dunlin_testkit::{Client, Daemon, LISTENER, free_port, properties};
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -169,9 +169,18 @@ fn nodes_with_wrong_clocks_join_and_admit_others() {
     let unset = start_ahead(&joining(&correct, &token), days_to_1970());
     expect_voters(&correct, 3);
     expect_delivery(&ahead, &unset);
+    succeed(
+        &unset,
+        "POST",
+        "bans",
+        &json!({ "kind": "user", "value": "eve", "seconds": 3600 }),
+    );
     let token = cluster_command(&correct, &["token"]);
     let behind = start_ahead(&joining(&ahead, &token), -200);
     expect_delivery(&behind, &correct);
+    for node in [&correct, &ahead, &behind] {
+        assert_eq!(log_in_with(node, "eve", "x").1, ReasonCode::Banned);
+    }
 }
 
 #[test]

@@ -272,6 +272,11 @@ fn users_and_bans_are_healed_or_prevent_the_start() {
         (
             "bans.json",
             "/api/v1/bans",
+            r#"{"kind": "client", "value": "pump", "seconds": 3600}"#,
+        ),
+        (
+            "access.json",
+            "/api/v1/bans",
             r#"{"kind": "client", "value": "pump"}"#,
         ),
     ] {

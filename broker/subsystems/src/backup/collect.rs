@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use super::error::BackupError;
 use super::protocol::{self, END_BACKUP_HERE, Reply, SEND};
 use super::store::LocalStore;
-use crate::clients::bans;
+use crate::bans;
 use crate::managed_access::document::Document;
 use crate::managed_access::file;
 use crate::ports::{ClusterStores, ServedStore};
@@ -64,9 +64,6 @@ impl Backup {
         let began_at = unix_millis(SystemTime::now());
         let served = cluster.served_stores().await;
         let served = served.map_err(BackupError::cluster)?;
-        if admissions.bans().gate().missing().is_some() {
-            return Err(BackupError::MissingBans);
-        }
         let alone = [ServedStore {
             node: name.into(),
             ..ServedStore::default()
@@ -99,8 +96,11 @@ impl Backup {
         }
         let now = local.router.now().wall;
         let mut files = vec![
-            (ACCESS_ENTRY.to_owned(), file::encode(access)),
-            (BANS_ENTRY.to_owned(), bans::encode(admissions, now)),
+            (ACCESS_ENTRY.to_owned(), file::encode_for_backup(access)),
+            (
+                BANS_ENTRY.to_owned(),
+                bans::file::encode(admissions.bans(), &access.bans, now),
+            ),
         ];
         files.extend(locations.map(|encoded| (LOCATIONS_ENTRY.to_owned(), encoded)));
         files.extend(uploads);

@@ -3,6 +3,8 @@
 use std::error::Error;
 use std::io;
 
+use dunlin_text::display::node_label;
+
 /// Reason why a broker or cluster cannot be backed up.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
@@ -10,19 +12,14 @@ pub enum BackupError {
     #[error(transparent)]
     Cluster(Box<dyn Error + Send + Sync>),
     /// A node has refused to send its store, for this reason.
-    #[error("{0}: {1}")]
+    #[error("{node}: {1}", node = node_label(.0))]
     Refused(String, String),
-    #[error("cannot get the store of {0}: {1}; see the log of that node, and try again")]
+    #[error("cannot get the store of {node}: {1}; see the log of that node, and try again", node = node_label(.0))]
     Transfer(String, io::Error),
     #[error(
         "a node has restarted, joined or left during the backup, or a store has failed over; try again"
     )]
     StoresChanged,
-    #[error(
-        "cannot start a backup, because this node is waiting for the bans of another node, and a backup must include \
-         the ban list; try again when this node is ready"
-    )]
-    MissingBans,
     #[error("the backup was aborted, because its client has stopped reading it")]
     Abandoned,
 }

@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 use super::error::{DocumentError, RuleError};
 use super::feeds::{self, ManagedFeeds};
 use super::settings::{self, SettingsHistory};
+use super::sign_ins::{self, SignIns};
+use super::stored_bans::{self, StoredBans};
 use super::tenants::TenantRecord;
 
 /// Key of the document's [`Head`] in the metadata log. Other keys consist of a prefix and a name or rule ID.
@@ -56,6 +58,12 @@ pub struct Document {
     /// Managed settings, which need cluster version 5.
     #[serde(default, skip_serializing_if = "SettingsHistory::is_empty")]
     pub settings: SettingsHistory,
+    /// People who are signed in. Needs cluster version 5.
+    #[serde(default, skip_serializing_if = "SignIns::is_empty")]
+    pub sign_ins: SignIns,
+    /// Manual bans, which need cluster version 5.
+    #[serde(default, skip_serializing_if = "StoredBans::is_unused")]
+    pub bans: StoredBans,
 }
 
 /// Metadata of the document of managed users and rules, which is kept even if all users and rules are deleted.
@@ -67,6 +75,9 @@ pub struct Head {
     pub requires_logins: bool,
     /// ID of the latest rule. IDs are not reused.
     pub last_rule: u32,
+    /// Latest version that changed more than bans and sign-ins. `None` if that is the current version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub access_version: Option<u64>,
 }
 
 /// Converts a stored rule, or one from the API, into the form that access policies use.
@@ -110,6 +121,57 @@ pub fn rule_record(rule: AclRule) -> RuleRecord {
 }
 
 impl Document {
+    /// Returns the latest version that changed more than bans and sign-ins.
+    pub fn access_version(&self) -> u64 {
+        self.head.access_version.unwrap_or(self.version)
+    }
+
+    /// Returns whether at most bans and sign-ins have changed since `version`.
+    pub fn has_access_of_version(&self, version: u64) -> bool {
+        (self.access_version()..=self.version).contains(&version)
+    }
+
+    /// Returns whether the contents of two documents differ at most in bans and sign-ins.
+    pub(crate) fn has_same_access(&self, other: &Document) -> bool {
+        let Document {
+            version: _,
+            head,
+            users,
+            generations,
+            rules,
+            feeds,
+            tenants,
+            deleted_feeds,
+            settings,
+            sign_ins: _,
+            bans: _,
+        } = self;
+        head.requires_logins == other.head.requires_logins
+            && *users == other.users
+            && *generations == other.generations
+            && *rules == other.rules
+            && *feeds == other.feeds
+            && *tenants == other.tenants
+            && *deleted_feeds == other.deleted_feeds
+            && *settings == other.settings
+    }
+
+    /// Returns this document with everything but the bans and sign-ins taken from `other`.
+    pub(crate) fn with_access_of(self, other: &Document) -> Document {
+        let head = Head {
+            origin: self.head.origin,
+            access_version: None,
+            ..other.head
+        };
+        Document {
+            version: self.version,
+            head,
+            sign_ins: self.sign_ins,
+            bans: self.bans,
+            ..other.clone()
+        }
+    }
+
     /// Converts the document into the form that access policies use.
     ///
     /// # Errors
@@ -212,6 +274,24 @@ impl Document {
             let version = version.map(to_json).unwrap_or_default();
             entries.insert(format!("{DELETED_PREFIX}{key}"), version);
         }
+        for (digest, sign_in) in changes(&older.sign_ins.0, &self.sign_ins.0) {
+            entries.insert(
+                format!("{}{digest}", sign_ins::PREFIX),
+                sign_in.map(to_json).unwrap_or_default(),
+            );
+        }
+        for (target, ban) in changes(&older.bans.active, &self.bans.active) {
+            let before = stored_bans::entries(target, older.bans.active.get(target));
+            for (key, piece) in changes(&before, &stored_bans::entries(target, ban)) {
+                entries.insert(key.clone(), piece.cloned().unwrap_or_default());
+            }
+        }
+        if self.bans.removals != older.bans.removals {
+            entries.insert(
+                stored_bans::REMOVALS_KEY.into(),
+                to_json(&self.bans.removals),
+            );
+        }
         if self.settings != older.settings {
             for (key, piece) in changes(&older.settings.entries(), &self.settings.entries()) {
                 entries.insert(key.clone(), piece.cloned().unwrap_or_default());
@@ -230,6 +310,7 @@ impl Document {
             ..Document::default()
         };
         let mut settings = String::new();
+        let mut bans = String::new();
         for (key, value) in entries {
             let invalid = |error| DocumentError::Entry(key.clone(), error);
             let rule_id = key.strip_prefix(RULE_PREFIX).and_then(|id| id.parse().ok());
@@ -253,6 +334,13 @@ impl Document {
                 document.deleted_feeds.insert(feed.into(), version);
             } else if key.starts_with(settings::PREFIX) {
                 settings += value;
+            } else if let Some(digest) = key.strip_prefix(sign_ins::PREFIX) {
+                let sign_in = serde_json::from_str(value).map_err(invalid)?;
+                document.sign_ins.0.insert(digest.into(), sign_in);
+            } else if key.starts_with(stored_bans::PREFIX) {
+                bans += value;
+            } else if key == stored_bans::REMOVALS_KEY {
+                document.bans.removals = serde_json::from_str(value).map_err(invalid)?;
             } else if key == HEAD_KEY {
                 document.head = serde_json::from_str(value).map_err(invalid)?;
             } else {
@@ -261,6 +349,8 @@ impl Document {
         }
         document.settings = SettingsHistory::decode(&settings)
             .map_err(|error| DocumentError::Entry(settings::PREFIX.into(), error))?;
+        document.bans.active = stored_bans::decode(&bans)
+            .map_err(|error| DocumentError::Entry(stored_bans::PREFIX.into(), error))?;
         Ok(document)
     }
 }
@@ -284,6 +374,8 @@ fn to_json(value: &impl Serialize) -> String {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use dunlin_connection::BanTarget;
+
     use super::*;
 
     pub fn example() -> Document {
@@ -299,14 +391,12 @@ pub(super) mod tests {
                 origin: "1f".into(),
                 requires_logins: true,
                 last_rule: 2,
+                access_version: None,
             },
             users: [("ada".into(), "HASH".into())].into(),
             generations: BTreeMap::new(),
             rules: [(2, rule)].into(),
-            feeds: ManagedFeeds::default(),
-            tenants: TenantRecord::default(),
-            deleted_feeds: BTreeMap::new(),
-            settings: SettingsHistory::default(),
+            ..Document::default()
         }
     }
 
@@ -373,6 +463,29 @@ pub(super) mod tests {
         assert_eq!(entries["deleted/queue/jobs"], "3");
         assert!(to_json(&document).contains(r#""deleted_feeds":{"queue/jobs":3}"#));
         assert_eq!(example().entries_since(&document)["deleted/queue/jobs"], "");
+        assert!(Document::from_entries(3, &entries).ok() == Some(document));
+    }
+
+    #[test]
+    fn bans_have_the_bytes_of_cluster_version_5() {
+        let key = "ban/6359f444b365cd1bf8b006ea6dd6fda74865cc9ccb8ac897348596ecbb8ad6c6/0000";
+        let ban = r#"{"version":7,"reason":"floods","by":"ada","tenant":"acme","since_at":5,"until_at":9,"left_ms":3}"#;
+        let removals = r#"{"latest":{"1976130153":6},"earlier":0}"#;
+        let mut document = example();
+        document.head.access_version = Some(2);
+        document.bans.insert(
+            &BanTarget::Client("pump".into()),
+            serde_json::from_str(ban).expect("valid JSON"),
+        );
+        document.bans.remove(&BanTarget::User("eve".into()), 6);
+        let entries = document.entries_since(&Document::default());
+        assert_eq!(entries[key], format!(r#"["client/pump",{ban}]"#));
+        assert_eq!(entries["ban-removals"], removals);
+        assert!(entries["head"].ends_with(r#","access_version":2}"#));
+        let stored =
+            format!(r#""bans":{{"active":{{"client/pump":{ban}}},"removals":{removals}}}"#);
+        assert!(to_json(&document).contains(&stored));
+        assert_eq!(example().entries_since(&document)[key], "");
         assert!(Document::from_entries(3, &entries).ok() == Some(document));
     }
 

@@ -15,8 +15,8 @@ use crate::uploads::Uploads;
 
 /// Version of the file format.
 const FORMAT: u32 = 1;
-/// Format of a file with managed settings. Older releases must refuse it, or they would start without its plugins.
-const FORMAT_WITH_SETTINGS: u32 = 2;
+/// Format of a file with managed settings or bans. Older releases must refuse it, or they would start without them.
+const FORMAT_WITH_SETTINGS_OR_BANS: u32 = 2;
 
 #[derive(Deserialize, Serialize)]
 struct Contents<D> {
@@ -70,7 +70,7 @@ pub fn decode(bytes: &[u8]) -> io::Result<Document> {
         |error: serde_json::Error| invalid_data(format!("line {} is invalid", error.line()));
     let Contents::<serde::de::IgnoredAny> { format, .. } =
         serde_json::from_slice(bytes).map_err(invalid)?;
-    if ![FORMAT, FORMAT_WITH_SETTINGS].contains(&format) {
+    if ![FORMAT, FORMAT_WITH_SETTINGS_OR_BANS].contains(&format) {
         let problem = format!("format {format} needs a newer version of Dunlin");
         return Err(invalid_data(problem));
     }
@@ -121,13 +121,20 @@ pub fn write(path: &Path, document: &Document) -> io::Result<()> {
 
 /// Returns the content of the file for a document.
 pub fn encode(document: &Document) -> Vec<u8> {
-    let format = if document.settings.is_empty() {
+    let format = if document.settings.is_empty() && document.bans.active.is_empty() {
         FORMAT
     } else {
-        FORMAT_WITH_SETTINGS
+        FORMAT_WITH_SETTINGS_OR_BANS
     };
     serde_json::to_vec_pretty(&Contents { format, document })
         .expect("strings and numbers are valid JSON")
+}
+
+/// Returns the content of the file without sign-ins, so that a restore cannot undo a sign-out.
+pub fn encode_for_backup(document: &Document) -> Vec<u8> {
+    let mut document = document.clone();
+    document.sign_ins.0.clear();
+    encode(&document)
 }
 
 fn invalid_data(problem: impl Into<String>) -> io::Error {

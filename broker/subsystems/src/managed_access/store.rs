@@ -52,6 +52,9 @@ pub struct AccessStore {
     /// Version of the document in effect.
     applied: watch::Sender<u64>,
     observers: RefCell<Vec<Observer>>,
+    document_observers: RefCell<Vec<Box<dyn Fn()>>>,
+    /// Whether this node has users or rules to import into a metadata log that only has bans and sign-ins.
+    has_unshared_access: Cell<bool>,
     /// Whether this node has applied all entries that the metadata log had when the node started.
     is_caught_up: Cell<bool>,
     /// Error with which a cluster node has failed to load `access.json` at startup. The node then gets the users and
@@ -70,7 +73,7 @@ pub struct AccessStore {
 type Observer = Box<dyn Fn(&ManagedAccess, bool)>;
 
 impl AccessStore {
-    /// Reads the file, and starts to follow `log` if the broker belongs to a cluster. Logins of managed users compute their
+    /// Reads the file. `log` is set if the broker belongs to a cluster. Logins of managed users compute their
     /// hashes in `pool`. `feeds` gets the managed queues and streams, now and after each change.
     ///
     /// # Errors
@@ -97,6 +100,8 @@ impl AccessStore {
             revision: Cell::new(0),
             applied: watch::Sender::new(0),
             observers: RefCell::default(),
+            document_observers: RefCell::default(),
+            has_unshared_access: Cell::new(false),
             is_caught_up: Cell::new(false),
             load_error: Cell::new(None),
             unsaved: Notify::new(),
@@ -114,12 +119,20 @@ impl AccessStore {
             tracing::warn!(%error, "access.json is damaged, getting the managed users and rules from the cluster");
             store.load_error.set(Some(AccessError::Load(path, error)));
         }
-        if let Some(log) = store.log.clone() {
-            store.apply_access_from_metadata_log(&*log)?;
-            spawn_local(store.clone().follow(log));
-            spawn_local(store.clone().rewrite_access_file_on_each_change());
-        }
         Ok(store)
+    }
+
+    /// Starts to follow the metadata log, if the broker belongs to a cluster. Call it once.
+    ///
+    /// # Errors
+    /// The users and rules in the metadata log are invalid.
+    pub fn start_following(self: &Rc<Self>) -> Result<(), AccessError> {
+        if let Some(log) = self.log.clone() {
+            self.apply_access_from_metadata_log(&*log)?;
+            spawn_local(self.clone().follow(log));
+            spawn_local(self.clone().rewrite_access_file_on_each_change());
+        }
+        Ok(())
     }
 
     /// Applies the changes that this node has missed. Call it when the node is ready, before it accepts clients.
@@ -148,10 +161,18 @@ impl AccessStore {
         }
     }
 
-    /// Calls `observer` now and after each change. Its flag is set if rules have changed.
+    /// Calls `observer` now and after each change of more than bans and sign-ins. Its flag is set if rules have changed.
     pub fn observe(&self, observer: impl Fn(&ManagedAccess, bool) + 'static) {
         observer(&self.compiled.borrow(), false);
         self.observers.borrow_mut().push(Box::new(observer));
+    }
+
+    /// Calls `observer` now and after every change, when the other observers have run.
+    pub fn observe_document(&self, observer: impl Fn() + 'static) {
+        observer();
+        self.document_observers
+            .borrow_mut()
+            .push(Box::new(observer));
     }
 
     /// Returns the users and rules in effect.
@@ -210,7 +231,7 @@ impl AccessStore {
     }
 
     /// Calls `prepare` with the newest document, stores the next version that it returns, and puts that version into effect
-    /// on this node. If `version` is set and the newest document has another version, the change fails with a conflict.
+    /// on this node. If `version` is set and more than bans and sign-ins have changed since, the change fails with a conflict.
     /// Returns the document on which the change was based, and the result of storing the change.
     ///
     /// # Errors
@@ -224,15 +245,17 @@ impl AccessStore {
         let deadline = Instant::now() + CONFLICT_TIMEOUT;
         loop {
             let base = self.document();
-            if version.is_some_and(|version| version != base.version) {
+            if version.is_some_and(|version| !base.has_access_of_version(version)) {
                 return Ok((base, Err(CommitError::Conflict)));
             }
             let outcome = self.commit(&base, prepare(&base)?).await;
-            let may_repeat = version.is_none() && Instant::now() < deadline;
-            if outcome != Err(CommitError::Conflict) || !may_repeat {
+            if outcome != Err(CommitError::Conflict) || Instant::now() >= deadline {
                 return Ok((base, outcome));
             }
             self.wait_for(base.version + 1).await;
+            if version.is_some() && !self.document().has_same_access(&base) {
+                return Ok((base, outcome));
+            }
         }
     }
 
@@ -262,6 +285,9 @@ impl AccessStore {
         {
             next.tenants = tenants;
         }
+        let changes_bans_or_sign_ins = next.bans != base.bans || next.sign_ins != base.sign_ins;
+        let keeps_access = changes_bans_or_sign_ins && next.has_same_access(base);
+        next.head.access_version = keeps_access.then(|| base.access_version());
         if let Some(log) = self.log.as_deref() {
             ensure_cluster_supports(log, &next).await?;
             self.import(log).await?;
@@ -354,13 +380,36 @@ impl AccessStore {
         Ok(())
     }
 
-    fn compile(&self, document: &Document) -> Result<(ManagedAccess, Catalog), DocumentError> {
+    /// Compiles the users, rules, queues and streams of a document. Returns `None` if they are in effect already.
+    fn compile(
+        &self,
+        document: &Document,
+    ) -> Result<Option<(ManagedAccess, Catalog)>, DocumentError> {
+        if self.revision.get() > 0 && document.has_same_access(&self.document()) {
+            return Ok(None);
+        }
         self.revision.set(self.revision.get() + 1);
         let access = document.to_managed_access(self.revision.get(), &self.pool)?;
-        Ok((access, document.feeds.catalog()?))
+        Ok(Some((access, document.feeds.catalog()?)))
     }
 
-    fn install(&self, document: Arc<Document>, (compiled, feeds): (ManagedAccess, Catalog)) {
+    fn install(&self, document: Arc<Document>, compiled: Option<(ManagedAccess, Catalog)>) {
+        let version = document.version;
+        match compiled {
+            Some(compiled) => self.install_with_access(document, compiled),
+            None => *self.document.borrow_mut() = document,
+        }
+        for observer in self.document_observers.borrow().iter() {
+            observer();
+        }
+        self.applied.send_replace(version);
+    }
+
+    fn install_with_access(
+        &self,
+        document: Arc<Document>,
+        (compiled, feeds): (ManagedAccess, Catalog),
+    ) {
         if self.is_writable() {
             self.feeds.set_managed(feeds);
         } else if !feeds.is_empty() {
@@ -375,8 +424,7 @@ impl AccessStore {
             observer(&compiled, have_rules_changed);
         }
         self.compiled.replace(compiled);
-        self.applied.send_replace(document.version);
-        if document.version > 0 {
+        if document.access_version() > 0 {
             tracing::info!(
                 version = document.version,
                 users = document.users.len(),
@@ -407,14 +455,21 @@ impl AccessStore {
         if version == 0 || (version <= own.version && !self.is_caught_up.get()) {
             return Ok(());
         }
-        let logged = Document::from_entries(version, &entries).map_err(AccessError::Log)?;
+        let mut logged = Document::from_entries(version, &entries).map_err(AccessError::Log)?;
+        // A cluster that only has bans and sign-ins still takes over the users and rules of this node.
+        let is_unshared = logged.access_version() == 0 && own.access_version() > 0;
+        let was_unshared = self.has_unshared_access.replace(is_unshared);
+        if is_unshared {
+            logged = logged.with_access_of(&own);
+        }
         if logged == *own {
             return Ok(());
         }
         let compiled = self.compile(&logged).map_err(AccessError::Log)?;
-        let is_successor = version > own.version && logged.head.origin == own.head.origin;
+        let is_successor =
+            !was_unshared && version > own.version && logged.head.origin == own.head.origin;
         let is_import = || logged == Document::clone(&own).in_cluster_version_3_format();
-        if own.version > 0 && !is_successor && !is_import() {
+        if own.access_version() > 0 && compiled.is_some() && !is_successor && !is_import() {
             self.keep_replaced_file();
         }
         self.install(Arc::new(logged), compiled);
@@ -471,6 +526,11 @@ impl AccessStore {
     async fn import(&self, log: &dyn ManagedAccessLog) -> Result<(), CommitError> {
         let _writing = self.writing.lock().await;
         let own = self.document();
+        if self.has_unshared_access.get() {
+            let (version, entries) = log.version_and_entries();
+            let logged = Document::from_entries(version, &entries).map_err(unavailable)?;
+            return log.edit(own.version, own.entries_since(&logged)).await;
+        }
         if own.version == 0 || log.version() > 0 {
             return Ok(());
         }
@@ -504,7 +564,7 @@ impl AccessStore {
     }
 }
 
-/// Checks that all nodes can read the queues, streams and settings of a document.
+/// Checks that all nodes can read the queues, streams, settings, sign-ins and bans of a document.
 async fn ensure_cluster_supports(
     log: &dyn ManagedAccessLog,
     document: &Document,
@@ -515,7 +575,8 @@ async fn ensure_cluster_supports(
     if !document.feeds.is_empty() {
         log.ensure_cluster_supports_queues().await?;
     }
-    if !document.settings.is_empty() {
+    if !document.settings.is_empty() || !document.sign_ins.is_empty() || !document.bans.is_unused()
+    {
         log.ensure_cluster_supports_settings().await?;
     }
     Ok(())

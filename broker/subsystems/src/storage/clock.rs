@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_connection::Admissions;
+use dunlin_connection::{Admissions, Ban, BanTarget};
 use dunlin_router::Router;
 use dunlin_store::downtime;
 use dunlin_time::{Clock, ClockReading, Downtime, MAX_TRUSTED_PAUSE};
@@ -60,18 +60,18 @@ pub(super) fn resume(storage: &Storage, grace: Duration) -> Clock {
 
 /// Ages sessions, messages and bans by a long downtime of the broker, which was ignored at startup because the system
 /// clock might be wrong. First waits until `clock_grace` has passed, or until a corrected system clock shows that the
-/// downtime was short. Call this after the bans are loaded, and before any bans arrive from other nodes.
+/// downtime was short. `bans` are the bans to age, as they were before the start.
 pub async fn apply_downtime_to_expiry(
     storage: Storage,
     router: Arc<Router>,
     admissions: Arc<Admissions>,
+    bans: Vec<(BanTarget, Ban)>,
 ) {
     let (Storage::Disk(disk), Some(postponed)) =
         (&storage, storage.downtime_not_yet_counted_for_expiry())
     else {
         return;
     };
-    let bans = admissions.bans().list(postponed.start.wall);
     let downtime = loop {
         let now = router.read_clock();
         let downtime = postponed.adjusted_for_clock_set_back(now);

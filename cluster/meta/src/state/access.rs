@@ -7,10 +7,18 @@ use std::sync::Arc;
 use crate::ids::NodeId;
 use crate::refusal::Refusal;
 
-/// Maximum number of entries. The broker has lower limits for users and rules.
-const MAX_ENTRIES: usize = 65_536;
 /// Maximum size of the key and value of an entry.
 const MAX_ENTRY_BYTES: usize = 4_096;
+
+/// Returns the maximum number of entries. It depends on the cluster version, so that nodes of all releases refuse the
+/// same changes. The broker has lower limits for each kind of entry.
+fn max_entries(cluster_version: u16) -> usize {
+    if cluster_version >= 5 {
+        131_072
+    } else {
+        65_536
+    }
+}
 
 /// Managed users and access rules. The broker defines the meaning of the entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,12 +56,17 @@ impl StagedEdit {
 
 impl Access {
     /// Sets entries and deletes those with an empty value, if the document has this version.
-    pub fn edit(&mut self, version: u64, entries: BTreeMap<String, String>) -> Result<(), Refusal> {
+    pub fn edit(
+        &mut self,
+        version: u64,
+        entries: BTreeMap<String, String>,
+        cluster_version: u16,
+    ) -> Result<(), Refusal> {
         if version != self.document.version {
             return Err(Refusal::AccessChanged);
         }
         let next = version.checked_add(1).ok_or(Refusal::LimitReached)?;
-        self.check_size(&entries)?;
+        self.check_size(&entries, cluster_version)?;
         // An import stays incomplete if the importing node fails. It must not block changes, so it is discarded.
         if self.importer.is_some() {
             *self = Access::default();
@@ -72,14 +85,15 @@ impl Access {
         version: u64,
         remaining: Range<u64>,
         entries: BTreeMap<String, String>,
+        cluster_version: u16,
     ) -> Result<(), Refusal> {
         if version != self.document.version {
             return Err(Refusal::AccessChanged);
         }
-        if remaining.end > MAX_ENTRIES as u64 {
+        if remaining.end > max_entries(cluster_version) as u64 {
             return Err(Refusal::LimitReached);
         }
-        self.check_size(&entries)?;
+        self.check_size(&entries, cluster_version)?;
         if remaining.start == 0 {
             self.staged = Some(StagedEdit::new(from));
         }
@@ -88,7 +102,11 @@ impl Access {
         let mut staged = self.staged.take_if(is_next).ok_or(Refusal::AccessChanged)?;
         Arc::make_mut(&mut staged.entries).extend(entries);
         if staged.entries.len() as u64 >= remaining.end {
-            return self.edit(version, Arc::unwrap_or_clone(staged.entries));
+            return self.edit(
+                version,
+                Arc::unwrap_or_clone(staged.entries),
+                cluster_version,
+            );
         }
         // A staged change without entries is dropped, because a snapshot stores only the entries and could not restore
         // it.
@@ -104,13 +122,14 @@ impl Access {
         version: u64,
         remaining: Range<u64>,
         entries: BTreeMap<String, String>,
+        cluster_version: u16,
     ) -> Result<(), Refusal> {
         let count = |access: &Access| access.document.entries.len() as u64;
         let is_next = self.importer == Some(from) && remaining.start == count(self);
         if self.document.version > 0 || !(remaining.start == 0 || is_next) {
             return Err(Refusal::AccessChanged);
         }
-        self.check_size(&entries)?;
+        self.check_size(&entries, cluster_version)?;
         if remaining.start == 0 {
             *self = Access::default();
         }
@@ -123,13 +142,17 @@ impl Access {
         Ok(())
     }
 
-    fn check_size(&self, entries: &BTreeMap<String, String>) -> Result<(), Refusal> {
+    fn check_size(
+        &self,
+        entries: &BTreeMap<String, String>,
+        cluster_version: u16,
+    ) -> Result<(), Refusal> {
         let stored = &self.document.entries;
         let is_new =
             |(key, value): &(&String, &String)| !value.is_empty() && !stored.contains_key(*key);
         let is_long = |(key, value): (&String, &String)| key.len() + value.len() > MAX_ENTRY_BYTES;
         let count = stored.len() + entries.iter().filter(is_new).count();
-        if count > MAX_ENTRIES || entries.iter().any(is_long) {
+        if count > max_entries(cluster_version) || entries.iter().any(is_long) {
             Err(Refusal::LimitReached)
         } else {
             Ok(())

@@ -145,3 +145,16 @@ fn staged_parts_have_the_bytes_of_version_4() {
     let chunks: Vec<_> = state(4, vec![part(0, 0, "a", "x")]).snapshot().collect();
     assert!(chunks[0].ends_with(&golden("2c 01 'a' 'x' 08")));
 }
+
+#[test]
+fn only_version_5_allows_more_than_65_536_entries() {
+    for (version, refusal) in [(4, Some(Refusal::LimitReached)), (5, None)] {
+        let part = Command::EditAccessPart {
+            version: 0,
+            offset: 0,
+            total: 65_537,
+            entries: entries(&[("a", "x")]),
+        };
+        assert_eq!(apply(&mut state(version, vec![]), part), refusal);
+    }
+}

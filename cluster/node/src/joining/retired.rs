@@ -13,12 +13,10 @@ const REMOVED_DIRECTORY: &str = "removed";
 const REMOVED_FILE: &str = "removed";
 /// Entries of the data directory that are skipped when the data of a removed node is moved away. All of them stay in
 /// place, except `cluster`, which is moved in a separate last step.
-const KEPT_ENTRIES: [&str; 7] = [
+const KEPT_ENTRIES: [&str; 5] = [
     REMOVED_DIRECTORY,
     "cluster",
     "stand-ins",
-    "bans.json",
-    "bans.json.copy",
     "admin-token",
     "lost+found",
 ];

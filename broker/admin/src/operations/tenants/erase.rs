@@ -37,7 +37,11 @@ pub async fn erase_tenant_on_this_node(admin: &Admin, name: &str) -> Result<Tena
     admin.topic_history.forget_tenant(name);
     commit(admin).await?;
     if deleted.bans > 0 {
-        admin.save_bans().await?;
+        admin
+            .bans
+            .commit()
+            .await
+            .map_err(|error| format!("cannot store the lifted bans ({error})"))?;
     }
     Ok(deleted)
 }
@@ -160,7 +164,7 @@ fn lift_bans(admin: &Admin, name: &str) -> u64 {
     let now = admin.router.now().wall;
     let mut lifted = 0;
     for (target, _) in bans.list(now) {
-        if is_own(&target) && bans.lift(&target, now) {
+        if is_own(&target) && admin.bans.lift(&target) {
             lifted += 1;
         }
     }

@@ -122,6 +122,7 @@ fn manual_bans_last_until_lifted_and_are_limited() {
         until: None,
         reason: "it is broken".into(),
         operator: Some("ada".into()),
+        tenant: None,
         updated_at: at(0).wall,
         version: 0,
     };
@@ -133,7 +134,7 @@ fn manual_bans_last_until_lifted_and_are_limited() {
     assert_eq!(bans.add(one_more, ban.clone(), None), Err(TooManyBans));
     let known = BanTarget::Client("7".into());
     assert_eq!(bans.add(known.clone(), ban, None), Ok(()));
-    let lift = || bans.lift(&known, at(1).wall);
+    let lift = || bans.lift(&known, at(1).wall, 0);
     assert!(lift() && !lift());
     assert_eq!(bans.list(at(1_000_000).wall).len(), MAX_BANS - 1);
 }
@@ -146,6 +147,7 @@ fn the_newer_version_of_a_ban_wins() {
         until: None,
         reason: "it is broken".into(),
         operator: Some("ada".into()),
+        tenant: None,
         updated_at: at(second).wall,
         version: at(second).wall.0,
     };
@@ -159,13 +161,13 @@ fn the_newer_version_of_a_ban_wins() {
     assert!(merge_all(&local, &remote, 2) && !merge_all(&local, &remote, 3));
     assert!(is_banned(&remote));
     // An operator lifts the ban on the local node while the remote node is down.
-    assert!(local.lift(&pump, at(10).wall));
+    assert!(local.lift(&pump, at(10).wall, 0));
     assert!(!merge_all(&remote, &local, 11) && !merge_all(&local, &remote, 11));
     assert!(!is_banned(&local) && !is_banned(&remote));
     assert_eq!(remote.add(pump, ban(12), None), Ok(()));
     assert!(merge_all(&remote, &local, 13) && is_banned(&local));
     // Lifted bans are removed from the list after the retention time.
-    assert!(local.lift(&BanTarget::Client("pump".into()), at(14).wall));
+    assert!(local.lift(&BanTarget::Client("pump".into()), at(14).wall, 0));
     assert_eq!(local.list_with_lifted(at(14).wall + RETENTION).len(), 0);
 }
 
@@ -178,6 +180,7 @@ fn a_change_wins_over_a_version_from_a_clock_that_was_ahead() {
         until,
         reason: String::new(),
         operator: Some("ada".into()),
+        tenant: None,
         updated_at: now,
         version,
     };

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::clients::bans::*;
+use super::*;
 use crate::protected_file;
 
 /// Example of `bans.json` in the current format. Files written by the first releases have no `since_at`.
@@ -41,6 +41,10 @@ const FILE: &str = r#"[
   }
 ]"#;
 
+fn write(path: &Path, records: &[BanRecord]) -> io::Result<()> {
+    file_with_redundant_copy(path).replace(&to_json(records))
+}
+
 fn bans() -> Vec<(BanTarget, Ban)> {
     let address = "192.0.2.7".parse().expect("an address");
     let manual = |who| {
@@ -48,6 +52,7 @@ fn bans() -> Vec<(BanTarget, Ban)> {
             until: None,
             reason: "by the operator".into(),
             operator: Some("ada".into()),
+            tenant: None,
             updated_at: WallTime(5),
             version: 5,
         };
@@ -57,6 +62,7 @@ fn bans() -> Vec<(BanTarget, Ban)> {
         until: Some(WallTime(4_102_444_800_000)),
         reason: "too many logins".into(),
         operator: None,
+        tenant: None,
         updated_at: WallTime(5),
         version: 5,
     };
