@@ -1,17 +1,21 @@
 //! State and handles of the running broker, which API handlers use.
 
+pub mod audit;
 mod broker;
 pub mod census;
 mod config;
 mod live_stats;
 mod mqtt;
+mod mqtt_login;
 pub mod records;
 mod reloaded;
 mod settings;
 mod tls;
+mod token_updates;
 pub(crate) mod tokens;
 pub mod trends;
 
+pub use audit::AuditTrail;
 pub use broker::Admin;
 pub use config::{ActiveConfig, ReloadError, ReloadRequest};
 pub use live_stats::{Counts, Flood, LiveStats};

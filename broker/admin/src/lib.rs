@@ -31,6 +31,7 @@
 
 mod access;
 mod api;
+mod audit;
 mod bridge_state;
 mod call;
 mod clients;
@@ -44,6 +45,7 @@ mod forecast;
 mod http;
 mod messages;
 mod metrics;
+mod oidc;
 mod operations;
 mod overview;
 mod page;
@@ -53,17 +55,20 @@ mod route;
 mod rules;
 mod server;
 mod settings;
+mod sign_in;
+mod tenant_scope;
 mod tenant_state;
 mod topics;
 mod verdicts;
 
 pub use api::table::openapi;
+pub use audit::close_audit_trail;
 pub use cluster::condition::exchange_conditions;
 pub use context::{
-    ActiveConfig, Admin, AdminTls, AdminTokens, LiveStats, MqttEndpoint, ReloadError,
+    ActiveConfig, Admin, AdminTls, AdminTokens, AuditTrail, LiveStats, MqttEndpoint, ReloadError,
     ReloadRequest, Reloaded,
 };
 pub use peers::identity::is_api_request;
-pub use peers::uploads::{fetch_uploads, is_upload_request, serve_upload};
+pub use peers::uploads::{fetch_uploads, serve_uploads};
 pub use server::connections::{listen, serve_node};
 pub use server::startup::{Startup, StartupStage};

@@ -329,5 +329,8 @@ responses! {
         pub failed_at: u64,
         #[serde(flatten)]
         pub message: StoredMessage,
+    } optional {
+        /// `reason` in words for display, which may change between releases.
+        pub explanation: Option<String>,
     }
 }

@@ -11,6 +11,7 @@
 mod response;
 
 pub mod access;
+pub mod audit;
 pub mod bans;
 pub mod bridges;
 pub mod clients;
@@ -24,6 +25,7 @@ pub mod overview;
 pub mod rules;
 pub mod scrub;
 pub mod settings;
+pub mod sign_in;
 pub mod tenants;
 pub mod topics;
 pub mod user_transfer;

@@ -2,6 +2,7 @@
 
 mod access;
 mod api;
+mod audit;
 mod backup;
 mod bans;
 mod cluster;
@@ -14,6 +15,7 @@ mod import;
 mod operator;
 mod plugin;
 mod serve;
+mod sign_ins;
 mod template;
 mod tenants;
 #[cfg(test)]
@@ -30,6 +32,7 @@ pub use self::access::{
     UserImportOptions, UsersCommand,
 };
 pub use self::api::ApiOptions;
+pub use self::audit::AuditOptions;
 pub use self::backup::{BackupOptions, RestoreOptions};
 pub use self::bans::{BanTarget, BansCommand};
 pub use self::cluster::ClusterCommand;
@@ -45,6 +48,7 @@ pub use self::import::ImportOptions;
 pub use self::operator::{ClientColumn, ClientFilter, OperatorCommand};
 pub use self::plugin::{Deployment, PluginCommand, PluginKind};
 pub use self::serve::{CONFIG_VARIABLE, ServeOptions};
+pub use self::sign_ins::SignInsCommand;
 pub use self::template::{ResultKind, SampleOptions, TemplateCommand, TemplateTest};
 pub use self::tenants::TenantsCommand;
 use dunlin_subsystems::version;
@@ -117,7 +121,13 @@ pub enum Command {
         #[command(subcommand)]
         command: BansCommand,
     },
-    /// Delete all data of a tenant
+    /// List the people who are signed in through OpenID Connect, and sign them out
+    SignIns {
+        /// Sign-in command
+        #[command(subcommand)]
+        command: SignInsCommand,
+    },
+    /// Show the usage of tenants, or delete all data of one
     Tenants {
         /// Tenant command
         #[command(subcommand)]
@@ -201,6 +211,8 @@ pub enum Command {
         #[command(flatten)]
         api: ApiOptions,
     },
+    /// List who changed or exported what, sign-ins and refused API requests, newest first
+    Audit(AuditOptions),
     /// List recently refused logins and refused or dropped messages, with the reason
     #[command(alias = "refused")]
     Drops {

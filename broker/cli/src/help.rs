@@ -33,6 +33,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "top",
             "alarms",
             "history",
+            "audit",
             "clients",
             "client",
             "topics",

@@ -5,8 +5,9 @@ use dunlin_config::ConfigRequest;
 
 use crate::arguments::{Command, hide_token};
 use crate::commands::{
-    backup, bans, bridges, bug_report, check, cluster, config, drops, feeds, history, import, live,
-    operator, passwd, plugin, restore, store, template, tenants, top, topics, users,
+    audit, backup, bans, bridges, bug_report, check, cluster, config, drops, feeds, history,
+    import, live, operator, passwd, plugin, restore, sign_ins, store, template, tenants, top,
+    topics, users,
 };
 use crate::error::{Error, format_err};
 use crate::help;
@@ -30,6 +31,7 @@ pub fn run<E: std::error::Error>(
         Command::Alarms { active, limit, api } => history::alarms(&api, active, limit),
         Command::History { range, api } => history::history(&api, &range),
         Command::Explain { question, api } => live::explain(&api, &question),
+        Command::Audit(options) => audit(&options),
         Command::Drops { filter, api } => drops(&api, &filter),
         Command::Bridges {
             reconnect,
@@ -69,6 +71,7 @@ pub fn run<E: std::error::Error>(
         Command::Users { command } => users(&command),
         Command::Acl { command } => operator::access::acl(&command),
         Command::Bans { command } => bans(command),
+        Command::SignIns { command } => sign_ins(command),
         Command::Tenants { command } => tenants(&command),
         Command::Template { command } => template(&command),
         Command::Queues { command } => feeds::queues(&command),

@@ -1,5 +1,6 @@
 //! Checks that involve several keys or the file system: contradicting values and missing files.
 
+mod admin;
 mod feeds;
 mod listeners;
 mod plugins;
@@ -15,6 +16,7 @@ use crate::schema::checker::Checker;
 /// `checker`.
 pub fn check(config: &Config, checker: &mut Checker<'_>) {
     process::check(config, checker);
+    admin::check(&config.admin, checker);
     let access = &config.access;
     checker.check_file("access.password_file", access.password_file.as_deref());
     checker.check_file("access.acl_file", access.acl_file.as_deref());

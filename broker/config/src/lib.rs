@@ -55,7 +55,8 @@ pub use managed_feeds::parse_feed;
 pub use referenced::referenced_files;
 pub use request::{ConfigRequest, ConfigSource, INSTALLED_CONFIG};
 pub use sections::access::{AccessConfig, AccessOverrides, AnonymousAccess};
-pub use sections::admin::{AdminConfig, AdminRole, AdminTlsConfig, AdminToken};
+pub use sections::admin::{AdminConfig, AdminTlsConfig, AdminToken};
+pub use sections::admin_role::AdminRole;
 pub use sections::backup::BackupConfig;
 pub use sections::bans::BansConfig;
 pub use sections::cluster::ClusterConfig;
@@ -68,6 +69,7 @@ pub use sections::listener::{
 };
 pub use sections::logging::{LogDestination, LogFormat, LogLevel, LoggingConfig};
 pub use sections::managed::ManagedConfig;
+pub use sections::oidc::{OidcConfig, OidcRole};
 pub use sections::opentelemetry::{OpenTelemetryConfig, OtlpProtocol};
 pub use sections::plugin::{KeySetConfig, OnFailure, PluginConfig, PluginGrants, PluginLimits};
 pub use sections::plugin_tls::PluginTls;

@@ -8,6 +8,7 @@
 //!  merge                 adds managed settings to the configuration of a node
 //!  changes  confinement  differences for display · files, variables and hosts that settings may name
 //!  secrets  text  files  masks · TOML · references to files
+//!  rollback              earlier settings without the access that was removed since
 //!  settings              the values, and their edits
 //!  key  scope            names of values · which of them can be managed
 //! ```
@@ -17,6 +18,7 @@ mod confinement;
 pub(crate) mod files;
 mod key;
 mod merge;
+mod rollback;
 pub(crate) mod scope;
 mod secrets;
 mod settings;

@@ -24,6 +24,13 @@ pub fn referenced_files(config: &Config) -> Vec<PathBuf> {
         files.extend([tls.certificate.clone(), tls.key.clone()]);
         files.extend(tls.intermediates.iter().cloned());
     }
+    files.extend(
+        config
+            .admin
+            .oidc
+            .iter()
+            .flat_map(|oidc| oidc.authorities.clone()),
+    );
     let remote_systems = config.remote_systems.iter();
     files.extend(remote_systems.flat_map(|(_, system)| system.referenced_files()));
     let connectors = config.remote_systems.connectors.iter();

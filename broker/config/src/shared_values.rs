@@ -7,15 +7,15 @@ use serde_json::Value as Json;
 
 use crate::broker::Config;
 use crate::managed::files::is_value_in_file;
-use crate::managed::scope::{NAMED_LISTS, RATE_LIMITS};
+use crate::managed::scope::{NAMED_LISTS, WHOLE_VALUES};
 use crate::managed::{SettingKey, for_each_file};
 use crate::schema::json;
 use crate::schema::setting::Setting;
 use crate::schema::text_file::read_text;
 use crate::schema::tree::Secret;
 
-/// Keys that are compared in addition to [`NAMED_LISTS`].
-const SHARED: [&str; 10] = [
+/// Keys that are compared in addition to [`NAMED_LISTS`] and [`WHOLE_VALUES`].
+const SHARED: [&str; 9] = [
     "access.allow_anonymous",
     "admin.token",
     "bans",
@@ -23,7 +23,6 @@ const SHARED: [&str; 10] = [
     "managed",
     "presence",
     "queues",
-    RATE_LIMITS,
     "sessions",
     "streams",
 ];
@@ -40,7 +39,7 @@ impl Config {
             .value()
             .map(|value| json::from_value_with(&value, Secret::reveal))
             .unwrap_or_default();
-        for list in ["bridges", "connectors", "plugins", "webhooks"] {
+        for list in ["admin", "bridges", "connectors", "plugins", "webhooks"] {
             for_each_file(list, &mut config[list], replace_path);
         }
         let per_node = self
@@ -51,7 +50,12 @@ impl Config {
             .chain(PER_MACHINE);
         let per_node: Vec<SettingKey> = per_node.flat_map(str::parse).collect();
         let mut values = BTreeMap::new();
-        for key in NAMED_LISTS.into_iter().chain(SHARED).map(SettingKey::plain) {
+        for key in NAMED_LISTS
+            .into_iter()
+            .chain(WHOLE_VALUES)
+            .chain(SHARED)
+            .map(SettingKey::plain)
+        {
             let mut parts = key
                 .find(&config)
                 .map(|value| parts_of(&key, value))

@@ -14,6 +14,7 @@ from pathlib import Path
 from urllib.parse import unquote
 
 from .markdown import MAX_LINES, anchors, is_relative, links
+from .preprocessor import DECISIONS
 
 MANUAL = Path(__file__).resolve().parents[1]
 REPOSITORY = MANUAL.parents[1]
@@ -71,8 +72,10 @@ def main() -> None:
     built = sorted(file for file in book if file.suffix == ".html" and file.name not in ("404.html", "print.html"))
     if not built:
         sys.exit(f"no book in {sys.argv[1]}")
+    records = [page for page in markdown if page.parent == DECISIONS.with_suffix("")]
     problems = [
-        *page_problems([page for page in markdown if page.is_relative_to(MANUAL)], MANUAL / "SUMMARY.md"),
+        *page_problems([page for page in markdown if page.is_relative_to(MANUAL) and page not in records], MANUAL / "SUMMARY.md"),
+        *page_problems(records, DECISIONS),
         *link_problems(markdown, files, links),
         *link_problems(built, book, html_links),
     ]

@@ -42,6 +42,7 @@ CHAPTERS = {
     "Users and access rules": ["access", "users", "acl"],
     "Bridges and plugins": ["bridges", "plugins", "rules"],
     "Managed settings": ["settings"],
+    "Sign-in and audit": ["me", "sign-out", "sign-ins", "audit"],
     "Cluster and nodes": ["cluster", "nodes"],
 }
 # Chapters for the objects of exactly these other chapters.

@@ -3,6 +3,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use dunlin_codec::ReasonCode;
 use dunlin_session::Message;
 
 /// Delivery from a queue that a consumer has not acknowledged.
@@ -37,4 +38,20 @@ impl FailureObserver {
             observer(failure);
         }
     }
+}
+
+/// Explains the reason of a failed delivery to operators. Dead letters store the short form, which programs compare.
+pub fn explain_failure(reason: &str) -> String {
+    explain_rejection(reason).unwrap_or_else(|| reason.into())
+}
+
+fn explain_rejection(reason: &str) -> Option<String> {
+    let (digits, place) = reason
+        .strip_prefix("rejected with 0x")?
+        .split_at_checked(2)?;
+    let code = ReasonCode::from_u8(u8::from_str_radix(digits, 16).ok()?)?;
+    Some(format!(
+        "rejected by the worker{place}: {} (0x{digits})",
+        code.name()
+    ))
 }

@@ -54,7 +54,7 @@ pub use definition::{
     Catalog, Definition, FeedId, FeedKind, InvalidKey, InvalidName, Key, QueueSettings, Settings,
 };
 pub use dunlin_journal::Cursor;
-pub use failures::FailedDelivery;
+pub use failures::{FailedDelivery, explain_failure};
 pub use feeds::Feeds;
 pub use history::HistoryReader;
 pub use host::TOPIC_REMOVAL_DELAY;

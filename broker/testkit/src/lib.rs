@@ -19,6 +19,7 @@ pub mod http;
 pub mod managed;
 mod mosquitto;
 mod namespace;
+pub mod oidc;
 mod ports;
 mod program;
 pub mod released;

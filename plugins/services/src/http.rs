@@ -36,7 +36,7 @@ use resolve::CheckedResolver;
 use sender::{Sender, agent_config};
 use tls::TlsConnector;
 use url::Scheme;
-pub(crate) use url::origin_of;
+use url::origin_of;
 
 /// HTTP/1.1 and HTTPS client that only connects to allowed origins.
 ///
@@ -73,6 +73,16 @@ impl HttpClient {
             TrustedRoots::empty()
         };
         Self::with_parts(Arc::new(grants), trust, system_lookup())
+    }
+
+    /// Creates a client for the origin of a URL that the operator has chosen, and that may therefore have a private
+    /// address. It also trusts the certificates in the PEM texts `roots`.
+    pub fn for_configured_url(url: &str, roots: &[String]) -> Result<Self, SettingsError> {
+        let origin = origin_of(url).map_err(SettingsError::Origin)?;
+        let client = Self::new(&[format!("private:{origin}")])?;
+        roots
+            .iter()
+            .try_fold(client, |client, root| client.with_root(root))
     }
 
     /// Trusts the certificates in a PEM text in addition to those of the system.

@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crate::error::SettingsError;
-use crate::http::{HttpClient, origin_of};
+use crate::http::HttpClient;
 use algorithm::{Algorithm, KeyType};
 use fetch::{FetchTiming, RemoteKeys};
 use key::{Key, KeySnapshot};
@@ -226,20 +226,13 @@ fn algorithms(names: &[String], secret: bool) -> Result<Vec<Algorithm>, String> 
 }
 
 fn remote_keys(url: &str, roots: &[String], timing: FetchTiming) -> Result<RemoteKeys, String> {
-    let origin = origin_of(url)?;
     if url.starts_with("http://") {
         tracing::warn!(
             url,
             "key set URL without TLS: an attacker who changes the response can forge tokens"
         );
     }
-    let http = HttpClient::new(&[format!("private:{origin}")])
-        .and_then(|http| {
-            roots
-                .iter()
-                .try_fold(http, |http, root| http.with_root(root))
-        })
-        .map_err(|error| error.to_string())?;
+    let http = HttpClient::for_configured_url(url, roots).map_err(|error| error.to_string())?;
     RemoteKeys::start(http, url.to_owned(), timing)
 }
 

@@ -10,12 +10,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use dunlin_auth::{
-    AccessPolicy, AllowAnonymous, Authenticator, AuthenticatorOutcome, BoxFuture, ConnectRequest,
-    Denial, Grant, GrantedRules, Permission,
-};
+use dunlin_auth::{AccessPolicy, AllowAnonymous};
 use dunlin_codec::ReasonCode;
-use dunlin_config::{AdminRole, AdminToken, Config, ListenerConfig};
+use dunlin_config::{Config, ListenerConfig};
 use dunlin_connection::{
     Admissions, ConnectionLimits, ListenerAdmissions, ListenerContext, NewConnection,
 };
@@ -28,7 +25,9 @@ use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use tokio::net::UnixStream;
 
-use crate::http::guard::find_token;
+use super::audit::AuditTrail;
+use super::mqtt_login::{TenantLogins, TokenAuthenticator, revoked_users};
+use crate::http::credentials::Credentials;
 
 /// Maximum number of MQTT connections through the admin address.
 const MAX_CONNECTIONS: u32 = 128;
@@ -44,6 +43,7 @@ pub struct MqttEndpoint {
     context: Arc<ListenerContext>,
     /// Settings of the internal connections that receive replies to `POST publish`.
     reply_context: Arc<ListenerContext>,
+    tenant_logins: Arc<TenantLogins>,
 }
 
 impl MqttEndpoint {
@@ -64,45 +64,53 @@ impl MqttEndpoint {
             connections,
             context: Arc::new(context),
             reply_context: Arc::new(reply_context()),
+            tenant_logins: Arc::default(),
         }
     }
 
     /// Applies the limits of a reloaded configuration.
-    pub fn set_limits(&self, config: &Config, tokens: &[AdminToken]) {
+    /// Open connections read them after the next call of [`set_tokens`](Self::set_tokens), which creates a new policy.
+    pub fn set_limits(&self, config: &Config) {
         let (terms, limits) = options_and_limits(config);
         self.context.options.store(Arc::new(terms));
         self.context.limits.store(Arc::new(limits));
-        // The tokens are unchanged, but setting them creates a new access policy. Open connections only read the new
-        // limits when they notice a new policy.
-        self.set_tokens(tokens);
     }
 
     /// Accepts only MQTT clients that log in with one of these tokens, or all clients if `tokens` is empty.
-    pub fn set_tokens(&self, tokens: &[AdminToken]) {
+    pub(super) fn set_tokens(
+        &self,
+        tokens: &Arc<Credentials>,
+        audit: &AuditTrail,
+        router: &Arc<Router>,
+    ) {
         let access = if tokens.is_empty() {
             AccessPolicy::new(AllowAnonymous::Yes)
         } else {
-            let tokens = Arc::new(TokenAuthenticator(tokens.to_vec()));
+            let tokens = Arc::new(TokenAuthenticator {
+                tokens: tokens.clone(),
+                audit: audit.clone(),
+                router: Arc::downgrade(router),
+                tenant_logins: self.tenant_logins.clone(),
+            });
             AccessPolicy::new(AllowAnonymous::No).with_authenticator(tokens)
         };
         self.context.access.store(Arc::new(access));
     }
 
-    /// Replaces the accepted tokens, and disconnects MQTT clients whose token is no longer valid.
-    pub fn replace_tokens(&self, before: &[AdminToken], tokens: &[AdminToken], router: &Router) {
-        self.set_tokens(tokens);
-        if self.connections.connections() == 0 {
+    /// Disconnects the MQTT clients whose token was valid `before`, but no longer is.
+    pub(super) fn disconnect_revoked(
+        &self,
+        before: &Credentials,
+        now: &Credentials,
+        router: &Router,
+    ) {
+        let revoked = revoked_users(before, now);
+        let is_unchanged = revoked.is_empty() && before.is_empty() == now.is_empty();
+        if is_unchanged || self.connections.connections() == 0 {
             return;
         }
         let is_valid = |user: Option<&str>| {
-            let is_its = |token: &&AdminToken| Some(&*token.name) == user;
-            let mut known = before.iter().filter(is_its).peekable();
-            // The token created by the broker may have the same name as a configured one. It isn't known which of them
-            // the client used, so both must still be valid.
-            match known.peek() {
-                Some(_) => known.all(|token| tokens.contains(token)),
-                None => tokens.is_empty(),
-            }
+            !before.is_empty() && user.is_some_and(|user| !revoked.contains(user))
         };
         for session in router.list_sessions(usize::MAX) {
             let info = session.client_info();
@@ -198,43 +206,4 @@ fn options_and_limits(config: &Config) -> (ServerOptions, ConnectionLimits) {
         ..ConnectionLimits::default()
     };
     (terms, limits)
-}
-
-/// Authenticates MQTT clients by admin token.
-struct TokenAuthenticator(Vec<AdminToken>);
-
-impl Authenticator for TokenAuthenticator {
-    fn authenticate<'a>(
-        &'a self,
-        request: &'a ConnectRequest,
-    ) -> BoxFuture<'a, AuthenticatorOutcome> {
-        let given = request.password.as_deref().unwrap_or_default();
-        let outcome = match find_token(&self.0, given) {
-            Some(token) => match rules(token.role) {
-                Some(rules) => AuthenticatorOutcome::Granted(Grant {
-                    rules: Some(rules),
-                    ..Grant::for_user(Some(token.name.clone()))
-                }),
-                None => AuthenticatorOutcome::Denied(Denial::NotAuthorized),
-            },
-            None => AuthenticatorOutcome::Denied(Denial::BadCredentials),
-        };
-        Box::pin(async { outcome })
-    }
-}
-
-/// Returns the topics that an admin role may read and write over MQTT; `None` if the role may not connect.
-fn rules(role: AdminRole) -> Option<GrantedRules> {
-    let permission = match role {
-        AdminRole::Metrics => return None,
-        AdminRole::Read => Permission::Read,
-        AdminRole::Operate | AdminRole::Admin => Permission::ReadWrite,
-    };
-    let rules = [
-        (permission, "#"),
-        (permission, "$tenant/#"),
-        (Permission::Read, "$SYS/#"),
-    ];
-    // Every role needs explicit rules, because a client without any may access all topics.
-    Some(GrantedRules::new(rules).expect("all are topic filters"))
 }

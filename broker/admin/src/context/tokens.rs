@@ -1,21 +1,40 @@
 //! Tokens accepted on the admin address.
 
-use std::cell::{Ref, RefCell};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
 
-use dunlin_config::{AdminRole, AdminToken, Config, Secret, StoreKind};
+use dunlin_config::{AdminRole, AdminToken, Config, OidcConfig, Secret, StoreKind};
 use dunlin_subsystems::local_token::LocalToken;
+use dunlin_subsystems::managed_access::sign_ins::SignIns;
 use tokio::sync::Notify;
+use tokio::time::timeout;
 
+use crate::http::credentials::Credentials;
 use crate::http::guard::Caller;
+use crate::oidc::provider::Provider;
 
 /// Name of the token created by the broker, as shown in the log.
 pub(crate) const CREATED_TOKEN: &str = "admin";
 
+/// Interval at which the token of an open request is checked for its expiry.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Settings that decide which tokens are accepted.
+pub(super) struct TokenSources<'a> {
+    pub tokens: Vec<AdminToken>,
+    pub oidc: Option<OidcConfig>,
+    pub sign_ins: &'a SignIns,
+    pub tenants: BTreeSet<String>,
+    /// Whether commands on the broker's machine need a token with full access.
+    pub needs_local_token: bool,
+}
+
 /// Tokens that are accepted on the admin address.
 pub struct AdminTokens {
-    /// Accepted tokens. If the list is empty, requests need no token. A reload of the configuration replaces the list.
-    accepted: RefCell<Vec<AdminToken>>,
+    accepted: RefCell<Arc<Credentials>>,
     /// Admin token that the broker has created, because MQTT clients can log in and no token with the role `admin` is
     /// configured. It is also contained in `accepted`.
     created: RefCell<Option<LocalToken>>,
@@ -40,27 +59,28 @@ impl AdminTokens {
         }
     }
 
-    /// Returns the accepted tokens. If the list is empty, requests need no token.
-    pub fn accepted(&self) -> Ref<'_, [AdminToken]> {
-        Ref::map(self.accepted.borrow(), Vec::as_slice)
+    /// Returns the accepted tokens.
+    pub(crate) fn accepted(&self) -> Arc<Credentials> {
+        self.accepted.borrow().clone()
     }
 
     /// Returns whether the sender of an earlier request still has the same access. The token of a request that another
     /// node has relayed is checked by that node instead.
     pub fn still_admit(&self, caller: &Caller) -> bool {
         let accepted = self.accepted();
-        let is_unchanged = |it: &AdminToken| it.token == caller.token && it.role == caller.role;
-        match caller.token {
+        match &caller.token {
             _ if caller.is_node => true,
-            Some(_) => accepted.iter().any(is_unchanged),
+            Some(token) => accepted
+                .identify(token.reveal())
+                .is_ok_and(|owner| owner.role == caller.role && owner.tenant == caller.tenant),
             None => accepted.is_empty(),
         }
     }
 
-    /// Waits until the caller's token is removed or changed, or until a caller without a token needs one.
+    /// Waits until the caller's token expires, is removed or changes, or until a caller without a token needs one.
     pub async fn wait_for_revocation(&self, caller: &Caller) {
         while self.still_admit(caller) {
-            self.changed.notified().await;
+            let _ = timeout(EXPIRY_INTERVAL, self.changed.notified()).await;
         }
     }
 
@@ -70,27 +90,45 @@ impl AdminTokens {
         created.as_ref().map(|created| created.token.clone())
     }
 
-    /// Replaces the accepted tokens. Also creates an admin token if `needs_token` is set and the local `config` lacks one,
-    /// because commands on the broker's machine can't read managed tokens.
-    ///
-    /// Returns the previous tokens if the accepted tokens have changed.
-    pub fn update(
-        &self,
-        config: &Config,
-        mut tokens: Vec<AdminToken>,
-        needs_token: bool,
-    ) -> Option<Vec<AdminToken>> {
-        let has_admin_token = config
+    /// Replaces the accepted tokens, and returns the previous ones. Also creates an admin token if one is needed and the
+    /// `local` configuration lacks it, because commands on the broker's machine can't read managed tokens.
+    pub(super) fn update(&self, local: &Config, sources: TokenSources<'_>) -> Arc<Credentials> {
+        let before = self.accepted();
+        let mut tokens = sources.tokens;
+        let has_admin_token = local
             .admin
             .all_tokens()
             .iter()
-            .any(|token| token.role == AdminRole::Admin);
-        let is_needed = !has_admin_token && needs_token;
-        match self.address.filter(|_| is_needed) {
-            Some(address) => tokens.push(self.created_token(address, config)),
+            .any(AdminToken::has_full_access);
+        match self
+            .address
+            .filter(|_| sources.needs_local_token && !has_admin_token)
+        {
+            Some(address) => tokens.push(self.created_token(address, local)),
             None => *self.created.borrow_mut() = None,
         }
-        self.replace(tokens)
+        if tokens.is_empty() && self.is_exposed {
+            tracing::warn!(
+                "admin.token was removed, but other machines can reach the admin address, so the old tokens stay valid: set another token"
+            );
+            tokens = before.admin_tokens().to_vec();
+        }
+        let mut credentials = Credentials::new(tokens, sources.tenants);
+        if let Some(oidc) = sources.oidc {
+            let provider = match before.provider() {
+                Some(provider) if *provider.config() == oidc => provider.clone(),
+                previous => Arc::new(Provider::new(oidc, previous.map(Arc::as_ref))),
+            };
+            credentials.add_people(provider, sources.sign_ins);
+        }
+        if before.is_empty() && !credentials.is_empty() && self.address.is_some() {
+            tracing::info!(
+                "the dashboard and the API require a token: `dunlin dashboard` prints a login link"
+            );
+        }
+        self.accepted.replace(Arc::new(credentials));
+        self.changed.notify_waiters();
+        before
     }
 
     /// Returns the token created by the broker. Creates one first if there is none.
@@ -110,28 +148,7 @@ impl AdminTokens {
             // If the broker failed to create its token, this is `None`, and the entry matches no request.
             token: created.as_ref().map(|created| created.token.clone()),
             role: AdminRole::Admin,
+            tenant: None,
         }
-    }
-
-    /// Replaces the accepted tokens, and returns the previous ones if they differ. If the new list is empty, but other
-    /// machines can reach the admin address, the old tokens stay valid.
-    fn replace(&self, tokens: Vec<AdminToken>) -> Option<Vec<AdminToken>> {
-        if tokens.is_empty() && self.is_exposed {
-            tracing::warn!(
-                "admin.token was removed, but other machines can reach the admin address, so the old tokens stay valid: set another token"
-            );
-            return None;
-        }
-        let before = self.accepted.replace(tokens);
-        if *self.accepted.borrow() == before {
-            return None;
-        }
-        self.changed.notify_waiters();
-        if before.is_empty() && self.address.is_some() {
-            tracing::info!(
-                "the dashboard and the API require a token: `dunlin dashboard` prints a login link"
-            );
-        }
-        Some(before)
     }
 }

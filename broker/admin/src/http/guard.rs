@@ -8,25 +8,28 @@
 
 use std::net::SocketAddr;
 
-use dunlin_config::{AdminRole, AdminToken, Secret};
+use dunlin_config::{AdminRole, Secret};
 use dunlin_net::{is_forwarding_header, is_ip_or_localhost, is_same_origin};
 use hyper::header::{
-    AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderMap, HeaderName, ORIGIN,
-    TRANSFER_ENCODING,
+    AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue, ORIGIN,
+    TRANSFER_ENCODING, WWW_AUTHENTICATE,
 };
 use hyper::{Method, StatusCode};
-use subtle::ConstantTimeEq;
 
+use super::credentials::{CredentialError, Credentials};
 use super::reply::{self, Reply};
+use crate::oidc::error::OidcError;
 
 /// Sender of an API request, with the role that defines its permissions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Caller {
-    /// Name of the caller's token; `None` if the request needed no token.
+    /// Name of the person or token; `None` if the request needed no token.
     pub name: Option<String>,
     /// Token that the caller has sent to this node, so that it can be checked again while the request lasts.
     pub token: Option<Secret>,
     pub role: AdminRole,
+    /// Tenant to which the caller is limited.
+    pub tenant: Option<String>,
     /// Network address that the API request came from.
     pub address: Option<SocketAddr>,
     /// Whether the request comes from another node of the cluster. This node then answers only for itself.
@@ -34,52 +37,58 @@ pub struct Caller {
 }
 
 /// Reason for rejecting a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
+    /// The token is of a known kind, but is not accepted.
+    #[error("{0}")]
+    Credential(CredentialError),
     /// The request has no valid token, although one is required.
+    #[error("the token is missing or unknown")]
     Token,
     /// The Host header is neither an IP address nor `localhost`.
+    #[error("the Host header must be an IP address or localhost, unless admin.token is set")]
     Host,
     /// A proxy forwarded the request without a token, so its client may run on another machine.
+    #[error("requests through a proxy require admin.token")]
     Forwarded,
     /// The request comes from a page of another origin.
+    #[error("cross-origin requests are not allowed")]
     Origin,
     /// The POST request has a body whose content type is not `application/json`, so an HTML form may have sent it.
+    #[error("Content-Type must be application/json")]
     ContentType,
 }
 
 impl Refusal {
+    pub fn status(&self) -> StatusCode {
+        match self {
+            Refusal::Credential(CredentialError::Oidc(OidcError::Unavailable(_))) => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
+            Refusal::Credential(CredentialError::Oidc(OidcError::NoRole { .. }))
+            | Refusal::Host
+            | Refusal::Forwarded
+            | Refusal::Origin => StatusCode::FORBIDDEN,
+            Refusal::Credential(_) | Refusal::Token => StatusCode::UNAUTHORIZED,
+            Refusal::ContentType => StatusCode::UNSUPPORTED_MEDIA_TYPE,
+        }
+    }
+
     /// Returns the HTTP error response for a rejected request.
     pub fn reply(self) -> Reply {
-        match self {
-            Refusal::Token => {
-                let what = "an admin token is required (Authorization: Bearer TOKEN); `dunlin dashboard` on this \
-                            broker's machine prints a login link. A token that a node has created works only on that \
-                            node; for one that works on all, set the same admin.token on each";
-                let mut reply = reply::error(StatusCode::UNAUTHORIZED, what);
-                let challenge = hyper::header::HeaderValue::from_static("Bearer");
-                reply
-                    .headers_mut()
-                    .insert(hyper::header::WWW_AUTHENTICATE, challenge);
-                reply
-            }
-            Refusal::Host => reply::error(
-                StatusCode::FORBIDDEN,
-                "the Host header must be an IP address or localhost, unless admin.token is set",
-            ),
-            Refusal::Forwarded => reply::error(
-                StatusCode::FORBIDDEN,
-                "requests through a proxy require admin.token",
-            ),
-            Refusal::Origin => reply::error(
-                StatusCode::FORBIDDEN,
-                "cross-origin requests are not allowed",
-            ),
-            Refusal::ContentType => reply::error(
-                StatusCode::UNSUPPORTED_MEDIA_TYPE,
-                "Content-Type must be application/json",
-            ),
+        let what = match &self {
+            Refusal::Token => "an admin token is required (Authorization: Bearer TOKEN); `dunlin dashboard` on this \
+                 broker's machine prints a login link. A token that a node has created works only on that \
+                 node; for one that works on all, set the same admin.token on each".into(),
+            other => other.to_string(),
+        };
+        let mut reply = reply::error(self.status(), &what);
+        if reply.status() == StatusCode::UNAUTHORIZED {
+            reply
+                .headers_mut()
+                .insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }
+        reply
     }
 }
 
@@ -90,26 +99,42 @@ impl Refusal {
 pub fn check(
     method: &Method,
     headers: &HeaderMap,
-    tokens: &[AdminToken],
+    credentials: &Credentials,
 ) -> Result<Caller, Refusal> {
-    let caller = |name, token, role| Caller {
-        name,
-        token,
-        role,
+    let mut caller = Caller {
+        name: None,
+        token: None,
+        role: AdminRole::Admin,
+        tenant: None,
         address: None,
         is_node: false,
     };
-    let caller = match bearer_token(headers).and_then(|token| find_token(tokens, token)) {
-        Some(token) => caller(Some(token.name.clone()), token.token.clone(), token.role),
-        None if !tokens.is_empty() => return Err(Refusal::Token),
-        None if !is_ip_or_localhost(text(headers, HOST).unwrap_or_default()) => {
-            return Err(Refusal::Host);
-        }
-        None if is_forwarded(headers) => return Err(Refusal::Forwarded),
-        None => caller(None, None, AdminRole::Admin),
-    };
+    if !credentials.is_empty() {
+        let token = bearer_token(headers).ok_or(Refusal::Token)?;
+        let owner = credentials.identify(token).map_err(|error| match error {
+            CredentialError::Unknown => Refusal::Token,
+            error => Refusal::Credential(error),
+        })?;
+        caller.name = Some(owner.name);
+        caller.token = Some(Secret::new(token));
+        caller.role = owner.role;
+        caller.tenant = owner.tenant;
+    } else if !is_ip_or_localhost(text(headers, HOST).unwrap_or_default()) {
+        return Err(Refusal::Host);
+    } else if is_forwarded(headers) {
+        return Err(Refusal::Forwarded);
+    }
+    check_origin(method, headers)?;
+    Ok(caller)
+}
+
+/// Checks that a request which changes something doesn't come from a page of another origin.
+///
+/// # Errors
+/// The reason for rejecting the request.
+pub fn check_origin(method: &Method, headers: &HeaderMap) -> Result<(), Refusal> {
     if method == Method::GET || method == Method::HEAD {
-        return Ok(caller);
+        return Ok(());
     }
     if is_cross_origin(headers) {
         return Err(Refusal::Origin);
@@ -123,7 +148,7 @@ pub fn check(
     if method == Method::POST && !is_empty && !text(headers, CONTENT_TYPE).is_some_and(json) {
         return Err(Refusal::ContentType);
     }
-    Ok(caller)
+    Ok(())
 }
 
 /// Returns whether an HTTP proxy forwarded the request. The sender of the request may then be on any machine.
@@ -131,15 +156,6 @@ fn is_forwarded(headers: &HeaderMap) -> bool {
     headers
         .keys()
         .any(|name| is_forwarding_header(name.as_str()))
-}
-
-/// Finds the configured token that equals `given`. The comparison takes constant time for tokens of the same length.
-pub fn find_token<'t>(tokens: &'t [AdminToken], given: &[u8]) -> Option<&'t AdminToken> {
-    let is_given = |token: &&AdminToken| {
-        let secret = token.token.as_ref();
-        secret.is_some_and(|secret| bool::from(given.ct_eq(secret.reveal().as_bytes())))
-    };
-    tokens.iter().find(is_given)
 }
 
 /// Returns whether a web page of another origin sent the request.
@@ -153,14 +169,17 @@ fn text(headers: &HeaderMap, name: HeaderName) -> Option<&str> {
     headers.get(name).and_then(|value| value.to_str().ok())
 }
 
-fn bearer_token(headers: &HeaderMap) -> Option<&[u8]> {
+/// Returns the token in the Authorization header.
+pub fn bearer_token(headers: &HeaderMap) -> Option<&str> {
     let value = headers.get(AUTHORIZATION)?;
-    value.as_bytes().strip_prefix(b"Bearer ")
+    let (scheme, token) = str::from_utf8(value.as_bytes()).ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("Bearer").then_some(token)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dunlin_config::AdminToken;
     use dunlin_config::schema::scalar::Scalar;
 
     fn checked(method: Method, pairs: &[(&str, &str)], token: Option<&str>) -> Result<(), Refusal> {
@@ -168,13 +187,18 @@ mod tests {
             name: "wall".into(),
             token: Secret::from_text(token),
             role: AdminRole::Operate,
+            tenant: None,
         });
         let mut headers = HeaderMap::new();
         for (name, value) in pairs {
             let name = HeaderName::from_bytes(name.as_bytes()).unwrap();
             headers.insert(name, value.parse().unwrap());
         }
-        let caller = check(&method, &headers, tokens.as_slice())?;
+        let caller = check(
+            &method,
+            &headers,
+            &Credentials::new(Vec::from_iter(tokens), [].into()),
+        )?;
         let expected = match token {
             Some(_) => (Some("wall".into()), AdminRole::Operate),
             None => (None, AdminRole::Admin),

@@ -11,14 +11,27 @@ use crate::http::guard::Caller;
 const API_LISTENER: &str = "$api";
 /// Attribute of an API request that contains the caller's role.
 const ROLE: &str = "role";
+/// Attributes with the tenant to which the caller is limited, and the caller's role in it.
+const TENANT: &str = "caller-tenant";
+const TENANT_ROLE: &str = "tenant-role";
 
 /// Encodes the name, role and address of an API caller as the header of a stream, so that this node can forward the
 /// caller's request to another node. The header has the type that also describes relayed MQTT clients.
 pub fn describe(caller: &Caller) -> PreAuthenticated {
+    let role = caller.role.as_str().into();
+    let attributes = match &caller.tenant {
+        None => vec![(ROLE.into(), role)],
+        // Release 0.3.0 ignores the tenant, so it gets a role for which it refuses all routes that are open to tenants.
+        Some(tenant) => vec![
+            (ROLE.into(), AdminRole::Metrics.as_str().into()),
+            (TENANT.into(), tenant.clone()),
+            (TENANT_ROLE.into(), role),
+        ],
+    };
     PreAuthenticated {
         grant: Grant {
             username: caller.name.clone(),
-            attributes: vec![(ROLE.into(), caller.role.as_str().into())],
+            attributes,
             ..Grant::default()
         },
         address: caller.address,
@@ -36,10 +49,13 @@ pub fn is_api_request(client: &PreAuthenticated) -> bool {
 
 /// Returns the caller that another node has described.
 pub fn caller(client: PreAuthenticated) -> Caller {
-    let mut attributes = client.grant.attributes.iter();
-    let role = attributes.find(|(name, _)| name == ROLE);
-    let role = role.and_then(|(_, word)| AdminRole::from_text(word));
+    let tenant = client.grant.attribute(TENANT).map(str::to_owned);
+    let role = client
+        .grant
+        .attribute(if tenant.is_some() { TENANT_ROLE } else { ROLE })
+        .and_then(AdminRole::from_text);
     Caller {
+        tenant,
         name: client.grant.username,
         token: None,
         // Newer releases may have roles that this one doesn't know. Callers with such a role may only read.
@@ -55,8 +71,14 @@ mod tests {
 
     #[test]
     fn callers_keep_their_name_address_and_role() {
-        for role in [AdminRole::Metrics, AdminRole::Read, AdminRole::Admin] {
+        for (role, tenant, role_on_older_nodes) in [
+            (AdminRole::Metrics, None, "metrics"),
+            (AdminRole::Read, None, "read"),
+            (AdminRole::Admin, None, "admin"),
+            (AdminRole::Admin, Some("acme".into()), "metrics"),
+        ] {
             let sent = Caller {
+                tenant,
                 name: Some("wall".into()),
                 token: None,
                 role,
@@ -65,6 +87,10 @@ mod tests {
             };
             let description = describe(&sent);
             assert!(is_api_request(&description));
+            assert_eq!(
+                description.grant.attribute("role"),
+                Some(role_on_older_nodes)
+            );
             let expected = Caller {
                 is_node: true,
                 ..sent

@@ -73,10 +73,18 @@ impl NodeRequest {
             name: None,
             token: None,
             role: AdminRole::Read,
+            tenant: None,
             address: None,
             is_node: true,
         };
         NodeRequest::get(&caller, target.to_owned())
+    }
+
+    /// Creates a POST request that this node sends to other nodes for itself, with the role `admin`.
+    pub fn post_from_this_node(target: &str, body: &Value) -> Self {
+        let mut caller = NodeRequest::from_this_node(target).caller;
+        caller.role = AdminRole::Admin;
+        NodeRequest::post(&caller, target.to_owned(), body)
     }
 
     /// Creates a GET request to other nodes on behalf of `caller`.

@@ -14,6 +14,7 @@ use dunlin_net::ByteStream;
 use dunlin_subsystems::process::blocking::in_background;
 use dunlin_subsystems::uploads::{MAX_UPLOAD_BYTES, UploadError, Uploads, digest_of};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::task::spawn_local;
 use tokio::time::timeout;
 
 /// Listener name that identifies requests for a file among the streams of other nodes.
@@ -43,13 +44,15 @@ pub async fn fetch_uploads(
     Ok(())
 }
 
-/// Returns whether another node has opened a stream to fetch a file.
-pub fn is_upload_request(client: &PreAuthenticated) -> bool {
-    *client.listener == *LISTENER
+/// Lets other nodes fetch this node's files from now on.
+pub fn serve_uploads(cluster: &Cluster, uploads: Uploads) {
+    cluster.serve_listener(LISTENER, move |stream| {
+        spawn_local(serve_upload(stream, uploads.clone()));
+    });
 }
 
 /// Sends a file to the node that has opened this stream.
-pub async fn serve_upload(mut stream: Box<dyn ByteStream>, uploads: Uploads) {
+async fn serve_upload(mut stream: Box<dyn ByteStream>, uploads: Uploads) {
     let send = async {
         let mut digest = [0; 32];
         stream.read_exact(&mut digest).await?;

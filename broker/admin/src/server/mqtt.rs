@@ -20,7 +20,9 @@ pub const PATH: &str = "/mqtt";
 pub fn handle(admin: &Rc<Admin>, mut request: Request<Incoming>, address: SocketAddr) -> Reply {
     if admin.tokens.accepted().is_empty() {
         // If no token is required, only checks of the Host and Origin headers keep foreign web pages from connecting.
-        if let Err(refusal) = guard::check(&Method::GET, request.headers(), &[]) {
+        if let Err(refusal) =
+            guard::check(&Method::GET, request.headers(), &admin.tokens.accepted())
+        {
             return refusal.reply();
         }
         if guard::is_cross_origin(request.headers()) {

@@ -14,10 +14,10 @@ use super::{health, mqtt, waiting};
 use crate::api::dispatch;
 use crate::context::Admin;
 use crate::http::body::Body;
-use crate::http::guard::{self, Caller};
+use crate::http::guard::{self, Caller, Refusal};
 use crate::http::reply::{self, Reply};
 use crate::metrics::exposition;
-use crate::page;
+use crate::{page, sign_in, tenant_scope};
 
 /// State shared by all HTTP requests on a connection to the admin address.
 pub struct ConnectionContext {
@@ -65,24 +65,22 @@ pub async fn handle(context: &ConnectionContext, request: Request<Incoming>) -> 
     if path == mqtt::PATH {
         return mqtt::handle(admin, request, address);
     }
-    let checked = guard::check(
-        request.method(),
-        request.headers(),
-        &admin.tokens.accepted(),
-    );
-    let caller = match checked {
-        Ok(caller) => Caller {
-            address: Some(address),
-            ..caller
-        },
+    if let Some(step) = path.strip_prefix(sign_in::steps::PATH) {
+        return sign_in::steps::handle(admin, step, request, address).await;
+    }
+    let caller = match authenticate(admin, &request, address).await {
+        Ok(caller) => caller,
         Err(refusal) => return refusal.reply(),
     };
-    context.is_authenticated.set(true);
+    // A tenant must not occupy all connections, so its connections can be evicted like those without a token.
+    if caller.tenant.is_none() {
+        context.is_authenticated.set(true);
+    }
     // Only reads are checked for a revoked token afterwards. A change is always answered, because it may be the reload
     // that revokes the caller's own token.
     let is_read = [Method::GET, Method::HEAD].contains(request.method());
     let mut reply = match (request.method(), path.as_str()) {
-        (&Method::GET | &Method::HEAD, "/metrics") => exposition::handle(admin).await,
+        (&Method::GET | &Method::HEAD, "/metrics") => metrics(admin, &caller).await,
         (_, "/metrics") => reply::method_not_allowed("GET, HEAD"),
         (_, path) if path.starts_with("/api/v1/") => {
             dispatch::handle(admin.clone(), caller.clone(), request).await
@@ -90,7 +88,7 @@ pub async fn handle(context: &ConnectionContext, request: Request<Incoming>) -> 
         _ => reply::not_found("not found; try /, /metrics or /api/v1/stats"),
     };
     if is_read && !admin.tokens.still_admit(&caller) {
-        return guard::Refusal::Token.reply();
+        return Refusal::Token.reply();
     }
     if let Body::Stream(events) = reply.body_mut() {
         let reader = (admin.clone(), caller.clone());
@@ -107,4 +105,52 @@ pub async fn handle(context: &ConnectionContext, request: Request<Incoming>) -> 
         }
     }
     reply
+}
+
+/// Finds the caller of a request, and records a refusal in the audit trail.
+async fn authenticate(
+    admin: &Admin,
+    request: &Request<Incoming>,
+    address: SocketAddr,
+) -> Result<Caller, Refusal> {
+    let address = Some(address);
+    let token = guard::bearer_token(request.headers());
+    if let Some(token) = token {
+        admin.tokens.accepted().fetch_keys_for(token).await;
+    }
+    let refusal = match guard::check(
+        request.method(),
+        request.headers(),
+        &admin.tokens.accepted(),
+    ) {
+        Ok(caller) => return Ok(Caller { address, ..caller }),
+        Err(refusal) => refusal,
+    };
+    let path = request.uri().path();
+    // Browsers send these requests whenever somebody opens the dashboard.
+    let is_routine = token.is_none() && matches!(path, "/api/v1/me" | "/favicon.ico");
+    if !is_routine {
+        let what = format!(
+            "{} {}",
+            request.method(),
+            path.trim_start_matches("/api/v1/")
+        );
+        admin
+            .audit
+            .record_unauthenticated(address, &what, refusal.status(), &refusal.to_string());
+    }
+    Err(refusal)
+}
+
+async fn metrics(admin: &Rc<Admin>, caller: &Caller) -> Reply {
+    if let Err(refusal) = tenant_scope::check_route(caller, false) {
+        admin.audit.record_refusal(
+            caller,
+            "GET /metrics",
+            refusal.status(),
+            "metrics are closed to tenants",
+        );
+        return refusal;
+    }
+    exposition::handle(admin).await
 }

@@ -16,8 +16,10 @@ use hyper::{HeaderMap, Method};
 use tokio::task::spawn_local;
 
 use super::waiting_tokens::WaitingTokens;
+use crate::audit;
 use crate::clients::bans;
 use crate::context::{Admin, AdminTls};
+use crate::http::credentials::Credentials;
 use crate::http::guard;
 use crate::http::reply::Reply;
 use crate::metrics::exposition;
@@ -34,7 +36,7 @@ pub struct Startup {
     /// replica.
     store_copier_requests: CopierRequests,
     /// Tokens that are valid for metrics during the startup. If the list is empty, requests need no token.
-    tokens: Vec<AdminToken>,
+    tokens: Credentials,
     waiting_tokens: RefCell<WaitingTokens>,
     /// The admin address, once the server listens on it.
     address: Cell<Option<SocketAddr>>,
@@ -59,13 +61,14 @@ impl Startup {
         // in the data directory shows that they had to before. Without a data directory, assume that they have to.
         let mut tokens = config.admin.all_tokens();
         let created = local_token::read_saved_admin_token(&config.data_dir);
-        if created.is_some() || config.store != StoreKind::Disk {
-            let has_admin_token = tokens.iter().any(|it| it.role == AdminRole::Admin);
+        if created.is_some() || config.admin.oidc.is_some() || config.store != StoreKind::Disk {
+            let has_admin_token = tokens.iter().any(AdminToken::has_full_access);
             tokens.push(AdminToken {
                 name: String::new(),
                 // A configured admin token replaces the created one. `None` matches no request.
                 token: created.filter(|_| !has_admin_token),
                 role: AdminRole::Admin,
+                tenant: None,
             });
         }
         Startup {
@@ -73,7 +76,8 @@ impl Startup {
             stage: RefCell::new(StartupStage::ReadingStore),
             member: OnceCell::new(),
             store_copier_requests: CopierRequests::default(),
-            tokens,
+            // Without tenants, the tokens that are limited to one are refused.
+            tokens: Credentials::new(tokens, [].into()),
             waiting_tokens: RefCell::new(WaitingTokens::new(config)),
             address: Cell::default(),
             tls: AdminTls::default(),
@@ -118,10 +122,10 @@ impl Startup {
     }
 
     /// Marks the broker as started, and accepts MQTT on the admin address. Starts to sample statistics for the
-    /// dashboard, to check for alarms, to make backups, and to synchronize history and bans with other nodes. Must be called once.
+    /// dashboard, to check for alarms, to make backups, and to synchronize history and the audit trail with other nodes. Must be called once.
     pub fn finish(&self, admin: Rc<Admin>) {
-        admin.mqtt_endpoint.set_tokens(&admin.tokens.accepted());
-        spawn_local(bans::sync_from_nodes(admin.clone()));
+        spawn_local(bans::run(admin.clone()));
+        spawn_local(audit::run(admin.clone()));
         spawn_local(sampling::run(admin.clone()));
         spawn_local(exchange::run(admin.clone()));
         spawn_local(alarm_checks::run(admin.clone()));
@@ -146,8 +150,8 @@ impl Startup {
         })
     }
 
-    pub(super) fn tokens_accepted_during_startup(&self) -> Vec<AdminToken> {
-        self.waiting_tokens.borrow().accepted()
+    pub(super) fn tokens_accepted_during_startup(&self) -> Credentials {
+        Credentials::new(self.waiting_tokens.borrow().accepted(), [].into())
     }
 
     /// Returns whether this node cannot start until another node, which has a replica of its store, becomes available.

@@ -29,8 +29,7 @@ impl WaitingTokens {
     /// Creates an admin token and stores it where local CLI commands look for the token of `address`, so that they can
     /// use the API during startup. Does nothing if an admin token is configured or was already created.
     pub fn create_local_admin_token(&mut self, address: SocketAddr) {
-        let is_admin = |token: &AdminToken| token.role == AdminRole::Admin;
-        if self.created.is_some() || self.configured.iter().any(is_admin) {
+        if self.created.is_some() || self.configured.iter().any(AdminToken::has_full_access) {
             return;
         }
         // Use the data directory only if it already has a token file. `Startup::new` takes that file as a sign that the
@@ -54,6 +53,7 @@ impl WaitingTokens {
             // If no token was created, this is `None`, and the entry matches no request.
             token: self.created.as_ref().map(|created| created.token.clone()),
             role: AdminRole::Admin,
+            tenant: None,
         };
         self.configured.iter().cloned().chain([created]).collect()
     }

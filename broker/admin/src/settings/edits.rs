@@ -35,14 +35,14 @@ pub async fn roll_back(call: &Call, rollback: SettingsRollback) -> Answer<Settin
         }
         let earlier = earlier_settings(history, &rollback)?;
         let next = earlier
-            .without_revoked_tokens(&history.current())
+            .without_revoked_access(&history.current())
             .map_err(refusal)?;
         has_revoked_tokens.set(next != earlier);
         Ok(next)
     };
     let mut changed = change(call, edit).await?;
     if has_revoked_tokens.get() {
-        changed.warnings.push("admin tokens that were removed or replaced stay invalid; set new ones if you need them".into());
+        changed.warnings.push("admin tokens that were removed or replaced stay invalid, and other changes in `admin` are only undone if that removes access; check them with `dunlin config get admin`".into());
     }
     Ok(changed)
 }

@@ -98,7 +98,7 @@ pub struct Deployment {
     /// Create a connector instead of a plugin
     #[arg(long)]
     pub connector: bool,
-    /// Run an auth or ACL plugin beside the active one, without letting it decide
+    /// Run an auth or ACL plugin in addition to the active one, without letting it decide
     #[arg(long, conflicts_with = "connector")]
     pub shadow: bool,
     #[command(flatten)]

@@ -125,7 +125,11 @@ fn load_admin_settings(request: &ConfigRequest) -> Result<Config, InvalidConfig>
 fn configured_token(admin: &AdminConfig) -> Option<String> {
     let tokens = admin.all_tokens();
     // `max_by_key` returns the last maximum. Reversing the list prefers `admin.token`.
-    let best = tokens.iter().rev().max_by_key(|token| token.role);
+    let best = tokens
+        .iter()
+        .rev()
+        .filter(|token| token.tenant.is_none())
+        .max_by_key(|token| token.role);
     let secret = |token: &AdminToken| token.token.as_ref().map(Secret::reveal).map(str::to_owned);
     best.and_then(secret)
 }

@@ -59,7 +59,7 @@ fn describe_list(answer: Clients) -> String {
             &format!("{shown} of {total} shown; use --limit to show more or --search to filter\n");
     }
     for node in &answer.missing {
-        let name = cell(node);
+        let name = node_cell(node);
         out += &if answer.cannot_sort.contains(node) {
             format!("Without the clients of {name}, whose version cannot sort them.\n")
         } else {

@@ -8,7 +8,7 @@ use dunlin_text::timestamps::{format_utc, unix_millis};
 use crate::arguments::ApiOptions;
 use crate::commands::api_client::{ApiClient, with_query};
 use crate::commands::output::{
-    cell, describe_delay_above_measurable_range, missing_nodes, names, show,
+    cell, describe_delay_above_measurable_range, missing_nodes, node_cell, node_names, show,
 };
 use crate::commands::table::format_table;
 use crate::error::Result;
@@ -35,7 +35,7 @@ fn describe_alarms(answer: Alarms) -> String {
             if end.is_some() { "cleared" } else { "active" }.to_owned(),
             format_utc(start),
             format_duration(end.unwrap_or(now).saturating_sub(start) / 1000),
-            names(&alarm.nodes),
+            node_names(&alarm.nodes),
             cell(alarm.title),
         ]
     };
@@ -83,7 +83,7 @@ fn describe_history(answer: History) -> String {
     let titles = ["TIME (UTC)", "IN/S", "OUT/S", "CLIENTS", "P50 MS", "P99 MS"];
     let mut output = format_table(titles, &rows.collect::<Vec<_>>());
     for outage in answer.outages {
-        let (node, start) = (cell(outage.node), format_utc(outage.from_at));
+        let (node, start) = (node_cell(outage.node), format_utc(outage.from_at));
         output += &match outage.until_at {
             Some(end) => format!("Outage of {node} from {start} to {}.\n", format_utc(end)),
             None => format!("Outage of {node} since {start}.\n"),

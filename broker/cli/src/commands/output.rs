@@ -121,12 +121,17 @@ pub fn names(list: &[String]) -> String {
     list.iter().map(cell).collect::<Vec<_>>().join(", ")
 }
 
+/// Formats a list of nodes.
+pub fn node_names(list: &[String]) -> String {
+    Vec::from_iter(list.iter().map(node_cell)).join(", ")
+}
+
 /// Returns a line that lists the `missing` nodes, which sent no `what` (such as "response"). Empty if no node is
 /// missing.
 pub fn missing_nodes(what: &str, missing: &[String]) -> String {
     match missing {
         [] => String::new(),
-        nodes => format!("No {what} from {}.\n", names(nodes)),
+        nodes => format!("No {what} from {}.\n", node_names(nodes)),
     }
 }
 
@@ -149,6 +154,15 @@ pub fn count(number: usize, noun: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_missing_failover_instance_is_shown_as_a_replica() {
+        let missing = ["a".into(), "c beside b".into()];
+        assert_eq!(
+            missing_nodes("result", &missing),
+            "No result from a, replica of c on b.\n"
+        );
+    }
 
     #[test]
     fn control_characters_are_escaped() {

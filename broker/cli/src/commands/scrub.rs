@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::arguments::ApiOptions;
 use crate::commands::api_client::{ApiClient, with_query};
-use crate::commands::output::{cell, count, missing_nodes, names, parse, show};
+use crate::commands::output::{cell, count, missing_nodes, node_cell, node_names, parse, show};
 use crate::error::{Result, bail};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -77,7 +77,11 @@ fn wait_for_results(client: &ApiClient, path: &str, started: &Scrubs) -> Result<
             printed_at = Instant::now();
             for node in &scrubs.nodes {
                 if let Some(pass) = &node.running {
-                    eprintln!("{}: {} checked", cell(&node.node), format_bytes(pass.bytes));
+                    eprintln!(
+                        "{}: {} checked",
+                        node_cell(&node.node),
+                        format_bytes(pass.bytes)
+                    );
                 }
             }
         }
@@ -117,7 +121,7 @@ fn describe(node: &NodeScrub) -> String {
     let pass = node.last.clone().unwrap_or_default();
     let mut text = format!(
         "{}: checked {} ({}), {} repaired, {} damaged\n",
-        cell(&node.node),
+        node_cell(&node.node),
         count(pass.files as usize, "file"),
         format_bytes(pass.bytes),
         pass.repaired.len(),
@@ -134,7 +138,10 @@ fn describe(node: &NodeScrub) -> String {
         }
     }
     if !node.waiting_for.is_empty() {
-        text += &format!("  The repair waits for {}.\n", names(&node.waiting_for));
+        text += &format!(
+            "  The repair waits for {}.\n",
+            node_names(&node.waiting_for)
+        );
     }
     text
 }

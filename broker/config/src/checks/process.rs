@@ -1,17 +1,12 @@
-//! Checks of the settings for the whole process, the admin address and the cluster.
+//! Checks of the settings for the whole process and the cluster.
 
-use super::listeners::check_tls;
 use crate::broker::{Config, StoreKind};
 use crate::schema::checker::Checker;
-use crate::schema::tree::Secret;
-use crate::sections::admin::AdminConfig;
 use crate::sections::cluster::ClusterConfig;
 use crate::sections::logging::LogDestination;
 
 /// Minimum length of `cluster.secret` in characters.
 const SECRET_MIN: usize = 32;
-/// Minimum length of admin tokens in characters.
-const TOKEN_MIN: usize = 16;
 
 pub fn check(config: &Config, checker: &mut Checker<'_>) {
     if config.listeners.is_empty() {
@@ -36,47 +31,8 @@ pub fn check(config: &Config, checker: &mut Checker<'_>) {
     {
         checker.report_error("data_dir", &text);
     }
-    check_admin(&config.admin, checker);
-    check_cluster(&config.cluster, checker);
-}
 
-fn check_admin(admin: &AdminConfig, checker: &mut Checker<'_>) {
-    if let Some(tls) = admin.listener_tls() {
-        check_tls(&tls, "admin.tls", checker);
-    }
-    let is_public = admin
-        .address
-        .is_some_and(|address| !address.ip().is_loopback());
-    let tokens = admin.all_tokens();
-    if is_public && tokens.is_empty() {
-        checker.report_error(
-            "admin.address",
-            "is reachable from other machines; set admin.token, or listen on 127.0.0.1",
-        );
-    }
-    let others = tokens.len() - admin.tokens.len();
-    for (at, token) in tokens.iter().enumerate() {
-        let path = match at.checked_sub(others) {
-            Some(index) => format!("admin.tokens[{index}]"),
-            None => "admin".into(),
-        };
-        let secret = token.token.as_ref().map_or("", Secret::reveal);
-        if secret.len() < TOKEN_MIN {
-            let text = format!("is too short; use at least {TOKEN_MIN} characters");
-            checker.report_error(&format!("{path}.token"), &text);
-        }
-        let earlier = &tokens[..at];
-        if token.name.is_empty() {
-            let text = "is missing; it identifies the token in the log";
-            checker.report_error(&format!("{path}.name"), text);
-        } else if earlier.iter().any(|other| other.name == token.name) {
-            let text = format!("another token is already named {:?}", token.name);
-            checker.report_error(&format!("{path}.name"), &text);
-        }
-        if earlier.iter().any(|other| other.token == token.token) {
-            checker.report_error(&format!("{path}.token"), "is already used by another token");
-        }
-    }
+    check_cluster(&config.cluster, checker);
 }
 
 fn check_cluster(cluster: &ClusterConfig, checker: &mut Checker<'_>) {

@@ -12,7 +12,8 @@ use crate::schema::diagnostic::Diagnostic;
 use crate::sections::managed::ManagedConfig;
 
 /// Keys whose values are URLs or addresses to which the broker connects.
-const HOST_KEYS: [&str; 7] = [
+const HOST_KEYS: [&str; 8] = [
+    "admin.oidc.issuer",
     "bridges[].addresses",
     "connectors[].grants.http",
     "connectors[].grants.tcp",
@@ -35,7 +36,9 @@ pub fn confine(
         let checked = if is_file_key(declared) {
             resolve_file(declared, text, allowed, uploads)
         } else if HOST_KEYS.contains(&declared) {
-            let is_url = declared.ends_with(".url") || declared.ends_with(".http");
+            let is_url = [".url", ".http", ".issuer"]
+                .iter()
+                .any(|name| declared.ends_with(name));
             check_host(host_of(text, is_url), &allowed.hosts)
         } else if declared.ends_with(".from_env") && !allowed.variables.contains(text) {
             Err("names a variable that is not in the node's `managed.variables`; set the value itself".into())

@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 
 use super::confinement::confine;
 use super::key::SettingKey;
-use super::scope::{NAMED_LISTS, RATE_LIMITS, SECTIONS};
+use super::scope::{NAMED_LISTS, SECTIONS, WHOLE_VALUES};
 use super::settings::ManagedSettings;
 use crate::broker::PluginSchemas;
 use crate::load::{LoadedConfig, parse};
@@ -183,7 +183,7 @@ fn object_at(position: &str, config: &Json) -> Option<SettingKey> {
     let is_in_section = position
         .rsplit_once('.')
         .is_some_and(|(section, _)| SECTIONS.contains(&section));
-    (is_in_section || position == RATE_LIMITS).then(|| SettingKey::plain(position))
+    (is_in_section || WHOLE_VALUES.contains(&position)).then(|| SettingKey::plain(position))
 }
 
 /// Inserts an object into a valid configuration, and returns its position.

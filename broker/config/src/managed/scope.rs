@@ -15,9 +15,9 @@ pub const NAMED_LISTS: [&str; 6] = [
     "webhooks",
 ];
 /// Tables whose keys are managed one by one, except those that need a restart.
-pub const SECTIONS: [&str; 5] = ["backup", "bans", "limits", "presence", "scrub"];
-/// List that is managed as a whole, because its entries have no names and their order matters.
-pub const RATE_LIMITS: &str = "rate_limits";
+pub const SECTIONS: [&str; 6] = ["audit", "backup", "bans", "limits", "presence", "scrub"];
+/// Values that are managed as a whole: a provider with its secret, and a list whose entries have no names.
+pub const WHOLE_VALUES: [&str; 2] = ["admin.oidc", "rate_limits"];
 
 /// Description of the values of each key, by the key's form in the reference.
 static KINDS: LazyLock<BTreeMap<String, String>> = LazyLock::new(|| {

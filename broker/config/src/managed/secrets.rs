@@ -10,8 +10,6 @@ use crate::schema::json;
 use crate::schema::setting::{Reader, Setting};
 use crate::schema::tree::{MASK, Origin};
 
-const TOKENS: &str = "admin.tokens";
-
 impl ManagedSettings {
     /// Returns the settings as they were written, but with the masks of [`Config::masked_by`].
     #[must_use]
@@ -46,33 +44,6 @@ impl ManagedSettings {
         // Secrets can be longer than their masks, so the size is checked again.
         error.map_or_else(|| Json::from(restored).try_into(), Err)
     }
-
-    /// Returns the settings with only the admin tokens.
-    #[must_use]
-    pub fn only_tokens(&self) -> Self {
-        self.filtered(is_token)
-    }
-
-    /// Returns these earlier settings for a rollback from `newer`: an admin token that was removed stays removed, and a
-    /// replaced one keeps its new secret.
-    ///
-    /// # Errors
-    /// The new secrets make the settings too large.
-    pub fn without_revoked_tokens(&self, newer: &Self) -> Result<Self, Diagnostic> {
-        let kept = self.filtered(|key| !is_token(key) || newer.get(key).is_some());
-        let kept = kept.mapped(|key, object| {
-            if is_token(key)
-                && let Some(token) = newer.get(key)
-            {
-                object["token"] = token["token"].clone();
-            }
-        });
-        Json::from(kept).try_into()
-    }
-}
-
-fn is_token(key: &SettingKey) -> bool {
-    key.is_within(&SettingKey::plain(TOKENS))
 }
 
 fn is_mask(value: &Json) -> bool {

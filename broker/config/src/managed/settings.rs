@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use super::key::SettingKey;
-use super::scope::{NAMED_LISTS, RATE_LIMITS, SECTIONS};
+use super::scope::{NAMED_LISTS, SECTIONS, WHOLE_VALUES};
 use crate::restart::needs_restart;
 use crate::schema::diagnostic::Diagnostic;
 
@@ -69,6 +69,13 @@ impl ManagedSettings {
     #[must_use]
     pub fn filtered(&self, keep: impl Fn(&SettingKey) -> bool) -> Self {
         Self::from_objects(self.objects().into_iter().filter(|(key, _)| keep(key)))
+    }
+
+    /// Returns the settings with only the objects at or below a key, such as `admin.tokens`.
+    #[must_use]
+    pub fn within(&self, key: &str) -> Self {
+        let around = SettingKey::plain(key);
+        self.filtered(|key| key.is_within(&around))
     }
 
     /// Returns the settings with each object changed by `change`, which must not rename it.
@@ -168,12 +175,12 @@ fn collect_objects<'j>(
         return Err(refuse(
             "needs a restart, so it cannot be managed; set it in the configuration file of each node",
         ));
-    } else if path == RATE_LIMITS || SECTIONS.contains(&section) {
+    } else if WHOLE_VALUES.contains(&&*path) || SECTIONS.contains(&section) {
         objects.push((key, value));
     } else if matches!(section, "queues" | "streams") {
         return Err(refuse(&format!("is managed with `dunlin {section}`")));
     } else {
-        let all = [&NAMED_LISTS[..], &SECTIONS, &[RATE_LIMITS]]
+        let all = [&NAMED_LISTS[..], &SECTIONS, &WHOLE_VALUES]
             .concat()
             .join(", ");
         return Err(refuse(&format!(

@@ -82,6 +82,11 @@ impl<'a> Checker<'a> {
         }
     }
 
+    /// Returns whether the configuration sets a key, even if to its default.
+    pub fn is_written(&self, key: &str) -> bool {
+        self.origins.contains_key(key)
+    }
+
     /// Returns whether a file must exist, but doesn't.
     pub fn is_missing(&self, path: &Path) -> bool {
         self.files == FileChecks::Required && path.try_exists().is_ok_and(|exists| !exists)

@@ -1,10 +1,13 @@
 //! Settings of the admin address, and the tokens for the HTTP API.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use super::admin_role::AdminRole;
 use super::listener::TlsConfig;
-use crate::schema::declare::{choices, section};
+use super::oidc::OidcConfig;
+use crate::schema::declare::section;
 use crate::schema::quantity::ByteSize;
 use crate::schema::tree::Secret;
 use crate::schema::versions::TlsVersion;
@@ -31,6 +34,8 @@ section! {
         pub topic_history_bytes: ByteSize = ByteSize::mib(8),
         /// TLS settings. The address serves HTTPS instead of HTTP if a certificate is configured.
         pub tls: Option<AdminTlsConfig> = None,
+        /// Sign-in of people through an OpenID Connect provider.
+        pub oidc: Option<OidcConfig> = None,
     }
 }
 
@@ -62,21 +67,9 @@ section! {
         /// everything, including payloads. `"operate"` may also disconnect and ban clients,
         /// publish, reload and drain. `"admin"` may also change the cluster.
         pub role: AdminRole = AdminRole::Read,
-    }
-}
-
-choices! {
-    /// Permissions of an admin token. Each role includes the permissions of the previous one.
-    pub enum AdminRole {
-        /// Tokens with this role may only read metrics.
-        Metrics = "metrics",
-        /// Tokens with this role may read everything, including payloads.
-        Read = "read",
-        /// Tokens with this role may read everything, disconnect and ban clients, publish, reload
-        /// and drain.
-        Operate = "operate",
-        /// Tokens with this role may do everything, including changes to the cluster.
-        Admin = "admin",
+        /// Tenant to which the token is limited. It then sees and changes only this tenant's
+        /// clients, users, topics and queues.
+        pub tenant: Option<String> = None,
     }
 }
 
@@ -93,13 +86,35 @@ impl AdminConfig {
         })
     }
 
+    /// Returns the tenants to which tokens and people are limited.
+    pub fn tenants(&self) -> BTreeSet<&str> {
+        let of_tokens = self.tokens.iter().map(|token| &token.tenant);
+        let of_people = self
+            .oidc
+            .iter()
+            .flat_map(|oidc| &oidc.roles)
+            .map(|role| &role.tenant);
+        of_tokens
+            .chain(of_people)
+            .filter_map(Option::as_deref)
+            .collect()
+    }
+
     /// Returns all admin tokens: `token`, which has the role `admin`, and `tokens`.
     pub fn all_tokens(&self) -> Vec<AdminToken> {
         let first = self.token.as_ref().map(|token| AdminToken {
             name: "admin".into(),
             token: Some(token.clone()),
             role: AdminRole::Admin,
+            tenant: None,
         });
         first.into_iter().chain(self.tokens.clone()).collect()
+    }
+}
+
+impl AdminToken {
+    /// Returns whether the token may do everything.
+    pub fn has_full_access(&self) -> bool {
+        self.role == AdminRole::Admin && self.tenant.is_none()
     }
 }

@@ -9,7 +9,7 @@ use dunlin_time::Monotonic;
 use super::schedule::{FinalFailure, Retry};
 use super::{Queue, State};
 use crate::dead_letter;
-use crate::failures::FailedDelivery;
+use crate::failures::{FailedDelivery, explain_failure};
 use crate::link::FrameToConsumer;
 
 impl Queue {
@@ -30,7 +30,7 @@ impl Queue {
                 message: &message,
                 consumer: &consumer,
                 delivery,
-                reason: &cause.to_string(),
+                reason: &explain_failure(&cause.to_string()),
                 is_last: false,
             });
             if let (Some(message), Some(failures)) = (message.id(), failures) {
@@ -98,6 +98,7 @@ impl Queue {
         let commit = self
             .session
             .transfer(&job.message, self.dead_letters.session(), &letter)?;
+        let reason = explain_failure(&reason);
         self.observer.report(FailedDelivery {
             queue: self.name(),
             message: &job.message,

@@ -3,27 +3,24 @@
 use std::time::Duration;
 
 use dunlin_admin::{Startup, StartupStage};
-use dunlin_config::{Config, LoadedConfig};
-use dunlin_subsystems::bridges::{self, PreparedSystem};
+use dunlin_config::LoadedConfig;
 use dunlin_subsystems::feeds::wait_for_feeds;
-use dunlin_subsystems::listeners::StagedListeners;
 use dunlin_subsystems::managed_access::deletions;
 use dunlin_subsystems::partitions;
-use dunlin_subsystems::plugins::Plugins;
 use dunlin_subsystems::process::pid_file::PidFile;
-use dunlin_subsystems::referenced_files::load_referenced_files;
-use dunlin_subsystems::wiring::{AccessFiles, configure_tenants};
+use dunlin_subsystems::wiring::configure_tenants;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
 use super::core::Core;
 use super::parts::Parts;
+use super::prepared::{Prepared, StartingListeners};
 use super::settings;
 use crate::error::Error;
 
 /// Time for which the clients of a starting node wait for the cluster. Afterwards, they are refused, so that they can try
 /// another node.
-pub const CLUSTER_WAIT: Duration = Duration::from_secs(4);
+const CLUSTER_WAIT: Duration = Duration::from_secs(4);
 
 /// Applies the configuration to plugins, bridges and listeners, and returns when clients are served. Updates the managed
 /// settings in `loaded`. Returns the PID file, which is written just before the listeners open.
@@ -39,11 +36,7 @@ pub async fn serve_clients(
         }
         prepared => prepared?,
     };
-    let mut listeners = StartingListeners {
-        parts,
-        staged: None,
-        pid_file: None,
-    };
+    let mut listeners = StartingListeners::new(parts);
     listeners.stage(&loaded.config, &prepared)?;
     // Restored sessions need their read permissions before bridges and other nodes publish to them.
     wait_until_access_applied(parts).await;
@@ -70,71 +63,6 @@ pub async fn serve_clients(
         gate.open(parts.access.access_update_waiter());
     }
     Ok(listeners.pid_file)
-}
-
-/// Plugins, files and remote systems of a configuration.
-struct Prepared {
-    plugins: Plugins,
-    files: AccessFiles,
-    systems: Vec<PreparedSystem>,
-}
-
-impl Prepared {
-    async fn load(parts: &Parts, config: &Config) -> Result<Self, Error> {
-        let (plugins, files) = load_referenced_files(config, &parts.listeners).await?;
-        let generation = parts.listeners.borrow().generation() + 1;
-        let systems = bridges::prepare(
-            config,
-            &plugins,
-            &files,
-            generation,
-            Some(&parts.core.router),
-        )?;
-        Ok(Prepared {
-            plugins,
-            files,
-            systems,
-        })
-    }
-}
-
-/// Listeners that open as late as possible, because clients that connect meanwhile wait instead of being refused.
-struct StartingListeners<'p> {
-    parts: &'p Parts,
-    staged: Option<(StagedListeners, Plugins, AccessFiles)>,
-    pid_file: Option<PidFile>,
-}
-
-impl StartingListeners<'_> {
-    fn stage(
-        &mut self,
-        config: &Config,
-        Prepared { plugins, files, .. }: &Prepared,
-    ) -> Result<(), Error> {
-        let staged = self
-            .parts
-            .listeners
-            .borrow()
-            .prepare_listeners(config, plugins, files)?;
-        self.staged = Some((staged, plugins.clone(), files.clone()));
-        Ok(())
-    }
-
-    /// Opens the staged listeners, if there are any.
-    fn open(&mut self, config: &Config) -> Result<(), Error> {
-        let Some((staged, plugins, files)) = self.staged.take() else {
-            return Ok(());
-        };
-        // Write the PID file before the listeners are logged, because scripts wait for these log lines and expect the
-        // file to exist.
-        if self.pid_file.is_none() {
-            self.pid_file = config.pid_file.as_deref().and_then(PidFile::create_or_warn);
-        }
-        let mut listeners = self.parts.listeners.borrow_mut();
-        listeners.apply(config, staged, plugins, files)?;
-        listeners.log_anonymous(config);
-        Ok(())
-    }
 }
 
 /// Waits until this node is ready in its cluster. If that takes long, opens the listeners early, so that clients get a

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_admin::{Startup, StartupStage};
+use dunlin_admin::{Startup, StartupStage, serve_uploads};
 use dunlin_config::{LoadedConfig, mosquitto};
 use dunlin_connection::{SessionLocator, Traces};
 use dunlin_membership::Cluster;
@@ -19,6 +19,7 @@ use dunlin_subsystems::storage::restore::{Restored, restore};
 use dunlin_subsystems::storage::{Storage, StoreThreads};
 use dunlin_subsystems::telemetry::{self, Collector, Resource};
 use dunlin_subsystems::topic_history::TopicHistory;
+use dunlin_subsystems::uploads::Uploads;
 use dunlin_time::Clock;
 
 use crate::client_gate::ClientGate;
@@ -72,6 +73,9 @@ impl Core {
         startup.set_stage(StartupStage::Connecting);
         let cluster =
             Cluster::start(loaded, &router, clock, storage.format(), checks_store).await?;
+        // Two starting nodes may each wait for a file that only the other one has. Don't await before this call:
+        // the task that sorts the streams of other nodes would run first.
+        serve_uploads(&cluster, Uploads::new(&loaded.config.data_dir));
         startup.set_cluster(&cluster, &router);
         startup.set_stage(StartupStage::Configuring);
         cluster.start_replication(&storage, loaded)?;

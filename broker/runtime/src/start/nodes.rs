@@ -11,7 +11,6 @@ use dunlin_net::{AcceptedConnection, ByteStream};
 use dunlin_queues::{FEED_LISTENER, Feeds};
 use dunlin_subsystems::backup::{LocalStore, is_backup_request};
 use dunlin_subsystems::listeners::{AcceptError, Listeners};
-use dunlin_subsystems::uploads::Uploads;
 use tokio::task::spawn_local;
 
 use super::core::Core;
@@ -37,7 +36,6 @@ pub fn serve_nodes(parts: &Parts, loaded: &LoadedConfig, startup: &Rc<Startup>) 
         parts.failover.clone(),
         store,
         parts.core.feeds.feeds.clone(),
-        Uploads::new(&config.data_dir),
     );
     cluster.serve_nodes(router, dispatch, &parts.node_connectors, config, accept);
     cluster.move_sessions_here(config, dispatch, {
@@ -55,7 +53,6 @@ fn handler_for_connections_from_nodes(
     failover: Option<Rc<Failover>>,
     store: LocalStore,
     feeds: Feeds,
-    uploads: Uploads,
 ) -> impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> Result<(), AcceptError> + 'static {
     move |stream, client| {
         if dunlin_admin::is_api_request(&client) {
@@ -66,10 +63,6 @@ fn handler_for_connections_from_nodes(
             let feeds = feeds.clone();
             let router = store.router.clone();
             spawn_local(async move { feeds.serve(&router, stream).await });
-            return Ok(());
-        }
-        if dunlin_admin::is_upload_request(&client) {
-            spawn_local(dunlin_admin::serve_upload(stream, uploads.clone()));
             return Ok(());
         }
         if is_backup_request(&client) {

@@ -224,3 +224,25 @@ fn a_failing_disk_delays_entries_and_damage_costs_one() {
     assert_eq!(trail(&daemon, "ada", "", "details"), expected);
     assert_eq!(daemon.metric("audit_records_damaged_total"), 2);
 }
+
+#[test]
+fn a_new_tenant_does_not_see_the_entries_of_a_deleted_namesake() {
+    let daemon = Daemon::with(TOKENS);
+    let reload = |settings: &str| {
+        daemon.configure(&format!("{settings}{LISTENER}"));
+        ask(&daemon, "ada", "POST reload", json!({}), 200);
+    };
+    ask(
+        &daemon,
+        "tom",
+        "POST publish",
+        json!({ "topic": "$tenant/acme/a", "payload": "x", "retain": true }),
+        200,
+    );
+    reload(&TOKENS.replacen("acme", "other", 1));
+    ask(&daemon, "ada", "DELETE tenants/acme", Value::Null, 200);
+    reload(TOKENS);
+    ask(&daemon, "tom", "GET settings", Value::Null, 403);
+    assert_eq!(trail(&daemon, "tom", "", "request"), ["GET settings"]);
+    assert_eq!(trail(&daemon, "ada", "tenant=acme", "request").len(), 2);
+}

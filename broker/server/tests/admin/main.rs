@@ -1,6 +1,7 @@
 //! Tests of the admin server over real sockets: metrics, health checks, the API and the dashboard.
 
 mod alarms;
+mod audit;
 mod backup;
 mod bans;
 mod client_rates;
@@ -18,6 +19,7 @@ mod many_sessions;
 mod metrics;
 mod mqtt;
 mod opentelemetry;
+mod permissions;
 mod problems;
 mod publish_limits;
 mod publish_replies;
@@ -28,10 +30,12 @@ mod retained;
 mod revocation;
 mod scheduled_backups;
 mod schema;
+mod sign_in;
 mod sparkplug;
 mod stored_tenants;
 mod streams;
 mod templates;
+mod tenant_admins;
 mod tenant_users;
 mod tokens;
 mod topics;

@@ -244,7 +244,8 @@ fn a_sign_out_ends_the_connection() {
     let token = provider.sign_in(&daemon, &daemon);
     let (_, mut stream) = upgrade(&daemon, "Host: localhost\r\n");
     assert_eq!(connect(&mut stream, &token), ReasonCode::Success);
-    assert_eq!(sign_out(&daemon, &provider.sign_in(&daemon, &daemon)), 200); assert_eq!(publish(&mut stream), ReasonCode::NoMatchingSubscribers);
+    assert_eq!(sign_out(&daemon, &provider.sign_in(&daemon, &daemon)), 200);
+    assert_eq!(publish(&mut stream), ReasonCode::NoMatchingSubscribers);
     assert_eq!(sign_out(&daemon, &token), 200);
     stream.read_to_end(&mut Vec::new()).expect("the end");
 }

@@ -2,6 +2,7 @@
 
 mod access;
 mod api;
+mod audit;
 mod back_pressure;
 mod backlogs;
 mod backup;
@@ -48,11 +49,13 @@ mod scheduled_backups;
 mod secret;
 mod sessions;
 mod shared;
+mod sign_in;
 mod slow_disk;
 mod slow_link;
 mod status;
 mod stored;
 mod suspended;
+mod tenant_admins;
 mod tenants;
 mod topics;
 mod trust;

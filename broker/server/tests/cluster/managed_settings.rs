@@ -1,6 +1,7 @@
 //! Managed settings and deployed plugins in a cluster.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread::scope;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use dunlin_testkit::settings::{
     LOGIN_KEYS, expect_error, expect_output, log_in_with_plugin, write_login_plugin,
 };
 use dunlin_testkit::{Daemon, Wait};
+use serde_json::Value;
 
 use crate::nodes::three_nodes_with;
 use crate::replication::expect_replicas;
@@ -86,7 +88,7 @@ fn a_plugin_is_deployed_under_load_while_a_node_is_down_and_then_rolled_back() {
     assert_ne!(first, second);
 
     let stored = format!("dunlin-data/uploads/{}", first.trim_matches('"'));
-    std::fs::write(three.file(&stored), "damaged").expect("a file");
+    fs::write(three.file(&stored), "damaged").expect("a file");
     three.start_again();
     assert_ne!(log_in_with(&three, "ada", "wrong").1, ReasonCode::Success);
     assert_eq!(
@@ -97,6 +99,58 @@ fn a_plugin_is_deployed_under_load_while_a_node_is_down_and_then_rolled_back() {
         expect_output(&two, "plugin rollback auth", "Saved as version 3");
     });
     assert_eq!(expect_one_version(&one, 3), first);
+}
+
+#[test]
+fn starting_nodes_and_backups_fetch_lost_uploads() {
+    let mut nodes = three_nodes_with(NAMES);
+    expect_replicas(&nodes[0], 3);
+    write_login_plugin(&nodes[0], 1);
+    let deploy = format!("plugin deploy auth.wasm --cases cases {LOGIN_KEYS}");
+    let deploy_with_case = |name: &str| {
+        let case = format!(
+            r#"{{"name": "{name}", "authenticate": {{"client_id": "a"}}, "expect": {{"next": true}}}}"#
+        );
+        nodes[0].write("cases", &case);
+        expect_output(&nodes[0], &deploy, "Saved");
+    };
+    let uploads = |node: &Daemon| {
+        let entries = fs::read_dir(node.file("dunlin-data/uploads")).expect("a directory");
+        BTreeSet::from_iter(entries.map(|entry| entry.expect("a file").path()))
+    };
+    deploy_with_case("earlier");
+    for path in nodes.iter().flat_map(uploads) {
+        fs::remove_file(path).expect("a file");
+    }
+    deploy_with_case("current");
+    // No node has the earlier case, which only the history names.
+    for path in uploads(&nodes[0]) {
+        fs::remove_file(path).expect("a file");
+    }
+    expect_output(&nodes[0], "backup saved", "Saved");
+
+    // Each node needs a file from a node that cannot finish its own start either.
+    nodes.iter_mut().for_each(Daemon::crash);
+    for (node, lost) in nodes.iter_mut().zip([0, 1, 1]) {
+        let files = Vec::from_iter(uploads(node));
+        assert_eq!(files.len(), 2);
+        fs::remove_file(&files[lost]).expect("a file");
+        node.begin_again();
+    }
+    nodes.iter_mut().for_each(Daemon::expect_start);
+    assert!(nodes.iter().all(|node| uploads(node).len() == 2));
+    log_in_with_plugin(&nodes[0], "pump");
+}
+
+#[test]
+fn a_report_has_the_counters_of_each_node() {
+    let nodes = three_nodes_with(NAMES);
+    let _client = nodes[1].client("pump");
+    let text = expect_output(&nodes[0], "report -", "stats");
+    let report: Value = serde_json::from_str(&text).expect("JSON");
+    let clients = ["dunlin-0", "dunlin-1", "dunlin-2"]
+        .map(|name| &report["stats"][name]["gauges"]["clients_connected"]);
+    assert_eq!(clients, [0, 1, 0]);
 }
 
 #[test]

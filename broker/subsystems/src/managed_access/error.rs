@@ -47,7 +47,7 @@ pub enum AccessError {
     Check(PathBuf, DocumentError),
     /// The file cannot be loaded at startup.
     #[error(
-        "{0}: cannot read the managed users and rules: {1}; remove access.json.copy if it exists, then restore access.json from a backup, or delete it to start without them"
+        "{0}: cannot read the managed users and rules: {1}; remove access.json.copy if it exists, then restore access.json from a backup, or delete it to start without them and without the managed settings, queues and bans"
     )]
     Load(PathBuf, DocumentError),
     #[error("invalid users or rules in the metadata log: {0}")]

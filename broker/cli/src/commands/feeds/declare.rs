@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use super::common::path;
 use crate::arguments::{Confirmation, Declaration, FeedTarget, Modification};
 use crate::commands::api_client::{ApiClient, error_of, with_query};
-use crate::commands::output::{cell, count, names, parse, show};
+use crate::commands::output::{cell, count, node_names, parse, show};
 use crate::error::{Result, bail};
 
 /// Declares a queue or stream. `usage` tells the user how to get its messages.
@@ -137,7 +137,7 @@ fn describe_declaration(kind: &str, declared: Declared) -> String {
         out += "Workers need $queue/ instead of $share/ to get the stored messages of removed topics.\n";
     }
     if !declared.missing.is_empty() {
-        out += &format!("Not yet in effect on {}.\n", names(&declared.missing));
+        out += &format!("Not yet in effect on {}.\n", node_names(&declared.missing));
     }
     out
 }

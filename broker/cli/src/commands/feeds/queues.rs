@@ -54,7 +54,9 @@ const DEAD_LETTER_COLUMNS: [Column<DeadLetter>; 7] = [
     ("TOPIC", |it| topic_cell(&it.message.topic)),
     ("DELIVERIES", |it| cell(it.deliveries)),
     ("WORKER", |it| name_cell(&it.worker)),
-    ("REASON", |it| cell(&it.reason)),
+    ("REASON", |it| {
+        cell(it.explanation.as_ref().unwrap_or(&it.reason))
+    }),
     ("PAYLOAD", payload_cell),
 ];
 

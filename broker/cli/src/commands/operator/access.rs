@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::arguments::{AclCommand, ChangeOptions, ListOptions};
 use crate::commands::api_client::{ApiClient, with_query};
-use crate::commands::output::{cell, name_cell, names, parse, print, show, topic_cell};
+use crate::commands::output::{cell, name_cell, node_names, parse, print, show, topic_cell};
 use crate::commands::table::format_table;
 use crate::error::Result;
 
@@ -95,7 +95,7 @@ pub fn describe_change(options: &ChangeOptions, mut answer: Value, done: &str) -
     if !answer.change.missing.is_empty() {
         lines.push(format!(
             "Not yet in effect on {}. Nodes apply missed changes before they accept clients again.",
-            names(&answer.change.missing)
+            node_names(&answer.change.missing)
         ));
     }
     Ok(lines.join("\n") + "\n")

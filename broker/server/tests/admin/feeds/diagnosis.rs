@@ -166,15 +166,20 @@ fn a_trace_follows_a_message_until_it_is_a_dead_letter() {
     publish(&daemon, "jobs/1", &["poison"]);
     expect("publisher | PUBLISH | stored in queue jobs, stream log");
     let mut worker = worker(&daemon, "jobs");
+    let explanation = "rejected by the worker: Unspecified error (0x80)";
     for (delivery, outcome) in [(1, "RETRY"), (2, "DEAD LETTER")] {
         expect(&format!(
             "worker | PUBLISH | from queue jobs, delivery {delivery}"
         ));
         reject(&mut worker);
         expect(&format!(
-            "worker | {outcome} | queue jobs, delivery {delivery} failed: rejected with 0x80"
+            "worker | {outcome} | queue jobs, delivery {delivery} failed: {explanation}"
         ));
     }
+    expect_field(&daemon, "queues/jobs", "dead_letters", 1);
+    let letter = get(&daemon, "queues/jobs/dead-letters")["dead_letters"][0].take();
+    assert_eq!(letter["reason"], "rejected with 0x80");
+    assert_eq!(letter["explanation"], explanation);
     let offset = expect_field(&daemon, "streams/log", "messages", 1)["first_offset"].take();
     let mut reader = daemon.client("reader");
     reader.subscribe("$stream/log@earliest", Qos::AtMostOnce);

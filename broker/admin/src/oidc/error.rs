@@ -1,0 +1,16 @@
+//! Errors of OpenID Connect.
+
+/// Reason why a person could not be identified. Contains no secrets, and is shown to the person.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum OidcError {
+    /// The provider is down, or its answer is unusable.
+    #[error("the sign-in provider is unavailable: {0}; admin tokens still work")]
+    Unavailable(String),
+    /// A state, code or token is invalid.
+    #[error("{0}")]
+    Invalid(String),
+    #[error(
+        "{name:?} has no role: no entry of `admin.oidc.roles` matches; the provider sent the claims {claims}"
+    )]
+    NoRole { name: String, claims: String },
+}

@@ -1,0 +1,7 @@
+//! Sign-in of people. A sign-in gives a bearer token, whose digest all nodes know from the managed document.
+
+mod current;
+pub mod steps;
+mod store;
+
+pub use current::routes;

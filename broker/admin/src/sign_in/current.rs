@@ -1,0 +1,115 @@
+//! `me`, `sign-out` and `sign-ins`: shows and ends the current sign-ins.
+
+use std::cmp::Reverse;
+
+use dunlin_api::sign_in::{Me, SignIn, SignIns, SignInsEnded, SignOut, SignedOut};
+use dunlin_config::AdminRole;
+
+use super::store;
+use crate::access::change::commit_failure;
+use crate::call::Call;
+use crate::http::reply::{self, Answer};
+use crate::oidc::provider::system_time_ms;
+use crate::oidc::secrets::digest;
+use crate::route::Route;
+
+pub fn routes() -> Vec<Route> {
+    vec![
+        Route::get("me", "Name, role and tenant of the caller", me)
+            .with_role(AdminRole::Metrics)
+            .open_to_tenants(),
+        Route::post_json("sign-out", "End the caller's sign-in", sign_out)
+            .with_role(AdminRole::Metrics)
+            .open_to_tenants(),
+        Route::get("sign-ins", "People who are signed in", list).with_role(AdminRole::Admin),
+        Route::delete("sign-ins/{name}", "End all sign-ins of a person", end)
+            .with_role(AdminRole::Admin),
+    ]
+}
+
+async fn me(call: &Call) -> Answer<Me> {
+    Ok(Me {
+        name: call.caller.name.clone(),
+        role: call.caller.role.as_str().into(),
+        tenant: call.caller.tenant.clone(),
+        can_sign_out: own_sign_in(call).is_some(),
+    })
+}
+
+async fn sign_out(call: &Call, request: SignOut) -> Answer<SignedOut> {
+    let Some(own) = own_sign_in(call) else {
+        return Err(reply::conflict(
+            "this request has no token from a sign-in; to revoke an admin token, remove it from `admin.tokens`",
+        ));
+    };
+    let (_, missing) = store::change(&call.admin, |all| all.0.remove(&own))
+        .await
+        .map_err(commit_failure)?;
+    let url = match call.admin.tokens.accepted().provider() {
+        Some(provider) => {
+            provider
+                .sign_out_url(request.redirect_url.as_deref(), request.id_token.as_deref())
+                .await
+        }
+        None => None,
+    };
+    Ok(SignedOut { url, missing })
+}
+
+async fn list(call: &Call) -> Answer<SignIns> {
+    let accepted = call.admin.tokens.accepted();
+    let now = system_time_ms();
+    let mut sign_ins = Vec::new();
+    for (digest, stored) in &call.admin.access.document().sign_ins.0 {
+        let owner = accepted.owner_of(digest).ok();
+        sign_ins.push(SignIn {
+            name: stored.name.clone(),
+            role: owner.map(|owner| owner.role.as_str().into()),
+            tenant: owner.and_then(|owner| owner.tenant.clone()),
+            at: stored.at,
+            expires_at: owner
+                .and_then(|owner| owner.expires_at)
+                .unwrap_or(stored.expires_at),
+        });
+    }
+    sign_ins.retain(|sign_in| sign_in.expires_at > now);
+    sign_ins.sort_by_key(|sign_in| Reverse(sign_in.at));
+    Ok(SignIns { sign_ins })
+}
+
+async fn end(call: &Call) -> Answer<SignInsEnded> {
+    let name = call.text("name").unwrap_or_default();
+    let document = call.admin.access.document();
+    // A person may have signed in under several names.
+    let named = document
+        .sign_ins
+        .0
+        .values()
+        .filter(|sign_in| sign_in.name == name);
+    let subjects: Vec<_> = named.map(|sign_in| &sign_in.subject).collect();
+    if subjects.is_empty() {
+        return Err(reply::not_found(&format!(
+            "nobody is signed in as {name:?}: see `dunlin sign-ins list`"
+        )));
+    }
+    let changed = store::change(&call.admin, |all| {
+        let before = all.0.len();
+        all.0
+            .retain(|_, sign_in| !subjects.contains(&&sign_in.subject));
+        before - all.0.len()
+    });
+    let (ended, missing) = changed.await.map_err(commit_failure)?;
+    Ok(SignInsEnded { ended, missing })
+}
+
+/// Returns the key of the caller's sign-in, or `None` for other kinds of tokens.
+fn own_sign_in(call: &Call) -> Option<String> {
+    let key = digest(call.caller.token.as_ref()?.reveal());
+    call.admin
+        .access
+        .document()
+        .sign_ins
+        .0
+        .contains_key(&key)
+        .then_some(key)
+}

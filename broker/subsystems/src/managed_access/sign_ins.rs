@@ -1,0 +1,119 @@
+//! People who are signed in through OpenID Connect.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// Prefix of the entries in the metadata log. The digest of the token follows.
+pub(super) const PREFIX: &str = "sign-in/";
+
+/// Maximum number of sign-ins.
+pub const MAX_SIGN_INS: usize = 1_000;
+/// Maximum number of sign-ins of one person. Each browser tab has its own.
+const MAX_PER_PERSON: usize = 16;
+
+/// Sign-ins by the digest of their token. The tokens themselves are stored nowhere.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+pub struct SignIns(pub BTreeMap<String, SignIn>);
+
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub struct SignIn {
+    pub name: String,
+    /// Digest of the provider's ID for the person.
+    pub subject: String,
+    /// Digest of the claims that were checked until one matched. The role itself follows the current settings.
+    pub claims: String,
+    /// Start in milliseconds since 1970.
+    pub at: u64,
+    /// End in milliseconds since 1970.
+    pub expires_at: u64,
+}
+
+impl SignIns {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Adds a sign-in, and removes the expired ones. If a limit is reached, also removes and returns the oldest one of the
+    /// same person, or else of the largest group with equal claims, so that one tenant cannot sign out the others.
+    pub fn add(&mut self, digest: String, added: SignIn) -> Option<SignIn> {
+        self.0.retain(|_, other| other.expires_at > added.at);
+        let mut candidates: Vec<_> = self
+            .0
+            .iter()
+            .filter(|(_, other)| other.subject == added.subject)
+            .collect();
+        if candidates.len() < MAX_PER_PERSON {
+            candidates = if self.0.len() < MAX_SIGN_INS {
+                Vec::new()
+            } else {
+                self.largest_group()
+            };
+        }
+        let oldest = candidates
+            .into_iter()
+            .min_by_key(|(_, other)| other.at)
+            .map(|(digest, _)| digest.clone());
+        self.0.insert(digest, added);
+        self.0.remove(&oldest?)
+    }
+
+    fn largest_group(&self) -> Vec<(&String, &SignIn)> {
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for (digest, sign_in) in &self.0 {
+            groups
+                .entry(&sign_in.claims)
+                .or_default()
+                .push((digest, sign_in));
+        }
+        groups
+            .into_values()
+            .max_by_key(Vec::len)
+            .unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sign_in(subject: &str, claim: &str, at: u64) -> SignIn {
+        SignIn {
+            name: "ada".into(),
+            subject: subject.into(),
+            claims: claim.into(),
+            at,
+            expires_at: at + 5_000,
+        }
+    }
+
+    #[test]
+    fn the_format_is_stable() {
+        let golden = r#"{"name":"ada","subject":"s","claims":"c","at":1,"expires_at":5001}"#;
+        assert_eq!(
+            serde_json::to_string(&sign_in("s", "c", 1)).unwrap(),
+            golden
+        );
+        assert_eq!(
+            serde_json::from_str::<SignIn>(golden).unwrap(),
+            sign_in("s", "c", 1)
+        );
+    }
+
+    #[test]
+    fn limits_end_the_sign_ins_of_those_who_reach_them() {
+        let mut all = SignIns::default();
+        all.add("first".into(), sign_in("operator", "ops", 0));
+        for at in 1..100 {
+            all.add(at.to_string(), sign_in("one", "acme", at));
+        }
+        assert_eq!(all.0.len(), 1 + MAX_PER_PERSON);
+        for at in 100..1_200 {
+            all.add(at.to_string(), sign_in(&at.to_string(), "acme", at));
+        }
+        assert_eq!(all.0.len(), MAX_SIGN_INS);
+        assert!(all.0.contains_key("first"));
+        assert_eq!(all.add("late".into(), sign_in("one", "acme", 9_000)), None);
+        assert_eq!(all.0.len(), 1);
+    }
+}
