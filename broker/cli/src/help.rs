@@ -51,6 +51,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "users",
             "acl",
             "bans",
+            "sign-ins",
             "tenants",
             "queues",
             "streams",

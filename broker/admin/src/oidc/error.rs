@@ -4,7 +4,7 @@
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OidcError {
     /// The provider is down, or its answer is unusable.
-    #[error("the sign-in provider is unavailable: {0}; admin tokens still work")]
+    #[error("cannot use the sign-in provider: {0}; admin tokens still work")]
     Unavailable(String),
     /// A state, code or token is invalid.
     #[error("{0}")]

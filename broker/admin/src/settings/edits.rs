@@ -42,7 +42,7 @@ pub async fn roll_back(call: &Call, rollback: SettingsRollback) -> Answer<Settin
     };
     let mut changed = change(call, edit).await?;
     if has_revoked_tokens.get() {
-        changed.warnings.push("admin tokens that were removed or replaced stay invalid, and other changes in `admin` are only undone if that removes access; check them with `dunlin config get admin`".into());
+        changed.warnings.push("admin tokens that were removed or replaced stay invalid, and the other changes of `admin.tokens` and `admin.oidc` were not undone, unless that removes access; undo them with `dunlin config set`".into());
     }
     Ok(changed)
 }

@@ -268,7 +268,13 @@ impl ApiClient {
             if !status.contains(" 401") {
                 return Ok((status, answer));
             }
-            self.credentials.use_next_token(&self.endpoint.address)?;
+            // The general answer for an unknown token is written for HTTP clients.
+            let reason = serde_json::from_reader(answer)
+                .ok()
+                .map(|answer: dunlin_api::Error| answer.error);
+            let reason = reason.filter(|reason| !reason.contains("Authorization: Bearer"));
+            self.credentials
+                .use_next_token(&self.endpoint.address, reason.as_deref())?;
         }
     }
 

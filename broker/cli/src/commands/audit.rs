@@ -53,7 +53,7 @@ fn export(client: &ApiClient, options: &AuditOptions) -> Result<()> {
         if before.is_none() {
             eprint!(
                 "{}",
-                missing_nodes("recent entries", &Vec::from_iter(missing))
+                missing_nodes("current data", &Vec::from_iter(missing))
             );
             return Ok(());
         }
@@ -91,7 +91,7 @@ fn describe(page: AuditPage) -> String {
     if let Some(next) = &page.next {
         text += &format!("For older entries, add --before {}\n", cell(next));
     }
-    text + &missing_nodes("recent entries", &page.missing)
+    text + &missing_nodes("current data", &page.missing)
 }
 
 fn describe_caller(entry: &AuditEntry) -> String {

@@ -54,6 +54,9 @@ pub fn bug_report(options: &ApiOptions, file: &Path) -> Result<()> {
         return collected.context("the report is incomplete");
     }
     let name = file.display().to_string();
+    if collected.is_err() && report.api.is_empty() && file.exists() {
+        return collected.with_context(|| format!("{name} is unchanged"));
+    }
     fs::write(file, text).context(&name)?;
     collected.with_context(|| format!("{name} is incomplete"))?;
     if options.json {

@@ -36,13 +36,19 @@ impl Credentials {
         self.given.as_ref().or(found).cloned()
     }
 
-    /// Selects the next admin token after the broker at `address` rejected the current one.
+    /// Selects the next admin token after the broker at `address` rejected the current one, possibly with a `reason`.
     ///
     /// # Errors
     /// There are no more tokens. The error suggests a fix.
-    pub fn use_next_token(&self, address: &str) -> Result<()> {
+    pub fn use_next_token(&self, address: &str, reason: Option<&str>) -> Result<()> {
         self.refused.set(self.refused.get() + 1);
         if self.given.is_some() {
+            if let Some(reason) = reason {
+                bail!(
+                    "the broker at {address} rejected the token: {}",
+                    reason.replace(char::is_control, " ")
+                );
+            }
             bail!(
                 "the broker at {address} rejected the admin token. A token that a node has created works only on \
                  that node; for one that works on all, set the same admin.token on each"
@@ -77,17 +83,17 @@ mod tests {
     fn found_tokens_are_tried_in_order() {
         let credentials = Credentials::new(None, || found(&["one", "two"]));
         assert_eq!(credentials.token().as_deref(), Some("one"));
-        assert_eq!(credentials.use_next_token("here"), Ok(()));
+        assert_eq!(credentials.use_next_token("here", None), Ok(()));
         assert_eq!(credentials.token().as_deref(), Some("two"));
         let error = credentials
-            .use_next_token("here")
+            .use_next_token("here", None)
             .expect_err("no third one");
         assert!(error.to_string().contains("with sudo"), "{error}");
 
         let credentials = Credentials::new(Some("mine".into()), || panic!("one is named"));
         assert_eq!(credentials.token().as_deref(), Some("mine"));
         let error = credentials
-            .use_next_token("here")
+            .use_next_token("here", None)
             .expect_err("no other one");
         assert!(error.to_string().contains("rejected"), "{error}");
     }
@@ -98,7 +104,9 @@ mod tests {
             tokens: Vec::new(),
             unreadable: Some("/run/dunlin/127.0.0.1:9883".into()),
         });
-        let error = credentials.use_next_token("here").expect_err("no token");
+        let error = credentials
+            .use_next_token("here", None)
+            .expect_err("no token");
         assert!(
             error
                 .to_string()

@@ -39,6 +39,18 @@ fn describe_alarms(answer: Alarms) -> String {
             cell(alarm.title),
         ]
     };
+    let mut details = String::new();
+    for alarm in answer
+        .alarms
+        .iter()
+        .filter(|alarm| alarm.summary.cleared_at.is_none())
+    {
+        details += &format!(
+            "\n{}\n  {}\n",
+            cell(&alarm.summary.title),
+            cell(&alarm.text)
+        );
+    }
     let rows: Vec<_> = answer.alarms.into_iter().map(row).collect();
     let mut output = if rows.is_empty() {
         "No alarms.\n".to_owned()
@@ -52,7 +64,7 @@ fn describe_alarms(answer: Alarms) -> String {
         let (shown, total) = (rows.len(), answer.total);
         output += &format!("{shown} of {total} shown; use --limit to show more\n");
     }
-    output + &missing_nodes("current data", &answer.missing)
+    output + &details + &missing_nodes("current data", &answer.missing)
 }
 
 /// Runs `dunlin history`. Prints one line for each step of the range that has data, followed by the outages of nodes.

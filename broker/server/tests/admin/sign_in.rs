@@ -1,9 +1,11 @@
 //! Sign-in with OpenID Connect. The tests of the dashboard use a real provider.
 
+use std::process::Command;
+
 use dunlin_testkit::oidc::{Provider, bearer, finish, me, sign_out, start};
 use dunlin_testkit::settings::{expect_error, expect_output};
 use dunlin_testkit::tls::Authority;
-use dunlin_testkit::{Daemon, Events, Wait};
+use dunlin_testkit::{Daemon, Events, Program, Wait, binary};
 use serde_json::json;
 
 pub fn broker_with_provider() -> (Daemon, Provider) {
@@ -145,7 +147,11 @@ fn a_sign_in_expires_with_its_open_streams() {
         "Saved",
     );
     events.expect_end();
-    assert!(me(&daemon, &token).1.to_string().contains("has expired"));
+    expect_error(
+        &daemon,
+        &format!("status --admin-token {token}"),
+        "has expired",
+    );
 }
 
 #[test]
@@ -166,5 +172,23 @@ fn a_provider_needs_an_allowed_host_and_a_trusted_certificate() {
         "config set admin.oidc.authorities=[\"upload:ca.pem\"]",
         "Saved",
     );
+    assert_eq!(me(&daemon, &provider.sign_in(&daemon, &daemon)).0, 200);
+}
+
+#[test]
+fn a_backup_contains_no_sign_ins() {
+    let (mut daemon, provider) = broker_with_provider();
+    let token = provider.sign_in(&daemon, &daemon);
+    expect_output(&daemon, "backup saved", "saved");
+    daemon.crash();
+    let arguments = ["restore", "saved", "--replace", "--data-dir", "dunlin-data"];
+    Program::start(
+        Command::new(binary())
+            .current_dir(daemon.file(""))
+            .args(arguments),
+    )
+    .succeed();
+    daemon.start_again();
+    assert_eq!(me(&daemon, &token).0, 401);
     assert_eq!(me(&daemon, &provider.sign_in(&daemon, &daemon)).0, 200);
 }

@@ -163,6 +163,9 @@ fn differing_files_are_reported_and_each_node_can_refuse_a_change() {
             .then_some(())
             .ok_or(troubles)
     });
+    WAIT.until("the alarm names the key", || {
+        expect_output(&nodes[0], "alarms", "").contains("tenants.own-2 (dunlin-0")
+    });
     expect_error(
         &nodes[0],
         "config set tenants.own-2.max_sessions=1",

@@ -10,7 +10,7 @@ fn every_key() -> String {
     for row in rows
         .iter()
         .filter(|row| !row.key.contains("[]") && !row.default.is_empty())
-        .filter(|row| !row.key.starts_with("admin.tls."))
+        .filter(|row| !row.key.starts_with("admin.tls.") && !row.key.starts_with("admin.oidc."))
     {
         text.push_str(&format!("{} = {}\n", row.key, row.default));
     }
