@@ -18,15 +18,24 @@ pub const PATH: &str = "/mqtt";
 
 /// Handles a WebSocket upgrade request for [`PATH`].
 pub fn handle(admin: &Rc<Admin>, mut request: Request<Incoming>, address: SocketAddr) -> Reply {
+    let refuse = |refusal: guard::Refusal| {
+        admin.audit.record_unauthenticated(
+            Some(address),
+            "GET /mqtt",
+            refusal.status(),
+            &refusal.to_string(),
+        );
+        refusal.reply()
+    };
     if admin.tokens.accepted().is_empty() {
         // If no token is required, only checks of the Host and Origin headers keep foreign web pages from connecting.
         if let Err(refusal) =
             guard::check(&Method::GET, request.headers(), &admin.tokens.accepted())
         {
-            return refusal.reply();
+            return refuse(refusal);
         }
         if guard::is_cross_origin(request.headers()) {
-            return guard::Refusal::Origin.reply();
+            return refuse(guard::Refusal::Origin);
         }
     }
     if request.method() != Method::GET {

@@ -19,39 +19,50 @@ impl ManagedSettings {
         let kept = self.filtered(|key| !key.is_within(&admin) || newer.get(key).is_some());
         let kept = kept.mapped(|key, object| match newer.get(key) {
             Some(newer) if *key == admin.child("oidc") => restrict_provider(object, newer),
-            Some(newer) if key.is_within(&admin) => restrict_token(object, newer),
+            Some(newer) if key.is_within(&admin) => {
+                object["token"] = newer["token"].clone();
+                restrict(object, newer);
+            }
             _ => {}
         });
         Json::from(kept).try_into()
     }
 }
 
-fn restrict_token(token: &mut Json, newer: &Json) {
-    let role = |token: &Json| {
-        token["role"]
+/// Limits an earlier token or entry of `roles` to the role and tenant of its newer version.
+fn restrict(earlier: &mut Json, newer: &Json) {
+    let role = |entry: &Json| {
+        entry["role"]
             .as_str()
             .and_then(AdminRole::from_text)
             .unwrap_or(AdminRole::Read)
     };
-    token["token"] = newer["token"].clone();
-    if role(newer) < role(token) {
-        token["role"] = role(newer).as_str().into();
+    if role(newer) < role(earlier) {
+        earlier["role"] = role(newer).as_str().into();
     }
     if let Some(tenant) = newer.get("tenant") {
-        token["tenant"] = tenant.clone();
+        earlier["tenant"] = tenant.clone();
     }
 }
 
-/// Keeps the newer provider, with the roles that both versions have. Without such a role, keeps the newer roles.
+/// Keeps the newer provider, but undoes raised roles and appended entries. An inserted entry stays, because its people
+/// could match a later one that allows more.
 fn restrict_provider(provider: &mut Json, newer: &Json) {
-    let roles = |provider: &Json| provider["roles"].as_array().cloned().unwrap_or_default();
-    let earlier = roles(provider);
-    let mut common = roles(newer);
-    common.retain(|role| earlier.contains(role));
-    provider.clone_from(newer);
-    if !common.is_empty() {
-        provider["roles"] = common.into();
+    let roles_of = |provider: &Json| provider["roles"].as_array().cloned().unwrap_or_default();
+    let earlier = roles_of(provider);
+    let mut roles = roles_of(newer);
+    let mut kept = roles.len();
+    for (index, role) in roles.iter_mut().enumerate() {
+        let is_same = |old: &&Json| old["claim"] == role["claim"] && old["value"] == role["value"];
+        if let Some(mut old) = earlier.iter().find(is_same).cloned() {
+            restrict(&mut old, role);
+            *role = old;
+            kept = index + 1;
+        }
     }
+    roles.truncate(kept);
+    provider.clone_from(newer);
+    provider["roles"] = roles.into();
 }
 
 #[cfg(test)]
@@ -59,6 +70,15 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn an_entry_that_restricts_a_later_one_stays() {
+        let mut provider = json!({ "roles": [{ "value": "staff", "role": "admin" }] });
+        let newer =
+            json!({ "roles": [{ "value": "guests" }, { "value": "staff", "role": "admin" }] });
+        restrict_provider(&mut provider, &newer);
+        assert_eq!(provider, newer);
+    }
 
     #[test]
     fn a_rollback_in_either_direction_gives_the_lesser_access() {
@@ -70,11 +90,11 @@ mod tests {
         };
         let wide = settings(
             json!({ "name": "a", "token": "t", "role": "admin" }),
-            json!([{ "value": "all" }, { "value": "ops" }]),
+            json!([{ "value": "ops", "role": "admin" }, { "value": "all" }]),
         );
         let narrow = settings(
             json!({ "name": "a", "token": "t", "role": "read", "tenant": "acme" }),
-            json!([{ "value": "ops" }]),
+            json!([{ "value": "ops", "role": "read" }]),
         );
         assert_eq!(
             wide.without_revoked_access(&narrow).unwrap().values(),

@@ -45,7 +45,7 @@ fn expect_stored_ban(node: &Daemon, client_id: &str) {
 }
 
 #[test]
-fn nodes_with_damaged_files_get_the_bans_from_the_metadata_log() {
+fn nodes_with_damaged_or_lost_files_get_the_bans_from_the_metadata_log() {
     let mut nodes = three_nodes_with(NO_FAILOVER);
     let mut client = nodes[1].client("pump");
     let long = json!({ "kind": "user", "value": "é".repeat(30_000), "reason": "\"".repeat(9_000) });
@@ -53,14 +53,18 @@ fn nodes_with_damaged_files_get_the_bans_from_the_metadata_log() {
     ban(&nodes[0], "pump");
     client.expect_end(ReasonCode::AdministrativeAction);
     nodes.iter_mut().for_each(Daemon::crash);
-    for node in &mut nodes[..2] {
+    for (node, is_lost) in nodes.iter_mut().zip([false, true]) {
         for file in [
             "access.json",
             "access.json.copy",
             "bans.json",
             "bans.json.copy",
         ] {
-            node.write(&format!("dunlin-data/{file}"), "damaged");
+            let path = format!("dunlin-data/{file}");
+            node.write(&path, "damaged");
+            if is_lost {
+                std::fs::remove_file(node.file(&path)).expect("a file");
+            }
         }
         node.launch_again();
     }
