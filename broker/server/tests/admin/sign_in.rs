@@ -179,7 +179,7 @@ fn a_provider_needs_an_allowed_host_and_a_trusted_certificate() {
 fn a_backup_contains_no_sign_ins() {
     let (mut daemon, provider) = broker_with_provider();
     let token = provider.sign_in(&daemon, &daemon);
-    expect_output(&daemon, "backup saved", "saved");
+    expect_output(&daemon, "backup saved", "Saved");
     daemon.crash();
     let arguments = ["restore", "saved", "--replace", "--data-dir", "dunlin-data"];
     Program::start(
