@@ -1,5 +1,7 @@
 //! Shares of the disk budget, and the order in which their owners are limited when the budget is used up.
 
+use std::collections::BTreeMap;
+
 /// Category of the sessions, declared queues, streams and tenants whose stored messages use the disk budget
 /// (`limits.disk`). When the budget is used up, one category must refuse or drop messages, starting with its member
 /// that uses the most disk space.
@@ -72,20 +74,42 @@ pub fn promised_to_tenants(quotas: impl Iterator<Item = u64>, limit: u64) -> u64
     if sum <= limit { sum } else { 0 }
 }
 
-/// Returns the largest `max_bytes` that fits the budget. The limits are added up from the smallest one, and fit as long
-/// as their sum is at most three quarters of `room`.
-pub fn largest_max_bytes_within_disk_budget(mut limits: Vec<u64>, room: u64) -> u64 {
+/// Returns the largest `max_bytes` that fits the budget, for the queues and streams of each tenant, and of the operator
+/// (`None`). Together, they get three quarters of `room`. The operator comes first, and tenants get equal shares of the
+/// rest, so that no tenant can take the protection from others by declaring limits.
+pub fn largest_max_bytes_within_disk_budget(
+    mut limits: BTreeMap<Option<&str>, Vec<u64>>,
+    room: u64,
+) -> BTreeMap<Option<&str>, u64> {
+    let available = room / 4 * 3;
+    let operator = fit_smallest_first(limits.remove(&None).unwrap_or_default(), available);
+    let share = (available - operator.sum) / limits.len().max(1) as u64;
+    let tenants = limits
+        .into_iter()
+        .map(|(tenant, limits)| (tenant, fit_smallest_first(limits, share).largest));
+    tenants.chain([(None, operator.largest)]).collect()
+}
+
+#[derive(Default)]
+struct FittingLimits {
+    largest: u64,
+    sum: u64,
+}
+
+/// Adds up limits from the smallest one, as long as they fit into `available`. Equal limits fit together or not at all.
+fn fit_smallest_first(mut limits: Vec<u64>, available: u64) -> FittingLimits {
     limits.sort_unstable();
-    let mut sum = 0_u64;
-    let mut largest = 0;
+    let mut fitting = FittingLimits::default();
     for equal in limits.chunk_by(|one, other| one == other) {
-        sum = sum.saturating_add(equal[0].saturating_mul(equal.len() as u64));
-        if sum > room / 4 * 3 {
+        let largest = equal[0];
+        let added = largest.saturating_mul(equal.len() as u64);
+        let sum = fitting.sum.saturating_add(added);
+        if sum > available {
             break;
         }
-        largest = equal[0];
+        fitting = FittingLimits { largest, sum };
     }
-    largest
+    fitting
 }
 
 #[cfg(test)]
@@ -120,14 +144,23 @@ mod tests {
     fn only_quotas_and_limits_that_fit_are_promised() {
         assert_eq!(promised_to_tenants([40, 60].into_iter(), 100), 100);
         assert_eq!(promised_to_tenants([41, 60].into_iter(), 100), 0);
+        let largest =
+            |limits| largest_max_bytes_within_disk_budget([(None, limits)].into(), 100)[&None];
+        assert_eq!(largest(vec![u64::MAX, 45, 30]), 45);
+        assert_eq!(largest(vec![40, 40, 5]), 5);
+        assert_eq!(largest(vec![76]), 0);
+    }
+
+    #[test]
+    fn the_limits_of_a_tenant_take_no_protection_from_others() {
+        let limits = [
+            (None, vec![15]),
+            (Some("acme"), vec![9; 9]),
+            (Some("zenith"), vec![30, 31]),
+        ];
         assert_eq!(
-            largest_max_bytes_within_disk_budget(vec![u64::MAX, 45, 30], 100),
-            45
+            largest_max_bytes_within_disk_budget(limits.into(), 100),
+            [(None, 15), (Some("acme"), 0), (Some("zenith"), 30)].into()
         );
-        assert_eq!(
-            largest_max_bytes_within_disk_budget(vec![40, 40, 5], 100),
-            5
-        );
-        assert_eq!(largest_max_bytes_within_disk_budget(vec![76], 100), 0);
     }
 }

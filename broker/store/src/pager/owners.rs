@@ -192,16 +192,23 @@ impl Owners {
                     .bytes as u64
             }
         };
-        let is_declared = |session: &&Arc<Session>| !is_dead_letters(session);
-        let limits = feeds
-            .iter()
-            .filter(is_declared)
-            .map(|session| limit_of(session));
-        let fitting = largest_max_bytes_within_disk_budget(limits.collect(), room);
+        let accounts = router.tenants().all();
+        let tenant_of = |session: &Session| {
+            let prefix = first_part_of_feed_name(&session.client_id)?;
+            let mut names = accounts.iter().map(|(name, _)| &**name);
+            names.find(|name| *name == prefix)
+        };
+        let mut limits = BTreeMap::<_, Vec<_>>::new();
+        for session in feeds.iter().filter(|session| !is_dead_letters(session)) {
+            let of_owner = limits.entry(tenant_of(session)).or_default();
+            of_owner.push(limit_of(session));
+        }
+        let fitting = largest_max_bytes_within_disk_budget(limits, room);
 
         let mut queue_bytes = BTreeMap::<String, u64>::new();
         let group_of = |session: &Session| {
-            if limit_of(session) <= fitting {
+            let largest = fitting.get(&tenant_of(session));
+            if largest.is_some_and(|largest| limit_of(session) <= *largest) {
                 DiskUsageCategory::LimitedFeeds
             } else {
                 DiskUsageCategory::Feeds
@@ -312,6 +319,12 @@ fn quota_statuses(
         quota_statuses.insert(name, status);
     }
     quota_statuses
+}
+
+/// Returns `TENANT` from the client ID of a queue or stream that is named `TENANT.NAME`.
+fn first_part_of_feed_name(client_id: &str) -> Option<&str> {
+    let (_kind, name) = client_id.split_once('.')?;
+    name.split_once('.').map(|(first, _)| first)
 }
 
 fn is_dead_letters(session: &Session) -> bool {
