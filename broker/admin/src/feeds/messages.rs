@@ -5,7 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use dunlin_api::Error;
 use dunlin_api::feeds::{StreamMessage, StreamMessages};
-use dunlin_queues::{Consumer, Cursor, FeedId, FeedKind, HistoryReader, Start, Starts};
+use dunlin_queues::{
+    Consumer, Cursor, FeedId, FeedKind, HistoryReader, Item, ManageError, Start, Starts,
+};
 use serde::Serialize;
 use tokio::sync::mpsc::Sender;
 use tokio::time::Instant;
@@ -82,7 +84,7 @@ async fn messages(call: &Call) -> Answer<StreamMessages> {
         && (messages.len() < call.limit() || !reader.has_unread())
         && Instant::now() < deadline
     {
-        let batch = reader.next(call.limit() - messages.len()).await;
+        let batch = read_own(&call.caller, &mut reader, call.limit() - messages.len()).await;
         for (partition, item) in batch.map_err(|error| failure(&id, error))? {
             messages.push(StreamMessage {
                 offset: item.number,
@@ -108,7 +110,7 @@ async fn export(
 ) {
     while remaining > 0 && !reader.has_ended() && !output.is_closed() {
         let mut lines = Vec::new();
-        match reader.next(remaining).await {
+        match read_own(&caller, &mut reader, remaining).await {
             Ok(batch) => {
                 remaining -= batch.len();
                 for (partition, item) in batch {
@@ -130,6 +132,17 @@ async fn export(
             return;
         }
     }
+}
+
+/// Reads the next messages that the caller may see. A node of 0.3.0 doesn't know the consumer's tenant, and sends all.
+async fn read_own(
+    caller: &Caller,
+    reader: &mut HistoryReader,
+    limit: usize,
+) -> Result<Vec<(Option<u16>, Item)>, ManageError> {
+    let mut batch = reader.next(limit).await?;
+    batch.retain(|(_, item)| tenant_scope::owns(caller, item.message.topic()));
+    Ok(batch)
 }
 
 async fn open(call: &Call, id: &FeedId) -> Answer<HistoryReader> {
