@@ -146,6 +146,8 @@ async fn connection(stream: TcpStream, context: &ConnectionContext, streams: Arc
                 Ok(slot) => tenant_slot.set(slot),
                 Err(refusal) => return Ok(refuse_stream(refusal)),
             }
+            // The slots already keep a tenant from occupying all connections with streams.
+            context.is_authenticated.set(true);
             stream_duration.set(stream.max_duration());
         }
         Ok::<_, Infallible>(reply)

@@ -2,6 +2,8 @@
 
 use std::num::NonZeroU16;
 
+use std::net::TcpStream;
+
 use dunlin_codec::{
     Packet, Properties, Qos, ReasonCode, Subscribe, SubscribeFiltersBuf, SubscriptionOptions,
 };
@@ -174,6 +176,19 @@ fn live_views_and_refusals_omit_other_tenants_and_files() {
     let _others = ["topics"; 6].map(open);
     ACME.expect(&broker, 429, "GET topics", &Value::Null);
     Events::open_with(&broker, "topics", &header("acme2"));
+}
+
+#[test]
+fn idle_connections_do_not_end_the_live_view_of_a_tenant() {
+    let broker = start("", None);
+    let mut trace = Events::open_with(&broker, "trace?topic=%23", &header("acme"));
+    let _idle = [broker.admin(); 200].map(|address| TcpStream::connect(address).unwrap());
+    // The broker accepts connections in order, so it has seen all of the idle ones after this request.
+    OPERATOR.get(&broker, "stats");
+    for mut client in connect(&broker) {
+        offer(&mut client, "t", b"");
+    }
+    expect_only(&trace.next("packet"), "ada@acme");
 }
 
 #[test]
