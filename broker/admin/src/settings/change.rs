@@ -1,5 +1,6 @@
 //! Steps that all changes of the managed settings share: the check, the commit and the audit log.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use dunlin_api::settings::SettingsChanged;
@@ -20,6 +21,7 @@ use crate::context::audit::notes;
 use crate::http::guard::Refusal;
 use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
+use crate::oidc::person::roles_by_digest;
 
 pub const PARAMETERS: &[Parameter] = &[
     Parameter::new(
@@ -155,17 +157,22 @@ async fn commit(call: &Call, base: &SettingsHistory, revision: Revision) -> Answ
         return Err(Refusal::Token.reply());
     }
     let changes = revision.changes.join("; ");
+    let roles = roles_after_change(&call.admin, &base.current(), &revision.settings)?;
     let mut settings = base.clone();
     settings.push(revision);
     let prepare = |document: &Document| {
         if document.settings != *base {
             return Err(CommitError::Conflict);
         }
-        Ok(Document {
-            version: document.version + 1,
-            settings: settings.clone(),
-            ..document.clone()
-        })
+        let mut next = document.clone();
+        next.version += 1;
+        next.settings = settings.clone();
+        if let Some(roles) = &roles {
+            // Otherwise these sign-ins would be valid again if their role returned.
+            let sign_ins = &mut next.sign_ins.0;
+            sign_ins.retain(|_, sign_in| roles.contains(&sign_in.claims));
+        }
+        Ok(next)
     };
     let outcome = call
         .admin
@@ -190,4 +197,20 @@ async fn commit(call: &Call, base: &SettingsHistory, revision: Revision) -> Answ
         Err(CommitError::Conflict) => Ok(false),
         Err(error) => Err(commit_failure(error)),
     }
+}
+
+/// Returns the digests of the roles of people under the settings `next`, or `None` if `admin.oidc` doesn't change.
+fn roles_after_change(
+    admin: &Admin,
+    stored: &ManagedSettings,
+    next: &ManagedSettings,
+) -> Answer<Option<BTreeSet<String>>> {
+    if stored.within("admin.oidc") == next.within("admin.oidc") {
+        return Ok(None);
+    }
+    let current = &admin.config.running().current;
+    let merged = current.with_managed(next, admin.uploads().directory());
+    let oidc = merged.map_err(refusal)?.config.admin.oidc;
+    let roles = oidc.iter().flat_map(roles_by_digest);
+    Ok(Some(roles.map(|(digest, _)| digest).collect()))
 }

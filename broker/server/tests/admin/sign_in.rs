@@ -137,6 +137,20 @@ fn tokens_keep_working_and_follow_the_settings_while_the_provider_is_down() {
 }
 
 #[test]
+fn a_sign_in_stays_ended_when_its_role_returns() {
+    let (daemon, provider) = broker_with_provider();
+    let token = provider.sign_in(&daemon, &daemon);
+    expect_output(
+        &daemon,
+        "config set admin.oidc.roles.0.value=other",
+        "Saved",
+    );
+    expect_output(&daemon, "config rollback", "Saved");
+    assert_eq!(me(&daemon, &token).0, 401);
+    assert_eq!(me(&daemon, &provider.sign_in(&daemon, &daemon)).0, 200);
+}
+
+#[test]
 fn a_sign_in_expires_with_its_open_streams() {
     let (daemon, provider) = broker_with_provider();
     let token = provider.sign_in(&daemon, &daemon);
