@@ -1,6 +1,6 @@
 //! Checks that involve several keys or the file system: contradicting values and missing files.
 
-mod admin;
+pub mod admin;
 mod feeds;
 mod listeners;
 mod plugins;

@@ -48,6 +48,7 @@ mod snapshot;
 pub use broker::{
     Config, PluginSchemas, SessionsConfig, SharedStrategy, StoreKind, SysConfig, WorkerCount,
 };
+pub use checks::admin::SAME_AS_ADMIN_TOKEN;
 pub use diff::{ConfigDiff, SettingChange};
 pub use fallback::{AcceptedConfig, FallbackError};
 pub use load::{LoadedConfig, load, load_leniently, load_without_file_checks};

@@ -50,8 +50,8 @@ impl Credentials {
                 );
             }
             bail!(
-                "the broker at {address} rejected the admin token. A token that a node has created works only on \
-                 that node; for one that works on all, set the same admin.token on each"
+                "the broker at {address} rejected the admin token. It may have been replaced, or a node has created \
+                 it: such a token works only on that node; for one that works on all, set the same admin.token on each"
             );
         }
         if self.refused.get() < self.found.tokens.len() {

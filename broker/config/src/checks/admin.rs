@@ -11,6 +11,10 @@ use crate::sections::oidc::OidcConfig;
 /// Minimum length of admin tokens in characters.
 const TOKEN_MIN: usize = 16;
 
+/// Error for an entry of `admin.tokens` with the value of `admin.token`.
+pub const SAME_AS_ADMIN_TOKEN: &str = "is also the node's `admin.token`; if `DUNLIN__ADMIN__TOKEN` is set for commands, \
+                                       unset it before you start a broker";
+
 pub fn check(admin: &AdminConfig, checker: &mut Checker<'_>) {
     if let Some(tls) = admin.listener_tls() {
         check_tls(&tls, "admin.tls", checker);
@@ -48,7 +52,9 @@ pub fn check(admin: &AdminConfig, checker: &mut Checker<'_>) {
             let text = format!("another token is already named {:?}", token.name);
             checker.report_error(&format!("{path}.name"), &text);
         }
-        if earlier.iter().any(|other| other.token == token.token) {
+        if at >= others && admin.token.is_some() && token.token == admin.token {
+            checker.report_error(&format!("{path}.token"), SAME_AS_ADMIN_TOKEN);
+        } else if earlier.iter().any(|other| other.token == token.token) {
             checker.report_error(&format!("{path}.token"), "is already used by another token");
         }
     }

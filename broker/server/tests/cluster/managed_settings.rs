@@ -191,3 +191,25 @@ fn differing_files_are_reported_and_each_node_can_refuse_a_change() {
     expect_error(&nodes[0], "reload", "dunlin-2: reloaded");
     expect_error(&nodes[0], "reload --dry-run", "dunlin-1: refused");
 }
+
+#[test]
+fn a_node_that_reuses_a_managed_token_stops_before_it_contacts_its_cluster() {
+    let token = "managed-0123456789abcdef";
+    let [mut node, _others @ ..] = three_nodes_with(NAMES);
+    let command = format!("config set admin.tokens.ops.role=read admin.tokens.ops.token={token}");
+    expect_output(&node, &command, "Saved");
+    node.crash();
+    let settings = fs::read_to_string(node.file("dunlin.toml")).expect("a file");
+    node.write(
+        "dunlin.toml",
+        &format!("admin.token = '{token}'\n{settings}"),
+    );
+    node.launch_again();
+    let (code, output) = node.last_words();
+    assert_eq!(code, Some(1));
+    assert!(output.contains("DUNLIN__ADMIN__TOKEN"), "{output}");
+    assert!(
+        !output.contains("waiting for those of the cluster"),
+        "{output}"
+    );
+}
