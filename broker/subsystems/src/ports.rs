@@ -172,6 +172,18 @@ pub trait ManagedAccessLog: Send + Sync {
     /// A node has an older release, or the cluster is unavailable.
     fn ensure_cluster_supports_queues(&self) -> LocalFuture<'_, Result<(), CommitError>>;
 
+    /// Checks that all nodes are new enough to read password hashes from EMQX, without changing the cluster version.
+    ///
+    /// # Errors
+    /// A node has an older release, or the cluster is unavailable.
+    fn check_support_of_emqx_hashes(&self) -> LocalFuture<'_, Result<(), CommitError>>;
+
+    /// Checks that all nodes are new enough to read password hashes from EMQX, and keeps older ones from joining.
+    ///
+    /// # Errors
+    /// A node has an older release, or the cluster is unavailable.
+    fn ensure_cluster_supports_emqx_hashes(&self) -> LocalFuture<'_, Result<(), CommitError>>;
+
     /// Checks that all nodes are new enough to read definitions with partitions.
     ///
     /// # Errors

@@ -23,8 +23,9 @@ const MAX_PROBLEMS: usize = 10;
 /// Users of a password file in Dunlin's or Mosquitto's format. Each line contains `user:hash`. Empty lines and lines
 /// that start with `#` are ignored.
 ///
-/// Supports argon2id, PBKDF2-SHA512 (`$7$`), salted SHA-512 (`$6$`) and bcrypt (`$2b$`). Lines with invalid hashes, or
-/// with hashes that are too expensive to verify, are skipped. Their users can't log in, but all others can.
+/// Supports argon2id, PBKDF2-SHA512 (`$7$`), salted SHA-512 (`$6$`), bcrypt (`$2b$`) and hashes from EMQX (`$emqx$`).
+/// Lines with invalid hashes, or with hashes that are too expensive to verify, are skipped. Their users can't log
+/// in, but all others can.
 pub struct PasswordFile {
     /// For each user name, the index of its password hash in `hashes`.
     users: HashMap<Box<str>, u32, RandomState>,

@@ -9,6 +9,8 @@ use base64::{
 use sha2::{Digest, Sha512};
 use subtle::ConstantTimeEq;
 
+use super::emqx::EmqxScheme;
+
 /// Parameters for new hashes: 19 MiB and 2 passes, OWASP's first recommendation for argon2id.
 const DEFAULT_COST: Argon2Cost = Argon2Cost {
     memory_kib: 19 * 1024,
@@ -23,7 +25,7 @@ const DEFAULT_DIGEST_BYTES: usize = 32;
 
 /// Cost limits for existing hashes, so that a password file can't stall the broker or exhaust its memory.
 /// `MAX_ARGON2_WORK_KIB` limits memory times passes to about 4 s of work.
-const MAX_PBKDF2_ROUNDS: u32 = 2_000_000;
+pub(super) const MAX_PBKDF2_ROUNDS: u32 = 2_000_000;
 const MAX_ARGON2_MEMORY_KIB: u32 = 256 * 1024;
 const MAX_ARGON2_LANES: u32 = 16;
 const MAX_ARGON2_WORK_KIB: u64 = 4 << 20;
@@ -31,6 +33,8 @@ const MAX_ARGON2_WORK_KIB: u64 = 4 << 20;
 const MAX_BCRYPT_COST: u32 = 15;
 const SALT_BYTES: std::ops::RangeInclusive<usize> = 8..=64;
 const ARGON2_DIGEST_BYTES: std::ops::RangeInclusive<usize> = 16..=64;
+/// Maximum length of a digest in any scheme.
+pub(super) const MAX_DIGEST_BYTES: usize = 128;
 const SHA512_BYTES: usize = 64;
 const BCRYPT_SALT_BYTES: usize = 16;
 const BCRYPT_DIGEST_BYTES: usize = 23;
@@ -38,7 +42,7 @@ const BCRYPT_DIGEST_BYTES: usize = 23;
 const BCRYPT_KEY_BYTES: usize = 72;
 
 /// Standard base64 alphabet. Decoding accepts padding, which Mosquitto uses and PHC strings don't.
-const BASE64: GeneralPurpose = GeneralPurpose::new(
+pub(super) const BASE64: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
     GeneralPurposeConfig::new()
         .with_encode_padding(false)
@@ -76,6 +80,8 @@ enum Scheme {
     Argon2id(Argon2Cost),
     /// `$2b$cost$` followed by salt and digest, also with the prefixes `$2y$` of `htpasswd -B` and `$2a$` of Helm.
     Bcrypt { cost: u32 },
+    /// `$emqx$algorithm$parameter$salt$digest`: imported from EMQX.
+    Emqx(EmqxScheme),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -150,6 +156,14 @@ impl PasswordHash {
                 (Scheme::Argon2id(Argon2Cost::parse(cost)?), salt, digest)
             }
             ["", "2a" | "2b" | "2y", cost, rest] => return Self::parse_bcrypt(cost, rest),
+            ["", "emqx", algorithm, parameter, salt, digest] => {
+                let scheme = EmqxScheme::parse(algorithm, parameter)?;
+                return Ok(Self {
+                    scheme: Scheme::Emqx(scheme),
+                    salt: EmqxScheme::decode_salt(salt)?,
+                    digest: scheme.decode_digest(digest)?,
+                });
+            }
             _ => return Err(unknown_format(&fields)),
         };
         let hash = Self {
@@ -195,7 +209,7 @@ impl PasswordHash {
     /// # Errors
     /// If there is not enough memory for the hash.
     pub fn verify(&self, password: &[u8]) -> Result<bool, HashError> {
-        let mut buffer = [0; SHA512_BYTES];
+        let mut buffer = [0; MAX_DIGEST_BYTES];
         let computed = &mut buffer[..self.digest.len()];
         match self.scheme {
             Scheme::Sha512 => computed.copy_from_slice(&salted_sha512(password, &self.salt)),
@@ -203,6 +217,7 @@ impl PasswordHash {
                 pbkdf2::pbkdf2_hmac::<Sha512>(password, &self.salt, rounds, computed);
             }
             Scheme::Argon2id(cost) => cost.hash(password, &self.salt, computed)?,
+            Scheme::Emqx(scheme) => scheme.hash(password, &self.salt, computed),
             Scheme::Bcrypt { cost } => {
                 // bcrypt's C implementation appends a zero byte to the password, unless the password already fills the
                 // 72 bytes.
@@ -222,7 +237,10 @@ impl PasswordHash {
     /// Returns whether verification may take more than about ten microseconds, so that it must not run on a worker
     /// thread.
     pub fn is_slow(&self) -> bool {
-        self.scheme != Scheme::Sha512
+        !matches!(
+            self.scheme,
+            Scheme::Sha512 | Scheme::Emqx(EmqxScheme::Digest(..))
+        )
     }
 
     /// Returns whether verification takes much more time or memory than for the hashes that the broker creates.
@@ -234,6 +252,7 @@ impl PasswordHash {
                 cost.memory_kib > DEFAULT_COST.memory_kib || cost.passes > DEFAULT_COST.passes
             }
             Scheme::Bcrypt { cost } => cost > USUAL_BCRYPT_COST,
+            Scheme::Emqx(scheme) => scheme.total_rounds(self.digest.len()) > USUAL_PBKDF2_ROUNDS,
         }
     }
 
@@ -246,8 +265,8 @@ impl PasswordHash {
         let digest_fits = match self.scheme {
             Scheme::Argon2id(_) => ARGON2_DIGEST_BYTES.contains(&self.digest.len()),
             Scheme::Sha512 | Scheme::Pbkdf2 { .. } => self.digest.len() == SHA512_BYTES,
-            // `parse_bcrypt` has already checked the lengths of salt and digest.
-            Scheme::Bcrypt { .. } => true,
+            // These schemes check the lengths when they decode salt and digest.
+            Scheme::Bcrypt { .. } | Scheme::Emqx(_) => true,
         };
         if !SALT_BYTES.contains(&self.salt.len()) || !digest_fits {
             return Err(InvalidHash::Encoding(
@@ -317,7 +336,7 @@ fn unknown_format(fields: &[&str]) -> InvalidHash {
         ["", "argon2id", version, ..] if version != "v=19" => {
             "only argon2id version 19 (v=19) is supported"
         }
-        ["", "6" | "7" | "argon2id" | "2a" | "2b" | "2y", ..] => {
+        ["", "6" | "7" | "argon2id" | "2a" | "2b" | "2y" | "emqx", ..] => {
             "the hash has missing or extra fields"
         }
         ["", ..] => "the hash does not begin with $argon2id$, $7$, $6$ or $2b$",
@@ -326,7 +345,7 @@ fn unknown_format(fields: &[&str]) -> InvalidHash {
 }
 
 /// Parses a decimal number from 1 to `max`.
-fn parse_bounded(what: &str, digits: &str, max: u32) -> Result<u32, InvalidHash> {
+pub(super) fn parse_bounded(what: &str, digits: &str, max: u32) -> Result<u32, InvalidHash> {
     let is_decimal = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
     is_decimal
         .then(|| digits.parse().ok())

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_auth::{HashingPool, ManagedAccess, Tenancy};
+use dunlin_auth::{EmqxScheme, HashingPool, ManagedAccess, Tenancy};
 use dunlin_config::{Config, LoadedConfig, StoreKind};
 use dunlin_queues::Catalog;
 use tokio::sync::{Mutex, Notify, watch};
@@ -269,6 +269,9 @@ impl AccessStore {
         };
         if !log.supports_user_generations().await {
             next = next.in_cluster_version_3_format();
+        }
+        if has_emqx_hashes(&next) {
+            log.check_support_of_emqx_hashes().await?;
         }
         log.check_edit(&next.entries_since(base)).await
     }
@@ -564,11 +567,14 @@ impl AccessStore {
     }
 }
 
-/// Checks that all nodes can read the queues, streams, settings, sign-ins and bans of a document.
+/// Checks that all nodes can read the hashes, queues, streams, settings, sign-ins and bans of a document.
 async fn ensure_cluster_supports(
     log: &dyn ManagedAccessLog,
     document: &Document,
 ) -> Result<(), CommitError> {
+    if has_emqx_hashes(document) {
+        log.ensure_cluster_supports_emqx_hashes().await?;
+    }
     if document.feeds.uses_partitions() {
         log.ensure_cluster_supports_partitions().await?;
     }
@@ -580,6 +586,11 @@ async fn ensure_cluster_supports(
         log.ensure_cluster_supports_settings().await?;
     }
     Ok(())
+}
+
+fn has_emqx_hashes(document: &Document) -> bool {
+    let mut hashes = document.users.values();
+    hashes.any(|hash| hash.starts_with(EmqxScheme::PREFIX))
 }
 
 fn unavailable(error: impl ToString) -> CommitError {

@@ -26,6 +26,10 @@ const MIN_CLUSTER_VERSION_FOR_SPLIT_CHANGES: u16 = 4;
 const TENANTS_VERSION: u16 = 5;
 /// Cluster version that introduced managed settings.
 const SETTINGS_VERSION: u16 = 5;
+/// Cluster version from which all nodes can read password hashes from EMQX.
+const EMQX_HASHES_VERSION: u16 = 5;
+/// Phrase for error messages that describes the hashes that need [`EMQX_HASHES_VERSION`].
+const EMQX_HASHES: &str = "password hashes from EMQX";
 /// Phrase for error messages that describes changes of users and rules that are too large for one Raft proposal.
 const LARGE_CHANGES: &str = "changes of more than 128 KiB (about 1,000 users)";
 /// Maximum time to wait for the result of a command.
@@ -145,6 +149,17 @@ impl ManagedAccessLog for NodeAccessLog {
 
     fn ensure_cluster_supports_queues(&self) -> LocalFuture<'_, Result<(), CommitError>> {
         Box::pin(self.ensure_cluster_version(FEEDS_VERSION, "queues and streams"))
+    }
+
+    fn check_support_of_emqx_hashes(&self) -> LocalFuture<'_, Result<(), CommitError>> {
+        Box::pin(async move {
+            self.check_support(EMQX_HASHES_VERSION, EMQX_HASHES).await?;
+            Ok(())
+        })
+    }
+
+    fn ensure_cluster_supports_emqx_hashes(&self) -> LocalFuture<'_, Result<(), CommitError>> {
+        Box::pin(self.ensure_cluster_version(EMQX_HASHES_VERSION, EMQX_HASHES))
     }
 
     fn ensure_cluster_supports_partitions(&self) -> LocalFuture<'_, Result<(), CommitError>> {
