@@ -12,6 +12,7 @@
 mod client;
 mod consuming;
 mod delivery;
+mod emqx;
 mod permission;
 mod recipients;
 mod storing;
@@ -148,9 +149,7 @@ async fn publish_steps(call: &Call, client: &Client, topic: &str) -> Vec<Step> {
         client,
         qos,
     ));
-    steps.extend(consuming::warn_of_undeclared_queue_subscription(
-        admin, client, topic,
-    ));
+    steps.extend(emqx::warn_publisher(admin, client, topic));
     let topic = client.mounted(topic);
     // The access check has already explained an invalid topic.
     if let Ok(topic) = TopicName::new_bounded(&topic, usize::MAX) {
@@ -179,6 +178,7 @@ async fn explain_receiving(admin: &Admin, client: &Client, topic: &str) -> Vec<S
         }
     } else {
         steps.extend(consuming::undeclared_subscription(admin, client));
+        steps.extend(emqx::warn_subscriber(admin, client, topic));
     }
     let topic = client.mounted(topic);
     let Ok(topic) = TopicName::new_bounded(&topic, usize::MAX) else {

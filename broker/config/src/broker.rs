@@ -20,6 +20,7 @@ use crate::sections::listener::{Durability, ListenerConfig};
 use crate::sections::logging::LoggingConfig;
 use crate::sections::managed::ManagedConfig;
 use crate::sections::opentelemetry::OpenTelemetryConfig;
+use crate::sections::outbound_proxy::OutboundProxyConfig;
 use crate::sections::plugin::PluginConfig;
 use crate::sections::presence::PresenceConfig;
 use crate::sections::rate_limits::RateLimitConfig;
@@ -69,6 +70,8 @@ section! {
         pub plugins: Vec<PluginConfig> = Vec::new(),
         /// Bridges, webhooks and other remote systems. Each kind has its own key in this table.
         pub remote_systems: RemoteSystems = RemoteSystems::default(),
+        /// HTTP proxy for connections to other systems.
+        pub outbound_proxy: OutboundProxyConfig = OutboundProxyConfig::default(),
         /// Work queues. More queues can be declared with `dunlin queues` while the broker runs.
         pub queues: Vec<QueueConfig> = Vec::new(),
         /// Streams. More streams can be declared with `dunlin streams` while the broker runs.
@@ -187,6 +190,21 @@ section! {
         /// Choice of the member of a shared subscription that gets a message. Use the same value on
         /// all nodes of a cluster.
         pub shared_strategy: SharedStrategy = SharedStrategy::RoundRobin,
+        /// Value of the User Property `key` that readers of streams get with each message, as in EMQX.
+        /// It replaces a `key` of the publisher. Use the same value on all nodes of a cluster.
+        pub stream_key: StreamKeySource = StreamKeySource::None,
+    }
+}
+
+choices! {
+    /// Value of the User Property `key` in the messages of streams.
+    pub enum StreamKeySource {
+        /// The broker adds no key.
+        None = "none",
+        /// Client ID of the publisher.
+        ClientId = "client_id",
+        /// Topic of the message.
+        Topic = "topic",
     }
 }
 

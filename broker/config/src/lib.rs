@@ -46,7 +46,8 @@ mod shared_values;
 mod snapshot;
 
 pub use broker::{
-    Config, PluginSchemas, SessionsConfig, SharedStrategy, StoreKind, SysConfig, WorkerCount,
+    Config, PluginSchemas, SessionsConfig, SharedStrategy, StoreKind, StreamKeySource, SysConfig,
+    WorkerCount,
 };
 pub use checks::admin::SAME_AS_ADMIN_TOKEN;
 pub use diff::{ConfigDiff, SettingChange};
@@ -55,7 +56,7 @@ pub use load::{LoadedConfig, load, load_leniently, load_without_file_checks};
 pub use managed_feeds::parse_feed;
 pub use referenced::referenced_files;
 pub use request::{ConfigRequest, ConfigSource, INSTALLED_CONFIG};
-pub use sections::access::{AccessConfig, AccessOverrides, AnonymousAccess};
+pub use sections::access::{AccessConfig, AccessOverrides, AnonymousAccess, CertificateIdentity};
 pub use sections::admin::{AdminConfig, AdminTlsConfig, AdminToken};
 pub use sections::admin_role::AdminRole;
 pub use sections::backup::BackupConfig;
@@ -72,6 +73,7 @@ pub use sections::logging::{LogDestination, LogFormat, LogLevel, LoggingConfig};
 pub use sections::managed::ManagedConfig;
 pub use sections::oidc::{OidcConfig, OidcRole};
 pub use sections::opentelemetry::{OpenTelemetryConfig, OtlpProtocol};
+pub use sections::outbound_proxy::OutboundProxyConfig;
 pub use sections::plugin::{KeySetConfig, OnFailure, PluginConfig, PluginGrants, PluginLimits};
 pub use sections::plugin_tls::PluginTls;
 pub use sections::presence::PresenceConfig;
@@ -91,5 +93,6 @@ pub use crate::schema::diagnostic::{Diagnostic, InvalidConfig};
 pub use crate::schema::digest::Sha256Digest;
 pub use crate::schema::freeform::FreeformTable;
 pub use crate::schema::quantity::ByteSize;
+pub use crate::schema::secret_source::SecretSource;
 pub use crate::schema::tree::Secret;
 pub use crate::schema::versions::{MqttVersion, TlsVersion};

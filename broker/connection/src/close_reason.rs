@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use dunlin_codec::{DecodeError, ReasonCode, packet_length};
 use dunlin_metrics::{Counter, DisconnectReason};
+use dunlin_router::EventDetails;
 use dunlin_session::{ClientDisconnect, Failure};
 
 /// Reason why a connection ended.
@@ -15,10 +16,10 @@ pub(crate) enum CloseReason {
     Io(std::io::Error),
     /// The broker closes the connection, for example because of a protocol error, a limit or a request by an operator.
     Failed(Failure),
-    /// The client sent DISCONNECT.
-    Disconnected(ClientDisconnect),
-    /// A newer connection takes over the session.
-    TakenOver,
+    /// The client sent DISCONNECT. The second field has the packet's properties for the disconnect event.
+    Disconnected(ClientDisconnect, Option<EventDetails>),
+    /// A newer connection takes over the session, and discards it if `is_clean_start` is set.
+    TakenOver { is_clean_start: bool },
 }
 
 impl From<Failure> for CloseReason {
@@ -33,8 +34,8 @@ impl CloseReason {
         match self {
             CloseReason::Closed => DisconnectReason::Closed,
             CloseReason::Io(_) => DisconnectReason::Network,
-            CloseReason::Disconnected(_) => DisconnectReason::Left,
-            CloseReason::TakenOver => DisconnectReason::TakenOver,
+            CloseReason::Disconnected(..) => DisconnectReason::Left,
+            CloseReason::TakenOver { .. } => DisconnectReason::TakenOver,
             CloseReason::Failed(failure) => match failure.reason {
                 ReasonCode::KeepAliveTimeout => DisconnectReason::KeepAlive,
                 ReasonCode::AdministrativeAction => DisconnectReason::Operator,
@@ -54,7 +55,18 @@ impl CloseReason {
     }
 
     /// Returns the `reason` of the disconnect event, using the same name as EMQX where EMQX has one.
-    pub fn event_name(&self) -> &'static str {
+    /// `report_discarded` is the value of `presence.report_discarded`.
+    pub fn event_name(&self, report_discarded: bool) -> &'static str {
+        if report_discarded
+            && matches!(
+                self,
+                CloseReason::TakenOver {
+                    is_clean_start: true
+                }
+            )
+        {
+            return "discarded";
+        }
         match self.kind() {
             DisconnectReason::Left => "normal",
             DisconnectReason::Closed | DisconnectReason::Network => "tcp_closed",
@@ -75,14 +87,14 @@ impl CloseReason {
             CloseReason::Closed => "the client closed the connection without DISCONNECT".into(),
             CloseReason::Io(error) => error.to_string().into(),
             CloseReason::Failed(failure) => failure.to_string().into(),
-            CloseReason::Disconnected(disconnect) => match disconnect.reason {
+            CloseReason::Disconnected(disconnect, _) => match disconnect.reason {
                 ReasonCode::Success => "the client disconnected normally".into(),
                 reason => {
                     let (code, name) = (reason as u8, reason.name());
                     format!("the client sent DISCONNECT 0x{code:02x} ({name})").into()
                 }
             },
-            CloseReason::TakenOver => "a newer connection uses the same client ID".into(),
+            CloseReason::TakenOver { .. } => "a newer connection uses the same client ID".into(),
         }
     }
 
@@ -92,7 +104,7 @@ impl CloseReason {
         match self {
             CloseReason::Closed | CloseReason::Io(_) => true,
             CloseReason::Failed(failure) => failure.is_peer_fault(),
-            CloseReason::Disconnected(_) | CloseReason::TakenOver => false,
+            CloseReason::Disconnected(..) | CloseReason::TakenOver { .. } => false,
         }
     }
 }

@@ -182,7 +182,10 @@ async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Esta
         admission.try_take_slot();
     }
     let mut relay_end = None;
+    let certificate = peer.certificate.as_mut();
+    let mut certificate_serial = certificate.and_then(|certificate| certificate.serial.take());
     if let Some(pre_authenticated) = &pre_authenticated {
+        certificate_serial.clone_from(&pre_authenticated.certificate_serial);
         if let (Some(id), Some(locator)) = (pre_authenticated.relay_id, &worker.session_locator) {
             let (end, counted) = RelayEnd::new(locator.relays().clone(), id, stream);
             (relay_end, stream) = (Some(end), counted);
@@ -199,12 +202,14 @@ async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Esta
         listener,
         stream,
         peer,
+        certificate_serial,
         input: Vec::new(),
         connect_packet: Vec::new(),
         admission,
         is_relayed: pre_authenticated.is_some(),
         number: 0,
         login: None,
+        event_properties: None,
         pre_authenticated,
     };
     // The connect timeout only covers authentication, because attaching the client to its session must not be

@@ -32,6 +32,7 @@
 //!  relays                       relayed connections, which pause while their session moves
 //!  close_reason · spans         reasons for the end of a connection · spans for OpenTelemetry
 //!  control_topic                topics of Mosquitto's plugins, which are refused
+//!  emqx_topics                  topics with a special meaning only in EMQX, which get a hint
 //! ```
 //!
 //! Start reading at `connection/turn.rs`.
@@ -44,6 +45,7 @@ mod close_reason;
 mod connect;
 mod connection;
 mod control_topic;
+mod emqx_topics;
 mod event_filters;
 mod listener;
 mod output;
@@ -68,10 +70,11 @@ pub use client::publish_refusal::PublishRefusal;
 pub use connect::{NewConnection, serve};
 pub use control_topic::{CONTROL_TOPIC_REFUSAL, is_control_topic};
 pub use dunlin_queues::Feeds;
+pub use emqx_topics::{EMQX_TOPIC_EVENT, EmqxTopic};
 pub use event_filters::EventFilters;
 pub use listener::{
-    BRIDGE_CLIENT_ID_PREFIX, ConnectEventNodeAndPort, ConnectionLimits, ListenerContext,
-    is_reserved_client_id,
+    BRIDGE_CLIENT_ID_PREFIX, CERTIFICATE_REVOKED, ConnectEventNodeAndPort, ConnectionLimits,
+    EventContent, ListenerContext, StreamKey, certificate_serial, is_reserved_client_id,
 };
 pub use quotas::TenantQuotas;
 pub use rate::RateLimit;

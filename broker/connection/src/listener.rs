@@ -4,16 +4,20 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use dunlin_auth::AccessPolicy;
-use dunlin_net::Transport;
+use dunlin_net::{CertificateSerial, RevocationLists, Transport};
 pub use dunlin_router::BRIDGE_CLIENT_ID_PREFIX;
 use dunlin_router::ports::Durability;
-use dunlin_router::{MountPoints, NODE_CLIENT_ID_PREFIX};
+use dunlin_router::{ClientInfo, MountPoints, NODE_CLIENT_ID_PREFIX};
 use dunlin_session::ServerOptions;
 use dunlin_topic::{MountPoint, tenant};
 
 use crate::RateLimit;
 use crate::quotas::TenantQuotas;
 use crate::rate::rules::RateRule;
+
+/// Cause for refusing or disconnecting a client whose certificate is in a revocation list.
+pub const CERTIFICATE_REVOKED: &str =
+    "the client certificate or its authority is revoked (tls.crl)";
 
 /// Settings shared by all connections of a listener. A configuration reload replaces the contents of the `ArcSwap`s.
 /// Existing connections use the new access rules as soon as they are polled, but keep their MQTT options.
@@ -40,6 +44,22 @@ impl ListenerContext {
             MountPoint::of_tenant,
         )
     }
+
+    /// Returns the newest revocation lists for the listener's clients. Empty without `tls.crl`.
+    pub fn revocation_lists(&self) -> Arc<RevocationLists> {
+        let tls = self.transport.tls();
+        tls.map(|tls| tls.revocation_lists()).unwrap_or_default()
+    }
+
+    /// Returns whether a client has a certificate, and the listener's newest lists revoke it.
+    pub(crate) fn is_revoked(&self, serial: Option<&CertificateSerial>) -> bool {
+        serial.is_some_and(|serial| self.revocation_lists().revokes(serial))
+    }
+}
+
+/// Returns the serial number of the certificate with which a session's client has connected.
+pub fn certificate_serial(client: &ClientInfo) -> Option<&CertificateSerial> {
+    client.certificate_serial.as_deref()?.downcast_ref()
 }
 
 /// Limits and settings of a single connection.
@@ -64,6 +84,12 @@ pub struct ConnectionLimits {
     pub quotas: BTreeMap<String, TenantQuotas>,
     /// Set if connects and disconnects are published as events.
     pub presence: Option<ConnectEventNodeAndPort>,
+    /// Whether `presence.enabled` is off. Internal listeners never have `presence`, so that field can't tell.
+    pub are_events_disabled: bool,
+    /// Optional content of the connect and disconnect events.
+    pub event_content: EventContent,
+    /// Source of the User Property `key` that is added to the messages of streams.
+    pub stream_key: Option<StreamKey>,
     /// Durability that a message must have before it is acknowledged with PUBACK or PUBREC. Other packets that confirm
     /// stored changes wait for full durability.
     pub durability: Durability,
@@ -90,6 +116,25 @@ pub struct ConnectionLimits {
 pub struct ConnectEventNodeAndPort {
     pub node: String,
     pub port: Option<u16>,
+}
+
+/// Optional content of the connect and disconnect events of a listener's clients.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EventContent {
+    /// Names of the properties of CONNECT and DISCONNECT to include.
+    pub properties: Vec<String>,
+    /// Names of the client's attributes to include.
+    pub attributes: Vec<String>,
+    /// Whether a takeover with Clean Start has the reason `discarded`.
+    pub report_discarded: bool,
+}
+
+/// Part of a stream's message that its readers get in the User Property `key`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StreamKey {
+    /// Client ID of the publisher.
+    ClientId,
+    Topic,
 }
 
 /// Kind of a client. Bridges and other nodes transmit messages of many clients, so some limits don't apply to them.
@@ -135,6 +180,9 @@ impl Default for ConnectionLimits {
             rate_rules: Vec::new(),
             quotas: BTreeMap::new(),
             presence: None,
+            are_events_disabled: false,
+            event_content: EventContent::default(),
+            stream_key: None,
             durability: Durability::Full,
             log_connections: true,
             client_id_prefix: "dunlin-".into(),

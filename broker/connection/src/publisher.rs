@@ -334,6 +334,13 @@ impl Publisher {
         {
             trace_stored(turn, topic, published);
         }
+        // A message with subscribers needs no hint, because its application uses the topic on purpose.
+        if let Ok(published) = &published
+            && published.matched == 0
+            && published.is_complete()
+        {
+            client.report_emqx_message(&worker.counters, topic.as_str());
+        }
         match published {
             Ok(published) if published.is_refused => return Err(PublishRefusal::QueueFull),
             Ok(published) if let Some(derived) = derived => {

@@ -16,6 +16,9 @@ pub const PARTITION_PROPERTY: &str = "partition";
 /// User Property with the time at which a message of a stream was accepted, in microseconds since 1970.
 pub const TIME_PROPERTY: &str = "ts";
 
+/// User Property with the key of a stream's message, as in EMQX.
+const KEY_PROPERTY: &str = "key";
+
 /// Capacity above which a buffer is freed after use.
 const MAX_BUFFER_BYTES: usize = 4 << 10;
 
@@ -42,21 +45,30 @@ pub struct Annotator {
 impl Annotator {
     /// Returns a copy of a queue's message with the User Property `delivery-count`.
     pub fn for_consumer(&mut self, message: &Message, deliveries: u32) -> Message {
-        self.copy(message, &[(DELIVERY_COUNT_PROPERTY, deliveries.into())])
+        self.copy(
+            message,
+            &[(DELIVERY_COUNT_PROPERTY, deliveries.into())],
+            None,
+        )
     }
 
-    /// Returns a copy of a stream's message with the User Properties `offset` and `ts`, and `partition` if it has one.
+    /// Returns a copy of a stream's message with the User Properties `offset` and `ts`, and `partition` and `key` if given.
     pub fn annotate_stream_message(
         &mut self,
         message: &Message,
         partition: Option<u16>,
         offset: u64,
+        key: Option<&str>,
     ) -> Message {
         let offset = (OFFSET_PROPERTY, offset);
         let time = (TIME_PROPERTY, accepted_ms(message).saturating_mul(1000));
         match partition {
-            Some(index) => self.copy(message, &[offset, time, (PARTITION_PROPERTY, index.into())]),
-            None => self.copy(message, &[offset, time]),
+            Some(index) => self.copy(
+                message,
+                &[offset, time, (PARTITION_PROPERTY, index.into())],
+                key,
+            ),
+            None => self.copy(message, &[offset, time], key),
         }
     }
 
@@ -78,17 +90,23 @@ impl Annotator {
             .clone()
     }
 
-    fn copy(&mut self, message: &Message, added: &[(&str, u64)]) -> Message {
+    fn copy(&mut self, message: &Message, added: &[(&str, u64)], key: Option<&str>) -> Message {
         self.properties.clear();
         if !message.encoded_forwarded_properties().is_empty() {
             let kept = properties_without(message, |name| {
                 added.iter().any(|(added_name, _)| *added_name == name)
+                    || key.is_some() && name == KEY_PROPERTY
             });
             self.properties
                 .extend_from_slice(kept.as_properties().as_bytes());
         }
         for &(name, number) in added {
             put_number_property(&mut self.properties, name, number);
+        }
+        if let Some(key) = key {
+            // The limit only cuts a client ID that the prefix of its tenant has made too long for MQTT.
+            let key = &key[..key.floor_char_boundary(u16::MAX.into())];
+            put_user_property(&mut self.properties, KEY_PROPERTY, key.as_bytes());
         }
         let parts = MessageParts {
             forwarded: &self.properties,
@@ -130,15 +148,21 @@ pub(crate) fn accepted_ms(message: &Message) -> u64 {
 /// Appends a User Property with a decimal number. Writes the bytes directly, because formatting and validating the property
 /// would take most of the time of a replay.
 fn put_number_property(out: &mut Vec<u8>, name: &str, mut number: u64) {
-    const USER_PROPERTY: u8 = 0x26;
     let mut digits = [0; 20];
     let digits = &mut digits[..number.checked_ilog10().unwrap_or(0) as usize + 1];
     for digit in digits.iter_mut().rev() {
         *digit = b'0' + (number % 10) as u8;
         number /= 10;
     }
+    put_user_property(out, name, digits);
+}
+
+/// Appends a User Property whose name and value are valid MQTT strings.
+#[inline]
+fn put_user_property(out: &mut Vec<u8>, name: &str, value: &[u8]) {
+    const USER_PROPERTY: u8 = 0x26;
     out.push(USER_PROPERTY);
-    for text in [name.as_bytes(), digits] {
+    for text in [name.as_bytes(), value] {
         out.extend_from_slice(&(text.len() as u16).to_be_bytes());
         out.extend_from_slice(text);
     }

@@ -99,6 +99,7 @@ pub use partitions::{
     InvalidKey, Key, MAX_PARTITIONS, PARTITIONS_VERSION, Partition, PartitionCache, Partitioning,
 };
 pub use ports::recipients::Recipients;
+pub use presence::details::{EventDetails, MAX_EVENT_DETAILS_BYTES};
 pub use presence::record::PresenceRecord;
 pub use presence::rules::EventRules;
 pub use publication::{Origin, Publication, Published, Sender};

@@ -1,5 +1,6 @@
 //! Events and retained states that tell which clients are online. `lifecycle/presence.rs` publishes them.
 
+pub(crate) mod details;
 pub(crate) mod record;
 pub(crate) mod rules;
 pub(crate) mod seen;

@@ -1,15 +1,13 @@
 //! Checks whether a client gets messages from a declared queue or stream.
 
 use dunlin_api::explain::Step;
-use dunlin_codec::Qos;
+use dunlin_connection::EmqxTopic;
 use dunlin_queues::{Address, Catalog, Definition, FeedId};
-use dunlin_router::Publication;
 use dunlin_text::display::capitalize;
 use dunlin_topic::{MountPoint, SubscriptionBuf, TopicFilter, TopicName, tenant};
 
 use super::client::Client;
 use super::permission;
-use super::recipients::PLACEHOLDER_PAYLOAD;
 use crate::context::Admin;
 
 const SUBSCRIPTIONS: &str = "Subscriptions";
@@ -23,9 +21,12 @@ pub fn parse(topic: &str) -> Option<Address> {
 /// Returns the warning for a `$queue/` or `$stream/` address whose queue or stream is not declared.
 pub fn undeclared(id: &FeedId) -> Step {
     let (kind, name) = (id.kind().as_str(), id.name());
-    let text = format!(
+    let mut text = format!(
         "No {kind} is called {name}, so this is an ordinary topic. Declare it with `dunlin {kind}s add {name} --topic FILTER`."
     );
+    if let Some(family) = EmqxTopic::of_subscription(&id.topic(), true) {
+        text = format!("{text} {}.", family.hint);
+    }
     Step::with_delivery_problem(&capitalize(kind), true, text)
 }
 
@@ -47,34 +48,6 @@ pub fn undeclared_subscription(admin: &Admin, client: &Client) -> Option<Step> {
         );
         Some(step)
     })
-}
-
-/// Returns a warning if a subscription `$queue/FILTER` names an undeclared queue and FILTER matches `topic`. Its
-/// subscriber probably wants a shared subscription, which is what this syntax meant before EMQX 6.
-pub fn warn_of_undeclared_queue_subscription(
-    admin: &Admin,
-    client: &Client,
-    topic: &str,
-) -> Option<Step> {
-    let prefixed = format!("$queue/{topic}");
-    let address = parse(&prefixed)?;
-    // Don't warn about an undeclared queue if the client has a mount point. Ordinary wildcard subscriptions could then
-    // match the test topic below, and would be mistaken for subscriptions to `$queue/...`.
-    if !mount_point(client).is_empty() || address.is_declared(&admin.feeds.feeds.catalog()) {
-        return None;
-    }
-    let name = TopicName::new_bounded(&prefixed, usize::MAX).ok()?;
-    let message = Publication::from_server(name, Qos::AtLeastOnce, false, PLACEHOLDER_PAYLOAD);
-    let plan = admin.dispatch.borrow_mut().plan(&message);
-    if plan.sessions.is_empty() && plan.nodes.is_empty() {
-        return None;
-    }
-    let mut step = undeclared(&address.id);
-    step.text = format!(
-        "Subscribers of {prefixed} do not get the message. {}",
-        step.text
-    );
-    Some(step)
 }
 
 /// Explains whether the client may consume the queue or stream in `address`, and whether it would receive the topic in
@@ -161,7 +134,7 @@ fn subscriptions(
     all.map(with_address).collect()
 }
 
-fn mount_point(client: &Client) -> MountPoint {
+pub fn mount_point(client: &Client) -> MountPoint {
     match &client.listener {
         Some(listener) => listener.mount_point_of(client.principal.client_id()),
         None => MountPoint::default(),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dunlin_connection::TAKEOVER_EVENT;
+use dunlin_connection::{EMQX_TOPIC_EVENT, TAKEOVER_EVENT};
 use dunlin_metrics::{Incident, IncidentRecord};
 use dunlin_topic::tenant;
 
@@ -40,6 +40,8 @@ fn public_cause(incident: &Incident) -> &str {
         }
         _ if incident.cause.starts_with("the tenant has reached") => &incident.cause,
         TAKEOVER_EVENT
+        | EMQX_TOPIC_EVENT
+        | "no such queue or stream"
         | "message dropped"
         | "message expired"
         | "session taken over by another user" => &incident.cause,

@@ -24,7 +24,7 @@ const REASONS = {
   normal: "Disconnected normally", tcp_closed: "Connection lost", keepalive_timeout: "Keep-alive timeout",
   takenover: "Client ID taken over", kicked: "Disconnected by an operator", not_authorized: "Access removed",
   protocol_error: "Protocol error", quota_exceeded: "Limit exceeded", server_shutting_down: "Node stopped or session moved",
-  node_down: "Node failed", internal_error: "Internal error",
+  discarded: "Client ID taken over, session discarded", node_down: "Node failed", internal_error: "Internal error",
 };
 
 /** @param {AbortSignal} signal */

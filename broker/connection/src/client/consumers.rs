@@ -145,7 +145,7 @@ impl Consumers {
         reason: &CloseReason,
     ) {
         let is_orderly =
-            matches!(reason, CloseReason::Disconnected(packet) if !packet.reason.is_error());
+            matches!(reason, CloseReason::Disconnected(packet, _) if !packet.reason.is_error());
         for sent in &self.inflight {
             mqtt.abandon(sent.packet_id);
             mqtt.restore_send_quota_bytes(sent.bytes);

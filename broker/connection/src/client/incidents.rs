@@ -5,13 +5,15 @@ use std::mem::discriminant;
 use dunlin_auth::{Action, Decision, Principal, RequestedSubscription};
 use dunlin_metrics::{Counter, DisconnectReason, Incident, WorkerCounters};
 use dunlin_queues::FeedId;
-use dunlin_topic::TopicName;
+use dunlin_router::MAX_EVENT_DETAILS_BYTES;
+use dunlin_topic::{TopicFilter, TopicName};
 
 use crate::client::Client;
 use crate::client::permissions::Permissions;
 use crate::client::publish_check::clone_with_separate_plugin_time_counter;
 use crate::client::publish_refusal::{PublishRefusal, RefusedMessage, explain_access};
 use crate::close_reason::CloseReason;
+use crate::emqx_topics::{EMQX_TOPIC_EVENT, EmqxTopic};
 use crate::worker::turn::Turn;
 
 /// Event of the incident that is recorded when a new connection replaces one with the same client ID.
@@ -20,6 +22,17 @@ pub const TAKEOVER_EVENT: &str = "connection taken over";
 /// Event of the incident that is recorded when a client's messages must wait for those of other clients because of
 /// `limits.plugin_time`.
 pub const THROTTLED_EVENT: &str = "client throttled";
+
+/// Event of the incident that is recorded when a connect or disconnect event lacks selected properties or attributes.
+pub(crate) const TRUNCATED_EVENT: &str = "client event truncated";
+
+/// Returns the cause of [`TRUNCATED_EVENT`].
+pub(crate) fn truncated_event_cause() -> String {
+    format!(
+        "the properties of a packet, or the attributes, exceed {MAX_EVENT_DETAILS_BYTES} bytes as JSON, so the event \
+         lacks some; name fewer in presence.properties or presence.attributes"
+    )
+}
 
 impl Client {
     /// Counts and logs a message that the client published and the broker refused.
@@ -193,11 +206,53 @@ impl Client {
         let kind = feed.kind().as_str();
         let name = feed.name();
         self.report(counters, "no such queue or stream", filter, filter, || {
-            format!(
+            let cause = format!(
                 "no {kind} is called {name}, so this is an ordinary topic filter; correct the name, or run \
                  `dunlin {kind}s add {name} --topic FILTER`"
-            )
+            );
+            match EmqxTopic::of_subscription(&feed.topic(), true) {
+                Some(family) => format!("{cause}. {}", family.hint),
+                None => cause,
+            }
         });
+    }
+
+    /// Logs a hint if a message's topic, which includes the mount point, has a special meaning only in EMQX.
+    #[inline]
+    pub fn report_emqx_message(&self, counters: &WorkerCounters, topic: &str) {
+        let unmounted = self.mqtt.options().mount_point.strip_prefix(topic);
+        if let Some(family) = EmqxTopic::of_message(unmounted) {
+            self.report_emqx_topic(counters, family, topic);
+        }
+    }
+
+    /// Logs a hint if a topic filter, which includes the mount point, has a special meaning only in EMQX.
+    pub fn report_emqx_subscription(&self, counters: &WorkerCounters, filter: TopicFilter<'_>) {
+        let unmounted = self
+            .mqtt
+            .options()
+            .mount_point
+            .strip_prefix(filter.as_str());
+        let has_events = !self.listener.limits.load().are_events_disabled;
+        if let Some(family) = EmqxTopic::of_subscription(unmounted, has_events) {
+            self.report_emqx_topic(counters, family, filter.as_str());
+        }
+    }
+
+    /// Logs that the disconnect event lacks selected properties.
+    #[cold]
+    pub fn report_truncated_event(&self, counters: &WorkerCounters) {
+        self.report(counters, TRUNCATED_EVENT, "", "", truncated_event_cause);
+    }
+
+    #[cold]
+    fn report_emqx_topic(&self, counters: &WorkerCounters, family: EmqxTopic, topic: &str) {
+        // The node of the original client has logged the hint.
+        if !self.is_node() {
+            self.report(counters, EMQX_TOPIC_EVENT, family.pattern, topic, || {
+                family.hint.into()
+            });
+        }
     }
 
     fn explain_receive(&self, principal: &Principal, topic: &str) -> String {

@@ -20,7 +20,7 @@ use crate::connect::connecting::{ConnectingClient, Refusal};
 use crate::connect::{presence, tenants};
 use crate::connection::Connection;
 use crate::connection::finish::close_without_handling_packets;
-use crate::listener::is_reserved_client_id;
+use crate::listener::{CERTIFICATE_REVOKED, is_reserved_client_id};
 use crate::read_access::record_identity;
 
 /// Maximum length of a user name in the log message about a session takeover, in bytes.
@@ -200,6 +200,14 @@ impl ConnectingClient {
             let message = "the client was banned while it connected";
             dunlin_router::revoke(router, session, ReasonCode::AdministrativeAction, message);
         }
+        if self.listener.is_revoked(self.certificate_serial.as_deref()) {
+            dunlin_router::revoke(
+                router,
+                session,
+                ReasonCode::NotAuthorized,
+                CERTIFICATE_REVOKED,
+            );
+        }
         // A configuration reload may have revoked the user's access during authentication. A relayed client was
         // authenticated by another node, which may have had an older configuration.
         let access = self.listener.access.load();
@@ -239,7 +247,12 @@ impl ConnectingClient {
             return true;
         };
         Box::pin(presence::report_connect(
-            self, source, negotiated, principal, session,
+            self,
+            source,
+            &limits.event_content,
+            negotiated,
+            principal,
+            session,
         ))
         .await
     }
@@ -289,6 +302,7 @@ impl ConnectingClient {
             is_local: self.peer.is_loopback,
             address: address.map(|address| (address.ip(), address.port())),
             login: login.encode(),
+            certificate_serial: self.certificate_serial.clone().map(|serial| serial as _),
             revocation: None,
         }
     }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dunlin_auth::{
-    AccessPolicy, AuthOutcome, Certificate, ConnectRequest, Denial, EnhancedAuthentication, Grant,
-    LoginStatus, PeerIdentity, Principal, PrincipalDetails, Recheck,
+    AccessPolicy, AuthOutcome, Certificate, CertificateDetails, ConnectRequest, Denial,
+    EnhancedAuthentication, Grant, LoginStatus, PeerIdentity, Principal, PrincipalDetails, Recheck,
 };
 use dunlin_codec::{Connect, Packet, ReasonCode, Version};
 use dunlin_metrics::{Counter, Timing};
-use dunlin_net::{ExpectedProtocol, Peer, detect_wrong_protocol};
-use dunlin_router::NODE_CLIENT_ID_PREFIX;
+use dunlin_net::{ClientCertificate, ExpectedProtocol, Peer, detect_wrong_protocol};
+use dunlin_router::{EventDetails, NODE_CLIENT_ID_PREFIX};
 use dunlin_session::{Failure, Handshake, Negotiated};
 use dunlin_topic::tenant;
 use tokio::time::{Instant, timeout_at};
@@ -24,7 +24,7 @@ use crate::connect::deadline::Deadline;
 use crate::connect::relay::{Continuation, ReachedSession, Relay};
 use crate::connect::tenants;
 use crate::connect::verification::verify;
-use crate::listener::{BRIDGE_CLIENT_ID_PREFIX, is_reserved_client_id};
+use crate::listener::{BRIDGE_CLIENT_ID_PREFIX, CERTIFICATE_REVOKED, is_reserved_client_id};
 
 /// Location of the session of a client that was authenticated.
 pub(crate) enum ConnectOutcome {
@@ -46,7 +46,7 @@ pub(crate) struct Authenticated {
     pub principal: Principal,
     pub grant: Grant,
     pub recheck: Option<Recheck>,
-    /// Verified certificate of a client that can re-authenticate.
+    /// Verified certificate of a client that can re-authenticate, or whose user a plugin checks again.
     pub certificate: Option<Certificate>,
     /// Claim for the client ID in the cluster: newer connections with the same ID wait until the claim is dropped. It
     /// is held until the client has its session.
@@ -62,11 +62,13 @@ impl ConnectingClient {
         limits: &ConnectionLimits,
         deadline: &Deadline,
     ) -> Result<ConnectOutcome, Refusal> {
-        let (mut negotiated, mut request) = self.read_connect().await?;
+        let (mut negotiated, mut request) = self.read_connect(limits).await?;
         let connect_at = Instant::now();
         request.peer.listener = self.listener.name.clone();
         assign_client_id(limits, &mut negotiated, &mut request)?;
         self.check_address(&negotiated)?;
+        // The handshake checks neither intermediate authorities nor lists that were loaded after it began.
+        self.check_certificate(&negotiated)?;
         // Refuse the tenant prefix before authentication, so that plugins don't mistake the client for a client of a tenant.
         if negotiated.client_id.starts_with(tenant::PREFIX) {
             return Err(Refusal::new(&negotiated, reserved_client_id_failure()));
@@ -103,7 +105,8 @@ impl ConnectingClient {
 
         self.find_slot(&negotiated).await?;
         let certificate = request.peer.certificate.take();
-        let certificate = certificate.filter(|_| request.authentication.is_some());
+        let is_needed_later = request.authentication.is_some() || Recheck::is_requested(&grant);
+        let certificate = certificate.filter(|_| is_needed_later);
         let reached = self.locate_session_or_relay_connect(
             &negotiated,
             &grant,
@@ -118,6 +121,7 @@ impl ConnectingClient {
             let failure = denial_failure(&Denial::NotAuthorized);
             return Err(Refusal::new(&negotiated, failure));
         }
+        self.check_certificate(&negotiated)?;
         // The search also waits until this node has the bans that it has missed.
         self.check_bans(&negotiated, grant.username.as_deref())?;
         let login = AcceptedLogin {
@@ -165,7 +169,10 @@ impl ConnectingClient {
 
     /// Reads the first packet, which must be CONNECT. Returns the negotiated MQTT settings and the client's
     /// credentials.
-    async fn read_connect(&mut self) -> Result<(Negotiated, ConnectRequest), Refusal> {
+    async fn read_connect(
+        &mut self,
+        limits: &ConnectionLimits,
+    ) -> Result<(Negotiated, ConnectRequest), Refusal> {
         let options = self.listener.options.load_full();
         // A relayed connection gets its number when its stream arrives. The client may give up and reconnect while its
         // CONNECT is still on the way, and the newer connection must get the greater number.
@@ -176,6 +183,7 @@ impl ConnectingClient {
             return Err(Refusal::without_connack(ReasonCode::ProtocolError, hint));
         }
         let mut login = None;
+        let mut event_properties = None;
         let received = self
             .receive(Version::Mqtt5, &options, |packet, peer| {
                 let Packet::Connect(connect) = &packet else {
@@ -200,9 +208,14 @@ impl ConnectingClient {
                     client_id: connect.client_id.into(),
                     details: None,
                 })?;
+                let names = &limits.event_content.properties;
+                event_properties = EventDetails::from_properties(connect.properties, names);
                 Ok((negotiated, connect_request(connect, peer)))
             })
             .await;
+        self.event_properties = event_properties;
+        // The request has a copy, and a relayed connection would keep the original until it ends.
+        self.peer.certificate = None;
         self.login = login.filter(|login| !login.user.is_empty());
         received
     }
@@ -304,6 +317,16 @@ impl ConnectingClient {
             .map_err(|failure| Refusal::new(negotiated, failure))
     }
 
+    /// Refuses a client whose certificate is revoked.
+    fn check_certificate(&self, negotiated: &Negotiated) -> Result<(), Refusal> {
+        if !self.listener.is_revoked(self.certificate_serial.as_deref()) {
+            return Ok(());
+        }
+        self.worker.counters.add(Counter::AuthenticationsDenied, 1);
+        let failure = Failure::new(ReasonCode::NotAuthorized, CERTIFICATE_REVOKED);
+        Err(Refusal::new(negotiated, failure))
+    }
+
     /// Returns whether a login that the policy `earlier` has accepted is no longer valid.
     fn has_lost_access(&self, earlier: &Arc<AccessPolicy>, grant: &Grant) -> bool {
         let (current, user) = (self.listener.access.load(), grant.username.as_deref());
@@ -341,10 +364,7 @@ impl ConnectingClient {
 }
 
 fn connect_request(connect: &Connect<'_>, peer: &Peer) -> ConnectRequest {
-    let certificate = peer.certificate.as_ref().map(|certificate| Certificate {
-        common_name: certificate.common_name.clone(),
-        subject: certificate.subject.clone(),
-    });
+    let certificate = peer.certificate.as_deref().map(certificate_for_login);
     let properties = connect.properties;
     ConnectRequest {
         client_id: connect.client_id.to_owned(),
@@ -372,6 +392,26 @@ fn connect_request(connect: &Connect<'_>, peer: &Peer) -> ConnectRequest {
             .user_properties()
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .collect(),
+    }
+}
+
+fn certificate_for_login(certificate: &ClientCertificate) -> Certificate {
+    let names = &certificate.alternative_names;
+    // Without a fingerprint, a proxy has only reported the common name.
+    let details = certificate
+        .fingerprint
+        .as_ref()
+        .map(|fingerprint| CertificateDetails {
+            dns: names.dns.clone(),
+            email: names.email.clone(),
+            uri: names.uri.clone(),
+            ip: names.ip.clone(),
+            fingerprint: Some(fingerprint.clone()),
+        });
+    Certificate {
+        common_name: certificate.common_name.clone(),
+        subject: certificate.subject.clone(),
+        details: details.map(Arc::new),
     }
 }
 

@@ -8,7 +8,8 @@ use std::time::Duration;
 use dunlin_auth::network_of;
 use dunlin_codec::{Decoded, MAX_CONNECT_SIZE, Packet, ReasonCode, Version, decode};
 use dunlin_metrics::{Counter, Incident};
-use dunlin_net::{Peer, Stream};
+use dunlin_net::{CertificateSerial, Peer, Stream};
+use dunlin_router::EventDetails;
 use dunlin_session::{Failure, Handshake, Negotiated, ServerOptions};
 use tokio::io::AsyncWriteExt;
 use tokio::time::sleep;
@@ -30,6 +31,8 @@ pub(crate) struct ConnectingClient {
     pub listener: Arc<ListenerContext>,
     pub stream: Stream,
     pub peer: Peer,
+    /// Serial number of the client's certificate, which this node or the relaying node has verified.
+    pub certificate_serial: Option<Arc<CertificateSerial>>,
     /// Received bytes that aren't decoded yet.
     pub input: Vec<u8>,
     /// Encoded CONNECT, kept in a cluster because it may have to be relayed to another node.
@@ -43,6 +46,8 @@ pub(crate) struct ConnectingClient {
     pub number: u64,
     /// User name in the client's CONNECT, for the log. `None` before CONNECT, or without a user name.
     pub login: Option<Login>,
+    /// Properties of CONNECT for the connect event.
+    pub event_properties: Option<EventDetails>,
 }
 
 /// User name that a client claims.

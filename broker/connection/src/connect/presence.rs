@@ -5,13 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_auth::Principal;
+use dunlin_metrics::Incident;
 use dunlin_router::ports::{Commit, PendingAcks};
-use dunlin_router::{Presence, PresenceRecord, Session};
+use dunlin_router::{EventDetails, Presence, PresenceRecord, Session};
 use dunlin_session::Negotiated;
 use tokio::time::timeout;
 
+use crate::client::incidents::{TRUNCATED_EVENT, truncated_event_cause};
 use crate::connect::connecting::ConnectingClient;
-use crate::listener::ConnectEventNodeAndPort;
+use crate::listener::{ConnectEventNodeAndPort, EventContent};
 
 /// Interval at which a connection that waits checks whether it must close.
 const CLOSE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -21,6 +23,7 @@ const CLOSE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) async fn report_connect(
     connecting: &ConnectingClient,
     source: &ConnectEventNodeAndPort,
+    content: &EventContent,
     client: &Negotiated,
     principal: &Principal,
     session: &Session,
@@ -28,6 +31,7 @@ pub(super) async fn report_connect(
     let router = &connecting.worker.router;
     let dispatch = &connecting.worker.dispatch;
     let mut record = presence_record(connecting, source, client, principal);
+    add_details(connecting, content, principal, &mut record);
     let saved = Presence(router).prepare_connect_record(session, &mut record);
     if !wait_for_commit_and_acks(connecting, session, saved, Commit::default()).await {
         Presence(router).withdraw(session);
@@ -79,6 +83,33 @@ async fn wait_for_commit_and_acks(
         }
     }
     true
+}
+
+/// Adds the selected properties and attributes to the record of a new connection.
+fn add_details(
+    connecting: &ConnectingClient,
+    content: &EventContent,
+    principal: &Principal,
+    record: &mut PresenceRecord,
+) {
+    let attributes = principal.details().map(|details| &details.attributes[..]);
+    record.client_attrs =
+        EventDetails::from_attributes(attributes.unwrap_or_default(), &content.attributes);
+    record.conn_props.clone_from(&connecting.event_properties);
+    let mut details = record.conn_props.iter().chain(&record.client_attrs);
+    if details.any(EventDetails::is_truncated) {
+        let client_id = principal.client_id();
+        let incidents = connecting.worker.counters.incidents();
+        incidents.record(client_id, (TRUNCATED_EVENT, ""), || Incident {
+            event: TRUNCATED_EVENT,
+            client_id: Some(client_id.into()),
+            user: principal.username().map(Into::into),
+            address: connecting.peer.address.map(|address| address.ip()),
+            listener: Some(connecting.listener.name.to_string()),
+            cause: truncated_event_cause(),
+            ..Incident::default()
+        });
+    }
 }
 
 fn presence_record(

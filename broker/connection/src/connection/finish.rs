@@ -8,8 +8,9 @@ use std::task::Poll;
 use dunlin_codec::ReasonCode;
 use dunlin_metrics::Counter;
 use dunlin_net::{Protocol, Stream};
-use dunlin_router::{DetachRequest, DisconnectRecord, Session};
+use dunlin_router::{DetachRequest, DisconnectRecord, EventDetails, Session};
 
+use crate::client::Client;
 use crate::close_reason::{CloseReason, limit_counter};
 use crate::connection::Connection;
 use crate::connection::partial_packet::PartialPacket;
@@ -25,7 +26,13 @@ pub(crate) async fn close_without_handling_packets(mut connection: Connection) {
     // Take the close reason from the request that told this connection to close. If a newer connection has withdrawn
     // its takeover request in the meantime, there is no such request, and the reason defaults to `TakenOver`.
     let reason = connection.handle_controls().err();
-    finish(connection, reason.unwrap_or(CloseReason::TakenOver)).await;
+    finish(
+        connection,
+        reason.unwrap_or(CloseReason::TakenOver {
+            is_clean_start: false,
+        }),
+    )
+    .await;
 }
 
 /// Sends DISCONNECT, releases the session, publishes the will and closes the socket.
@@ -87,15 +94,12 @@ pub(crate) async fn finish(mut connection: Connection, reason: CloseReason) {
     if let Some(consumers) = client.consumers.take() {
         consumers.close(&worker.router, &client.session, &mut client.mqtt, &reason);
     }
+    report_disconnect(&client, &worker, &reason);
     let request = DetachRequest {
         session_expiry: client.mqtt.session_expiry(),
         state: client.mqtt.into_state(),
         will,
     };
-    worker
-        .dispatch
-        .borrow_mut()
-        .report_disconnect(&client.session, reason.event_name());
     detach(&worker, &client.session, request);
     worker.count_connection(-1);
     drop((client.session, client.rates));
@@ -109,7 +113,7 @@ pub(crate) async fn finish(mut connection: Connection, reason: CloseReason) {
         (CloseReason::Closed, _) if client.protocol == Protocol::Quic => true,
         (CloseReason::Closed | CloseReason::Io(_), _) => false,
         // The client has sent DISCONNECT, so the socket can be dropped if all output was sent.
-        (CloseReason::Disconnected(_), Stream::Tcp(..) | Stream::Unix(..)) => {
+        (CloseReason::Disconnected(..), Stream::Tcp(..) | Stream::Unix(..)) => {
             output.unsent().next().is_some()
         }
         _ => true,
@@ -123,6 +127,20 @@ pub(crate) async fn finish(mut connection: Connection, reason: CloseReason) {
         // this wait, because otherwise the client could reconnect and publish before its will appears.
         worker.close_budget.acquire(SOCKET_CLOSE_BUDGET_COST).await;
     }
+}
+
+/// Publishes the disconnect event, if the connection had a connect event.
+fn report_disconnect(client: &Client, worker: &Worker, reason: &CloseReason) {
+    let properties = match reason {
+        CloseReason::Disconnected(_, properties) => properties.as_ref(),
+        _ => None,
+    };
+    if properties.is_some_and(EventDetails::is_truncated) {
+        client.report_truncated_event(&worker.counters);
+    }
+    let name = reason.event_name(client.listener.limits.load().event_content.report_discarded);
+    let mut dispatch = worker.dispatch.borrow_mut();
+    dispatch.report_disconnect(&client.session, name, properties);
 }
 
 fn detach(worker: &Worker, session: &Arc<Session>, request: DetachRequest) {
@@ -149,12 +167,12 @@ impl Connection {
             CloseReason::Failed(failure) => {
                 mqtt.disconnect(failure.reason, &failure.message, &mut out);
             }
-            CloseReason::TakenOver => mqtt.disconnect(
+            CloseReason::TakenOver { .. } => mqtt.disconnect(
                 ReasonCode::SessionTakenOver,
                 "another connection uses the same client ID",
                 &mut out,
             ),
-            CloseReason::Closed | CloseReason::Io(_) | CloseReason::Disconnected(_) => {}
+            CloseReason::Closed | CloseReason::Io(_) | CloseReason::Disconnected(..) => {}
         }
         self.output.push_without_waiting_for_commit(&out);
     }
@@ -174,7 +192,7 @@ impl Connection {
                     counters.add(limit, 1);
                 }
             }
-            CloseReason::TakenOver => counters.add(Counter::TakeOvers, 1),
+            CloseReason::TakenOver { .. } => counters.add(Counter::TakeOvers, 1),
             _ => {}
         }
     }

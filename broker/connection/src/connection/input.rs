@@ -4,12 +4,12 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use dunlin_codec::{
-    AckKind, Decoded, Packet, PacketId, Publish, ReasonCode, decode, decode_publish,
+    AckKind, Decoded, Packet, PacketId, Properties, Publish, ReasonCode, decode, decode_publish,
     decode_short_ack, packet_length,
 };
 use dunlin_metrics::Counter;
 use dunlin_net::ReadinessSource;
-use dunlin_router::Traffic;
+use dunlin_router::{EventDetails, Traffic};
 use dunlin_session::{ClientRequest, Failure};
 use dunlin_topic::TopicName;
 
@@ -480,6 +480,10 @@ impl Connection {
             return Ok(());
         }
         let back_pressure = &mut publisher.back_pressure;
+        let disconnect_properties = match &packet {
+            Packet::Disconnect(disconnect) => disconnect.properties,
+            _ => Properties::default(),
+        };
         match client.mqtt.receive(turn.now, packet, turn.out)? {
             ClientRequest::Nothing => {}
             ClientRequest::Acknowledged(outcome) => client.record_ack(turn, &outcome),
@@ -494,7 +498,9 @@ impl Connection {
             }
             ClientRequest::Reauthenticate(data) => self.reauthentication.start(client, data),
             ClientRequest::Disconnect(disconnect) => {
-                return Err(CloseReason::Disconnected(disconnect));
+                let names = &client.listener.limits.load().event_content.properties;
+                let properties = EventDetails::from_properties(disconnect_properties, names);
+                return Err(CloseReason::Disconnected(disconnect, properties));
             }
         }
         publisher.back_pressure.charge_plugin_time(client, turn);

@@ -256,12 +256,10 @@ impl Connection {
                     &self.worker,
                     Start::Earliest,
                 ),
-                Control::TakeOver(receiver) if receiver.is_closed() => {}
-                Control::TakeOver(receiver) => {
-                    self.client
-                        .session
-                        .put_back_control(Control::TakeOver(receiver));
-                    return Err(CloseReason::TakenOver);
+                Control::TakeOver { new_owner, .. } if new_owner.is_closed() => {}
+                Control::TakeOver { is_clean_start, .. } => {
+                    self.client.session.put_back_control(control);
+                    return Err(CloseReason::TakenOver { is_clean_start });
                 }
                 Control::Close {
                     connection,
@@ -326,7 +324,7 @@ impl Connection {
     ) -> Result<usize, CloseReason> {
         if matches!(
             reason,
-            CloseReason::Disconnected(_) | CloseReason::Failed(_)
+            CloseReason::Disconnected(..) | CloseReason::Failed(_)
         ) {
             return Err(reason);
         }

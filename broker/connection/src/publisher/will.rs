@@ -11,6 +11,7 @@ use dunlin_topic::TopicName;
 
 use crate::client::Client;
 use crate::close_reason::CloseReason;
+use crate::listener::certificate_serial;
 use crate::publisher::Publisher;
 use crate::publisher::derived::DerivedMessages;
 use crate::read_access::identity;
@@ -64,7 +65,7 @@ impl Publisher {
         reason: &CloseReason,
     ) -> Option<Will> {
         let will = self.will.take()?;
-        if matches!(reason, CloseReason::Disconnected(disconnect) if !disconnect.publish_will) {
+        if matches!(reason, CloseReason::Disconnected(disconnect, _) if !disconnect.publish_will) {
             return None;
         }
         let user = client.permissions.principal.username();
@@ -73,9 +74,12 @@ impl Publisher {
             client.listener.access.load_full(),
         );
         // After an access change, the sessions are marked as revoked one by one. This one may not be marked yet, so check
-        // the login, too.
+        // the login and the certificate, too.
         let status = access.login_status(Login::decode(info.login), user, info.is_local);
-        if info.revocation.is_some() || status != LoginStatus::Valid {
+        if info.revocation.is_some()
+            || status != LoginStatus::Valid
+            || client.listener.is_revoked(certificate_serial(&info))
+        {
             return None;
         }
         let now = worker.now();
@@ -117,7 +121,11 @@ fn permitted_will(
             Ok(derived)
         });
     match checked {
-        Ok(derived) => Some((will, derived)),
+        Ok(derived) => {
+            // The will is routed later, so it gets the hint even if it has subscribers.
+            client.report_emqx_message(&worker.counters, &will.topic);
+            Some((will, derived))
+        }
         Err(refusal) => {
             client.report_refused(&worker.counters, &refusal, &will.topic);
             None

@@ -6,10 +6,12 @@ use dunlin_metrics::Counter;
 use dunlin_queues::{FeedId, FeedKind, Item, Outcome, Start, packet_id_of_delivery};
 use dunlin_router::MemoryPressure;
 use dunlin_router::ports::Urgency;
-use dunlin_session::{Delivery, Failure, SendOutcome};
+use dunlin_session::{Delivery, Failure, Message, Provenance, SendOutcome};
+use dunlin_topic::{MountPoint, tenant};
 
 use crate::client::Client;
 use crate::client::consumers::{Consumers, UnackedDelivery};
+use crate::listener::StreamKey;
 use crate::output::Output;
 use crate::subscriber::feeds::{ACCESS_RETRY_INTERVAL, sync_consumers_with_subscriptions};
 use crate::subscriber::writing::write;
@@ -65,6 +67,23 @@ pub(crate) fn deliver(
     result
 }
 
+/// Returns the `key` of a stream's message for a reader, with the names that the reader's tenant or listener uses.
+fn key_of<'m>(message: &'m Message, source: StreamKey, mount_point: &MountPoint) -> &'m str {
+    match source {
+        StreamKey::Topic => mount_point.strip_prefix(message.parts().topic),
+        StreamKey::ClientId => {
+            let provenance = Provenance::decode(message.provenance());
+            let client_id = provenance.map_or("", |provenance| provenance.client_id);
+            match (mount_point.tenant(), tenant::split(client_id)) {
+                (None, _) => client_id,
+                (Some(own), Some((name, local))) if own == name => local,
+                // A tenant doesn't learn the names of publishers outside of it.
+                (Some(_), _) => "",
+            }
+        }
+    }
+}
+
 fn send_pending(
     client: &mut Client,
     output: &Output,
@@ -95,6 +114,12 @@ fn send_pending(
     } else {
         usize::MAX
     };
+    let stream_key = match kind {
+        FeedKind::Stream if !consumer.pending.is_empty() => {
+            client.listener.limits.load().stream_key
+        }
+        _ => None,
+    };
     while retry_at.is_none()
         && output.accepts_messages()
         && client.mqtt.send_quota() > 0
@@ -115,6 +140,9 @@ fn send_pending(
                     &item.message,
                     consumer.address.id.partition_index(),
                     item.number,
+                    stream_key.map(|source| {
+                        key_of(&item.message, source, &client.mqtt.options().mount_point)
+                    }),
                 ),
             },
         );

@@ -314,18 +314,19 @@ fn replace_readers(
 }
 
 /// Returns the address of the declared feed that a subscription names. Returns `None` for an ordinary subscription, and logs
-/// it if it looks like the address of an undeclared feed.
+/// it if it looks like the address of an undeclared feed, or has a special meaning in EMQX.
 fn declared_address(
     client: &Client,
     worker: &Worker,
     subscription: &SubscriptionBuf,
 ) -> Option<Address> {
-    let address = Address::parse(subscription, &client.mqtt.options().mount_point)?;
-    if address.is_declared(&worker.feeds.catalog()) {
-        return Some(address);
-    }
-    if !address.is_shared {
-        client.report_undeclared(&worker.counters, subscription.as_str(), &address.id);
+    let counters = &worker.counters;
+    match Address::parse(subscription, &client.mqtt.options().mount_point) {
+        Some(address) if address.is_declared(&worker.feeds.catalog()) => return Some(address),
+        Some(address) if !address.is_shared => {
+            client.report_undeclared(counters, subscription.as_str(), &address.id);
+        }
+        _ => client.report_emqx_subscription(counters, subscription.as_subscription().filter),
     }
     None
 }

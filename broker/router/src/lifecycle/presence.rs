@@ -27,6 +27,7 @@ use dunlin_topic::{Cursor, TopicFilter, TopicName};
 
 use crate::lifecycle::repeated_events::RepeatFilter;
 use crate::ports::{Commit, PendingAcks};
+use crate::presence::details::EventDetails;
 use crate::presence::record::{NODE_DOWN, PresenceRecord, SEQS_PER_MILLISECOND};
 use crate::presence::rules::EventRules;
 use crate::presence::topics;
@@ -192,8 +193,14 @@ impl Dispatch {
         commit
     }
 
-    /// Reports the end of a connection if its start was reported. Call it before [`Router::detach`].
-    pub fn report_disconnect(&mut self, session: &Session, reason: &str) {
+    /// Reports the end of a connection if its start was reported. `properties` are those of the client's
+    /// DISCONNECT. Call it before [`Router::detach`].
+    pub fn report_disconnect(
+        &mut self,
+        session: &Session,
+        reason: &str,
+        properties: Option<&EventDetails>,
+    ) {
         if !self.router().presence.is_used.load(Ordering::Relaxed) {
             return;
         }
@@ -202,7 +209,8 @@ impl Dispatch {
         let state = router.presence.online.lock().get(client_id).cloned();
         // `prepare_disconnect` applies the `EventRules`, which call plugins and can be slow. It therefore runs without
         // the lock on `online`, which every worker needs for every connect.
-        let ending = state.and_then(|state| self.prepare_disconnect(session.id, &state, reason));
+        let ending =
+            state.and_then(|state| self.prepare_disconnect(session.id, &state, reason, properties));
         let mut online = router.presence.online.lock();
         let was_online = online.remove(client_id).is_some();
         if was_online && let Some(ending) = ending {
@@ -228,7 +236,8 @@ impl Dispatch {
                 .cluster()
                 .is_some_and(|cluster| cluster.is_about_to_publish_disconnect_event(client_id))
             && let Some(state) = Presence(&router).state_of(client_id).filter(is_online)
-            && let Some(ending) = self.prepare_disconnect(SessionId::SERVER, &state, NODE_DOWN)
+            && let Some(ending) =
+                self.prepare_disconnect(SessionId::SERVER, &state, NODE_DOWN, None)
         {
             self.publish_disconnect_event_messages(client_id, SessionId::SERVER, ending);
         }
@@ -312,9 +321,13 @@ impl Dispatch {
         publisher: SessionId,
         state: &Message,
         reason: &str,
+        properties: Option<&EventDetails>,
     ) -> Option<PreparedDisconnect> {
         let record = PresenceRecord::decode(state.payload())?;
         let mut record = record.ended(reason, self.router().system_ms());
+        if let Some(properties) = properties {
+            record.disconn_props = Some(properties.clone());
+        }
         if self.router().cluster().is_some() {
             return Some(PreparedDisconnect::ByCluster(record.encode()));
         }

@@ -3,6 +3,8 @@
 use dunlin_topic::tenant;
 use serde::{Deserialize, Serialize};
 
+use crate::presence::details::EventDetails;
+
 /// Reason of a disconnect that the connection's own process could not report.
 pub(crate) const NODE_DOWN: &str = "node_down";
 
@@ -27,11 +29,20 @@ pub struct PresenceRecord {
     /// Session Expiry Interval in seconds.
     pub expiry_interval: u32,
     pub receive_maximum: u16,
+    /// Properties of CONNECT. Only set if the operator has selected any, like `client_attrs` and `disconn_props`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub conn_props: Option<EventDetails>,
+    /// Attributes that the client got at its login.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client_attrs: Option<EventDetails>,
     pub connected_at: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disconnected_at: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// Properties of the client's DISCONNECT.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disconn_props: Option<EventDetails>,
     pub ts: u64,
     pub connected: bool,
     /// Sequence number that grows with each event of the client ID. A disconnect has the number of its connect plus
@@ -93,6 +104,7 @@ impl PresenceRecord {
         PresenceRecord {
             disconnected_at: None,
             reason: None,
+            disconn_props: None,
             ts: self.connected_at,
             connected: true,
             seq: self.connect_seq(),
@@ -107,6 +119,10 @@ impl PresenceRecord {
         PresenceRecord {
             disconnected_at: Some(ts),
             reason: Some(reason.into()),
+            disconn_props: self
+                .conn_props
+                .is_some()
+                .then(EventDetails::without_properties),
             ts,
             connected: false,
             seq: self.seq.saturating_add(1),
@@ -151,6 +167,26 @@ mod tests {
         let offline =
             json(r#""disconnected_at":8,"reason":"normal","ts":8,"connected":false,"seq":7001"#);
         assert_eq!(record.ended("normal", 8).encode(), offline);
+    }
+
+    #[test]
+    fn details_have_fixed_bytes_and_outlast_the_node_of_the_connection() {
+        let names = ["*".to_owned()];
+        let connect = PresenceRecord {
+            connected: true,
+            conn_props: Some(EventDetails::without_properties()),
+            client_attrs: EventDetails::from_attributes(&[("a".into(), "b".into())], &names),
+            ..PresenceRecord::default()
+        };
+        let stored = PresenceRecord::decode(&connect.encode()).expect("a record");
+        let disconnect = stored.ended(NODE_DOWN, 8);
+        let json = String::from_utf8(disconnect.encode()).expect("JSON is UTF-8");
+        let expected = concat!(
+            r#""conn_props":{"User-Property":{}},"client_attrs":{"a":"b"},"connected_at":0,"disconnected_at":8,"#,
+            r#""reason":"node_down","disconn_props":{"User-Property":{}},"ts":8"#
+        );
+        assert!(json.contains(expected), "{json}");
+        assert_eq!(disconnect.to_connect_record(), connect);
     }
 
     #[test]

@@ -125,7 +125,10 @@ impl SessionTable {
         match std::mem::replace(&mut entry.owner, SessionOwner::Connection) {
             SessionOwner::Connection => {
                 let (sender, receiver) = oneshot::channel();
-                session.send_control(Control::TakeOver(sender));
+                session.send_control(Control::TakeOver {
+                    new_owner: sender,
+                    is_clean_start: request.clean_start,
+                });
                 Ok(ClaimResult::Owned(session, receiver))
             }
             SessionOwner::Detached(mut detached) => {

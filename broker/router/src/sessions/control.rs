@@ -12,7 +12,11 @@ use super::detached::DetachedSession;
 #[derive(Debug)]
 pub enum Control {
     /// A newer connection has the same client ID: close this connection and hand over the session.
-    TakeOver(oneshot::Sender<Box<DetachedSession>>),
+    TakeOver {
+        new_owner: oneshot::Sender<Box<DetachedSession>>,
+        /// Whether the new owner discards the session.
+        is_clean_start: bool,
+    },
     /// Reply with details about the client that only the connection knows.
     Describe(oneshot::Sender<ConnectionDetails>),
     /// Queues or streams were declared or removed, which may change the meaning of subscriptions.

@@ -76,8 +76,8 @@ impl Session {
     pub(crate) fn pop_takeover_request(&self) -> Option<oneshot::Sender<Box<DetachedSession>>> {
         let mut inbox = self.inbox.lock();
         while let Some(control) = inbox.next_control() {
-            if let Control::TakeOver(receiver) = control {
-                return Some(receiver);
+            if let Control::TakeOver { new_owner, .. } = control {
+                return Some(new_owner);
             }
         }
         None

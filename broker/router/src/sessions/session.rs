@@ -191,7 +191,7 @@ impl Session {
         let inbox = self.inbox.lock();
         let mut controls = inbox.cold_state.iter().flat_map(|state| &state.control);
         controls.any(|control| match control {
-            Control::TakeOver(sender) => !sender.is_closed(),
+            Control::TakeOver { new_owner, .. } => !new_owner.is_closed(),
             Control::Close { connection, .. } => {
                 [connection_number, ANY_CONNECTION].contains(connection)
             }

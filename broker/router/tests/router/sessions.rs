@@ -260,7 +260,13 @@ async fn a_takeover_sends_a_control_message() {
     let hand_over = async {
         let control = older.next_control();
         assert!(
-            matches!(&control, Some(Control::TakeOver(_))),
+            matches!(
+                &control,
+                Some(Control::TakeOver {
+                    is_clean_start: true,
+                    ..
+                })
+            ),
             "{control:?}"
         );
         older.put_back_control(control.unwrap());

@@ -1,11 +1,13 @@
 //! Remote systems forward the events of clients, and rules derive messages from them.
 
 use dunlin_codec::Qos;
-use dunlin_testkit::fleet::{Device, EVENTS, expect_events};
+use dunlin_testkit::fleet::{Device, EVENTS, expect_events, receive_json};
 use dunlin_testkit::{Daemon, LISTENER};
+use serde_json::json;
 
 use crate::rules::rules;
 use crate::web_sink::WebSink;
+use crate::{KEY, plugin, token};
 
 #[test]
 fn bridges_webhooks_and_connectors_forward_events() {
@@ -71,4 +73,32 @@ fn rules_for_events_without_presence_cause_a_warning() {
     daemon.configure(&format!("{LISTENER}{}", rules(STATUS)));
     daemon.signal(rustix::process::Signal::HUP);
     daemon.expect_log("set `presence.enabled = true`");
+}
+
+#[test]
+fn events_show_the_selected_attributes_of_a_login() {
+    let jwt = format!(
+        "grants.crypto = true\nkey_sets = [{{ name = 'main', secret = '{KEY}' }}]\n\
+         config = {{ key_set = 'main', attributes = {{ site = 'site', pin = 'pin' }} }}"
+    );
+    let daemon = Daemon::start(&format!(
+        "presence = {{ enabled = true, attributes = ['site'] }}{LISTENER}{}",
+        plugin("auth-jwt", &jwt)
+    ));
+    let password = &token(r#"{"sub":"ada","site":"north","pin":"1234","exp":4000000000}"#);
+    let connect = |client_id| {
+        Device {
+            password,
+            ..Device::new(client_id, "ada")
+        }
+        .connect(&daemon)
+    };
+    let mut watcher = connect("watcher");
+    watcher.subscribe(EVENTS, Qos::AtLeastOnce);
+    connect("pump").disconnect();
+    for is_connected in [true, false] {
+        let (_, event) = receive_json(&mut watcher);
+        assert_eq!(event["connected"], is_connected);
+        assert_eq!(event["client_attrs"], json!({ "site": "north" }));
+    }
 }

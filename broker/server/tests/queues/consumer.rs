@@ -33,10 +33,15 @@ impl Received {
     }
 
     /// Returns the value of a User Property that must occur exactly once.
-    pub fn number(&self, name: &str) -> u64 {
+    pub fn property(&self, name: &str) -> &str {
         let values = Vec::from_iter(self.properties.iter().filter(|it| it.0 == name));
         assert_eq!(values.len(), 1, "{name} in {self:?}");
-        values[0].1.parse().expect("a number")
+        &values[0].1
+    }
+
+    /// Returns the number in a User Property that must occur exactly once.
+    pub fn number(&self, name: &str) -> u64 {
+        self.property(name).parse().expect("a number")
     }
 
     /// Returns the payload and the `delivery-count`.

@@ -2,6 +2,7 @@
 
 mod access;
 mod consumer;
+mod emqx;
 mod memory;
 mod partitions;
 mod prefetch;

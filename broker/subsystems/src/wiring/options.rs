@@ -1,8 +1,8 @@
 //! Options and limits for the clients of a listener.
 
 use dunlin_codec::{Qos, Version};
-use dunlin_config::{Config, ListenerConfig};
-use dunlin_connection::ConnectionLimits;
+use dunlin_config::{Config, ListenerConfig, StreamKeySource};
+use dunlin_connection::{ConnectionLimits, EventContent, StreamKey};
 use dunlin_router::MountPoints;
 use dunlin_router::ports::Durability;
 use dunlin_session::ServerOptions;
@@ -81,6 +81,17 @@ pub fn connection_limits(config: &Config, listener: &ListenerConfig) -> Connecti
         rate_rules: rate_rules(config, listener),
         quotas: tenant_quotas(config),
         presence: None,
+        are_events_disabled: !config.presence.enabled,
+        event_content: EventContent {
+            properties: config.presence.properties.clone(),
+            attributes: config.presence.attributes.clone(),
+            report_discarded: config.presence.report_discarded,
+        },
+        stream_key: match config.sessions.stream_key {
+            StreamKeySource::None => None,
+            StreamKeySource::ClientId => Some(StreamKey::ClientId),
+            StreamKeySource::Topic => Some(StreamKey::Topic),
+        },
         durability: match listener.durability.0 {
             None => Durability::Full,
             Some(dunlin_config::Durability::Fsync) => Durability::Fsync,

@@ -46,7 +46,7 @@ async fn state_after(connects: usize, known: &[Message], may_lack_states: bool) 
         };
         presence.prepare_connect_record(&session, &mut record);
         dispatch.report_online(&session, &record);
-        dispatch.report_disconnect(&session, "normal");
+        dispatch.report_disconnect(&session, "normal", None);
     }
     let latest = node.router.retained_message(TopicName::new(STATE).unwrap());
     state(latest.unwrap().payload())
