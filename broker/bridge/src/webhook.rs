@@ -34,6 +34,7 @@ mod sender;
 pub(crate) mod settings;
 mod target;
 mod templates;
+mod tunnel;
 
 use std::sync::Arc;
 

@@ -35,6 +35,7 @@ pub fn referenced_files(config: &Config) -> Vec<PathBuf> {
     files.extend(remote_systems.flat_map(|(_, system)| system.referenced_files()));
     let connectors = config.remote_systems.connectors.iter();
     files.extend(connectors.flat_map(ConnectorConfig::plugin_files));
+    files.extend(config.outbound_proxy.password_file().map(PathBuf::from));
     files.extend(config.opentelemetry.headers.referenced_files());
     files.extend(config.opentelemetry.authorities.iter().cloned());
     for plugin in &config.plugins {

@@ -31,6 +31,7 @@ pub(crate) mod quantity;
 pub(crate) mod raw_config;
 pub mod scalar;
 mod secrecy;
+pub(crate) mod secret_source;
 pub(crate) mod setting;
 pub mod text_file;
 pub mod tree;

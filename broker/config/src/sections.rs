@@ -14,6 +14,7 @@ pub mod logging;
 pub mod managed;
 pub mod oidc;
 pub mod opentelemetry;
+pub mod outbound_proxy;
 pub mod plugin;
 pub mod plugin_tls;
 pub mod presence;

@@ -6,13 +6,11 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::fs::{self, File};
+use std::fs;
 use std::io;
-use std::os::fd::AsRawFd;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use rustix::fs::{MemfdFlags, memfd_create};
+use dunlin_os::memory_file::MemoryFile;
 use serde::{Deserialize, Serialize};
 
 use crate::load::{LoadedConfig, load_accepted, load_for_failover_instance};
@@ -101,7 +99,7 @@ impl ConfigSnapshot {
 /// Copies of the files that a configuration refers to, in the memory of this process. A file keeps the path of
 /// its copy across reloads, so that unchanged bridges and plugins keep running.
 #[derive(Default)]
-pub struct FileCopies(BTreeMap<String, File>);
+pub struct FileCopies(BTreeMap<String, MemoryFile>);
 
 impl FileCopies {
     /// Returns the configuration in `snapshot` for the failover instance with this name and data directory. Its paths
@@ -163,11 +161,10 @@ impl FileCopies {
             let copy = match self.0.entry(path) {
                 Entry::Occupied(copy) => copy.into_mut(),
                 Entry::Vacant(copy) => {
-                    copy.insert(memfd_create("configuration", MemfdFlags::CLOEXEC)?.into())
+                    copy.insert(MemoryFile::new()?)
                 }
             };
-            copy.write_all_at(bytes, 0)?;
-            copy.set_len(length as u64)?;
+            copy.set_content(bytes)?;
         }
         Ok((values, managed))
     }
@@ -177,7 +174,7 @@ impl FileCopies {
         match &mut node.value {
             Value::Text(path) | Value::Raw(path) if FILE_KEYS.contains(&key) => {
                 if let Some(copy) = self.0.get(path) {
-                    *path = format!("/proc/self/fd/{}", copy.as_raw_fd());
+                    *path = copy.path().into();
                 }
             }
             Value::List(list) => list.iter_mut().for_each(|it| self.replace_paths(it, key)),
@@ -252,6 +249,25 @@ mod tests {
             paths.push(path);
         }
         assert_eq!(paths[0], paths[1]);
+    }
+
+    #[test]
+    fn an_instance_gets_the_outbound_proxy_with_its_password() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        fs::write(&file, "hunter2").expect("written");
+        let toml = format!(
+            "[outbound_proxy]\naddress = 'proxy.test:1'\nusername = 'ada'\npassword.from_file = {:?}",
+            file.path()
+        );
+        let loaded = from_toml(&toml).expect("valid");
+        let proxy = loaded.config.outbound_proxy.resolve().expect("readable");
+        let snapshot = ConfigSnapshot::capture(&loaded);
+        drop(file);
+        let mut copies = FileCopies::default();
+        let copy = copies.load(&snapshot, "name", Path::new("replica"));
+        let copied = copy.expect("complete").config.outbound_proxy.resolve();
+        assert!(proxy.is_some());
+        assert_eq!(copied.expect("a copy"), proxy);
     }
 
     #[test]

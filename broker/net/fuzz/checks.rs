@@ -1,10 +1,11 @@
 //! Checks for arbitrary network input. The fuzz targets run them with generated input, the test `corpus` with the
-//! committed corpus. Each check performs the handshake of a listener over a pair of sockets.
+//! committed corpus. The checks of listeners perform a handshake over a pair of sockets.
 
 use std::cell::RefCell;
 use std::io::{self, Cursor, Read, Write};
 use std::os::unix::net::UnixStream as StdUnixStream;
 
+use dunlin_net::client::{Authority, Host, OutboundProxy};
 use dunlin_net::{
     AcceptedConnection, HandshakeError, ListenAddress, ListenerSettings, Peer, Stream, Transport,
     WebSocketSettings, handshake,
@@ -15,6 +16,36 @@ use tokio::net::UnixStream;
 use tokio::runtime::{Builder, Runtime};
 use tungstenite::protocol::{Role, WebSocketConfig};
 use tungstenite::{Message, WebSocket};
+
+/// The answer of an outbound proxy may only open a tunnel with a status of 2xx, and must end with an empty line.
+pub fn tunnel_answer(bytes: &[u8]) {
+    struct Proxy<'a>(&'a [u8]);
+
+    impl Read for Proxy<'_> {
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+            Read::read(&mut self.0, buffer)
+        }
+    }
+
+    impl Write for Proxy<'_> {
+        fn write(&mut self, request: &[u8]) -> io::Result<usize> {
+            Ok(request.len())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    let settings = OutboundProxy::new(Authority::of_proxy("proxy.test:1").expect("an address"));
+    let tunnel = settings.tunnel(&Host::Name("far.test".into()), 1);
+    let mut proxy = Proxy(bytes);
+    if tunnel.expect("a tunnel").open_blocking(&mut proxy).is_ok() {
+        let answer = &bytes[..bytes.len() - proxy.0.len()];
+        assert!(answer.windows(2).any(|pair| pair == b" 2"));
+        assert!(answer.ends_with(b"\n\r\n") || answer.ends_with(b"\n\n"));
+    }
+}
 
 /// Reading a PROXY header must consume exactly the header, and accept every header within the size limits that the
 /// reference parser, the crate `proxy-header`, accepts. Only version 1 headers without a space after `PROXY` are

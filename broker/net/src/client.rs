@@ -3,12 +3,17 @@
 //! Call [`connect_tcp`], then [`connect_tls`] and [`connect_websocket`] if needed, each with the stream that the
 //! previous function returned. [`connect_quic`] replaces all three. [`BufferedStream`] adds buffers for a task that both
 //! reads and writes.
+//!
+//! If [`OutboundProxy::tunnel`] returns a tunnel for the host, [`connect_tunnel`] replaces [`connect_tcp`].
 
 mod buffered_stream;
 mod error;
 mod failure;
+mod host;
+mod outbound_proxy;
 mod quic;
 mod trust;
+mod tunnel;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -22,9 +27,12 @@ use tokio_rustls::TlsConnector;
 pub use buffered_stream::{BufferedStream, ReadWrite};
 pub use error::{ConnectError, TlsConfigError};
 pub use failure::TlsFailure;
+pub use host::Host;
+pub use outbound_proxy::{DirectHosts, OutboundProxy};
 pub use quic::{DEFAULT_QUIC_PORT, QuicConfig, QuicFailure};
 pub use rustls::ClientConfig;
 pub use trust::{TlsSettings, load_ca_certificates, pinning_tls_config, tls_config};
+pub use tunnel::{Authority, Tunnel, TunnelError, TunnelFailure};
 
 pub use crate::websocket::WebSocketError;
 use crate::websocket::{WebSocket, request_upgrade};
@@ -43,6 +51,31 @@ pub async fn connect_tcp(
 ) -> Result<TcpStream, ConnectError> {
     let connect = |address| connect_tcp_to(address, local_address);
     connect_to_host(host, port, time_limit, connect).await
+}
+
+/// Connects to the proxy of a tunnel, and has it connect to the tunnel's target. `local_address` works as in
+/// [`connect_tcp`]. `time_limit` covers all steps.
+///
+/// # Errors
+/// The proxy is unreachable, or doesn't open the tunnel.
+pub async fn connect_tunnel(
+    tunnel: &Tunnel,
+    local_address: Option<IpAddr>,
+    time_limit: Duration,
+) -> Result<TcpStream, TunnelError> {
+    let start = Instant::now();
+    let unreachable = |cause: String| tunnel.error(TunnelFailure::Unreachable(cause));
+    let host = tunnel.proxy().host.without_brackets();
+    let connecting = connect_tcp(&host, tunnel.proxy().port, local_address, time_limit);
+    let mut stream = timeout(time_limit, connecting)
+        .await
+        .map_err(|_| unreachable("timed out".into()))?
+        .map_err(|error| unreachable(error.to_string()))?;
+    let remaining = time_limit.saturating_sub(start.elapsed());
+    timeout(remaining, tunnel.open(&mut stream))
+        .await
+        .map_err(|_| tunnel.error(TunnelFailure::NoAnswer("timed out".into())))??;
+    Ok(stream)
 }
 
 /// Connects over QUIC to the first address of `host` that responds, and opens a stream. The server's certificate must
@@ -165,5 +198,19 @@ mod tests {
         let first = connect_to_first("far", &addresses[..1], limit, connect).await;
         let error = "cannot connect to 127.0.0.1:1: connection timed out";
         assert_eq!(first.unwrap_err().to_string(), error);
+    }
+
+    #[tokio::test]
+    async fn the_time_limit_covers_the_answer_of_a_proxy() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = silent.local_addr().unwrap().to_string();
+        let proxy = OutboundProxy::new(Authority::of_proxy(&address).unwrap());
+        let tunnel = proxy.tunnel(&Host::Name("far.test".into()), 8883).unwrap();
+        let error = connect_tunnel(&tunnel, None, Duration::from_millis(200)).await;
+        let error = error.unwrap_err().to_string();
+        assert!(
+            error.contains(&address) && error.contains("timed out"),
+            "{error}"
+        );
     }
 }

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use dunlin_plugin_services::{KeySetSettings, TlsFiles};
+use dunlin_plugin_services::{KeySetSettings, KeySource, OutboundProxy, TlsFiles};
 use serde_json::Value;
 
 use crate::{Builtin, PluginClass};
@@ -39,6 +39,8 @@ pub struct PluginSettings {
     pub key_sets: Vec<KeySetSettings>,
     /// Authorities and client certificate for TCP connections, and for the HTTPS requests of a connector.
     pub tls: TlsFiles,
+    /// Proxy for TCP connections, HTTP requests and the URLs of key sets.
+    pub proxy: Option<OutboundProxy>,
     /// Limits that differ from the defaults of the plugin's class.
     pub limits: LimitSettings,
     /// Action for messages for which a filter plugin fails.
@@ -64,12 +66,21 @@ impl PluginSettings {
             grants: Grants::default(),
             key_sets: Vec::new(),
             tls: TlsFiles::default(),
+            proxy: None,
             limits: LimitSettings::default(),
             on_failure: OnFailure::default(),
             is_mapper: false,
             is_shadow: false,
             cases: None,
         }
+    }
+
+    /// Returns whether the plugin or one of its key sets can open connections.
+    pub fn uses_network(&self) -> bool {
+        let has_url = |set: &KeySetSettings| matches!(set.source, KeySource::Url(_));
+        !self.grants.http.is_empty()
+            || !self.grants.tcp.is_empty()
+            || self.key_sets.iter().any(has_url)
     }
 }
 

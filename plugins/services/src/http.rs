@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   Request -> PreparedRequest (valid?) -> AllowedOrigins (origin listed?)
-//!           -> CheckedResolver (addresses allowed?) -> TCP, TLS -> Response
+//!           -> CheckedResolver (addresses allowed?) -> TCP or tunnel, TLS -> Response
 //!           -> on a redirect, repeat with the next PreparedRequest, at most 5 times
 //! ```
 
@@ -16,11 +16,13 @@ mod sender;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod transport;
 mod url;
 
 use std::sync::Arc;
 use std::time::Instant;
 
+use dunlin_net::client::OutboundProxy;
 use ureq::Agent;
 use ureq::unversioned::transport::{Connector, TcpConnector};
 
@@ -35,6 +37,7 @@ use prepared_request::MAX_BODY_BYTES;
 use resolve::CheckedResolver;
 use sender::{Sender, agent_config};
 use tls::TlsConnector;
+use transport::TunnelConnector;
 use url::Scheme;
 use url::origin_of;
 
@@ -49,7 +52,7 @@ use url::origin_of;
 /// - `localhost`: loopback addresses, without using a resolver.
 ///
 /// The client checks the addresses that it connects to, so a host name cannot be redirected by a
-/// second DNS lookup. It never uses a proxy.
+/// second DNS lookup. If it uses a proxy for a name, only the proxy can check the addresses.
 ///
 /// All instances of a plugin share one client and its connection pool.
 #[derive(Debug)]
@@ -57,6 +60,7 @@ pub struct HttpClient {
     sender: Sender,
     trust: TrustedRoots,
     lookup: LookupField,
+    proxy: Option<OutboundProxy>,
 }
 
 impl HttpClient {
@@ -72,14 +76,18 @@ impl HttpClient {
         } else {
             TrustedRoots::empty()
         };
-        Self::with_parts(Arc::new(grants), trust, system_lookup())
+        Self::with_parts(Arc::new(grants), trust, system_lookup(), None)
     }
 
     /// Creates a client for the origin of a URL that the operator has chosen, and that may therefore have a private
     /// address. It also trusts the certificates in the PEM texts `roots`.
-    pub fn for_configured_url(url: &str, roots: &[String]) -> Result<Self, SettingsError> {
+    pub fn for_configured_url(
+        url: &str,
+        roots: &[String],
+        proxy: Option<&OutboundProxy>,
+    ) -> Result<Self, SettingsError> {
         let origin = origin_of(url).map_err(SettingsError::Origin)?;
-        let client = Self::new(&[format!("private:{origin}")])?;
+        let client = Self::new(&[format!("private:{origin}")])?.with_proxy(proxy)?;
         roots
             .iter()
             .try_fold(client, |client, root| client.with_root(root))
@@ -89,25 +97,39 @@ impl HttpClient {
     pub fn with_root(self, pem: &str) -> Result<Self, SettingsError> {
         let mut trust = self.trust;
         trust.add(pem).map_err(SettingsError::Root)?;
-        Self::with_parts(self.sender.grants, trust, self.lookup.0)
+        Self::with_parts(
+            self.sender.grants,
+            trust,
+            self.lookup.0,
+            self.proxy.as_ref(),
+        )
+    }
+
+    /// Connects through a proxy, except to the hosts that it exempts. The list of origins applies to the final host.
+    pub fn with_proxy(self, proxy: Option<&OutboundProxy>) -> Result<Self, SettingsError> {
+        Self::with_parts(self.sender.grants, self.trust, self.lookup.0, proxy)
     }
 
     /// Replaces the system's DNS resolver.
     #[cfg(test)]
     fn with_lookup(self, lookup: Lookup) -> Self {
-        Self::with_parts(self.sender.grants, self.trust, lookup).unwrap()
+        Self::with_parts(self.sender.grants, self.trust, lookup, self.proxy.as_ref()).unwrap()
     }
 
     fn with_parts(
         grants: Arc<AllowedOrigins>,
         trust: TrustedRoots,
         lookup: Lookup,
+        proxy: Option<&OutboundProxy>,
     ) -> Result<Self, SettingsError> {
-        let connector = TcpConnector::default().chain(TlsConnector(ClientTls::new(&trust)?));
+        let connector = TunnelConnector::new(proxy, Arc::clone(&lookup), Cancellation::new())
+            .chain(TcpConnector::default())
+            .chain(TlsConnector(ClientTls::new(&trust)?));
         let resolver = CheckedResolver::new(
             Arc::clone(&grants),
             Arc::clone(&lookup),
             Cancellation::new(),
+            proxy,
         );
         Ok(Self {
             sender: Sender {
@@ -118,6 +140,7 @@ impl HttpClient {
             },
             trust,
             lookup: LookupField(lookup),
+            proxy: proxy.cloned(),
         })
     }
 

@@ -27,6 +27,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Instant;
 
+use dunlin_net::client::OutboundProxy;
+
 use crate::error::SettingsError;
 use crate::http::HttpClient;
 use algorithm::{Algorithm, KeyType};
@@ -67,20 +69,23 @@ impl KeySets {
     ///
     /// Returns an error with the name of the key set if its settings are invalid.
     pub fn new(settings: &[KeySetSettings]) -> Result<Self, SettingsError> {
-        Self::with_roots(settings, &[])
+        Self::with_network(settings, &[], None)
     }
 
-    /// Like [`new`](Self::new), but also trusts the root certificates in these PEM texts.
-    pub fn with_roots(
+    /// Like [`new`](Self::new), but also trusts the root certificates in the PEM texts `roots`, and fetches keys
+    /// through `proxy`.
+    pub fn with_network(
         settings: &[KeySetSettings],
         roots: &[String],
+        proxy: Option<&OutboundProxy>,
     ) -> Result<Self, SettingsError> {
-        Self::with_timing(settings, roots, FetchTiming::default())
+        Self::with_timing(settings, roots, proxy, FetchTiming::default())
     }
 
     fn with_timing(
         settings: &[KeySetSettings],
         roots: &[String],
+        proxy: Option<&OutboundProxy>,
         timing: FetchTiming,
     ) -> Result<Self, SettingsError> {
         if settings.len() > MAX_SETS {
@@ -89,7 +94,7 @@ impl KeySets {
         let mut sets = HashMap::with_capacity(settings.len());
         for set_settings in settings {
             let with_name = |error: String| SettingsError::KeySet(set_settings.name.clone(), error);
-            let set = KeySet::new(set_settings, roots, timing).map_err(with_name)?;
+            let set = KeySet::new(set_settings, roots, proxy, timing).map_err(with_name)?;
             if sets.insert(set_settings.name.clone(), set).is_some() {
                 return Err(with_name("duplicate name".to_owned()));
             }
@@ -134,6 +139,7 @@ impl KeySet {
     fn new(
         settings: &KeySetSettings,
         roots: &[String],
+        proxy: Option<&OutboundProxy>,
         timing: FetchTiming,
     ) -> Result<Self, String> {
         let secret = matches!(settings.source, KeySource::Secret(_));
@@ -145,7 +151,7 @@ impl KeySet {
                 KeyProvider::Fixed(Arc::new(KeySnapshot { generation, keys }))
             }
             KeySource::File(path) => KeyProvider::File(WatchedFile::open(path)?),
-            KeySource::Url(url) => KeyProvider::Url(remote_keys(url, roots, timing)?),
+            KeySource::Url(url) => KeyProvider::Url(remote_keys(url, roots, proxy, timing)?),
         };
         Ok(Self {
             source,
@@ -225,14 +231,20 @@ fn algorithms(names: &[String], secret: bool) -> Result<Vec<Algorithm>, String> 
     names.iter().map(algorithm).collect()
 }
 
-fn remote_keys(url: &str, roots: &[String], timing: FetchTiming) -> Result<RemoteKeys, String> {
+fn remote_keys(
+    url: &str,
+    roots: &[String],
+    proxy: Option<&OutboundProxy>,
+    timing: FetchTiming,
+) -> Result<RemoteKeys, String> {
     if url.starts_with("http://") {
         tracing::warn!(
             url,
             "key set URL without TLS: an attacker who changes the response can forge tokens"
         );
     }
-    let http = HttpClient::for_configured_url(url, roots).map_err(|error| error.to_string())?;
+    let http =
+        HttpClient::for_configured_url(url, roots, proxy).map_err(|error| error.to_string())?;
     RemoteKeys::start(http, url.to_owned(), timing)
 }
 

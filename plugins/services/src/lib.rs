@@ -54,7 +54,7 @@
 //! - handle grants or plugin configuration: the host creates these types for each plugin, and loads
 //!   no plugin whose imports are not granted;
 //! - run asynchronously: the host calls blocking functions on separate threads;
-//! - support HTTP/2, proxies, cookies or compressed bodies;
+//! - support HTTP/2, cookies or compressed bodies;
 //! - retry requests, because only the plugin knows whether a request is idempotent;
 //! - decrypt tokens (JWE) or use keys that a token contains or links to (`jwk`, `jku`, `x5u`);
 //! - issue tokens, hash passwords (see `dunlin-auth`) or generate random bytes.
@@ -69,11 +69,14 @@ mod keys;
 mod metrics;
 mod net;
 mod pbkdf2_hash;
+#[cfg(test)]
+mod proxy_tests;
 mod rate_limiter;
 mod tcp;
 #[cfg(test)]
 mod test_server;
 
+pub use dunlin_net::client::OutboundProxy;
 pub use error::SettingsError;
 pub use http::{ConnectorHttpClient, HttpClient, HttpError, Request, Response};
 pub use keys::{KeySetSettings, KeySets, KeySource, TokenError};

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   host, port -> Patterns (granted?) -> NameResolver -> Socket (addresses forbidden?)
+//!                 or a tunnel through the outbound proxy, which resolves the name
 //!              -> TcpConnection, with TLS after `start_tls`
 //! ```
 
@@ -11,19 +12,20 @@ mod patterns;
 mod tests;
 mod usage;
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Instant;
+
+use dunlin_net::client::{Host, OutboundProxy};
 
 use crate::error::SettingsError;
 use crate::net::cancellation::Cancellation;
 use crate::net::error::TcpError;
-use crate::net::host::Host;
 use crate::net::lookup::{NameResolver, system_lookup};
 use crate::net::socket::Socket;
 use crate::net::tls::ClientTls;
+use crate::net::tunnel;
 pub use connection::TcpConnection;
-use patterns::{Patterns, parse_host};
+use patterns::Patterns;
 use usage::{Lease, Usage};
 
 /// Hosts and ports that the instances of a plugin may connect to.
@@ -60,6 +62,7 @@ pub struct TcpClient {
     grants: Arc<TcpGrants>,
     tls: ClientTls,
     cancellation: Cancellation,
+    proxy: Option<OutboundProxy>,
     usage: Arc<Usage>,
 }
 
@@ -70,8 +73,16 @@ impl TcpClient {
             grants,
             tls,
             cancellation,
+            proxy: None,
             usage: Arc::default(),
         }
+    }
+
+    /// Connects through a proxy, except to the hosts that it exempts. Grants apply to the final host.
+    #[must_use]
+    pub fn with_proxy(mut self, proxy: Option<&OutboundProxy>) -> Self {
+        self.proxy = proxy.cloned();
+        self
     }
 
     /// Resolves a host and connects to it, blocking the thread until the deadline at most.
@@ -84,7 +95,7 @@ impl TcpClient {
         port: u16,
         deadline: Instant,
     ) -> Result<TcpConnection, TcpError> {
-        let Some(host) = parse_host(host) else {
+        let Some(host) = Host::parse_canonical(host) else {
             return Err(TcpError::Failed(format!(
                 "\"{}\" is not a host name or an IP address",
                 host.escape_debug().take(300).collect::<String>()
@@ -96,23 +107,18 @@ impl TcpClient {
             )));
         }
         let lease = Lease::take(&self.usage)?;
-        let addresses = self.addresses(&host, deadline)?;
-        let socket = Socket::connect(&addresses, port, deadline, &self.cancellation)?;
+        let names = &self.grants.names;
+        let socket = match self
+            .proxy
+            .as_ref()
+            .and_then(|proxy| proxy.tunnel(&host, port))
+        {
+            Some(tunnel) => tunnel::connect(&tunnel, names, deadline, &self.cancellation)?,
+            None => {
+                let addresses = names.addresses(&host, deadline, &self.cancellation)?;
+                Socket::connect(&addresses, port, deadline, &self.cancellation)?
+            }
+        };
         Ok(TcpConnection::new(socket, host, self.tls.clone(), lease))
-    }
-
-    fn addresses(&self, host: &Host, deadline: Instant) -> Result<Vec<IpAddr>, TcpError> {
-        match host {
-            Host::Address(address) => Ok(vec![*address]),
-            // `localhost` always stands for a loopback address (RFC 6761, 6.3).
-            Host::Name(name) if name == "localhost" => {
-                Ok(vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()])
-            }
-            Host::Name(name) => {
-                self.grants
-                    .names
-                    .resolve(name.clone(), deadline, &self.cancellation)
-            }
-        }
     }
 }

@@ -115,9 +115,15 @@ impl AdminTokens {
         }
         let mut credentials = Credentials::new(tokens, sources.tenants);
         if let Some(oidc) = sources.oidc {
+            let proxy = local
+                .outbound_proxy
+                .resolve()
+                .map_err(|error| error.to_string());
             let provider = match before.provider() {
-                Some(provider) if *provider.config() == oidc => provider.clone(),
-                previous => Arc::new(Provider::new(oidc, previous.map(Arc::as_ref))),
+                Some(provider) if *provider.config() == oidc && *provider.proxy() == proxy => {
+                    provider.clone()
+                }
+                previous => Arc::new(Provider::new(oidc, proxy, previous.map(Arc::as_ref))),
             };
             credentials.add_people(provider, sources.sign_ins);
         }

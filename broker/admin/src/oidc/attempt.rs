@@ -151,7 +151,7 @@ impl Attempt<'_> {
         on_thread(move || {
             fetch(
                 &discovery.endpoints.token_endpoint,
-                &discovery.roots,
+                &discovery.network,
                 authorization,
                 Some(body),
             )
@@ -180,7 +180,7 @@ async fn user_info(
     on_thread(move || {
         fetch(
             &url,
-            &discovery.roots,
+            &discovery.network,
             Some(format!("Bearer {token}")),
             None,
         )

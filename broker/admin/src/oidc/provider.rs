@@ -6,14 +6,14 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use arc_swap::ArcSwapOption;
 use dunlin_config::OidcConfig;
 use dunlin_config::schema::text_file::read_text;
-use dunlin_plugin_services::{KeySetSettings, KeySets, KeySource, TokenError};
+use dunlin_plugin_services::{KeySetSettings, KeySets, KeySource, OutboundProxy, TokenError};
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
 use super::error::OidcError;
-use super::transport::{TIMEOUT, fetch, on_thread, unavailable, with_query};
+use super::transport::{Network, TIMEOUT, fetch, on_thread, unavailable, with_query};
 
 /// Time for which the result of a discovery is reused, also if it has failed.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
@@ -23,18 +23,21 @@ const KEY_INTERVAL: Duration = Duration::from_millis(50);
 /// Provider, which is contacted only when somebody needs it.
 pub struct Provider {
     config: OidcConfig,
+    proxy: ProxyResult,
     /// Result of the last successful discovery.
     known: ArcSwapOption<Discovery>,
     /// End and result of the last discovery. Held during the next one.
     last_attempt: Mutex<Option<(Instant, DiscoveryResult)>>,
 }
 
+/// Outbound proxy, if there is one, or the reason why its password cannot be read.
+pub type ProxyResult = Result<Option<OutboundProxy>, String>;
+
 type DiscoveryResult = Result<Arc<Discovery>, OidcError>;
 
 pub(super) struct Discovery {
     pub endpoints: Endpoints,
-    /// Contents of `admin.oidc.authorities`.
-    pub roots: Vec<String>,
+    pub network: Network,
     /// One key set for each audience, named after it.
     keys: KeySets,
 }
@@ -53,7 +56,7 @@ pub(super) struct Endpoints {
 impl Provider {
     /// Creates a provider. It shares the keys of the `previous` one if they still apply, so that roles can be changed while
     /// the provider is down.
-    pub fn new(config: OidcConfig, previous: Option<&Provider>) -> Self {
+    pub fn new(config: OidcConfig, proxy: ProxyResult, previous: Option<&Provider>) -> Self {
         let has_same_keys = |old: &OidcConfig| {
             old.issuer == config.issuer
                 && old.client_id == config.client_id
@@ -61,10 +64,11 @@ impl Provider {
                 && old.authorities == config.authorities
         };
         let known = previous
-            .filter(|old| has_same_keys(&old.config))
+            .filter(|old| has_same_keys(&old.config) && old.proxy == proxy)
             .and_then(|old| old.known.load_full());
         Provider {
             config,
+            proxy,
             known: known.into(),
             last_attempt: Mutex::default(),
         }
@@ -72,6 +76,10 @@ impl Provider {
 
     pub fn config(&self) -> &OidcConfig {
         &self.config
+    }
+
+    pub fn proxy(&self) -> &ProxyResult {
+        &self.proxy
     }
 
     /// Verifies a token with the keys that are known now, and returns its claims.
@@ -151,7 +159,8 @@ impl Provider {
         }
         let config = self.config.clone();
         let known = self.known.load_full();
-        let result = on_thread(move || Discovery::fetch(&config, known)).await;
+        let proxy = self.proxy.clone();
+        let result = on_thread(move || Discovery::fetch(&config, proxy, known)).await;
         match (&result, &*last_attempt) {
             (Ok(discovery), _) => self.known.store(Some(discovery.clone())),
             (Err(error), Some((_, Err(logged)))) if error == logged => {}
@@ -165,22 +174,25 @@ impl Provider {
 }
 
 impl Discovery {
-    fn fetch(config: &OidcConfig, known: Option<Arc<Self>>) -> DiscoveryResult {
+    fn fetch(config: &OidcConfig, proxy: ProxyResult, known: Option<Arc<Self>>) -> DiscoveryResult {
         let roots: Result<Vec<_>, _> = config
             .authorities
             .iter()
             .map(|file| read_text(file))
             .collect();
-        let roots =
-            roots.map_err(|error| unavailable(format!("admin.oidc.authorities: {error}")))?;
+        let network = Network {
+            roots: roots
+                .map_err(|error| unavailable(format!("admin.oidc.authorities: {error}")))?,
+            proxy: proxy.map_err(unavailable)?,
+        };
         let url = format!(
             "{}/.well-known/openid-configuration",
             config.issuer.trim_end_matches('/')
         );
-        let endpoints: Endpoints = fetch(&url, &roots, None, None)?;
+        let endpoints: Endpoints = fetch(&url, &network, None, None)?;
         endpoints.check(&config.issuer)?;
         if let Some(known) =
-            known.filter(|known| known.endpoints == endpoints && known.roots == roots)
+            known.filter(|known| known.endpoints == endpoints && known.network == network)
         {
             return Ok(known);
         }
@@ -194,10 +206,15 @@ impl Discovery {
             audiences: vec![audience.clone()],
             algorithms: Vec::new(),
         });
-        let keys = KeySets::with_roots(&Vec::from_iter(sets), &roots).map_err(unavailable)?;
+        let keys = KeySets::with_network(
+            &Vec::from_iter(sets),
+            &network.roots,
+            network.proxy.as_ref(),
+        );
+        let keys = keys.map_err(unavailable)?;
         Ok(Arc::new(Discovery {
             endpoints,
-            roots,
+            network,
             keys,
         }))
     }

@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use dunlin_plugin_services::{HttpClient, Request};
+use dunlin_plugin_services::{HttpClient, OutboundProxy, Request};
 use dunlin_text::percent::encode;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -17,6 +17,14 @@ pub const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Limits the requests in progress, because callers without a token can cause them.
 static THREADS: Semaphore = Semaphore::const_new(4);
+
+/// Settings for the connections to the provider.
+#[derive(PartialEq)]
+pub struct Network {
+    /// Additional certificate authorities: the contents of `admin.oidc.authorities`.
+    pub roots: Vec<String>,
+    pub proxy: Option<OutboundProxy>,
+}
 
 /// Runs requests on their own thread, so that a slow provider delays neither disk writes nor a stop of the broker.
 pub async fn on_thread<T: Send + 'static>(
@@ -36,11 +44,10 @@ pub async fn on_thread<T: Send + 'static>(
     result.await.map_err(unavailable)?
 }
 
-/// Sends a GET request, or a POST request if there is a `form`. Blocks until the JSON response arrives. `roots` are
-/// additional certificate authorities.
+/// Sends a GET request, or a POST request if there is a `form`. Blocks until the JSON response arrives.
 pub fn fetch<T: DeserializeOwned>(
     url: &str,
-    roots: &[String],
+    network: &Network,
     authorization: Option<String>,
     form: Option<String>,
 ) -> Result<T, OidcError> {
@@ -59,8 +66,8 @@ pub fn fetch<T: DeserializeOwned>(
         headers,
         body: form.unwrap_or_default().into(),
     };
-    let client =
-        HttpClient::for_configured_url(url, roots).map_err(|error| failed(error.to_string()))?;
+    let client = HttpClient::for_configured_url(url, &network.roots, network.proxy.as_ref())
+        .map_err(|error| failed(error.to_string()))?;
     let response = client
         .send(&request, Instant::now() + TIMEOUT)
         .map_err(|error| failed(error.to_string()))?;

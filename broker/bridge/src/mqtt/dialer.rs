@@ -1,10 +1,10 @@
-//! Connects to the remote broker over TCP or TLS.
+//! Connects to the remote broker over TCP or TLS, directly or through a proxy.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_net::client::{self, ConnectError, ReadWrite};
+use dunlin_net::client::{self, Host, OutboundProxy, ReadWrite, Tunnel};
 use rustls::ClientConfig;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -21,10 +21,12 @@ pub(crate) struct Dialer {
     timeout: Duration,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 struct Address {
     host: String,
     port: u16,
+    /// Way to the address if a proxy is used for it.
+    tunnel: Option<Tunnel>,
 }
 
 impl Dialer {
@@ -38,7 +40,7 @@ impl Dialer {
         let tls = settings.tls.as_ref().map(client::tls_config).transpose()?;
         Ok(Dialer {
             addresses: addresses
-                .map(|address| Address::parse(address, port))
+                .map(|address| Address::parse(address, port, settings.proxy.as_ref()))
                 .collect::<Result<_, _>>()?,
             bind: settings.bind_address,
             tls,
@@ -53,7 +55,7 @@ impl Dialer {
 
     /// Returns the remote broker's address with this index, for display.
     pub fn address(&self, index: usize) -> String {
-        let Address { host, port } = &self.addresses[index];
+        let Address { host, port, .. } = &self.addresses[index];
         if host.contains(':') {
             format!("[{host}]:{port}")
         } else {
@@ -66,7 +68,7 @@ impl Dialer {
     /// # Errors
     /// The connection failed. The error is a text for display.
     pub async fn dial(&self, index: usize) -> Result<Box<dyn ReadWrite>, String> {
-        let stream = self.tcp(index).await.map_err(|error| error.to_string())?;
+        let stream = self.tcp(index).await?;
         match &self.tls {
             None => Ok(Box::new(stream)),
             Some(config) => {
@@ -82,15 +84,30 @@ impl Dialer {
         matches!(timeout(self.timeout, self.tcp(index)).await, Ok(Ok(_)))
     }
 
-    async fn tcp(&self, index: usize) -> Result<TcpStream, ConnectError> {
-        let Address { host, port } = &self.addresses[index];
-        client::connect_tcp(host, *port, self.bind, self.timeout).await
+    async fn tcp(&self, index: usize) -> Result<TcpStream, String> {
+        let Address { host, port, tunnel } = &self.addresses[index];
+        match tunnel {
+            None => {
+                let stream = client::connect_tcp(host, *port, self.bind, self.timeout).await;
+                stream.map_err(|error| error.to_string())
+            }
+            Some(tunnel) => {
+                // The tunnel must time out before the whole attempt does, so that the error names the proxy.
+                let time_limit = self.timeout - self.timeout / 10;
+                let stream = client::connect_tunnel(tunnel, self.bind, time_limit).await;
+                stream.map_err(|error| error.to_string())
+            }
+        }
     }
 }
 
 impl Address {
     /// Parses `host`, `host:port`, `[v6]` or `[v6]:port`. Like in Mosquitto, the port follows the last colon.
-    fn parse(text: &str, default_port: u16) -> Result<Self, SettingsError> {
+    fn parse(
+        text: &str,
+        default_port: u16,
+        proxy: Option<&OutboundProxy>,
+    ) -> Result<Self, SettingsError> {
         // Other programs accept a user name and password before an @, so the text may contain them. Don't log them.
         let shown = text.rsplit_once('@').map_or(text, |(_, host)| host);
         let wrong = || SettingsError::Address(shown.into());
@@ -105,13 +122,17 @@ impl Address {
             .and_then(|host| host.strip_suffix(']'));
         let host = inner.unwrap_or(host);
         if host.is_empty() || port == 0 {
-            Err(wrong())
-        } else {
-            Ok(Address {
-                host: host.into(),
-                port,
-            })
+            return Err(wrong());
         }
+        let tunnel = match proxy {
+            Some(proxy) => proxy.tunnel(&Host::parse_canonical(host).ok_or_else(wrong)?, port),
+            None => None,
+        };
+        Ok(Address {
+            host: host.into(),
+            port,
+            tunnel,
+        })
     }
 }
 
@@ -134,15 +155,24 @@ mod tests {
             ("far:70000", None),
         ];
         for (text, expected) in cases {
-            let address = Address::parse(text, 1883).ok();
+            let address = Address::parse(text, 1883, None).ok();
             let address = address.as_ref().map(|a| (a.host.as_str(), a.port));
             assert_eq!(address, expected, "{text}");
         }
     }
 
     #[test]
+    fn a_proxy_gets_only_valid_hosts() {
+        let proxy = OutboundProxy::new(client::Authority::of_proxy("proxy.test:1").unwrap());
+        let parse = |text| Address::parse(text, 1883, Some(&proxy));
+        assert!(parse("far.test").unwrap().tunnel.is_some());
+        assert!(parse("[::1]").unwrap().tunnel.is_none());
+        assert!(parse("far.test\r\nX: y:1883").is_err());
+    }
+
+    #[test]
     fn errors_contain_no_password() {
-        let error = Address::parse("mqtt://ada:hunter2@far", 1883).expect_err("a URL");
+        let error = Address::parse("mqtt://ada:hunter2@far", 1883, None).expect_err("a URL");
         assert_eq!(error.to_string(), "address \"far\" is not host:port");
     }
 }

@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use dunlin_codec::Version;
-use dunlin_net::client::TlsSettings;
+use dunlin_net::client::{OutboundProxy, TlsSettings};
 
 use crate::backoff::RestartDelay;
 use crate::topics::TopicRule;
@@ -34,6 +34,8 @@ pub struct BridgeSettings {
     pub round_robin: bool,
     /// Local IP address of connections to the remote broker. Mosquitto: `bridge_bind_address`.
     pub bind_address: Option<IpAddr>,
+    /// Proxy for the connections to the remote broker.
+    pub proxy: Option<OutboundProxy>,
     /// Timeout of one attempt to connect to the remote broker, from name resolution to the CONNACK. Default 30 s.
     pub connect_timeout: Duration,
     /// When the bridge connects to the remote broker. Mosquitto: `start_type`, `threshold` and `idle_timeout`.
@@ -145,6 +147,7 @@ impl Default for BridgeSettings {
             addresses: Vec::new(),
             round_robin: false,
             bind_address: None,
+            proxy: None,
             connect_timeout: Duration::from_secs(30),
             start: StartMode::Automatic,
             restart: RestartDelay::default(),

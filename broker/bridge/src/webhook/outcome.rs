@@ -3,6 +3,8 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use dunlin_net::client::TunnelError;
+
 use crate::batches::protocol::Outcome;
 
 /// Maximum delay before a retry that the web server can request with the header Retry-After.
@@ -47,6 +49,11 @@ pub(crate) fn interpret(
 
 /// Returns the outcome of a request that the HTTP client could not complete.
 pub(crate) fn failed(error: &ureq::Error) -> Outcome {
+    if let ureq::Error::Other(inner) = error
+        && inner.is::<TunnelError>()
+    {
+        return Outcome::Unreachable(inner.to_string());
+    }
     let is_unreachable = match error {
         ureq::Error::HostNotFound | ureq::Error::ConnectionFailed => true,
         ureq::Error::Io(error) => matches!(

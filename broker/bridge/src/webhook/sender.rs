@@ -19,6 +19,7 @@ use super::outcome::{failed, interpret, no_response};
 use super::request::{IdempotencyKeys, Request};
 use super::settings::{BodyFormat, HttpMethod, WebhookSettings};
 use super::target::{IDEMPOTENCY_KEY, Target};
+use super::tunnel;
 use crate::batches::protocol::{BatchProtocol, Outcome, PendingOutcome};
 use crate::system::mapper::TransitMessage;
 
@@ -49,6 +50,7 @@ impl HttpSender {
         let encoder = Encoder::new(settings)?;
         let config = Agent::config_builder()
             .http_status_as_error(false)
+            // The default is a proxy from environment variables.
             .proxy(None)
             .max_redirects(0)
             .max_redirects_will_error(false)
@@ -64,7 +66,7 @@ impl HttpSender {
             config.build()
         };
         Ok(HttpSender {
-            agent: config.new_agent(),
+            agent: tunnel::agent(config, settings.proxy.as_ref(), &encoder.base)?,
             encoder,
             method: match settings.method {
                 HttpMethod::Post => Method::POST,

@@ -4,6 +4,8 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use dunlin_net::client::OutboundProxy;
+
 use super::target::Target;
 use crate::batches::settings::BatchSettings;
 
@@ -35,6 +37,8 @@ pub struct WebhookSettings {
     /// PEM files with certificate authorities to trust, and directories with `.pem` and `.crt` files. If empty, the
     /// system's authorities are trusted.
     pub authorities: Vec<PathBuf>,
+    /// Proxy for the connections to the web server.
+    pub proxy: Option<OutboundProxy>,
     /// Name, topics, batches and session of the webhook. Each request contains a batch.
     pub batches: BatchSettings,
 }
@@ -80,6 +84,7 @@ impl Default for WebhookSettings {
             method: HttpMethod::default(),
             timeout: Duration::from_secs(10),
             authorities: Vec::new(),
+            proxy: None,
             batches: BatchSettings::default(),
         }
     }

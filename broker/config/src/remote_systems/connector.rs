@@ -9,6 +9,7 @@ use dunlin_bridge::{
     BatchSettings, ConnectorSettings, PluginSlot, Qos, RestartDelay, SystemSettings,
 };
 use dunlin_codec::MAX_PACKET_SIZE;
+use dunlin_net::client::OutboundProxy;
 use dunlin_router::Partitioning;
 
 use super::system_config::{
@@ -84,6 +85,8 @@ impl SystemConfig for ConnectorConfig {
         &self,
         plugins: &dyn ConnectorPlugins,
         _packet_bytes: u64,
+        // The plugin opens the connections, and was loaded with the proxy.
+        _proxy: Option<&OutboundProxy>,
     ) -> Result<Box<dyn SystemSettings>, SystemError> {
         Ok(Box::new(ConnectorSettings {
             batches: self.batch_settings(),

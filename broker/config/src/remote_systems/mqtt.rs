@@ -7,6 +7,7 @@ mod settings;
 use std::path::PathBuf;
 
 use dunlin_bridge::SystemSettings;
+use dunlin_net::client::OutboundProxy;
 
 use super::system_config::{ConnectorPlugins, SystemConfig, SystemError};
 use crate::schema::checker::Checker;
@@ -44,7 +45,12 @@ impl SystemConfig for BridgeConfig {
         &self,
         _: &dyn ConnectorPlugins,
         packet_bytes: u64,
+        proxy: Option<&OutboundProxy>,
     ) -> Result<Box<dyn SystemSettings>, SystemError> {
-        Ok(Box::new(settings::bridge_settings(self, packet_bytes)?))
+        Ok(Box::new(settings::bridge_settings(
+            self,
+            packet_bytes,
+            proxy,
+        )?))
     }
 }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use dunlin_bridge::{ConnectorPlugin, SystemSettings};
+use dunlin_net::client::OutboundProxy;
 use dunlin_router::Partitioning;
 
 use crate::schema::checker::Checker;
@@ -74,6 +75,7 @@ pub trait SystemConfig: CommonKeys {
         &self,
         plugins: &dyn ConnectorPlugins,
         packet_bytes: u64,
+        proxy: Option<&OutboundProxy>,
     ) -> Result<Box<dyn SystemSettings>, SystemError>;
 }
 

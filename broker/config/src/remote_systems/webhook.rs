@@ -8,6 +8,7 @@ mod settings;
 use std::path::PathBuf;
 
 use dunlin_bridge::SystemSettings;
+use dunlin_net::client::OutboundProxy;
 use dunlin_router::Partitioning;
 
 use super::foreign_placeholders;
@@ -92,8 +93,11 @@ impl SystemConfig for WebhookConfig {
         &self,
         _: &dyn ConnectorPlugins,
         _packet_bytes: u64,
+        proxy: Option<&OutboundProxy>,
     ) -> Result<Box<dyn SystemSettings>, SystemError> {
-        Ok(Box::new(settings::webhook_settings(self)?))
+        let mut settings = settings::webhook_settings(self)?;
+        settings.proxy = proxy.cloned();
+        Ok(Box::new(settings))
     }
 
     #[cfg(not(feature = "webhooks"))]
@@ -101,6 +105,7 @@ impl SystemConfig for WebhookConfig {
         &self,
         _: &dyn ConnectorPlugins,
         _packet_bytes: u64,
+        _proxy: Option<&OutboundProxy>,
     ) -> Result<Box<dyn SystemSettings>, SystemError> {
         Err(SystemError::NotBuilt("webhooks"))
     }

@@ -34,3 +34,8 @@ fn websocket_frames() {
 fn websocket_request() {
     replay("websocket_request", checks::websocket_request);
 }
+
+#[test]
+fn tunnel_answer() {
+    replay("tunnel_answer", checks::tunnel_answer);
+}

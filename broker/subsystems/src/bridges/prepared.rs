@@ -9,6 +9,7 @@ use dunlin_auth::{AccessPolicy, AllowAnonymous};
 use dunlin_bridge::{RemoteSystem, SettingsError, SystemSettings};
 use dunlin_config::Config;
 use dunlin_config::remote_systems::{SessionLimits, SystemConfig, SystemError, local_client_id};
+use dunlin_net::client::OutboundProxy;
 use dunlin_router::{Partition, Router};
 
 use super::replaceable::ReplaceableMapper;
@@ -17,10 +18,10 @@ use crate::wiring::{AccessFiles, ListenerError};
 
 /// Reason why a remote system cannot be started with a configuration.
 #[derive(Debug, thiserror::Error)]
-#[error("{kind} {name}: {cause}")]
+#[error("{subject}: {cause}")]
 pub struct BridgeError {
-    kind: &'static str,
-    name: String,
+    /// Kind and name of the remote system, such as `webhook app`.
+    subject: String,
     cause: Box<Cause>,
 }
 
@@ -112,11 +113,17 @@ pub fn prepare(
     generation: u32,
     router: Option<&Router>,
 ) -> Result<Vec<PreparedSystem>, BridgeError> {
+    let proxy = config
+        .outbound_proxy
+        .resolve()
+        .map_err(|error| BridgeError {
+            subject: "outgoing connections".into(),
+            cause: Cause::Section(error.into()).into(),
+        })?;
     let mut prepared = Vec::new();
     for (_, system) in config.remote_systems.iter() {
         let describe = |cause: Cause| BridgeError {
-            kind: system.kind(),
-            name: system.name().into(),
+            subject: format!("{} {}", system.kind(), system.name()),
             cause: cause.into(),
         };
         let configured = system
@@ -128,8 +135,16 @@ pub fn prepare(
         let stored = stored.filter(|_| system.session_limits().is_some());
         for partition in stored.unwrap_or(configured).partitions() {
             prepared.push(
-                PreparedSystem::new(system, partition, config, plugins, files, generation)
-                    .map_err(describe)?,
+                PreparedSystem::new(
+                    system,
+                    partition,
+                    config,
+                    proxy.as_ref(),
+                    plugins,
+                    files,
+                    generation,
+                )
+                .map_err(describe)?,
             );
         }
     }
@@ -141,11 +156,12 @@ impl PreparedSystem {
         system: &dyn SystemConfig,
         partition: Option<Partition>,
         config: &Config,
+        proxy: Option<&OutboundProxy>,
         plugins: &Plugins,
         files: &AccessFiles,
         generation: u32,
     ) -> Result<Self, Cause> {
-        let settings = system.settings(plugins, config.limits.packet_size.0)?;
+        let settings = system.settings(plugins, config.limits.packet_size.0, proxy)?;
         let map = system
             .map()
             .map(|plugin| plugins.bridge_mapper(plugin, system.name()))

@@ -110,7 +110,7 @@ impl Plugins {
     pub fn load(&self, config: &Config) -> Result<Self, PluginError> {
         let plugins = config.plugins.iter().map(|it| self.load_plugin(it, config));
         let connectors = config.remote_systems.connectors.iter();
-        let connectors = connectors.map(|it| self.load_connector(it));
+        let connectors = connectors.map(|it| self.load_connector(it, config));
         let mut loaded: Vec<_> = plugins.chain(connectors).collect::<Result<_, _>>()?;
         start_shadows(&mut loaded, config)?;
         Ok(Plugins {
@@ -135,7 +135,7 @@ impl Plugins {
         let mut settings = plugin_settings(wanted).map_err(invalid)?;
         let mut systems = config.remote_systems.iter();
         settings.is_mapper = systems.any(|(_, system)| system.map() == Some(&wanted.name));
-        let loaded = self.reuse_or_load(&wanted.name, settings);
+        let loaded = self.reuse_or_load(&wanted.name, settings, config);
         let mut loaded = loaded.map_err(|error| with_source_file(error, &wanted.config))?;
         if let Plugin::Connector(_) = loaded.plugin {
             return Err(invalid(PluginError::IsConnector));
@@ -147,11 +147,12 @@ impl Plugins {
     fn load_connector(
         &self,
         wanted: &dunlin_config::ConnectorConfig,
+        config: &Config,
     ) -> Result<LoadedPlugin, PluginError> {
         let invalid =
             |error| PluginError::Section("connector", wanted.name.clone(), Box::new(error));
         let settings = connector_settings(wanted).map_err(invalid)?;
-        let loaded = self.reuse_or_load(&wanted.name, settings);
+        let loaded = self.reuse_or_load(&wanted.name, settings, config);
         let mut loaded = loaded.map_err(|error| with_source_file(error, &wanted.config))?;
         let Plugin::Connector(plugin) = &loaded.plugin else {
             let class = loaded.plugin.status().class.as_str();
@@ -182,8 +183,13 @@ impl Plugins {
     fn reuse_or_load(
         &self,
         name: &str,
-        settings: PluginSettings,
+        mut settings: PluginSettings,
+        config: &Config,
     ) -> Result<LoadedPlugin, PluginError> {
+        // Other plugins keep their state when the proxy changes.
+        if settings.uses_network() {
+            settings.proxy = config.outbound_proxy.resolve()?;
+        }
         let (digest, tls) = (file_digest(&settings.path), &settings.tls);
         let tls_files = [
             &tls.authorities,

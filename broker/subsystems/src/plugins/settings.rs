@@ -1,5 +1,7 @@
 //! Converts the configuration of a plugin into the settings of the plugin host.
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD_NO_PAD;
 use dunlin_config::FreeformTable;
 use dunlin_config::schema::text_file::read_secret_file;
 use dunlin_plugins::{
@@ -30,6 +32,7 @@ pub fn plugin_settings(
             tcp: wanted.grants.tcp.clone(),
         },
         tls: tls_files(&wanted.tls),
+        proxy: None,
         key_sets: wanted
             .key_sets
             .iter()
@@ -72,6 +75,7 @@ pub fn connector_settings(
             tcp: wanted.grants.tcp.clone(),
         },
         tls: tls_files(&wanted.tls),
+        proxy: None,
         key_sets: Vec::new(),
         limits: LimitSettings {
             memory_bytes: Some(usize::try_from(wanted.limits.memory.0).unwrap_or(usize::MAX)),
@@ -109,15 +113,25 @@ fn tls_files(wanted: &dunlin_config::PluginTls) -> TlsFiles {
 }
 
 fn key_set(wanted: &dunlin_config::KeySetConfig) -> Result<KeySetSettings, PluginError> {
-    let secret = |text: &str| KeySource::Secret(text.as_bytes().to_vec());
+    let secret = |text: &str| {
+        if !wanted.base64 {
+            return Ok(KeySource::Secret(text.as_bytes().to_vec()));
+        }
+        // Tools wrap long lines, and some omit the padding.
+        let text: String = text.split_ascii_whitespace().collect();
+        let bytes = BASE64_STANDARD_NO_PAD.decode(text.trim_end_matches('='));
+        bytes
+            .map(KeySource::Secret)
+            .map_err(|_| PluginError::SecretNotBase64(wanted.name.clone()))
+    };
     let source = if let Some(url) = &wanted.url {
         KeySource::Url(url.clone())
     } else if let Some(file) = &wanted.file {
         KeySource::File(file.clone())
     } else if let Some(text) = &wanted.secret {
-        secret(text.reveal())
+        secret(text.reveal())?
     } else if let Some(file) = &wanted.secret_file {
-        secret(&read_secret_file(file)?)
+        secret(&read_secret_file(file)?)?
     } else {
         return Err(PluginError::NoKeySource(wanted.name.clone()));
     };

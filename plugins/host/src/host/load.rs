@@ -5,7 +5,9 @@ use std::sync::{
     atomic::{AtomicU64, AtomicUsize},
 };
 
-use dunlin_plugin_services::{HttpClient, KeySetSettings, KeySets, PluginMetrics, RateLimiter};
+use dunlin_plugin_services::{
+    HttpClient, KeySetSettings, KeySets, OutboundProxy, PluginMetrics, RateLimiter,
+};
 use sha2::{Digest, Sha256};
 use wasmtime::Engine;
 
@@ -69,7 +71,7 @@ pub(crate) fn load(
     let plugin = match class {
         PluginClass::Auth => {
             let uses_tcp = linked.imports.iter().any(|name| name == "tcp");
-            let network = uses_tcp.then(|| NetworkGrants::new(&settings.grants, &settings.tls));
+            let network = uses_tcp.then(|| NetworkGrants::new(settings));
             let core = build::<AuthWorld>(runtime, name, settings, linked)?;
             Plugin::Auth(Arc::new(AuthPlugin::new(core, network.transpose()?)))
         }
@@ -89,7 +91,7 @@ pub(crate) fn load(
             Plugin::Bridge(Arc::new(BridgePlugin::new(core)))
         }
         PluginClass::Connector => {
-            let network = NetworkGrants::new(&settings.grants, &settings.tls)?;
+            let network = NetworkGrants::new(settings)?;
             let core = build::<ConnectorWorld>(runtime, name, settings, linked)?;
             Plugin::Connector(Arc::new(ConnectorPlugin::new(core, network)))
         }
@@ -119,6 +121,7 @@ fn build<W: World>(
         W::CLASS,
         &settings.grants,
         &settings.key_sets,
+        settings.proxy.as_ref(),
     )?;
     if settings.is_shadow {
         context.broker = Arc::new(DiscardingBroker);
@@ -160,7 +163,7 @@ pub(crate) fn describe<W: World>(
     };
     let factory = InstanceFactory::<W>::new(linked.instance_pre.clone()).map_err(mismatch)?;
     // The context contains no grants, because `describe` may not use anything that needs one.
-    let context = new_context(runtime, name, linked.class, &Grants::default(), &[])?;
+    let context = new_context(runtime, name, linked.class, &Grants::default(), &[], None)?;
     let context = Arc::new(context);
     let mut instance = factory
         .instantiate(&runtime.ticker, &context, Phase::Describing, limits)
@@ -191,12 +194,16 @@ fn new_context(
     class: PluginClass,
     grants: &Grants,
     key_sets: &[KeySetSettings],
+    proxy: Option<&OutboundProxy>,
 ) -> Result<PluginContext, String> {
     let http = match grants.http.as_slice() {
         [] => None,
         // Connectors get no shared HTTP client, because each of their instances has its own.
         _ if class == PluginClass::Connector => None,
-        origins => Some(HttpClient::new(origins).map_err(|error| format!("grants.http: {error}"))?),
+        origins => {
+            let client = HttpClient::new(origins).and_then(|client| client.with_proxy(proxy));
+            Some(client.map_err(|error| format!("grants.http: {error}"))?)
+        }
     };
     Ok(PluginContext {
         name: name.into(),
@@ -205,7 +212,7 @@ fn new_context(
         broker_limit: RateLimiter::new(),
         metrics: PluginMetrics::new(),
         http,
-        key_sets: KeySets::new(key_sets).map_err(|error| error.to_string())?,
+        key_sets: KeySets::with_network(key_sets, &[], proxy).map_err(|error| error.to_string())?,
         broker: Arc::clone(&runtime.broker),
         hashing: Arc::clone(&runtime.hashing),
         decision_cache_epoch: AtomicU64::new(0),

@@ -7,22 +7,25 @@ use std::{
 };
 
 use dunlin_plugin_services::{
-    Cancellation, ClientTls, ConnectorHttpClient, HttpError, Request, Response, TcpClient,
-    TcpConnection, TcpError, TcpGrants, TlsFiles,
+    Cancellation, ClientTls, ConnectorHttpClient, HttpError, OutboundProxy, Request, Response,
+    TcpClient, TcpConnection, TcpError, TcpGrants,
 };
 
-use crate::{fault::HostTrap, instance::recorded_network::RecordedNetwork, settings::Grants};
+use crate::{
+    fault::HostTrap, instance::recorded_network::RecordedNetwork, settings::PluginSettings,
+};
 
 /// Trap for a plugin that uses the network before `open` or `authenticate`.
 pub(crate) const NO_NETWORK: HostTrap = HostTrap::Forbidden(
     "`configure` and `check` may not use the network; connect in `open` or `authenticate`",
 );
 
-/// Destinations and TLS configuration, shared by the instances of a plugin.
+/// Destinations, proxy and TLS configuration, shared by the instances of a plugin.
 pub(crate) struct NetworkGrants {
     tcp: Arc<TcpGrants>,
     http_origins: Vec<String>,
     tls: ClientTls,
+    proxy: Option<OutboundProxy>,
 }
 
 impl NetworkGrants {
@@ -30,12 +33,14 @@ impl NetworkGrants {
     ///
     /// # Errors
     /// If a grant or a file is invalid.
-    pub(crate) fn new(grants: &Grants, tls: &TlsFiles) -> Result<Self, String> {
+    pub(crate) fn new(settings: &PluginSettings) -> Result<Self, String> {
+        let grants = &settings.grants;
         let tcp = TcpGrants::new(&grants.tcp).map_err(|error| format!("grants.tcp: {error}"))?;
         let network = NetworkGrants {
             tcp: Arc::new(tcp),
             http_origins: grants.http.clone(),
-            tls: ClientTls::load(tls).map_err(|error| error.to_string())?,
+            tls: ClientTls::load(&settings.tls).map_err(|error| error.to_string())?,
+            proxy: settings.proxy.clone(),
         };
         // Creating a client checks the origins.
         network.for_instance(0, &Cancellation::new())?;
@@ -56,6 +61,7 @@ impl NetworkGrants {
             self.tls.clone(),
             max_body_bytes,
             cancellation.clone(),
+            self.proxy.as_ref(),
         );
         Ok(Network::Live(Box::new(LiveNetwork {
             http: http.map_err(|error| format!("grants.http: {error}"))?,
@@ -63,7 +69,8 @@ impl NetworkGrants {
                 Arc::clone(&self.tcp),
                 self.tls.clone(),
                 cancellation.clone(),
-            ),
+            )
+            .with_proxy(self.proxy.as_ref()),
             connections: HashMap::new(),
             last_handle: 0,
             waited: Duration::ZERO,

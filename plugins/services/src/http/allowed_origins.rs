@@ -2,10 +2,11 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use dunlin_net::client::Host;
+
 use super::address::{AddressScope, address_scope};
 use super::url::Origin;
 use crate::error::SettingsError;
-use crate::net::host::Host;
 
 /// Maximum number of origins per plugin.
 // The message of `SettingsError::TooManyOrigins` repeats this number.

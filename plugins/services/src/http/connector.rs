@@ -1,26 +1,21 @@
 //! HTTP client for connectors, whose requests can be large and can be cancelled.
 
-use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use rustix::event::PollFlags;
-use ureq::unversioned::transport::{
-    Buffers, ConnectionDetails, Connector, LazyBuffers, NextTimeout, Transport,
-};
-use ureq::{Agent, Error};
+use dunlin_net::client::OutboundProxy;
+use ureq::Agent;
+use ureq::unversioned::transport::Connector;
 
 use super::allowed_origins::AllowedOrigins;
 use super::message::{HttpError, Request, Response};
-use super::resolve::{CheckedResolver, deadline_of, denied};
+use super::resolve::CheckedResolver;
 use super::sender::{Sender, agent_config};
 use super::tls::TlsConnector;
+use super::transport::{SocketConnector, TunnelConnector};
 use crate::error::SettingsError;
 use crate::net::cancellation::Cancellation;
-use crate::net::error::TcpError;
 use crate::net::lookup::system_lookup;
-use crate::net::socket::Socket;
 use crate::net::tls::ClientTls;
 
 /// HTTP client of one connector instance.
@@ -40,11 +35,18 @@ impl ConnectorHttpClient {
         tls: ClientTls,
         max_body_bytes: usize,
         cancellation: Cancellation,
+        proxy: Option<&OutboundProxy>,
     ) -> Result<Self, SettingsError> {
         let grants = Arc::new(AllowedOrigins::parse(origins)?);
-        let resolver =
-            CheckedResolver::new(Arc::clone(&grants), system_lookup(), cancellation.clone());
-        let connector = SocketConnector(cancellation).chain(TlsConnector(tls));
+        let resolver = CheckedResolver::new(
+            Arc::clone(&grants),
+            system_lookup(),
+            cancellation.clone(),
+            proxy,
+        );
+        let connector = TunnelConnector::new(proxy, system_lookup(), cancellation.clone())
+            .chain(SocketConnector(cancellation))
+            .chain(TlsConnector(tls));
         Ok(Self(Sender {
             agent: Agent::with_parts(agent_config(), connector, resolver),
             grants,
@@ -63,88 +65,6 @@ impl ConnectorHttpClient {
     /// If there is no complete response. Responses with error status codes are not errors.
     pub fn send(&self, request: &Request, deadline: Instant) -> Result<Response, HttpError> {
         self.0.send(request, deadline)
-    }
-}
-
-/// Opens cancellable connections for the `ureq` crate.
-#[derive(Debug)]
-struct SocketConnector(Cancellation);
-
-impl Connector for SocketConnector {
-    type Out = SocketTransport;
-
-    fn connect(
-        &self,
-        details: &ConnectionDetails,
-        _: Option<()>,
-    ) -> Result<Option<SocketTransport>, Error> {
-        let port = details.addrs.first().ok_or(Error::HostNotFound)?.port();
-        let addresses: Vec<_> = details.addrs.iter().map(SocketAddr::ip).collect();
-        let socket = Socket::connect(&addresses, port, deadline_of(details.timeout), &self.0);
-        let config = details.config;
-        Ok(Some(SocketTransport {
-            socket: socket.map_err(|error| convert(error, details.timeout))?,
-            buffers: LazyBuffers::new(config.input_buffer_size(), config.output_buffer_size()),
-        }))
-    }
-}
-
-#[derive(Debug)]
-struct SocketTransport {
-    socket: Socket,
-    buffers: LazyBuffers,
-}
-
-impl SocketTransport {
-    fn write_output(&mut self, amount: usize, deadline: Instant) -> Result<(), TcpError> {
-        self.socket.check_cancellation()?;
-        let mut output = &self.buffers.output()[..amount];
-        while !output.is_empty() {
-            match self.socket.try_write(output)? {
-                Some(count) => output = &output[count..],
-                None => self.socket.wait(PollFlags::OUT, deadline)?,
-            }
-        }
-        Ok(())
-    }
-
-    fn read_input(&mut self, deadline: Instant) -> Result<bool, TcpError> {
-        loop {
-            self.socket.wait(PollFlags::IN, deadline)?;
-            if let Some(count) = self.socket.try_read(self.buffers.input_append_buf())? {
-                self.buffers.input_appended(count);
-                return Ok(count > 0);
-            }
-        }
-    }
-}
-
-impl Transport for SocketTransport {
-    fn buffers(&mut self) -> &mut dyn Buffers {
-        &mut self.buffers
-    }
-
-    fn transmit_output(&mut self, amount: usize, timeout: NextTimeout) -> Result<(), Error> {
-        let written = self.write_output(amount, deadline_of(timeout));
-        written.map_err(|error| convert(error, timeout))
-    }
-
-    fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, Error> {
-        let read = self.read_input(deadline_of(timeout));
-        read.map_err(|error| convert(error, timeout))
-    }
-
-    fn is_open(&mut self) -> bool {
-        // Servers send nothing on an idle connection, unless they close it.
-        self.socket.try_read(&mut [0]) == Ok(None)
-    }
-}
-
-fn convert(error: TcpError, timeout: NextTimeout) -> Error {
-    match error {
-        TcpError::NotGranted(why) => denied(why),
-        TcpError::TimedOut => Error::Timeout(timeout.reason),
-        TcpError::Failed(why) => io::Error::other(why).into(),
     }
 }
 
@@ -168,6 +88,7 @@ mod tests {
             tls,
             MAX_BODY_BYTES,
             cancellation.clone(),
+            None,
         )
         .unwrap()
     }
@@ -258,7 +179,7 @@ mod tests {
         let origins = [format!("https://localhost:{}", server.address.port())];
         let succeeds = |tls| {
             let client =
-                ConnectorHttpClient::new(&origins, tls, MAX_BODY_BYTES, Cancellation::new());
+                ConnectorHttpClient::new(&origins, tls, MAX_BODY_BYTES, Cancellation::new(), None);
             post(&client.unwrap(), &origins[0], 100_000).is_ok()
         };
         assert!(succeeds(authority.client(true)));

@@ -3,12 +3,15 @@
 //! The check is part of the client's resolver, so it covers exactly the addresses that the client
 //! connects to. A host name that resolves differently later (DNS rebinding) cannot bypass it.
 //! Connections in the pool keep the address that was checked.
+//!
+//! Names that are reached through an outbound proxy are resolved by the proxy, and not checked.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
+use dunlin_net::client::OutboundProxy;
 use ureq::config::Config;
 use ureq::http::Uri;
 use ureq::unversioned::resolver::{ResolvedSocketAddrs, Resolver};
@@ -29,6 +32,7 @@ pub(super) struct CheckedResolver {
     grants: Arc<AllowedOrigins>,
     names: NameResolver,
     cancellation: Cancellation,
+    proxy: Option<OutboundProxy>,
 }
 
 /// Error for an origin or address that is not allowed.
@@ -41,11 +45,13 @@ impl CheckedResolver {
         grants: Arc<AllowedOrigins>,
         lookup: Lookup,
         cancellation: Cancellation,
+        proxy: Option<&OutboundProxy>,
     ) -> Self {
         Self {
             grants,
             names: NameResolver::new(lookup),
             cancellation,
+            proxy: proxy.cloned(),
         }
     }
 
@@ -93,6 +99,10 @@ impl Resolver for CheckedResolver {
     ) -> Result<ResolvedSocketAddrs, Error> {
         let origin = Url::parse(&uri.to_string()).map_err(Error::BadUri)?.origin;
         let mut resolved = self.empty();
+        if self.grants.addresses(&origin).is_some() && origin.tunnel(self.proxy.as_ref()).is_some()
+        {
+            return Ok(resolved);
+        }
         for address in self
             .allowed_addresses(&origin, timeout)?
             .into_iter()

@@ -1,11 +1,11 @@
 //! Sources of keys: shared secrets, files and URLs.
 
 use std::fs::{self, File};
+use std::io;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
-use std::{io, os::unix::fs::MetadataExt};
 
 use parking_lot::Mutex;
 
@@ -60,7 +60,7 @@ struct LoadedFile {
 struct FileFingerprint {
     modified: Option<SystemTime>,
     length: u64,
-    inode: u64,
+    id: dunlin_os::file::FileId,
 }
 
 impl WatchedFile {
@@ -108,7 +108,7 @@ fn fingerprint(path: &Path) -> io::Result<FileFingerprint> {
     Ok(FileFingerprint {
         modified: file.modified().ok(),
         length: file.len(),
-        inode: file.ino(),
+        id: dunlin_os::file::id(path)?,
     })
 }
 

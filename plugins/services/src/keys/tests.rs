@@ -37,7 +37,7 @@ fn settings(source: KeySource) -> KeySetSettings {
 }
 
 fn sets(source: KeySource) -> KeySets {
-    KeySets::with_timing(&[settings(source)], &[], NO_AUTOMATIC_FETCH).unwrap()
+    KeySets::with_timing(&[settings(source)], &[], None, NO_AUTOMATIC_FETCH).unwrap()
 }
 
 fn accepting(source: KeySource, algorithms: &[&str]) -> Result<KeySets, String> {

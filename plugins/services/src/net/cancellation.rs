@@ -1,9 +1,9 @@
 //! Cancellation of blocking operations from another thread.
 
-use std::io::{self, PipeReader, PipeWriter};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use dunlin_os::socket::{LocalStream, pair};
 use parking_lot::Mutex;
 
 use super::error::TcpError;
@@ -16,9 +16,9 @@ pub struct Cancellation(Arc<Signal>);
 #[derive(Debug, Default)]
 struct Signal {
     is_cancelled: AtomicBool,
-    /// Pipe that waiting threads poll together with their socket. Closing the writer wakes them.
+    /// Socket pair that waiting threads poll together with their socket. Closing the writer wakes them.
     /// Created for the first socket.
-    pipe: Mutex<Option<(Arc<PipeReader>, PipeWriter)>>,
+    pipe: Mutex<Option<(Arc<LocalStream>, LocalStream)>>,
 }
 
 impl Cancellation {
@@ -47,14 +47,14 @@ impl Cancellation {
     }
 
     /// Returns a pipe that becomes readable on cancellation.
-    pub(crate) fn pipe(&self) -> Result<Arc<PipeReader>, TcpError> {
+    pub(crate) fn pipe(&self) -> Result<Arc<LocalStream>, TcpError> {
         let mut pipe = self.0.pipe.lock();
         // Checked under the lock, so that `cancel` closes every pipe that is created.
         self.check()?;
         if let Some((reader, _)) = &*pipe {
             return Ok(Arc::clone(reader));
         }
-        let (reader, writer) = io::pipe()?;
+        let (reader, writer) = pair()?;
         Ok(Arc::clone(&pipe.insert((Arc::new(reader), writer)).0))
     }
 }

@@ -1,10 +1,12 @@
 //! Name resolution with a deadline.
 
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 use std::{io, thread};
+
+use dunlin_net::client::Host;
 
 use super::cancellation::Cancellation;
 use super::error::TcpError;
@@ -31,6 +33,23 @@ impl NameResolver {
         Self {
             lookup,
             lookups: Arc::default(),
+        }
+    }
+
+    /// Returns the addresses of a host, without checking them.
+    pub(crate) fn addresses(
+        &self,
+        host: &Host,
+        deadline: Instant,
+        cancellation: &Cancellation,
+    ) -> Result<Vec<IpAddr>, TcpError> {
+        match host {
+            Host::Address(address) => Ok(vec![*address]),
+            // `localhost` always stands for a loopback address (RFC 6761, 6.3).
+            Host::Name(name) if name == "localhost" => {
+                Ok(vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()])
+            }
+            Host::Name(name) => self.resolve(name.clone(), deadline, cancellation),
         }
     }
 

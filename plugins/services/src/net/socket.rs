@@ -1,13 +1,12 @@
 //! Non-blocking TCP socket of a connector, whose waits end at a deadline or on cancellation.
 
-use std::io::{self, PipeReader, Read, Write};
+use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::io::Errno;
-use socket2::{Domain, TcpKeepalive, Type};
+use dunlin_os::socket::{LocalStream, PollFlags, is_connecting, set_keepalive, wait};
+use socket2::{Domain, Type};
 
 use super::cancellation::Cancellation;
 use super::error::TcpError;
@@ -16,26 +15,24 @@ use super::forbidden::check_addresses;
 /// Maximum number of addresses to try per connection.
 const MAX_ADDRESSES: usize = 16;
 
-/// Keep-alive probes, which keep idle connections open in firewalls and detect lost servers within
-/// a minute.
-const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
-    .with_time(Duration::from_secs(30))
-    .with_interval(Duration::from_secs(10))
-    .with_retries(3);
+/// Silence before keep-alive probes, which keep idle connections open in firewalls and detect lost servers within a minute.
+const KEEPALIVE_SILENCE: Duration = Duration::from_secs(30);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+const KEEPALIVE_PROBES: u32 = 3;
 
 /// Connected socket.
 #[derive(Debug)]
 pub(crate) struct Socket {
     stream: TcpStream,
     cancellation: Cancellation,
-    cancellation_pipe: Arc<PipeReader>,
+    cancellation_pipe: Arc<LocalStream>,
 }
 
 impl Socket {
     /// Connects to the first address that accepts the connection. Each address gets an equal share
     /// of the remaining time.
     ///
-    /// All connections of connectors start here, so none of them can reach a forbidden address.
+    /// All direct connections of connectors start here, so none of them can reach a forbidden address.
     pub(crate) fn connect(
         addresses: &[IpAddr],
         port: u16,
@@ -43,6 +40,16 @@ impl Socket {
         cancellation: &Cancellation,
     ) -> Result<Self, TcpError> {
         check_addresses(addresses)?;
+        Self::connect_unchecked(addresses, port, deadline, cancellation)
+    }
+
+    /// Like [`connect`](Self::connect), but for addresses that the operator has chosen, which are never forbidden.
+    pub(super) fn connect_unchecked(
+        addresses: &[IpAddr],
+        port: u16,
+        deadline: Instant,
+        cancellation: &Cancellation,
+    ) -> Result<Self, TcpError> {
         let addresses = &addresses[..addresses.len().min(MAX_ADDRESSES)];
         let mut first_error = None;
         for (index, address) in addresses.iter().enumerate() {
@@ -71,9 +78,14 @@ impl Socket {
         let socket = socket2::Socket::new(Domain::for_address(address), Type::STREAM, None)?;
         socket.set_nonblocking(true)?;
         socket.set_tcp_nodelay(true)?;
-        socket.set_tcp_keepalive(&KEEPALIVE)?;
+        set_keepalive(
+            &socket,
+            KEEPALIVE_SILENCE,
+            KEEPALIVE_INTERVAL,
+            KEEPALIVE_PROBES,
+        )?;
         match socket.connect(&address.into()) {
-            Err(error) if Errno::from_io_error(&error) != Some(Errno::INPROGRESS) => {
+            Err(error) if !is_connecting(&error) => {
                 return Err(error.into());
             }
             _ => {}
@@ -91,7 +103,7 @@ impl Socket {
         // socket is then connected to itself, and keeps the server from starting.
         if socket.stream.local_addr()? == address {
             socket2::SockRef::from(&socket.stream).set_linger(Some(Duration::ZERO))?;
-            return Err(io::Error::from(Errno::CONNREFUSED).into());
+            return Err(io::Error::from(io::ErrorKind::ConnectionRefused).into());
         }
         Ok(socket)
     }
@@ -104,15 +116,10 @@ impl Socket {
             if remaining.is_zero() {
                 return Err(TcpError::TimedOut);
             }
-            let timeout = Timespec::try_from(remaining).map_err(TcpError::failed)?;
-            let mut polled = [
-                PollFd::new(&self.stream, events),
-                PollFd::new(&*self.cancellation_pipe, PollFlags::IN),
-            ];
-            match poll(&mut polled, Some(&timeout)) {
-                Ok(_) if !polled[0].revents().is_empty() => return Ok(()),
-                Ok(_) | Err(Errno::INTR) => {}
-                Err(error) => return Err(TcpError::failed(error)),
+            if wait(&self.stream, events, &self.cancellation_pipe, remaining)
+                .map_err(TcpError::failed)?
+            {
+                return Ok(());
             }
         }
     }

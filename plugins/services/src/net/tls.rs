@@ -5,12 +5,12 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use dunlin_net::client::Host;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 
 use super::error::TcpError;
-use super::host::Host;
 use super::tls_error::explain;
 use super::verifier::{Trust, Verifier};
 use crate::error::SettingsError;

@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 use std::io::{self, BufRead, Write};
 use std::time::Instant;
 
-use rustix::event::PollFlags;
+use dunlin_net::client::Host;
+use dunlin_os::socket::PollFlags;
 use rustls::ClientConnection;
 
 use super::usage::Lease;
 use crate::net::error::TcpError;
-use crate::net::host::Host;
 use crate::net::socket::{Socket, if_ready};
 use crate::net::tls::ClientTls;
 

@@ -1,11 +1,12 @@
 //! Patterns of the grant `tcp`, such as `*.example.com:9092-9094`.
 
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
+
+use dunlin_net::client::Host;
 
 use crate::error::SettingsError;
 use crate::net::forbidden::forbidden_kind;
-use crate::net::host::Host;
 
 /// Maximum number of patterns per connector.
 const MAX_PATTERNS: usize = 256;
@@ -67,19 +68,6 @@ fn bits(address: IpAddr) -> u128 {
     }
 }
 
-/// Parses a host name with an optional final dot, or an IP address. IPv6 addresses may have
-/// brackets. IPv4-mapped addresses become IPv4 addresses.
-pub(super) fn parse_host(text: &str) -> Option<Host> {
-    let host = match in_brackets(text) {
-        Some(address) => Host::Address(address.parse::<Ipv6Addr>().ok()?.into()),
-        None => Host::parse(text.strip_suffix('.').unwrap_or(text))?,
-    };
-    Some(match host {
-        Host::Address(address) => Host::Address(address.to_canonical()),
-        name => name,
-    })
-}
-
 fn in_brackets(text: &str) -> Option<&str> {
     text.strip_prefix('[')?.strip_suffix(']')
 }
@@ -127,12 +115,12 @@ fn parse_host_pattern(text: &str) -> Result<HostPattern, String> {
         };
     }
     if let Some(suffix) = text.strip_prefix("*.") {
-        return match parse_host(suffix) {
+        return match Host::parse_canonical(suffix) {
             Some(Host::Name(name)) => Ok(HostPattern::Suffix(format!(".{name}"))),
             _ => Err(INVALID.into()),
         };
     }
-    let host = parse_host(text).ok_or(INVALID)?;
+    let host = Host::parse_canonical(text).ok_or(INVALID)?;
     if let Host::Address(address) = host
         && let Some(kind) = forbidden_kind(address)
     {
@@ -170,7 +158,7 @@ mod tests {
             ("[fd00::]/8:1", "fc00::1", 1, false),
         ] {
             let patterns = Patterns::parse(&[pattern.to_owned()]).unwrap();
-            let is_allowed = patterns.allows(&parse_host(host).unwrap(), port);
+            let is_allowed = patterns.allows(&Host::parse_canonical(host).unwrap(), port);
             assert_eq!(is_allowed, expected, "{pattern} {host} {port}");
         }
     }
@@ -186,7 +174,7 @@ mod tests {
             "a\0b",
             "",
         ] {
-            assert_eq!(parse_host(host), None, "{host}");
+            assert_eq!(Host::parse_canonical(host), None, "{host}");
         }
     }
 

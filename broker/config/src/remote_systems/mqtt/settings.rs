@@ -3,6 +3,7 @@
 use dunlin_bridge::{
     BridgeSettings, Direction, Qos, RestartDelay, StartMode, TlsSettings, TopicRule,
 };
+use dunlin_net::client::OutboundProxy;
 
 use super::config::{BridgeConfig, BridgeDirection, BridgeStart, BridgeTls, BridgeTopic};
 use crate::remote_systems::system_config::local_client_id;
@@ -16,6 +17,7 @@ use crate::schema::versions::TlsVersion;
 pub fn bridge_settings(
     wanted: &BridgeConfig,
     packet_bytes: u64,
+    proxy: Option<&OutboundProxy>,
 ) -> Result<BridgeSettings, SecretError> {
     let seconds = |duration: std::time::Duration| duration.as_secs();
     let bytes = |size: u64| u32::try_from(size).unwrap_or(u32::MAX);
@@ -24,6 +26,7 @@ pub fn bridge_settings(
         addresses: wanted.addresses.clone(),
         round_robin: wanted.round_robin,
         bind_address: wanted.bind_address,
+        proxy: proxy.cloned(),
         connect_timeout: wanted.connect_timeout,
         start: start_mode(wanted),
         restart: RestartDelay {

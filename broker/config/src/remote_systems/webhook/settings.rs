@@ -39,6 +39,7 @@ pub fn webhook_settings(config: &WebhookConfig) -> Result<WebhookSettings, Syste
         },
         timeout: config.timeout,
         authorities: config.authorities.clone(),
+        proxy: None,
         batches: BatchSettings {
             // No size limit, because the broker would drop messages above it after acknowledging them to the publisher.
             max_incoming_packet_bytes: u32::MAX,

@@ -1,14 +1,14 @@
 //! Host names and IP addresses.
 
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
 /// Maximum length of a host name (RFC 1035, 2.3.4).
 const MAX_NAME_BYTES: usize = 253;
 
 /// Host of a URL or a TCP connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Host {
+pub enum Host {
     /// Host name in lower case.
     Name(String),
     /// IP address.
@@ -17,7 +17,7 @@ pub(crate) enum Host {
 
 impl Host {
     /// Parses a host name or an IP address without brackets.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         if let Ok(address) = text.parse::<IpAddr>() {
             return Some(Self::Address(address));
         }
@@ -31,6 +31,30 @@ impl Host {
         let named = !last.starts_with(|first: char| first.is_ascii_digit());
         (text.len() <= MAX_NAME_BYTES && named && text.split('.').all(label))
             .then(|| Self::Name(text.to_ascii_lowercase()))
+    }
+
+    /// Like [`parse`](Self::parse), but also accepts brackets around an IPv6 address and a dot after a name. Converts
+    /// IPv4-mapped addresses to IPv4, so that all spellings of a host are equal.
+    pub fn parse_canonical(text: &str) -> Option<Self> {
+        let in_brackets = text
+            .strip_prefix('[')
+            .and_then(|rest| rest.strip_suffix(']'));
+        let host = match in_brackets {
+            Some(address) => Self::Address(address.parse::<Ipv6Addr>().ok()?.into()),
+            None => Self::parse(text.strip_suffix('.').unwrap_or(text))?,
+        };
+        Some(match host {
+            Self::Address(address) => Self::Address(address.to_canonical()),
+            name => name,
+        })
+    }
+
+    /// Returns the name or address without brackets, as resolvers expect it.
+    pub fn without_brackets(&self) -> String {
+        match self {
+            Self::Name(name) => name.clone(),
+            Self::Address(address) => address.to_string(),
+        }
     }
 }
 
