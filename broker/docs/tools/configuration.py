@@ -28,6 +28,7 @@ TITLES = {
     "backup": "Scheduled backups",
     "managed": "Managed settings",
     "opentelemetry": "OpenTelemetry",
+    "outbound_proxy": "Outbound proxy",
     "rate_limits": "Rate limits",
     "sys": "System topics",
 }
