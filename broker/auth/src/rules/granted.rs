@@ -10,16 +10,27 @@ use super::rule_set::{RuleSet, decision, matching_rule, read_access_coverage_of_
 use crate::client_names::ClientNames;
 use crate::{AccessRequest, Coverage, Decision};
 
+/// Filters of the deny rules that start a section of ordered rules, and what the denials of each section deny.
+const SECTIONS: [(&str, AccessMode); 2] = [
+    ("$ordered/read", AccessMode::DENY_READ),
+    ("$ordered/write", AccessMode::DENY_WRITE),
+];
+
 /// Rules granted to a client by its authentication. They apply in addition to the rules of the listener.
 ///
 /// As in an [`AclFile`](crate::AclFile), deny rules are evaluated first, and topics without a matching rule are denied.
+///
+/// If the first rule denies `$ordered/read` or `$ordered/write`, the rules are ordered: the first match decides, and a
+/// deny rule only denies the direction named by the last such marker before it. Markers are deny rules, so that they
+/// fit the formats of plugins, the store and other nodes. Version 0.3.0 ignores the order, and never allows more.
 #[derive(Clone, Debug)]
 pub struct GrantedRules(Arc<GrantedRulesInner>);
 
 #[derive(Debug)]
 struct GrantedRulesInner {
-    rules: RuleSet,
-    /// Permissions and topic filters from which `rules` was created.
+    /// Sets in the order of evaluation. Unordered rules are one set.
+    sets: Box<[RuleSet]>,
+    /// Permissions and topic filters from which `sets` was created.
     originals: Vec<(Permission, Box<str>)>,
 }
 
@@ -44,20 +55,37 @@ impl GrantedRules {
     pub fn new<'f>(
         rules: impl IntoIterator<Item = (Permission, &'f str)>,
     ) -> Result<Self, InvalidFilter> {
-        let (mut granted, mut originals) = (Vec::new(), Vec::new());
+        let mut sets = Vec::new();
+        let mut granted: Vec<Rule> = Vec::new();
+        let mut originals = Vec::new();
+        // Access of the deny rules in the current section. `None` if the rules are unordered.
+        let mut section = None;
         for (number, (permission, filter)) in (1..).zip(rules) {
+            originals.push((permission, filter.into()));
+            if permission == Permission::Deny
+                && (number == 1 || section.is_some())
+                && let Some((_, access)) = SECTIONS.iter().find(|(marker, _)| *marker == filter)
+            {
+                section = Some(*access);
+                continue;
+            }
             let access = match permission {
-                Permission::Deny => AccessMode::DENY,
+                Permission::Deny => section.unwrap_or(AccessMode::DENY),
                 Permission::Read => AccessMode::READ,
                 Permission::Write => AccessMode::WRITE,
                 Permission::ReadWrite => AccessMode::READ_WRITE,
             };
-            granted.push(Rule::pattern(access, filter)?.with_line(number));
-            originals.push((permission, filter.into()));
+            let rule = Rule::pattern(access, filter)?.with_line(number);
+            // Denials win within a set, so an ordered denial after an allow rule starts a new set.
+            let follows_allow = granted.last().is_some_and(|last| !last.denies());
+            if section.is_some() && rule.denies() && follows_allow {
+                sets.push(RuleSet::new(std::mem::take(&mut granted)));
+            }
+            granted.push(rule);
         }
-        let rules = RuleSet::new(granted);
+        sets.push(RuleSet::new(granted));
         Ok(GrantedRules(Arc::new(GrantedRulesInner {
-            rules,
+            sets: sets.into(),
             originals,
         })))
     }
@@ -70,11 +98,9 @@ impl GrantedRules {
 
     /// Decides whether `client` may publish to a topic or receive from it.
     pub(crate) fn authorize(&self, client: &ClientNames, request: &AccessRequest<'_>) -> Decision {
-        let (group, needed) = (
-            [Some(&self.0.rules)],
-            RuleKind::allow_kind_for_action(request.action),
-        );
-        decision(matching_rule(&group, client, needed, request.topic))
+        let needed = RuleKind::allow_kind_for_action(request.action);
+        let mut sets = self.0.sets.iter();
+        decision(sets.find_map(|set| matching_rule(&[Some(set)], client, needed, request.topic)))
     }
 
     /// Returns whether `client` may receive all, some or none of the topics that match `filter`.
@@ -83,7 +109,12 @@ impl GrantedRules {
         client: &ClientNames,
         filter: TopicFilter<'_>,
     ) -> Coverage {
-        read_access_coverage_of_filter(&[&[Some(&self.0.rules)]], client, filter)
+        if let [set] = &*self.0.sets {
+            return read_access_coverage_of_filter(&[&[Some(set)]], client, filter);
+        }
+        let sets: Vec<_> = self.0.sets.iter().map(Some).collect();
+        let groups: Vec<_> = sets.chunks(1).collect();
+        read_access_coverage_of_filter(&groups, client, filter)
     }
 }
 
@@ -93,6 +124,36 @@ mod tests {
 
     use super::*;
     use crate::Action;
+
+    #[test]
+    fn rules_are_only_ordered_if_they_start_with_a_marker() {
+        use Permission::*;
+        let rules = [
+            (Deny, "$ordered/write"),
+            (Write, "a/open"),
+            (Deny, "a/+"),
+            (Write, "#"),
+            (Deny, "$ordered/read"),
+            (Deny, "b"),
+            (Read, "#"),
+        ];
+        let client = ClientNames::new("phone".into(), None);
+        let allowed = |rules: &[(Permission, &str)], action| {
+            let rules = GrantedRules::new(rules.iter().copied()).expect("valid filters");
+            let topics = ["a/open", "a/other", "b"].into_iter();
+            Vec::from_iter(topics.filter(|topic| {
+                let request = AccessRequest::new(action, TopicName::new(topic).expect("a name"));
+                rules.authorize(&client, &request) == Decision::Allow
+            }))
+        };
+        assert_eq!(allowed(&rules, Action::Publish), ["a/open", "b"]);
+        assert_eq!(allowed(&rules, Action::Receive), ["a/open", "a/other"]);
+        assert!(allowed(&rules[1..], Action::Publish).is_empty());
+        assert!(allowed(&rules[1..], Action::Receive).is_empty());
+        // The store and other nodes get the markers too.
+        let granted = GrantedRules::new(rules).expect("valid filters");
+        assert_eq!(Vec::from_iter(granted.iter()), rules);
+    }
 
     #[test]
     fn granted_rules_allow_their_topics() {
