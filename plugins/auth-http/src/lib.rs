@@ -6,22 +6,25 @@
 //!   204, 404                        the next plugin is asked
 //!   anything else                   unavailable
 //! ```
+//!
+//! The setting `responses` selects EMQX's meaning of the status codes instead.
 #![forbid(unsafe_code)]
 
 use std::{collections::BTreeMap, time::Duration};
 
+use dunlin_emqx_logins::Emqx;
 use dunlin_logins::cache::{Cache, Key};
-use dunlin_sdk::{
-    Auth, Denial, Grant, Import, Manifest, Outcome, Plugin, Request, clock, http, json, metrics,
-};
+use dunlin_sdk::{Auth, Denial, Import, Manifest, Outcome, Plugin, Request, clock, http, metrics};
 use serde::Deserialize;
-use serde_json::{Map, Value};
+use serde_json::json;
 
+mod form;
+mod response;
 pub mod template;
 mod verdict;
 
+use response::{Answer, Responses};
 use template::Body;
-use verdict::Verdict;
 
 /// Plugin with its configuration.
 #[derive(Deserialize)]
@@ -35,31 +38,14 @@ pub struct AuthHttp {
     timeout_ms: u32,
     #[serde(default)]
     cache: Cache,
-}
-
-/// Response of the web service for an accepted client.
-#[derive(Deserialize)]
-struct ServiceResponse {
-    /// User name. If it is missing, the claimed user name is accepted. `null` makes the client anonymous.
-    #[serde(default, deserialize_with = "deserialize_present_field_as_some")]
-    username: Option<Option<String>>,
     #[serde(default)]
-    attributes: BTreeMap<String, Value>,
-    rules: Option<Value>,
-    /// Seconds until the client must authenticate again.
-    ttl: Option<u32>,
+    responses: Responses,
+    #[serde(default)]
+    emqx: Emqx,
 }
 
 fn default_timeout_ms() -> u32 {
     4000
-}
-
-/// Deserializes an existing field to `Some`, even if its value is `null`.
-fn deserialize_present_field_as_some<'de, D>(json: D) -> Result<Option<Option<String>>, D::Error>
-where
-    D: serde::Deserializer<'de>,
-{
-    Option::deserialize(json).map(Some)
 }
 
 impl Plugin for AuthHttp {
@@ -71,6 +57,7 @@ impl Plugin for AuthHttp {
 
     fn configure(self) -> Result<Self, String> {
         self.body.check()?;
+        template::check_url(&self.url)?;
         Ok(self)
     }
 }
@@ -81,86 +68,54 @@ impl Auth for AuthHttp {
         if request.method.is_some() {
             return Outcome::Next;
         }
-        let Some((content_type, body)) = self.body.fill(request) else {
+        let Some(service_request) = self.body.request(&self.url, request) else {
             // JSON and forms can't contain a password that is not valid UTF-8.
             return Outcome::Denied(Denial::BadCredentials);
         };
-        let key = Key::new(request.username.as_deref(), &body);
+        let key = cache_key(request, &service_request);
         let now = clock::monotonic();
         if let Some(outcome) = self.cache.get(&key, now) {
             metrics::add("cache_hits", 1);
             return outcome;
         }
-        let outcome = self.query_service(request, content_type, body);
-        self.cache.insert(key, now, &outcome);
-        outcome
+        match self.query_service(request, service_request) {
+            Ok(answer) => {
+                if answer.is_cacheable {
+                    self.cache.insert(key, now, &answer.outcome);
+                }
+                answer.outcome
+            }
+            Err(reason) => Outcome::Denied(Denial::Unavailable(reason)),
+        }
     }
 }
 
 impl AuthHttp {
-    fn query_service(&self, request: &Request, content_type: &str, body: Vec<u8>) -> Outcome {
-        let mut service_request = http::Request::post(&self.url, content_type, body)
-            .timeout(Duration::from_millis(self.timeout_ms.into()));
+    fn query_service(
+        &self,
+        request: &Request,
+        mut service_request: http::Request,
+    ) -> Result<Answer, String> {
+        service_request = service_request.timeout(Duration::from_millis(self.timeout_ms.into()));
         for (name, value) in &self.headers {
             service_request = service_request.header(name, value);
         }
         metrics::add("requests", 1);
-        let response = match service_request.send() {
-            Ok(response) => response,
-            Err(error) => return unavailable(error.to_string()),
-        };
-        match response.status {
-            200 | 201 => match decide(request, &response.body) {
-                Ok(outcome) => outcome,
-                Err(error) => unavailable(format!("invalid response from the service: {error}")),
-            },
-            204 | 404 => Outcome::Next,
-            401 => Outcome::Denied(Denial::BadCredentials),
-            403 => Outcome::Denied(Denial::NotAuthorized),
-            status => unavailable(format!("the service responded with status {status}")),
-        }
+        let response = service_request.send().map_err(|error| error.to_string())?;
+        self.responses.evaluate(&response, request, &self.emqx)
     }
 }
 
-/// Evaluates the body of a successful response.
-fn decide(request: &Request, body: &[u8]) -> Result<Outcome, String> {
-    let body = body.trim_ascii();
-    let mut fields = Map::new();
-    let verdict = match Verdict::from_word(body) {
-        Some(verdict) => verdict,
-        None if body.is_empty() => Verdict::Allow,
-        None => {
-            fields = serde_json::from_slice(body).map_err(|error| {
-                format!("expected a JSON object, or a word such as allow or deny: {error}")
-            })?;
-            Verdict::from_fields(&fields)?
-        }
-    };
-    Ok(match verdict {
-        Verdict::Allow => Outcome::Granted(grant(request, fields)?),
-        Verdict::Next => Outcome::Next,
-        Verdict::Deny => Outcome::Denied(Denial::BadCredentials),
-    })
-}
-
-fn grant(request: &Request, fields: Map<String, Value>) -> Result<Grant, String> {
-    let details: ServiceResponse =
-        serde_json::from_value(fields.into()).map_err(|error| error.to_string())?;
-    let mut attributes = Vec::new();
-    for (name, value) in &details.attributes {
-        json::attribute(&mut attributes, name, value);
-    }
-    Ok(Grant {
-        username: details.username.unwrap_or_else(|| request.username.clone()),
-        attributes,
-        expires_in: details.ttl.map(|ttl| ttl.max(1)),
-        rules: details.rules.as_ref().map(json::rules).transpose()?,
-        data: Vec::new(),
-    })
-}
-
-fn unavailable(reason: String) -> Outcome {
-    Outcome::Denied(Denial::Unavailable(reason))
+/// Returns the key for everything that the service sees, and for the client's values that the plugin puts into a grant.
+fn cache_key(request: &Request, service_request: &http::Request) -> Key {
+    let certificate = request.certificate.as_ref();
+    let common_name = certificate.and_then(|names| names.common_name.as_deref());
+    // As JSON, the parts can't run into each other.
+    let mut data = json!([common_name, service_request.url])
+        .to_string()
+        .into_bytes();
+    data.extend(&service_request.body);
+    Key::new(request.username.as_deref(), &data)
 }
 
 dunlin_sdk::auth!(AuthHttp);

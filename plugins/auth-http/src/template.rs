@@ -1,10 +1,12 @@
-//! Template for the request body.
+//! Templates for the request to the service.
 
 use std::collections::BTreeMap;
 
-use dunlin_sdk::Request;
+use dunlin_sdk::{Request, http};
 use serde::Deserialize;
 use serde_json::{Map, Value};
+
+use crate::form;
 
 /// Request body. Strings may contain placeholders such as `%{username}`.
 #[derive(Deserialize)]
@@ -15,6 +17,8 @@ pub enum Body {
     Json(Value),
     /// Form fields (`application/x-www-form-urlencoded`).
     Form(BTreeMap<String, String>),
+    /// Query parameters of a GET request, which has no body.
+    Query(BTreeMap<String, String>),
 }
 
 impl Body {
@@ -25,32 +29,56 @@ impl Body {
     pub fn check(&self) -> Result<(), String> {
         match self {
             Body::Json(json) => check_json(json),
-            Body::Form(fields) => fields.values().try_for_each(|template| check(template)),
+            Body::Form(fields) | Body::Query(fields) => {
+                fields.values().try_for_each(|template| check(template))
+            }
         }
     }
 
-    /// Returns the content type and the body with all placeholders replaced. Returns `None` if a value is not valid
+    /// Returns the request to the service, with all placeholders replaced. Returns `None` if a value is not valid
     /// UTF-8.
-    pub fn fill(&self, request: &Request) -> Option<(&'static str, Vec<u8>)> {
-        match self {
+    pub fn request(&self, url: &str, request: &Request) -> Option<http::Request> {
+        let url = fill_with(url, request, form::encode)?;
+        Some(match self {
             Body::Json(json) => {
                 let body = fill_json(json, request)?.to_string();
-                Some(("application/json", body.into_bytes()))
+                http::Request::post(url, "application/json", body)
             }
             Body::Form(fields) => {
-                let mut body = String::new();
-                for (name, template) in fields {
-                    if !body.is_empty() {
-                        body.push('&');
-                    }
-                    encode(&mut body, name);
-                    body.push('=');
-                    encode(&mut body, &fill(template, request)?);
-                }
-                Some(("application/x-www-form-urlencoded", body.into_bytes()))
+                http::Request::post(url, form::CONTENT_TYPE, fill_form(fields, request)?)
             }
-        }
+            Body::Query(fields) if fields.is_empty() => http::Request::get(url),
+            Body::Query(fields) => {
+                let separator = if url.contains('?') { '&' } else { '?' };
+                http::Request::get(format!("{url}{separator}{}", fill_form(fields, request)?))
+            }
+        })
     }
+}
+
+/// Checks the placeholders of a URL.
+///
+/// # Errors
+/// If a placeholder is unknown or precedes the query, where a client could choose the host or path.
+pub fn check_url(url: &str) -> Result<(), String> {
+    let (before_query, query) = url.split_once('?').unwrap_or((url, ""));
+    if before_query.contains("%{") {
+        return Err("`url` may only have placeholders after `?`".into());
+    }
+    check(query)
+}
+
+fn fill_form(fields: &BTreeMap<String, String>, request: &Request) -> Option<String> {
+    let mut filled = String::new();
+    for (name, template) in fields {
+        if !filled.is_empty() {
+            filled.push('&');
+        }
+        form::encode(&mut filled, name);
+        filled.push('=');
+        form::encode(&mut filled, &fill(template, request)?);
+    }
+    Some(filled)
 }
 
 fn check_json(json: &Value) -> Result<(), String> {
@@ -103,12 +131,17 @@ fn fill_json(json: &Value, request: &Request) -> Option<Value> {
 }
 
 fn fill(template: &str, request: &Request) -> Option<String> {
+    fill_with(template, request, String::push_str)
+}
+
+/// Replaces the placeholders of a template, and adds their values with `append`.
+fn fill_with(template: &str, request: &Request, append: fn(&mut String, &str)) -> Option<String> {
     let mut filled = String::new();
     for part in parts(template) {
         match part {
             Part::Text(text) => filled.push_str(text),
             Part::Placeholder(name) => match value(name, request)? {
-                PlaceholderValue::Text(text) => filled.push_str(text),
+                PlaceholderValue::Text(text) => append(&mut filled, text),
                 PlaceholderValue::Missing => {}
                 PlaceholderValue::NotUtf8 => return None,
             },
@@ -163,6 +196,7 @@ fn value<'a>(name: &str, request: &'a Request) -> Option<PlaceholderValue<'a>> {
             None => None,
         },
         "address" => request.address.as_deref(),
+        "ip" => request.address.as_deref().and_then(without_port),
         "listener" => Some(request.listener.as_str()),
         "common_name" => certificate.and_then(|names| names.common_name.as_deref()),
         "subject" => certificate.map(|names| names.subject.as_str()),
@@ -171,17 +205,10 @@ fn value<'a>(name: &str, request: &'a Request) -> Option<PlaceholderValue<'a>> {
     Some(text.map_or(PlaceholderValue::Missing, PlaceholderValue::Text))
 }
 
-/// Appends `text` with the percent-encoding of HTML forms.
-fn encode(body: &mut String, text: &str) {
-    for byte in text.bytes() {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'*' => {
-                body.push(char::from(byte));
-            }
-            b' ' => body.push('+'),
-            _ => body.push_str(&format!("%{byte:02X}")),
-        }
-    }
+/// Returns the IP address in `1.2.3.4:5` or `[::1]:5`.
+fn without_port(address: &str) -> Option<&str> {
+    let (ip, _) = address.rsplit_once(':')?;
+    Some(ip.trim_matches(['[', ']']))
 }
 
 #[cfg(test)]
@@ -193,8 +220,8 @@ mod tests {
     fn filled(body: Value, request: &Request) -> Option<String> {
         let body: Body = serde_json::from_value(body).unwrap();
         body.check().unwrap();
-        body.fill(request)
-            .map(|(_, body)| String::from_utf8(body).unwrap())
+        body.request("https://auth.example/", request)
+            .map(|request| String::from_utf8(request.body).unwrap())
     }
 
     #[test]
@@ -219,6 +246,32 @@ mod tests {
         let body = json!({"form": {"u": "%{username}", "p": "%{password}"}});
         let expected = "p=%C3%A9%25&u=a%26b%3Dc+d";
         assert_eq!(filled(body, &request).unwrap(), expected);
+    }
+
+    #[test]
+    fn queries_are_percent_encoded() {
+        let mut request = Request::new("c&d#").login("a b", "p");
+        request.address = Some("[::1]:1883".into());
+        let body = json!({"query": {"ip": "%{ip}", "u": "%{username}"}});
+        let body: Body = serde_json::from_value(body).unwrap();
+        for (url, expected) in [
+            ("http://a/", "http://a/?ip=%3A%3A1&u=a+b"),
+            (
+                "http://a/?c=%{client_id}",
+                "http://a/?c=c%26d%23&ip=%3A%3A1&u=a+b",
+            ),
+        ] {
+            assert_eq!(check_url(url), Ok(()));
+            let filled = body.request(url, &request).unwrap();
+            assert_eq!((&*filled.method, &*filled.url), ("GET", expected));
+        }
+        for url in [
+            "http://%{username}/",
+            "http://a/%{username}?x",
+            "http://a/?%{x}",
+        ] {
+            assert!(check_url(url).is_err(), "{url}");
+        }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use dunlin_sdk::{cases, mock};
+use dunlin_sdk::{Grant, auth::Certificate, cases, mock};
 
 use super::*;
 
@@ -108,5 +108,108 @@ fn the_body_of_status_200_decides() {
             matches!(ask(body), Outcome::Denied(Denial::Unavailable(_))),
             "{body}"
         );
+    }
+}
+
+/// Creates a plugin with a cache, whose requests contain only the user name.
+fn caching_plugin() -> AuthHttp {
+    let config = r#"{"url": "https://auth.example/", "cache": {"granted": 600}, "body": {"json": "%{username}"}}"#;
+    cases::configure(config).unwrap()
+}
+
+#[test]
+fn cache_does_not_outlive_expire_at() {
+    mock::time(Duration::from_millis(1_000_500));
+    mock::http(|_| {
+        Ok(http::Response::new(
+            200,
+            r#"{"expire_at": 1060, "ttl": 300}"#,
+        ))
+    });
+    let mut plugin = caching_plugin();
+    let mut ask = || plugin.authenticate(&Request::new("c").login("alice", "x"));
+    assert_eq!(ask(), Outcome::Granted(Grant::to("alice").expires_in(59)));
+    mock::pass(Duration::from_secs(50));
+    assert_eq!(ask(), Outcome::Granted(Grant::to("alice").expires_in(9)));
+    assert_eq!(mock::counter("requests"), 1);
+    mock::pass(Duration::from_millis(9500));
+    assert!(matches!(ask(), Outcome::Denied(_)));
+}
+
+#[test]
+fn cache_does_not_pass_values_of_one_client_to_another() {
+    let mut plugin = caching_plugin();
+    mock::http(|_| {
+        Ok(http::Response::new(
+            200,
+            r#"{"acl": {"pub": ["${cert_common_name}"]}}"#,
+        ))
+    });
+    for name in ["one", "two"] {
+        let mut request = Request::new("c").login("alice", "x");
+        request.certificate = Some(Certificate {
+            common_name: Some(name.into()),
+            ..Certificate::default()
+        });
+        let expected = Grant::to("alice").rule("write", name);
+        assert_eq!(plugin.authenticate(&request), Outcome::Granted(expected));
+    }
+    mock::http(|_| Ok(http::Response::new(200, r#"{"clientid_override": "c"}"#)));
+    let mut ask = |client_id| plugin.authenticate(&Request::new(client_id).login("bob", "x"));
+    assert_eq!(ask("c"), Outcome::Granted(Grant::to("bob")));
+    assert!(matches!(ask("d"), Outcome::Denied(_)));
+}
+
+#[test]
+fn forms_need_a_result() {
+    let mut plugin: AuthHttp = cases::configure(include_str!("../config.json")).unwrap();
+    let mut ask = |body: &'static str| {
+        mock::http(move |_| {
+            let mut response = http::Response::new(200, body);
+            response.headers = vec![("content-type".into(), form::CONTENT_TYPE.into())];
+            Ok(response)
+        });
+        plugin.authenticate(&Request::new("c").login("alice", "x"))
+    };
+    let mut expected = Grant::to("alice");
+    expected.attributes.push(("site".into(), "a b".into()));
+    let allowed = ask("result=allow&is_superuser=false&client_attrs.site=a+b");
+    assert_eq!(allowed, Outcome::Granted(expected));
+    for body in ["result=deny", r#"{"result": "deny"}"#] {
+        assert_eq!(ask(body), Outcome::Denied(Denial::BadCredentials));
+    }
+    assert!(matches!(
+        ask("Forbidden"),
+        Outcome::Denied(Denial::Unavailable(_))
+    ));
+}
+
+#[test]
+fn responses_can_have_the_meaning_of_emqx() {
+    let config = r#"{"url": "https://auth.example/", "responses": "emqx", "body": {"query": {}}}"#;
+    let mut plugin: AuthHttp = cases::configure(config).unwrap();
+    let mut ask = |status, body: &'static str| {
+        mock::http(move |_| Ok(http::Response::new(status, body)));
+        plugin.authenticate(&Request::new("c").login("alice", "x"))
+    };
+    let granted = Outcome::Granted(Grant::to("alice"));
+    assert_eq!(ask(204, ""), granted);
+    assert_eq!(ask(200, r#"{"result": "allow"}"#), granted);
+    let denied = ask(200, r#"{"result": "deny"}"#);
+    assert_eq!(denied, Outcome::Denied(Denial::BadCredentials));
+    for (status, body) in [
+        (200, ""),
+        (200, r#"{"is_superuser": true}"#),
+        (200, r#"{"result": "ok"}"#),
+        (201, r#"{"result": "allow"}"#),
+        (403, ""),
+    ] {
+        assert_eq!(ask(status, body), Outcome::Next, "{status} {body}");
+    }
+    for (status, body) in [(500, ""), (200, "allow")] {
+        assert!(matches!(
+            ask(status, body),
+            Outcome::Denied(Denial::Unavailable(_))
+        ));
     }
 }

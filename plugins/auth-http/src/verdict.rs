@@ -43,6 +43,15 @@ impl Verdict {
         })
     }
 
+    /// Returns the decision that EMQX takes from the fields of a response.
+    pub fn from_emqx_result(fields: &Map<String, Value>) -> Self {
+        match fields.get("result").and_then(Value::as_str) {
+            Some("allow") => Verdict::Allow,
+            Some("deny") => Verdict::Deny,
+            _ => Verdict::Next,
+        }
+    }
+
     fn from_result(value: &Value) -> Result<Self, &'static str> {
         let verdict = match value {
             Value::String(word) => Self::from_word(word.as_bytes()),

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use dunlin_emqx_logins::Emqx;
 use dunlin_sdk::{
     Auth, Denial, Grant, Import, Manifest, Outcome, Plugin, Request, clock,
     crypto::{self, TokenError},
@@ -14,8 +15,10 @@ use dunlin_sdk::{
 use serde::Deserialize;
 use serde_json::Value;
 
+mod required;
 pub mod rules;
 
+use required::{RequiredValues, SameAsClient};
 use rules::{Rules, claim};
 
 /// Maximum number of client attributes that the broker accepts from a plugin.
@@ -31,13 +34,21 @@ pub struct AuthJwt {
     #[serde(default = "default_username")]
     username: Option<String>,
     #[serde(default)]
-    same: RequiredClaims,
+    keep_username: bool,
+    #[serde(default)]
+    same: SameAsClient,
+    #[serde(default)]
+    require: RequiredValues,
     #[serde(default)]
     attributes: BTreeMap<String, String>,
     rules: Option<Rules>,
     #[serde(default)]
     refused: Refused,
     longest: Option<u32>,
+    #[serde(default)]
+    emqx: Emqx,
+    #[serde(skip)]
+    has_warned_of_unused_acl: bool,
 }
 
 /// Source of the token.
@@ -50,14 +61,6 @@ enum TokenSource {
     /// The token is the Authentication Data of the MQTT 5 Authentication Method with this name. Clients can then send a
     /// new token in an AUTH packet (re-authentication), without reconnecting.
     Method(String),
-}
-
-/// Claims that must match the client ID and user name in the CONNECT.
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct RequiredClaims {
-    client_id: Option<String>,
-    username: Option<String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -86,6 +89,13 @@ impl Plugin for AuthJwt {
     fn configure(self) -> Result<Self, String> {
         if let Some(rules) = &self.rules {
             rules.check()?;
+        }
+        self.require.check()?;
+        let is_username = |source: &TokenSource| matches!(source, TokenSource::Username);
+        if self.keep_username && self.token_from.iter().any(is_username) {
+            let problem = "`keep_username` would make tokens visible as user names: remove it, or \"username\" from \
+                           `token_from`";
+            return Err(problem.into());
         }
         Ok(self)
     }
@@ -118,21 +128,14 @@ impl Auth for AuthJwt {
 }
 
 impl AuthJwt {
-    fn grant(&self, request: &Request, claims: &Value) -> Result<Grant, Denial> {
-        let same = [
-            (&self.same.client_id, Some(&request.client_id)),
-            (&self.same.username, request.username.as_ref()),
-        ];
-        for (name, actual) in same {
-            let Some(name) = name else { continue };
-            let claimed = claim(claims, name).and_then(Value::as_str);
-            if claimed.is_none() || claimed != actual.map(String::as_str) {
-                log::debug(format!(
-                    "{}: claim {name} does not match the client",
-                    request.client_id
-                ));
-                return Err(Denial::BadCredentials);
-            }
+    fn grant(&mut self, request: &Request, claims: &Value) -> Result<Grant, Denial> {
+        let mismatch = self.same.mismatch(claims, request);
+        if let Some(name) = mismatch.or_else(|| self.require.mismatch(claims, request)) {
+            log::debug(format!(
+                "{}: claim {name} does not match the client",
+                request.client_id
+            ));
+            return Err(Denial::BadCredentials);
         }
         let mut attributes = Vec::new();
         for (attribute, name) in &self.attributes {
@@ -149,17 +152,41 @@ impl AuthJwt {
             .as_ref()
             .map(|rules| rules.for_claims(claims))
             .transpose();
-        Ok(Grant {
-            username: self.username_of(claims)?,
+        let mut grant = Grant {
+            username: self.username_of(claims, request)?,
             attributes,
             expires_in: self.expires_in(claims),
             rules: rules.map_err(Denial::Unavailable)?,
             data: Vec::new(),
-        })
+        };
+        if let Some(fields) = claims.as_object() {
+            let applied = self.emqx.apply(fields, request, &mut grant);
+            applied
+                .map_err(|error| Denial::Unavailable(format!("invalid token claims: {error}")))?;
+        }
+        self.warn_of_unused_acl(claims);
+        Ok(grant)
     }
 
-    fn username_of(&self, claims: &Value) -> Result<Option<String>, Denial> {
-        let Some(name) = &self.username else {
+    /// Logs once that the setting `rules` replaces the access rules of a token for EMQX.
+    fn warn_of_unused_acl(&mut self, claims: &Value) {
+        if !self.has_warned_of_unused_acl
+            && let Some(name) = self.emqx.acl_name()
+            && claims.get(name).is_some()
+            && self.rules.as_ref().is_some_and(|rules| !rules.has_claim())
+        {
+            log::warn(format!(
+                "ignoring the claim `{name}`, because `rules` is set: remove `rules`, or set `emqx.enabled = false`"
+            ));
+            self.has_warned_of_unused_acl = true;
+        }
+    }
+
+    fn username_of(&self, claims: &Value, request: &Request) -> Result<Option<String>, Denial> {
+        if self.keep_username {
+            return Ok(request.username.clone().filter(|name| !name.is_empty()));
+        }
+        let Some(name) = self.username.as_ref().filter(|name| !name.is_empty()) else {
             return Ok(None);
         };
         match claim(claims, name).and_then(Value::as_str) {
@@ -167,7 +194,7 @@ impl AuthJwt {
             Some(name) if !name.is_empty() && !name.contains('\0') => Ok(Some(name.into())),
             _ => {
                 log::warn(format!(
-                    "token rejected: claim {name} contains no user name"
+                    "token rejected: claim {name} contains no user name; set `username` to another claim"
                 ));
                 Err(Denial::BadCredentials)
             }

@@ -50,6 +50,11 @@ impl Rules {
         Ok(())
     }
 
+    /// Returns whether a claim is a source of rules.
+    pub(crate) fn has_claim(&self) -> bool {
+        self.claim.is_some()
+    }
+
     /// Returns the rules for the claims of a token.
     ///
     /// # Errors
@@ -58,6 +63,10 @@ impl Rules {
     pub fn for_claims(&self, claims: &Value) -> Result<Vec<Rule>, String> {
         let mut rules = Vec::new();
         if let Some(value) = self.claim.as_ref().and_then(|name| claim(claims, name)) {
+            if value[0]["action"].is_string() && value[0]["filter"].is_null() {
+                let problem = "the token has rules for EMQX: remove `rules`, and name the claim in `emqx.acl_name`";
+                return Err(problem.into());
+            }
             rules = json::rules(value).map_err(|error| format!("rules of the token: {error}"))?;
         }
         for template in &self.templates {

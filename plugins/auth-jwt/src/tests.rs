@@ -122,3 +122,74 @@ fn invalid_rule_is_an_error() {
         "{outcome:?}"
     );
 }
+
+fn log_in(plugin: &mut AuthJwt, claims: &str) -> Outcome {
+    plugin.authenticate(&Request::new("c").login("alice", mock::sign("main", claims)))
+}
+
+#[test]
+fn claims_for_emqx_become_rules_and_attributes() {
+    let mut plugin = plugin(r#", "emqx": {"acl_name": "mqtt", "tenant_attribute": "tns"}"#);
+    let claims =
+        r#"{"sub": "a", "client_attrs": {"tns": "t"}, "mqtt": {"pub": ["up/${username}"]}}"#;
+    let mut expected = Grant::to("a").rule("write", "up/%u");
+    expected.attributes = vec![("tns".into(), "t".into()), ("tenant".into(), "t".into())];
+    assert_eq!(granted(log_in(&mut plugin, claims)), expected);
+    let superuser = r#"{"sub": "a", "is_superuser": true, "mqtt": []}"#;
+    assert_eq!(granted(log_in(&mut plugin, superuser)), Grant::to("a"));
+}
+
+#[test]
+fn configured_rules_replace_those_for_emqx_with_one_warning() {
+    let mut plugin = plugin(r#", "rules": {"templates": [{"permission": "read", "filter": "a"}]}"#);
+    for _ in 0..2 {
+        let outcome = log_in(
+            &mut plugin,
+            r#"{"sub": "a", "is_superuser": true, "acl": []}"#,
+        );
+        assert_eq!(granted(outcome), Grant::to("a").rule("read", "a"));
+    }
+    let lines = mock::lines();
+    assert!(
+        matches!(&*lines, [(_, line)] if line.contains("remove `rules`")),
+        "{lines:?}"
+    );
+}
+
+#[test]
+fn tokens_without_a_subject_need_a_setting() {
+    let mut keeping = plugin(r#", "keep_username": true"#);
+    assert_eq!(granted(log_in(&mut keeping, "{}")), Grant::to("alice"));
+    let mut anonymous = plugin(r#", "username": """#);
+    assert_eq!(granted(log_in(&mut anonymous, "{}")), Grant::anonymous());
+}
+
+#[test]
+fn claims_must_have_their_required_values() {
+    let mut plugin = plugin(r#", "require": {"env": "prod", "sub": "%{username}:%{client_id}"}"#);
+    let valid = log_in(&mut plugin, r#"{"env": "prod", "sub": "alice:c"}"#);
+    assert_eq!(granted(valid), Grant::to("alice:c"));
+    for claims in [
+        r#"{"sub": "alice:c"}"#,
+        r#"{"env": "prod", "sub": "alice:d"}"#,
+    ] {
+        let denied = Outcome::Denied(Denial::BadCredentials);
+        assert_eq!(log_in(&mut plugin, claims), denied, "{claims}");
+    }
+}
+
+#[test]
+fn contradictory_settings_are_explained() {
+    for (more, expected) in [
+        (
+            r#""keep_username": true, "token_from": ["username"]"#,
+            "visible",
+        ),
+        (r#""require": {"a": "${clientid}"}"#, "use %{client_id}"),
+        (r#""require": {"a": "%{password}"}"#, "use %{client_id}"),
+    ] {
+        let config = format!(r#"{{"key_set": "main", {more}}}"#);
+        let error = cases::configure::<AuthJwt>(&config).err().unwrap();
+        assert!(error.contains(expected), "{error}");
+    }
+}

@@ -92,6 +92,10 @@ fn check_key_set(
         let text = "needs exactly one of url, file, secret and secret_file";
         checker.report_error(path, text);
     }
+    if key_set.base64 && (key_set.url.is_some() || key_set.file.is_some()) {
+        let text = "only applies to `secret` and `secret_file`; remove it";
+        checker.report_error(&format!("{path}.base64"), text);
+    }
     checker.check_file(&format!("{path}.file"), key_set.file.as_deref());
     checker.check_file(
         &format!("{path}.secret_file"),

@@ -85,6 +85,8 @@ section! {
         pub secret: Option<Secret> = None,
         /// File that contains the shared secret.
         pub secret_file: Option<PathBuf> = None,
+        /// Whether `secret` or `secret_file` is encoded in Base64.
+        pub base64: bool = false,
         /// Accepted issuers (`iss`) of tokens; all if empty.
         pub issuers: Vec<String> = Vec::new(),
         /// Accepted audiences (`aud`) of tokens. A token needs at least one of them; if the list is

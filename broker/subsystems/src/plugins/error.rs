@@ -37,6 +37,8 @@ pub enum PluginError {
         "key set {0} has no source of keys: set one of `url`, `file`, `secret` or `secret_file`"
     )]
     NoKeySource(String),
+    #[error("the secret of key set {0} is not valid Base64: correct it, or remove `base64`")]
+    SecretNotBase64(String),
     #[cfg(feature = "plugins")]
     #[error(transparent)]
     Host(#[from] dunlin_plugins::HostError),

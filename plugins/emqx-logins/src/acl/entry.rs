@@ -1,0 +1,202 @@
+//! Parser for the two forms of `acl`.
+
+use serde_json::{Map, Value};
+
+use super::placeholders::{PlaceholderValues, Topic};
+
+/// Limits for the topics of an `acl`, and for the resulting rules. The broker accepts 1,024 rules from a plugin.
+const MAX_RULES: usize = 1024;
+const MAX_RULES_BYTES: usize = 256 << 10;
+
+/// Fields of a rule. Any other field may be a condition, such as `ipaddr` or `clientid_re`.
+const FIELDS: [&str; 6] = ["permission", "action", "topic", "topics", "qos", "retain"];
+
+/// One topic of a rule.
+pub(super) struct Entry {
+    /// Name of the rule in errors, such as "rule 3".
+    pub(super) name: String,
+    pub(super) effect: Effect,
+    pub(super) topic: Topic,
+}
+
+/// Decision of a rule, and the requests to which it applies.
+#[derive(Clone, Copy)]
+pub(super) struct Effect {
+    pub(super) allows: bool,
+    pub(super) publish: Applies,
+    pub(super) subscribe: Applies,
+}
+
+/// Requests of one direction to which a rule applies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Applies {
+    Never,
+    /// Only with some values of the named field.
+    DependingOn(&'static str),
+    Always,
+}
+
+/// Parser state: the entries so far, and the values for their placeholders.
+pub(super) struct Entries<'a> {
+    entries: Vec<Entry>,
+    values: &'a PlaceholderValues<'a>,
+}
+
+impl Entry {
+    /// Creates the last entry of a list for `no_match = "allow"`.
+    pub(super) fn allow_everything() -> Self {
+        Entry {
+            name: "`no_match`".into(),
+            effect: Effect::allow(Applies::Always, Applies::Always),
+            topic: Topic {
+                filter: "#".into(),
+                is_exact_subscription: false,
+            },
+        }
+    }
+}
+
+impl<'a> Entries<'a> {
+    /// Parses an ordered list of rules.
+    pub(super) fn from_list(
+        rules: &[Value],
+        values: &'a PlaceholderValues<'a>,
+    ) -> Result<Vec<Entry>, String> {
+        let entries = Vec::new();
+        let mut parser = Entries { entries, values };
+        for (number, rule) in (1..).zip(rules) {
+            let name = format!("rule {number}");
+            let (effect, topics) = parse_rule(rule).map_err(|error| format!("{name}: {error}"))?;
+            parser.add(&name, effect, topics)?;
+        }
+        Ok(parser.entries)
+    }
+
+    /// Parses an object with lists of allowed topics.
+    pub(super) fn from_object(
+        lists: &Map<String, Value>,
+        values: &'a PlaceholderValues<'a>,
+    ) -> Result<Vec<Entry>, String> {
+        let entries = Vec::new();
+        let mut parser = Entries { entries, values };
+        for (key, topics) in lists {
+            let name = format!("`{key:.64}`");
+            let effect = match key.as_str() {
+                "pub" => Effect::allow(Applies::Always, Applies::Never),
+                "sub" => Effect::allow(Applies::Never, Applies::Always),
+                "all" => Effect::allow(Applies::Always, Applies::Always),
+                _ => return Err(format!("{name} is unknown: use `pub`, `sub` or `all`")),
+            };
+            let topics = topics.as_array();
+            let topics = topics.ok_or_else(|| format!("{name} must be a list of topics"))?;
+            parser.add(&name, effect, topics)?;
+        }
+        Ok(parser.entries)
+    }
+
+    fn add(&mut self, name: &str, effect: Effect, topics: &[Value]) -> Result<(), String> {
+        for topic in topics {
+            let text = topic.as_str();
+            let text = text.ok_or_else(|| format!("{name}: a topic must be a string"))?;
+            let name = format!("{name} (\"{text:.100}\")");
+            let topic = Topic::parse(text, effect.allows, self.values);
+            if let Some(topic) = topic.map_err(|error| format!("{name}: {error}"))? {
+                self.entries.push(Entry {
+                    name,
+                    effect,
+                    topic,
+                });
+                check_size(self.entries.iter().map(|entry| &entry.topic.filter))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Effect {
+    fn allow(publish: Applies, subscribe: Applies) -> Self {
+        Effect {
+            allows: true,
+            publish,
+            subscribe,
+        }
+    }
+}
+
+/// Checks the number and the total length of topic filters.
+pub(super) fn check_size<'f>(
+    filters: impl ExactSizeIterator<Item = &'f String>,
+) -> Result<(), String> {
+    if filters.len() > MAX_RULES || filters.map(String::len).sum::<usize>() > MAX_RULES_BYTES {
+        let kib = MAX_RULES_BYTES >> 10;
+        return Err(format!(
+            "results in more than {MAX_RULES} rules or {kib} KiB of them: use wildcards"
+        ));
+    }
+    Ok(())
+}
+
+fn parse_rule(rule: &Value) -> Result<(Effect, &[Value]), String> {
+    let fields = rule.as_object().ok_or("must be an object")?;
+    let mut present = fields.iter().filter(|(_, value)| !value.is_null());
+    if let Some((name, _)) = present.find(|(name, _)| !FIELDS.contains(&name.as_str())) {
+        return Err(format!(
+            "the field `{name:.64}` is not supported: remove it, and send each client only its own rules"
+        ));
+    }
+    let allows = match rule["permission"].as_str() {
+        Some("allow") => true,
+        Some("deny") => false,
+        _ => return Err("`permission` must be allow or deny".into()),
+    };
+    let qos = parse_qos(&rule["qos"]).ok_or("`qos` must be 0, 1, 2 or a list of them")?;
+    let qos_and_retain = || match (qos, parse_retain(&rule["retain"])) {
+        (_, None) => Err("`retain` must be true, false or all"),
+        (Applies::Always, Some(retain)) => Ok(retain),
+        (qos, Some(_)) => Ok(qos),
+    };
+    let (publish, subscribe) = match rule["action"].as_str() {
+        Some("publish" | "pub") => (qos_and_retain()?, Applies::Never),
+        Some("subscribe" | "sub") => (Applies::Never, qos),
+        Some("all") => (qos_and_retain()?, qos),
+        _ => return Err("`action` must be publish, subscribe or all".into()),
+    };
+    let topics = match (&rule["topic"], &rule["topics"]) {
+        (topic @ Value::String(_), Value::Null) => std::slice::from_ref(topic),
+        (Value::Null, Value::Array(topics)) => topics.as_slice(),
+        _ => return Err("set either `topic` to a string or `topics` to a list".into()),
+    };
+    let effect = Effect {
+        allows,
+        publish,
+        subscribe,
+    };
+    Ok((effect, topics))
+}
+
+/// Parses a level, a list of levels, or a string with levels between commas.
+fn parse_qos(qos: &Value) -> Option<Applies> {
+    let levels: Option<Vec<u64>> = match qos {
+        Value::Null => return Some(Applies::Always),
+        Value::Array(levels) => levels.iter().map(crate::integer).collect(),
+        Value::String(text) => text.split(',').map(|level| level.parse().ok()).collect(),
+        level => level.as_u64().map(|level| vec![level]),
+    };
+    let levels = levels.filter(|levels| levels.iter().all(|level| *level <= 2))?;
+    let count = (0..=2).filter(|level| levels.contains(level)).count();
+    Some(match count {
+        0 => Applies::Never,
+        3 => Applies::Always,
+        _ => Applies::DependingOn("qos"),
+    })
+}
+
+fn parse_retain(retain: &Value) -> Option<Applies> {
+    if retain.is_null() || *retain == "all" {
+        return Some(Applies::Always);
+    }
+    let is_flag = retain.is_boolean()
+        || matches!(retain.as_str(), Some("true" | "false"))
+        || matches!(crate::integer(retain), Some(0 | 1));
+    is_flag.then_some(Applies::DependingOn("retain"))
+}

@@ -1,0 +1,318 @@
+//! Evaluates translated rules with the broker's own code.
+
+use dunlin_auth::{
+    AccessPolicy, AccessRequest, Action, Coverage, Decision, GrantedRules, Principal,
+    PrincipalDetails,
+};
+use dunlin_sdk::Permission;
+use dunlin_topic::{TopicFilter, TopicName};
+use proptest::{collection::vec, prelude::*, sample::select};
+use serde_json::json;
+
+use super::*;
+use crate::attributes::Attributes;
+
+/// Translates an `acl` for a client with the attribute `x`.
+fn translated(acl: &Value, x: &str, no_match: NoMatch) -> Result<Vec<Rule>, String> {
+    let values = PlaceholderValues {
+        has_username: true,
+        common_name: Some("cn"),
+        attributes: &Attributes::from([("x", x.to_owned())]),
+    };
+    translate(acl, &values, no_match)
+}
+
+/// Creates a list from rules such as `allow publish a/#`.
+fn list(rules: &[&str]) -> Value {
+    let rule = |text: &&str| {
+        let words: Vec<_> = text.splitn(3, ' ').collect();
+        json!({"permission": words[0], "action": words[1], "topic": words[2]})
+    };
+    rules.iter().map(rule).collect()
+}
+
+/// Creates a client of the user `u`.
+fn client(client_id: &str, rules: &[Rule]) -> Principal {
+    let rules = rules.iter().map(|rule| {
+        let permission = match rule.permission {
+            Permission::Deny => dunlin_auth::Permission::Deny,
+            Permission::Read => dunlin_auth::Permission::Read,
+            Permission::Write => dunlin_auth::Permission::Write,
+            Permission::ReadWrite => dunlin_auth::Permission::ReadWrite,
+        };
+        (permission, rule.filter.as_str())
+    });
+    Principal::new(client_id, Some("u".into())).with_client_details(PrincipalDetails {
+        rules: Some(GrantedRules::new(rules).unwrap()),
+        ..PrincipalDetails::default()
+    })
+}
+
+fn allows(client: &Principal, action: Action, topic: &str) -> bool {
+    let request = AccessRequest::new(action, TopicName::new(topic).unwrap());
+    let response = AccessPolicy::allow_all().authorize(client, &request);
+    response.decision == Decision::Allow
+}
+
+/// Checks topics with their access: `w` for publishing, and `r` for receiving.
+#[track_caller]
+fn assert_access(acl: &Value, no_match: NoMatch, expected: &[(&str, &str)]) {
+    let client = client("c", &translated(acl, "v", no_match).unwrap());
+    for (topic, access) in expected {
+        let actual = [Action::Publish, Action::Receive].map(|it| allows(&client, it, topic));
+        assert_eq!(actual, ['w', 'r'].map(|it| access.contains(it)), "{topic}");
+    }
+}
+
+#[test]
+fn allows_before_a_final_denial_become_plain_rules() {
+    let acl = list(&["allow pub up/${clientid}", "allow all a/#", "deny all #"]);
+    let expected = dunlin_sdk::Grant::anonymous()
+        .rule("read-write", "a/#")
+        .rule("write", "up/%c");
+    for no_match in [NoMatch::Deny, NoMatch::Allow] {
+        assert_eq!(translated(&acl, "v", no_match).ok(), expected.rules);
+    }
+}
+
+#[test]
+fn the_first_match_decides_for_each_direction() {
+    let acl = list(&[
+        "allow publish a/config/own",
+        "deny publish a/config/#",
+        "deny subscribe a/secret",
+        "deny all +/private",
+        "allow all a/#",
+        "allow subscribe $SYS/#",
+    ]);
+    let expected = [
+        ("a/config/own", "rw"),
+        ("a/config/other", "r"),
+        ("a/secret", "w"),
+        ("a/private", ""),
+        ("a/b", "rw"),
+        ("b", ""),
+        ("$SYS/uptime", "r"),
+        ("$SYS/private", ""),
+    ];
+    assert_access(&acl, NoMatch::Deny, &expected);
+}
+
+#[test]
+fn no_match_only_applies_to_lists() {
+    let acl = list(&["deny subscribe eq #", "deny publish a"]);
+    assert_access(&acl, NoMatch::Deny, &[("a", ""), ("b", "")]);
+    assert_access(&acl, NoMatch::Allow, &[("a", "r"), ("b", "rw")]);
+    let acl = json!({"pub": ["a"], "sub": ["b/${username}"], "all": ["c/#"]});
+    let expected = [("a", "w"), ("b/u", "r"), ("c/d", "rw"), ("d", "")];
+    assert_access(&acl, NoMatch::Allow, &expected);
+}
+
+#[test]
+fn topics_have_placeholders_unless_they_are_exact() {
+    let acl = json!([{"permission": "allow", "action": "all", "qos": [2, "1", 0], "retain": "all", "topics": [
+        "eq a/${username}", "eq b/#", "c/${$}{username}", "d/${client_attrs.x}-${cert_common_name}",
+        "e/${client_attrs.missing}",
+    ]}]);
+    let expected = [
+        ("a/${username}", "rw"),
+        ("a/u", ""),
+        ("b/x", "r"),
+        ("c/${username}", "rw"),
+        ("d/v-cn", "rw"),
+        ("e/", ""),
+    ];
+    assert_access(&acl, NoMatch::Deny, &expected);
+}
+
+#[test]
+fn values_cannot_widen_a_rule() {
+    let allow = list(&["allow all ${client_attrs.x}/#"]);
+    for value in ["+", "#", "a/b", "$SYS", "$tenant"] {
+        assert_eq!(translated(&allow, value, NoMatch::Deny), Ok(vec![]));
+    }
+    for (rule, value) in [
+        ("deny all a/${client_attrs.x}", "+"),
+        ("deny all a/${client_attrs.x}", "b/c"),
+        ("deny all a/${client_attrs.missing}", "v"),
+        ("allow all a/${client_attrs.x}", "%c"),
+        ("allow all a/${client_attrs.x}u", "%"),
+        ("allow all a/%${client_attrs.x}", "c"),
+        ("allow all a/${client_attrs.x}#", ""),
+    ] {
+        let result = translated(&list(&[rule]), value, NoMatch::Deny);
+        assert!(result.is_err(), "{rule} with {value}");
+    }
+}
+
+#[test]
+fn errors_name_the_rule_and_the_fix() {
+    for (fields, expected) in [
+        (json!({"qos": [0, 1]}), "remove `qos`"),
+        (json!({"permission": "deny", "qos": "1,2"}), "remove `qos`"),
+        (json!({"retain": false}), "remove `retain`"),
+        (json!({"qos": 3}), "`qos` must be"),
+        (json!({"retain": "no"}), "`retain` must be"),
+        (json!({"ipaddr": "10.0.0.0/8"}), "`ipaddr` is not supported"),
+        (json!({"permission": "read"}), "allow or deny"),
+        (json!({"action": null}), "`action` must be"),
+        (json!({"topics": ["b"]}), "either `topic`"),
+        (json!({"topic": "a/#/b"}), "not a topic filter"),
+        (json!({"topic": "a/%u"}), "write `${clientid}`"),
+        (json!({"topic": "${zone}"}), "`${zone}` is not supported"),
+        (json!({"topic": "/".repeat(128)}), "shorten it"),
+    ] {
+        let mut acl = list(&["deny all z", "allow all a", "allow all #"]);
+        for (name, value) in fields.as_object().unwrap() {
+            acl[1][name] = value.clone();
+        }
+        let error = translated(&acl, "v", NoMatch::Deny).unwrap_err();
+        assert!(error.starts_with("rule 2"), "{error}");
+        assert!(error.contains(expected), "{error}");
+    }
+    for (acl, expected) in [
+        (list(&["deny sub a/+", "allow sub eq a/#"]), "swap them"),
+        (list(&["allow all a"; 1025]), "use wildcards"),
+        (json!({"deny": ["a"]}), "`deny` is unknown"),
+        (json!({"pub": "a"}), "must be a list"),
+        (Value::Null, "omit the field"),
+    ] {
+        let error = translated(&acl, "v", NoMatch::Deny).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn conditions_without_effect_are_accepted() {
+    let acl = json!([
+        {"permission": "deny", "action": "publish", "topic": "b", "retain": true},
+        {"permission": "allow", "action": "subscribe", "topic": "a", "retain": true},
+        {"permission": "allow", "action": "all", "topic": "c", "qos": []},
+    ]);
+    assert_access(&acl, NoMatch::Deny, &[("a", "r"), ("b", ""), ("c", "")]);
+}
+
+/// Reference implementation of EMQX's check of a PUBLISH or SUBSCRIBE.
+struct Reference<'a> {
+    rules: &'a [Value],
+    client_id: &'a str,
+    x: &'a str,
+    no_match: NoMatch,
+}
+
+impl Reference<'_> {
+    fn allows(&self, action: &str, topic: &str, qos: u8, retain: bool) -> bool {
+        let first = self.rules.iter().find(|rule| {
+            let levels = rule["qos"].as_array();
+            (rule["action"] == action || rule["action"] == "all")
+                && levels.is_none_or(|levels| levels.contains(&json!(qos)))
+                && (action == "subscribe" || rule["retain"].is_null() || rule["retain"] == retain)
+                && self.matches(rule["topic"].as_str().unwrap(), topic)
+        });
+        first.map_or(self.no_match == NoMatch::Allow, |rule| {
+            rule["permission"] == "allow"
+        })
+    }
+
+    fn matches(&self, rule: &str, topic: &str) -> bool {
+        if let Some(exact) = rule.strip_prefix("eq ") {
+            return exact == topic;
+        }
+        let mut filter = rule.to_owned();
+        for (name, value) in [
+            ("${clientid}", self.client_id),
+            ("${client_attrs.x}", self.x),
+        ] {
+            if filter.contains(name) && value.contains(['/', '+', '#']) {
+                return false;
+            }
+            filter = filter.replace(name, value);
+        }
+        // The additional level lets leading wildcards match `$`.
+        dunlin_sdk::topic::matches(&format!("x/{filter}"), &format!("x/{topic}"))
+    }
+
+    /// Returns whether some allowed subscription receives a topic.
+    fn can_receive(&self, topic: &str, qos: u8) -> bool {
+        let exact = self.rules.iter();
+        let exact = exact.filter_map(|rule| rule["topic"].as_str()?.strip_prefix("eq "));
+        exact.chain([topic]).any(|filter| {
+            dunlin_sdk::topic::matches(filter, topic)
+                && self.allows("subscribe", filter, qos, false)
+        })
+    }
+}
+
+fn rule(
+    topic: &'static str,
+    condition: impl Strategy<Value = (Value, Value)>,
+) -> impl Strategy<Value = Value> {
+    let fields = ("allow|deny", "publish|subscribe|all", topic, condition);
+    fields.prop_map(|(permission, action, topic, (qos, retain))| {
+        let topic = topic.replace('C', "${clientid}");
+        let topic = topic.replace('X', "${client_attrs.x}");
+        json!({"permission": permission, "action": action, "topic": topic, "qos": qos, "retain": retain})
+    })
+}
+
+fn condition() -> impl Strategy<Value = (Value, Value)> {
+    prop_oneof![
+        12 => Just((Value::Null, Value::Null)),
+        1 => Just((json!([0, 1, 2]), Value::Null)),
+        1 => Just((json!([1]), Value::Null)),
+        1 => Just((Value::Null, json!(true))),
+    ]
+}
+
+const VALUE: &str = r"a|b|a|b|\+|#|a/b|%c|%|\$s";
+const NO_MATCH: &[NoMatch] = &[NoMatch::Deny, NoMatch::Allow];
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(400))]
+
+    #[test]
+    fn nothing_is_allowed_that_emqx_denies(
+        rules in vec(rule(r"(eq )?(([ab+CX]|\$s)/)?([ab+CX]/)?[ab+#CX]", condition()), 0..7),
+        client_id in VALUE,
+        x in VALUE,
+        no_match in select(NO_MATCH),
+        topics in vec(r"(([abc]|\$s)/)?([abc]/){0,2}[abc]", 30),
+    ) {
+        let Ok(translated) = translated(&json!(rules), &x, no_match) else {
+            return Ok(());
+        };
+        let reference = Reference { rules: &rules, client_id: &client_id, x: &x, no_match };
+        // Nodes of 0.3.0 don't know the order. Without a section at the start, neither does this version.
+        let unordered = Vec::from_iter(translated.iter().skip_while(|it| it.filter.starts_with("$ordered")).cloned());
+        for client in [client(&client_id, &translated), client(&client_id, &unordered)] {
+            for topic in &topics {
+                let publishes = allows(&client, Action::Publish, topic);
+                let receives = allows(&client, Action::Receive, topic);
+                for (qos, retain) in [(0, false), (1, false), (1, true), (2, true)] {
+                    prop_assert!(!publishes || reference.allows("publish", topic, qos, retain), "{}", topic);
+                    prop_assert!(!receives || reference.can_receive(topic, qos), "{}", topic);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn lists_without_conditions_are_translated_exactly(
+        rules in vec(rule("([ab+CX]/){0,2}[ab+#CX]", Just((Value::Null, Value::Null))), 0..8),
+        no_match in select(NO_MATCH),
+        topics in vec("([abc]/){0,3}[abc]", 30),
+        filter in "([ab+]/){0,2}[ab+#]",
+    ) {
+        let client = client("a", &translated(&json!(rules), "b", no_match).unwrap());
+        let reference = Reference { rules: &rules, client_id: "a", x: "b", no_match };
+        let coverage = AccessPolicy::allow_all().topic_filter_coverage(&client, TopicFilter::new(&filter).unwrap());
+        for topic in &topics {
+            let receives = allows(&client, Action::Receive, topic);
+            prop_assert_eq!(receives, reference.allows("subscribe", topic, 0, false));
+            prop_assert_eq!(allows(&client, Action::Publish, topic), reference.allows("publish", topic, 0, false));
+            if dunlin_sdk::topic::matches(&filter, topic) {
+                prop_assert_ne!(coverage, if receives { Coverage::None } else { Coverage::All });
+            }
+        }
+    }
+}
