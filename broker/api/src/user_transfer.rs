@@ -1,5 +1,7 @@
 //! Import and export of managed users.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +28,9 @@ pub struct UserRecord {
     /// Hash as in a password file.
     #[schemars(length(max = 512))]
     pub password_hash: String,
+    /// Whether an import gives the user rules for all topics. Exports omit it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_superuser: bool,
 }
 
 responses! {
@@ -37,6 +42,9 @@ responses! {
         pub replaced: usize,
         /// Number of existing users that have the same hash.
         pub unchanged: usize,
+    } optional {
+        /// Number of new rules for superusers.
+        pub rules: Option<usize>,
     }
 
     /// Preview of an import of users.
@@ -54,6 +62,9 @@ responses! {
         pub effects: Vec<String>,
         /// Notes about rules that exist already for the names of new users, and about unknown tenants.
         pub warnings: Vec<String>,
+    } optional {
+        /// Tenant that has a name in its `users`, for the imported names with and without `@TENANT`.
+        pub listed_in: Option<BTreeMap<String, String>>,
     }
 
     /// Result of an import of users.

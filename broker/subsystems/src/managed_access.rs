@@ -11,6 +11,7 @@
 //!  settings    versions of the managed settings; `settings_progress` tells whether the newest is in effect
 //!  sign_ins    people who are signed in through OpenID Connect
 //!  stored_bans bans that operators and tenants have set
+//!  superusers  rules for the superusers of an import
 //!  tenants     tenants that have managed users
 //! ```
 //!
@@ -29,5 +30,6 @@ pub mod settings_progress;
 pub mod sign_ins;
 pub mod store;
 pub mod stored_bans;
+pub mod superusers;
 pub mod tenants;
 pub mod waiter;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dunlin_api::access::{Access, AccessChanged};
+use dunlin_api::access::{Access, AccessChanged, RuleRecord};
 use dunlin_queues::FeedId;
 use dunlin_subsystems::managed_access::document::Document;
 use dunlin_subsystems::managed_access::edit::{Edit, EditError};
@@ -177,7 +177,12 @@ fn audit(call: &Call, base: &Document, edit: &Edit, is_confirmed: bool) {
             }
             leftovers::log_removed_rules(base, rules);
         }
-        Edit::ImportUsers { users, .. } => audit_imported(base, users),
+        Edit::ImportUsers {
+            users, superusers, ..
+        } => {
+            audit_imported(base, users);
+            audit_superusers(base, &superusers.missing_rules(base));
+        }
         _ => {}
     }
 }
@@ -195,6 +200,17 @@ fn audit_imported(base: &Document, users: &BTreeMap<String, String>) {
         for users in names.chunks(USER_NAMES_PER_AUDIT_ENTRY) {
             tracing::info!(target: "audit", change, version, ?users, "users imported");
         }
+    }
+}
+
+/// Writes the names of the users that get `rules` for all topics to the audit log.
+fn audit_superusers(base: &Document, rules: &[RuleRecord]) {
+    let mut names = Vec::from_iter(rules.iter().flat_map(|rule| &rule.user));
+    names.dedup();
+    let change = "allow all topics";
+    note_users(change, &names);
+    for users in names.chunks(USER_NAMES_PER_AUDIT_ENTRY) {
+        tracing::info!(target: "audit", change, version = base.version + 1, ?users, "superusers imported");
     }
 }
 

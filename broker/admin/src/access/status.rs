@@ -204,6 +204,11 @@ impl Scope {
         })
     }
 
+    /// Returns whether the first managed rule would deny the topics that it doesn't match.
+    pub fn first_rule_restricts(&self) -> bool {
+        self.listener_names_without_acl_file().is_some()
+    }
+
     /// Describes what the deletion of the only rule would change.
     pub fn effect_of_deleting_last_rule(&self, document: &Document) -> Option<String> {
         let listeners = self.listener_names_without_acl_file()?;

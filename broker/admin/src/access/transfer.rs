@@ -11,6 +11,8 @@ use dunlin_config::AdminRole;
 use dunlin_subsystems::managed_access::document::Document;
 use dunlin_subsystems::managed_access::edit::{Edit, EditError, check_hash, check_user_name};
 use dunlin_subsystems::managed_access::leftovers;
+use dunlin_subsystems::managed_access::superusers::Superusers;
+use dunlin_topic::tenant;
 
 use super::change::{self, VERSION};
 use super::status::Scope;
@@ -22,7 +24,7 @@ use crate::call::Call;
 use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
 use crate::route::Route;
-use crate::tenant_scope::OwnUsers;
+use crate::tenant_scope::{self, OwnUsers};
 
 pub fn routes() -> Vec<Route> {
     vec![
@@ -69,10 +71,12 @@ type Hashes = BTreeMap<String, String>;
 async fn import(call: &Call, records: UserRecords) -> Answer<UsersImported> {
     let scope = Scope::for_caller(call);
     change::access_document_to_change(call, scope.reason_users_cannot_be_created()).await?;
+    let superusers = superusers(call, &scope, &records)?;
     let users = validate(call, records)?;
     let edit = Edit::ImportUsers {
         users: users.clone(),
         may_replace: call.flag(REPLACE.name) == Some(true),
+        superusers: superusers.clone(),
     };
     let check = |base: &Document| {
         let plan = plan(&scope, base, &users);
@@ -88,6 +92,7 @@ async fn import(call: &Call, records: UserRecords) -> Answer<UsersImported> {
     };
     let (base, change) = change::commit(call, &edit, check).await?;
     let mut done = plan(&scope, &base, &users);
+    plan_superusers(&mut done, &base, &superusers);
     done.warnings.extend(unknown_tenants(call, users.keys()));
     Ok(UsersImported {
         counts: done.counts,
@@ -104,12 +109,16 @@ async fn check(call: &Call, records: UserRecords) -> Answer<ImportPlan> {
     let scope = Scope::for_caller(call);
     let base =
         change::access_document_to_change(call, scope.reason_users_cannot_be_created()).await?;
+    let superusers = superusers(call, &scope, &records)?;
     let users = validate(call, records)?;
     let mut plan = plan(&scope, &base, &users);
+    plan_superusers(&mut plan, &base, &superusers);
+    plan.listed_in = tenants_that_list(call, &users);
     plan.warnings.extend(unknown_tenants(call, users.keys()));
     let edit = Edit::ImportUsers {
         users,
         may_replace: true,
+        superusers,
     };
     if let Err(what) = tenant_checks::check_user_count(call, &base, plan.counts.created) {
         plan.obstacle = Some(what);
@@ -142,6 +151,7 @@ async fn export(call: &Call) -> Answer<UserRecords> {
     let users = users.map(|(name, hash)| UserRecord {
         name: name.clone(),
         password_hash: hash.clone(),
+        is_superuser: false,
     });
     let users = users.collect();
     Ok(UserRecords { users })
@@ -163,6 +173,73 @@ fn validate(call: &Call, records: UserRecords) -> Answer<Hashes> {
         }
     }
     Ok(users)
+}
+
+/// Returns the superusers of an import, if the caller can give them rules.
+fn superusers(call: &Call, scope: &Scope, records: &UserRecords) -> Answer<Superusers> {
+    let superusers = records.users.iter().filter(|user| user.is_superuser);
+    let names = BTreeSet::from_iter(superusers.map(|user| user.name.clone()));
+    if names.is_empty() {
+        return Ok(Superusers::default());
+    }
+    let fix = "import them without `is_superuser`, and add their rules afterwards";
+    // The rules of a superuser would override what the operator denies to all clients.
+    if let Some(tenant) = &call.caller.tenant {
+        let what = format!("only the broker's operator can import superusers: {fix}");
+        return Err(tenant_scope::refusal(tenant, &what));
+    }
+    if let Some(reason) = scope.reason_rules_cannot_be_created() {
+        return Err(reply::conflict(&format!(
+            "superusers need managed rules, but {reason}: {fix}"
+        )));
+    }
+    Ok(Superusers {
+        names,
+        first_rule_restricts: scope.first_rule_restricts(),
+    })
+}
+
+/// Adds the rules of the superusers to a plan, or a warning if they get none.
+fn plan_superusers(plan: &mut ImportPlan, base: &Document, superusers: &Superusers) {
+    let Some(first) = superusers.names.first() else {
+        return;
+    };
+    let who = format!("Superusers ({}, such as {first:?})", superusers.names.len());
+    if superusers.are_left_without_rules(base) {
+        plan.warnings.push(format!(
+            "{who} get no rules, because the broker has none, and the first would restrict all other users. When you \
+             add access rules, repeat the import with --replace."
+        ));
+        return;
+    }
+    let rules = superusers.missing_rules(base).len();
+    if rules > 0 {
+        plan.counts.rules = Some(rules);
+        plan.effects.push(format!(
+            "{who} get the rules `readwrite #` and `read $SYS/#`."
+        ));
+    }
+}
+
+/// Returns the tenant that has a name in its `users`, for the imported names with and without `@TENANT`.
+fn tenants_that_list(call: &Call, users: &Hashes) -> Option<BTreeMap<String, String>> {
+    let short_names = users
+        .keys()
+        .filter_map(|name| Some(tenant::split_user(name)?.1));
+    let names = BTreeSet::from_iter(users.keys().map(String::as_str).chain(short_names));
+    let running = call.admin.config.running();
+    let own = call.caller.tenant.as_deref();
+    let mut found = BTreeMap::new();
+    for tenant in &running.current.config.tenants {
+        if own.is_none_or(|own| own == tenant.name) {
+            let listed = tenant
+                .users
+                .iter()
+                .filter(|user| names.contains(user.as_str()));
+            found.extend(listed.map(|user| (user.clone(), tenant.name.clone())));
+        }
+    }
+    (!found.is_empty()).then_some(found)
 }
 
 /// Compares the users of an import with the existing ones.

@@ -13,12 +13,14 @@ const SALT_BYTES = 12;
 /** Cost of the hash of a chosen password. Browsers have PBKDF2, but no Argon2. */
 const PBKDF2_ROUNDS = 210_000;
 const OTHER_FORMATS = "`dunlin users import` reads more formats.";
+const FROM_EMQX = "Import JSON files and files from EMQX with `dunlin users import FILE`, whose options name the hash algorithm.";
 
 export const generatePassword = () => Array.from(randomBytes(PASSWORD_LENGTH), (byte) => ALPHABET[byte % ALPHABET.length]).join("");
 
 /** @param {string} text @returns {Row[]} */
 export function parseUsers(text) {
   if (text.includes("\ufffd")) throw invalid(`The file is not UTF-8. ${OTHER_FORMATS}`);
+  if (/^\s*[[{]|^.*\b(salt|is_superuser|user_id)\b/i.test(text)) throw invalid(FROM_EMQX);
   const [first = [], ...records] = parseCsv(text), header = first.map((title) => title.trim().toLowerCase());
   if (!header.includes("name") || header.some((title) => !COLUMNS.includes(title)) || !records.length) {
     throw invalid(`The file needs a header with \`name\` and no columns other than ${COLUMNS.join(", ")}, and a row for each user. ${OTHER_FORMATS}`);

@@ -244,12 +244,12 @@ mod tests {
 
     #[test]
     fn the_stored_format_is_stable() {
-        let digest = "AC63A624E7074776D677DD61A003B8C803EB11DB004D0EC6AE032A5D7C9C5CAF";
+        let digest = "BEDE90386D450CEA8B77B822F8887065E4E5ABF132C2F9DCCFCC7FBD4CBA5E35";
         let scheme = EmqxScheme::Digest(HashFunction::Sha256, SaltPosition::Prefix);
         let text = scheme.format(b"salt", digest);
         assert_eq!(
             text,
-            "$emqx$sha256$prefix$c2FsdA$ac63a624e7074776d677dd61a003b8c803eb11db004d0ec6ae032a5d7c9c5caf"
+            "$emqx$sha256$prefix$c2FsdA$bede90386d450cea8b77b822f8887065e4e5abf132c2f9dccfcc7fbd4cba5e35"
         );
         let hash = PasswordHash::parse(&text).unwrap();
         assert_eq!(hash.verify(b"secret"), Ok(true));

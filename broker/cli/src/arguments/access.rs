@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use dunlin_auth::{HashFunction, SaltPosition};
 
 use super::api::ApiOptions;
 use super::confirmation::Confirmation;
@@ -25,7 +26,7 @@ pub enum UsersCommand {
         #[command(flatten)]
         change: ChangeOptions,
     },
-    /// Create the users of a CSV file, all of them or none
+    /// Create the users of a CSV or JSON file, all of them or none
     Import(UserImportOptions),
     /// Write the managed users with their password hashes as CSV
     Export(UserExportOptions),
@@ -123,7 +124,7 @@ pub struct GenerateOptions {
 /// Options of `dunlin users import`.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct UserImportOptions {
-    /// CSV file with the columns name, password or password_hash, and optionally tenant; - for standard input
+    /// CSV or JSON file with the columns name, password or password_hash, and optionally tenant; - for standard input
     pub file: PathBuf,
     /// Check the file and show what would change, without changing or generating anything
     #[arg(long)]
@@ -135,9 +136,37 @@ pub struct UserImportOptions {
     #[arg(long, conflicts_with = "replace")]
     pub skip_existing: bool,
     #[command(flatten)]
+    pub hashes: EmqxHashOptions,
+    /// Ask for the password of this user, and import nothing unless it matches the file
+    #[arg(long, value_name = "NAME")]
+    pub check_password: Option<String>,
+    /// Read the password for --check-password from the first line of standard input
+    #[arg(long, requires = "check_password")]
+    pub password_stdin: bool,
+    #[command(flatten)]
     pub generation: GenerateOptions,
     #[command(flatten)]
     pub change: ChangeOptions,
+}
+
+/// Settings of `password_hash_algorithm` in EMQX, which its files of users don't contain.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
+pub struct EmqxHashOptions {
+    /// Algorithm of the hashes in a file from EMQX, as in its password_hash_algorithm.name
+    #[arg(long, value_name = "NAME", value_parser = ["plain", "md5", "sha", "sha256", "sha512", "pbkdf2", "bcrypt"])]
+    pub hash_algorithm: Option<String>,
+    /// Position of the salt for plain, md5, sha, sha256 and sha512
+    #[arg(long, value_name = "POSITION", value_parser = SaltPosition::ALL.map(SaltPosition::name))]
+    pub salt_position: Option<String>,
+    /// Hash function of pbkdf2
+    #[arg(long, value_name = "NAME", value_parser = HashFunction::ALL.map(HashFunction::name))]
+    pub mac_fun: Option<String>,
+    /// Number of iterations of pbkdf2
+    #[arg(long, value_name = "COUNT")]
+    pub iterations: Option<u32>,
+    /// Key length of pbkdf2 [default: the length of a digest of --mac-fun]
+    #[arg(long, value_name = "BYTES")]
+    pub dk_length: Option<u16>,
 }
 
 /// Options of `dunlin users export`.

@@ -41,6 +41,7 @@ mod tokens;
 mod topics;
 mod user_changes;
 mod user_import;
+mod user_import_emqx;
 mod users;
 mod verdicts;
 

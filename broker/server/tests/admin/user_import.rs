@@ -10,7 +10,7 @@ use dunlin_testkit::managed::{expect_refusal, get, log_in, log_in_with, request,
 use dunlin_testkit::{Daemon, Program, binary};
 use serde_json::json;
 
-fn command(daemon: &Daemon, arguments: &str) -> Command {
+pub fn command(daemon: &Daemon, arguments: &str) -> Command {
     let mut command = Command::new(binary());
     command.arg("users").args(arguments.split(' '));
     command.arg(format!("--admin={}", daemon.admin()));
@@ -19,18 +19,18 @@ fn command(daemon: &Daemon, arguments: &str) -> Command {
 }
 
 /// Runs `dunlin users`, which must succeed. Returns its standard output.
-fn users(daemon: &Daemon, arguments: &str) -> String {
+pub fn users(daemon: &Daemon, arguments: &str) -> String {
     let output = command(daemon, arguments).output().expect("it runs");
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).expect("text")
 }
 
-fn expect_errors(daemon: &Daemon, arguments: &str, parts: &[&str]) {
+pub fn expect_errors(daemon: &Daemon, arguments: &str, parts: &[&str]) {
     let error = Program::start(&mut command(daemon, arguments)).fail();
     assert!(parts.iter().all(|part| error.contains(part)), "{error}");
 }
 
-fn is_accepted(daemon: &Daemon, name: &str, password: &str) -> bool {
+pub fn is_accepted(daemon: &Daemon, name: &str, password: &str) -> bool {
     log_in_with(daemon, name, password).1 == ReasonCode::Success
 }
 

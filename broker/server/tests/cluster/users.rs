@@ -239,7 +239,7 @@ fn changes_reach_nodes_of_the_previous_release() {
 
 #[test]
 fn hashes_from_emqx_wait_until_all_nodes_can_read_them() {
-    let hash = "$emqx$sha256$prefix$c2FsdA$ac63a624e7074776d677dd61a003b8c803eb11db004d0ec6ae032a5d7c9c5caf";
+    let hash = "$emqx$sha256$prefix$c2FsdA$bede90386d450cea8b77b822f8887065e4e5abf132c2f9dccfcc7fbd4cba5e35";
     let ada = json!({ "name": "ada", "password_hash": hash });
     let body = json!({ "users": [ada] });
     let (old, new) = (reference_binary(), current_binary());

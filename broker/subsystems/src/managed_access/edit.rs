@@ -10,6 +10,7 @@ use dunlin_topic::tenant;
 
 use super::document::{Document, RuleRecord, parse_rule};
 use super::feeds::{FeedSettings, key_of};
+use super::superusers::Superusers;
 
 /// Maximum number of managed users. Each change rewrites the file with all of them, and each user takes two of the
 /// 65,536 entries that the metadata log allows.
@@ -56,6 +57,7 @@ pub enum Edit {
         users: BTreeMap<String, String>,
         /// Whether existing users may get another hash.
         may_replace: bool,
+        superusers: Superusers,
     },
     CreateRule(RuleRecord),
     DeleteRule(u32),
@@ -123,12 +125,19 @@ impl Edit {
                 next.tenants.users.retain(|_, tenant| tenant != name);
                 rules.apply(&mut next)?;
             }
-            Edit::ImportUsers { users, may_replace } => {
+            Edit::ImportUsers {
+                users,
+                may_replace,
+                superusers,
+            } => {
                 for (name, hash) in users {
                     match next.users.get_mut(name) {
                         Some(stored) if *may_replace || stored == hash => stored.clone_from(hash),
                         _ => create_user(&mut next, name, hash)?,
                     }
+                }
+                for rule in superusers.missing_rules(base) {
+                    create_rule(&mut next, &rule)?;
                 }
             }
             Edit::CreateRule(rule) => create_rule(&mut next, rule)?,

@@ -10,16 +10,17 @@ use std::thread;
 use dunlin_api::access::Access;
 use dunlin_api::tenants::Tenants;
 use dunlin_api::user_transfer::{ImportCounts, ImportPlan, UserRecord, UserRecords};
-use dunlin_auth::{HashError, generate_password, hash_password};
+use dunlin_auth::{HashError, PasswordHash, generate_password, hash_password};
 use serde_json::{Value, json};
 
 use super::csv;
 use super::secrets::SecretOutput;
-use super::sheet::{Row, Secret, Sheet};
+use super::sheet::{Algorithm, Row, Secret, Sheet};
 use crate::arguments::UserImportOptions;
 use crate::commands::api_client::ApiClient;
 use crate::commands::operator::access::{describe_change, url_path_for_access_change};
 use crate::commands::output::{cell, count, parse, print};
+use crate::commands::passwd::{prompt_for_password, read_password};
 use crate::commands::progress::ProgressBar;
 use crate::error::{Context, Result, bail};
 
@@ -34,14 +35,28 @@ const MAX_THREADS: usize = 8;
 pub fn import(options: &UserImportOptions) -> Result<()> {
     let (file, change) = (&*options.file, &options.change);
     let output = SecretOutput::new(options.generation.secrets_file.as_deref())?;
-    let mut sheet = Sheet::parse(&read(file).context(file.display())?).context(file.display())?;
+    let algorithm = Algorithm::from_options(&options.hashes)?;
+    if options.password_stdin && file == Path::new("-") {
+        bail!("standard input cannot have both the users and the password; name a file");
+    }
+    let bytes = read(file).context(file.display())?;
+    let mut sheet = Sheet::parse(&bytes, algorithm).context(file.display())?;
     for warning in sheet.notes.iter().chain(&sheet.warnings.messages()) {
         eprintln!("Warning: {}: {warning}", file.display());
+    }
+    // An invalid row may be that of the user, so the errors in the file come first.
+    if let Some(name) = &options.check_password
+        && sheet.errors.messages().is_empty()
+    {
+        check_password(options, &sheet.rows, name)?;
     }
     let api = ApiClient::new(&change.api)?;
     let listed = sheet.rows.len();
     let plan = check(&api, options, &mut sheet)?;
     let skipped = listed - sheet.rows.len();
+    if let Some(warning) = sheet.warning_about_namespaces() {
+        eprintln!("Warning: {}: {warning}", file.display());
+    }
     // Standard output is reserved for the generated passwords, even if there are none.
     let report = |text: &str| {
         if options.generation.generate && !options.dry_run {
@@ -50,7 +65,8 @@ pub fn import(options: &UserImportOptions) -> Result<()> {
             print(text)
         }
     };
-    if options.dry_run || plan.counts.created + plan.counts.replaced == 0 {
+    let changes = plan.counts.created + plan.counts.replaced + plan.counts.rules.unwrap_or(0);
+    if options.dry_run || changes == 0 {
         return report(&describe_plan(options, &plan, skipped));
     }
     hash_passwords(&mut sheet.rows)?;
@@ -84,6 +100,33 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
         )));
     }
     Ok(bytes)
+}
+
+/// Checks a known password against the file. Only this can show that the options name the right algorithm.
+fn check_password(options: &UserImportOptions, rows: &[Row], name: &str) -> Result<()> {
+    let Some(row) = rows.iter().find(|row| row.name == name) else {
+        bail!(
+            "--check-password: the file has no user {name:?}; name a user in a namespace as NAME@NAMESPACE"
+        );
+    };
+    let password = if options.password_stdin {
+        read_password()?
+    } else {
+        prompt_for_password(name)?
+    };
+    let matches = match &row.secret {
+        Secret::Hash(hash) => PasswordHash::parse(hash)?.verify(password.as_bytes())?,
+        Secret::Password(expected) => *expected == password,
+        Secret::Missing | Secret::Invalid => false,
+    };
+    if !matches {
+        bail!(
+            "the password of {name:?} doesn't match the file; check it, and compare the options with EMQX's \
+             password_hash_algorithm\nNo user was imported."
+        );
+    }
+    eprintln!("The password of {name:?} matches.");
+    Ok(())
 }
 
 /// Returns what the import will do, or all reasons why it would fail.
@@ -129,6 +172,14 @@ fn compare_with_broker(
         parse::<ImportPlan>(&api.request("POST", &path, Some(&request_body(rows)?.0))?)
     };
     let mut plan = ask(&sheet.rows)?;
+    if let Some(listed_in) = &plan.listed_in
+        && sheet.use_listed_names(listed_in)
+    {
+        // A row without a namespace that has the same name as a renamed one is an error already.
+        let mut names = HashSet::new();
+        sheet.rows.retain(|row| names.insert(row.name.clone()));
+        plan = ask(&sheet.rows)?;
+    }
     let existing: HashSet<_> = plan.existing.iter().collect();
     let files: HashMap<_, _> = plan
         .in_files
@@ -208,6 +259,7 @@ fn request_body(rows: &[Row]) -> Result<(Value, Option<String>)> {
         users.push(UserRecord {
             name: row.name.clone(),
             password_hash,
+            is_superuser: row.is_superuser,
         });
     }
     let table = passwords

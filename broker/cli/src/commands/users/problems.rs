@@ -11,39 +11,74 @@ pub struct Column {
     pub heading: Option<&'static str>,
 }
 
-/// Line numbers of the problems in a CSV file, grouped by column and message. The messages never quote a cell, because
+/// How messages name a place in a file.
+#[derive(Clone, Copy)]
+pub enum Places {
+    /// Line and column of a table.
+    Cells,
+    /// First line of a JSON object.
+    Lines,
+    /// Position of a JSON object, from 1, in a file that has several in one line.
+    Entries,
+}
+
+impl Places {
+    /// Formats row numbers, as in `lines 2-5, 9`.
+    pub fn describe(self, rows: &[usize]) -> String {
+        let runs = rows.chunk_by(|row, next| row + 1 == *next);
+        let runs = runs.map(|run| match run {
+            [first, .., last] => format!("{first}-{last}"),
+            single => single[0].to_string(),
+        });
+        let noun = match (self, rows.len()) {
+            (Places::Entries, 1) => "entry",
+            (Places::Entries, _) => "entries",
+            (_, 1) => "line",
+            _ => "lines",
+        };
+        format!("{noun} {}", Vec::from_iter(runs).join(", "))
+    }
+}
+
+/// Line numbers of the problems in a file, grouped by column and message. The messages never quote a cell, because
 /// any cell may contain a misplaced password.
-#[derive(Default)]
-pub struct Problems(BTreeMap<(Column, String), Vec<usize>>);
+pub struct Problems {
+    places: Places,
+    lines: BTreeMap<(Column, String), Vec<usize>>,
+}
 
 impl Problems {
+    pub fn new(places: Places) -> Self {
+        Problems {
+            places,
+            lines: BTreeMap::new(),
+        }
+    }
+
     /// Adds a problem. Lines with the same problem must be added in ascending order.
     pub fn add(&mut self, line: usize, column: Column, text: impl Into<String>) {
-        self.0.entry((column, text.into())).or_default().push(line);
+        self.lines
+            .entry((column, text.into()))
+            .or_default()
+            .push(line);
     }
 
     /// Returns a message for each problem, with all lines that have it, in the order of the file.
     pub fn messages(&self) -> Vec<String> {
-        let mut problems = Vec::from_iter(&self.0);
+        let mut problems = Vec::from_iter(&self.lines);
         problems.sort_by_key(|(_, lines)| lines.first());
         let messages = problems.into_iter().map(|((column, text), lines)| {
-            let (lines, number) = (describe_lines(lines), column.index + 1);
-            match column.heading {
-                Some(heading) => format!("{lines}, column {number} ({heading}): {text}"),
-                None => format!("{lines}, column {number}: {text}"),
+            let lines = self.places.describe(lines);
+            let number = column.index + 1;
+            match (self.places, column.heading) {
+                (Places::Cells, Some(heading)) => {
+                    format!("{lines}, column {number} ({heading}): {text}")
+                }
+                (Places::Cells, None) => format!("{lines}, column {number}: {text}"),
+                (_, Some(heading)) => format!("{lines} ({heading}): {text}"),
+                (_, None) => format!("{lines}: {text}"),
             }
         });
         messages.collect()
     }
-}
-
-/// Formats line numbers, as in `lines 2-5, 9`.
-fn describe_lines(lines: &[usize]) -> String {
-    let runs = lines.chunk_by(|line, next| line + 1 == *next);
-    let runs = runs.map(|run| match run {
-        [first, .., last] => format!("{first}-{last}"),
-        single => single[0].to_string(),
-    });
-    let noun = if lines.len() == 1 { "line" } else { "lines" };
-    format!("{noun} {}", Vec::from_iter(runs).join(", "))
 }

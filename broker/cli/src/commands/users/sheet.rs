@@ -1,28 +1,44 @@
 //! Reads a table of users, as people and spreadsheets save it.
 
+mod emqx;
 mod header;
+mod json;
 mod secret;
+mod tenants;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use dunlin_auth::{DecodedText, is_invisible};
 use dunlin_subsystems::managed_access::edit::{MAX_USERS, check_hash, check_user_name};
 use dunlin_topic::tenant;
 
+pub use self::emqx::Algorithm;
+use self::emqx::suggest_options;
 use self::header::{Header, declared_separator};
 pub use self::secret::Secret;
 use self::secret::{hash, is_digest, password};
 use super::csv::{Cell, Record, Records, unescape_formula};
-use super::problems::{Column, Problems};
+use super::problems::{Column, Places, Problems};
 use crate::error::{Context, Error, Result, bail, format_err};
 
 /// Texts that spreadsheets save for a formula that has failed.
 const FORMULA_ERRORS: [&str; 5] = ["#NAME?", "#REF!", "#VALUE!", "#N/A", "#DIV/0!"];
 
-const SALTED_HASH: &str = "hashes with a separate `salt` cannot be imported; enter the password and delete the \
-    column `salt`, or empty the cell and add --generate";
+/// Values of the column `is_superuser` in lower case, also as spreadsheets in other languages and databases write them.
+const TRUE: [&str; 9] = [
+    "true",
+    "t",
+    "1",
+    "yes",
+    "y",
+    "wahr",
+    "vrai",
+    "verdadero",
+    "vero",
+];
+const FALSE: [&str; 8] = ["false", "f", "0", "no", "n", "falsch", "faux", "falso"];
 
-/// Users parsed from a CSV file, with the errors and warnings about the file.
+/// Users parsed from a CSV or JSON file, with the errors and warnings about the file.
 pub struct Sheet {
     /// Rows with a valid and unique name.
     pub rows: Vec<Row>,
@@ -31,9 +47,11 @@ pub struct Sheet {
     /// Remarks about the whole file.
     pub notes: Vec<String>,
     header: Header,
+    /// Algorithm of the hashes, for a file from EMQX.
+    algorithm: Option<Algorithm>,
 }
 
-/// Row of a CSV file, which describes one user.
+/// Row of a table, which describes one user.
 pub struct Row {
     pub line: usize,
     /// User name, including the tenant.
@@ -41,6 +59,17 @@ pub struct Row {
     /// Content of the column `tenant`.
     pub tenant: Option<String>,
     pub secret: Secret,
+    pub is_superuser: bool,
+}
+
+impl Row {
+    /// Returns the user name without the tenant from the column `tenant`.
+    pub fn short_name(&self) -> &str {
+        match tenant::split_user(&self.name) {
+            Some((suffix, name)) if self.tenant.as_deref() == Some(suffix) => name,
+            _ => &self.name,
+        }
+    }
 }
 
 impl Sheet {
@@ -48,21 +77,67 @@ impl Sheet {
     ///
     /// # Errors
     /// The file is no table of users, or has too many rows or columns.
-    pub fn parse(bytes: &[u8]) -> Result<Sheet> {
+    pub fn parse(bytes: &[u8], algorithm: Option<Algorithm>) -> Result<Sheet> {
         let decoded = DecodedText::decode(bytes).filter(|it| !it.text.contains('\0'));
         let decoded = decoded.context(
             "is not text in UTF-8 or UTF-16; in a spreadsheet, save it as \"CSV UTF-8\"",
         )?;
         // DOS programs end text files with Ctrl-Z (U+001A).
         let text = decoded.text.trim_end_matches('\u{1A}');
-        let header = Header::find(text)?;
-        let (header_line, records) = (header.record.line, Records::new(text, header.separator));
+        let encoding = |line| format!("line {line} {}", DecodedText::LATIN_1_WARNING);
+        let mut notes = Vec::from_iter(decoded.latin_1_line.map(encoding));
+        if json::is_json(text) {
+            let table = json::parse(text)?;
+            notes.extend(
+                ignored_columns(&table.header)
+                    .map(|(_, name)| format!("ignoring the field {name:?}")),
+            );
+            return Sheet::read(
+                table.header,
+                table.records.into_iter(),
+                table.places,
+                notes,
+                algorithm,
+            );
+        }
+        let (header, separator) = Header::find(text)?;
+        let line = header.record.line;
+        if line > 1 + usize::from(declared_separator(text).is_some()) {
+            notes.push(format!(
+                "ignoring the lines above the header in line {line}"
+            ));
+        }
+        let ignored = ignored_columns(&header);
+        notes.extend(ignored.map(|(number, name)| format!("ignoring column {number} ({name:?})")));
+        Sheet::read(
+            header,
+            Records::new(text, separator),
+            Places::Cells,
+            notes,
+            algorithm,
+        )
+    }
+
+    fn read(
+        header: Header,
+        records: impl Iterator<Item = Record>,
+        places: Places,
+        notes: Vec<String>,
+        algorithm: Option<Algorithm>,
+    ) -> Result<Sheet> {
+        if header.salt.is_none() && algorithm.is_some_and(Algorithm::expects_salt) {
+            bail!(
+                "has no column `salt`; add one, which may be empty, or use --salt-position disable for hashes without salts"
+            );
+        }
+        let header_line = header.record.line;
         let mut sheet = Sheet {
             rows: Vec::new(),
-            errors: Problems::default(),
-            warnings: Problems::default(),
-            notes: notes(&decoded, &header),
+            errors: Problems::new(places),
+            warnings: Problems::new(places),
+            notes,
             header,
+            algorithm,
         };
         let mut first_lines = HashMap::new();
         let mut count = 0;
@@ -72,9 +147,7 @@ impl Sheet {
                 continue;
             }
             if count > MAX_USERS {
-                bail!(
-                    "the file has more rows than the limit of {MAX_USERS} managed users; use access.password_file"
-                );
+                return Err(too_many_rows());
             }
             count += 1;
             if !sheet.check_cells(&record)
@@ -84,6 +157,7 @@ impl Sheet {
                 continue;
             }
             let (line, secret) = (record.line, sheet.secret(&record));
+            let is_superuser = sheet.is_superuser(&record);
             let Some((name, tenant)) = sheet.name(&record) else {
                 continue;
             };
@@ -94,30 +168,15 @@ impl Sheet {
                     name,
                     tenant,
                     secret,
+                    is_superuser,
                 });
             } else {
-                let text = format!("the user is also in line {first}; keep only one row");
+                let first = places.describe(&[first]);
+                let text = format!("the user is also in {first}; keep only one row");
                 sheet.errors.add(line, sheet.header.name, text);
             }
         }
         Ok(sheet)
-    }
-
-    /// Adds an error for each row whose tenant is not among the `known` ones.
-    pub fn check_tenants(&mut self, known: &HashSet<String>) {
-        let Some(column) = self.header.tenant else {
-            return;
-        };
-        for row in &self.rows {
-            if row
-                .tenant
-                .as_ref()
-                .is_some_and(|name| !known.contains(name))
-            {
-                let text = "the broker has no such tenant; check spelling and case, or add it to [[tenants]]";
-                self.errors.add(row.line, column, text);
-            }
-        }
     }
 
     pub fn name_column(&self) -> Column {
@@ -136,6 +195,7 @@ impl Sheet {
         let mut is_valid = true;
         for (index, cell) in record.cells.iter().enumerate() {
             let column = self.header.column(index);
+            let may_be_null = [self.header.salt, self.header.superuser].contains(&Some(column));
             let text = if cell.is_malformed {
                 "the quotes don't match; end the cell with a quote, and double the quotes inside it"
             } else if index >= self.header.record.cells.len() && is_filled(cell) && is_valid {
@@ -149,7 +209,7 @@ impl Sheet {
             {
                 "a spreadsheet has made a number or formula of this cell; format the column as text and enter it \
                  again, or put the cell in quotes if it is right"
-            } else if column.heading.is_some() && cell.is_null() {
+            } else if column.heading.is_some() && cell.is_null() && !may_be_null {
                 "the cell has a marker for a missing value, such as NULL; empty it, or put it in quotes if it is right"
             } else {
                 continue;
@@ -189,23 +249,27 @@ impl Sheet {
         Some((name, tenant))
     }
 
+    fn is_superuser(&mut self, record: &Record) -> bool {
+        let Some((column, cell)) = non_empty_cell(record, self.header.superuser) else {
+            return false;
+        };
+        let value = cell.text.trim().to_lowercase();
+        let is_superuser = TRUE.contains(&&*value);
+        if !is_superuser && !FALSE.contains(&&*value) && !cell.is_null() {
+            self.errors.add(record.line, column, "enter true or false");
+        }
+        is_superuser
+    }
+
     fn secret(&mut self, record: &Record) -> Secret {
-        let header = &self.header;
         let (column, secret) = match (
-            non_empty_cell(record, header.password),
-            non_empty_cell(record, header.hash),
+            non_empty_cell(record, self.header.password),
+            non_empty_cell(record, self.header.hash),
         ) {
             (None, None) => return Secret::Missing,
-            (Some((column, cell)), None) | (None, Some((column, cell)))
-                if self.is_salted(record, cell) =>
-            {
-                (column, Err(Error::new(SALTED_HASH)))
+            (Some((column, cell)), None) | (None, Some((column, cell))) => {
+                (column, self.read_secret(record, column, cell))
             }
-            (Some((column, cell)), None) => (
-                column,
-                password(cell, header.has_spaces_around_heading(column)),
-            ),
-            (None, Some((column, cell))) => (column, hash(cell.text.trim())),
             (Some(_), Some((column, _))) => (
                 column,
                 Err(format_err!(
@@ -224,6 +288,36 @@ impl Sheet {
             self.errors.add(record.line, column, problem.to_string());
             Secret::Invalid
         })
+    }
+
+    /// Reads the only filled cell among the columns `password` and `password_hash`.
+    fn read_secret(&mut self, record: &Record, column: Column, cell: &Cell) -> Result<Secret> {
+        let is_padded = self.header.has_spaces_around_heading(column);
+        // The tables of EMQX 4 have their hashes in a column `password`.
+        let is_hash_column = self.header.hash.is_none_or(|hash| hash == column);
+        if let Some(algorithm) = self.algorithm.filter(|_| is_hash_column) {
+            let salt = match non_empty_cell(record, self.header.salt) {
+                Some((_, salt)) if salt.is_quoted => salt.text.as_str(),
+                Some((_, salt)) if !salt.is_null() => salt.text.trim(),
+                _ => "",
+            };
+            if salt.is_empty() && algorithm.expects_salt() {
+                let text = "has no salt; check that the user has none in EMQX either";
+                self.warnings.add(record.line, column, text);
+            }
+            return algorithm.read(cell, is_padded, salt);
+        }
+        if self.is_salted(record, cell) {
+            bail!(
+                "a hash with a separate `salt` doesn't name its algorithm; {}",
+                suggest_options(cell.text.trim())
+            );
+        }
+        if self.header.hash == Some(column) {
+            hash(cell.text.trim())
+        } else {
+            password(cell, is_padded)
+        }
     }
 
     /// Returns whether the cell `secret` looks like a bare digest whose salt is in a separate `salt` column, instead of
@@ -248,22 +342,19 @@ impl Sheet {
     }
 }
 
-/// Describes the parts of a file that are ignored or guessed.
-fn notes(decoded: &DecodedText, header: &Header) -> Vec<String> {
-    let encoding = |line| format!("line {line} {}", DecodedText::LATIN_1_WARNING);
-    let mut notes = Vec::from_iter(decoded.latin_1_line.map(encoding));
-    let line = header.record.line;
-    if line > 1 + usize::from(declared_separator(&decoded.text).is_some()) {
-        notes.push(format!(
-            "ignoring the lines above the header in line {line}"
-        ));
-    }
-    for (index, cell) in header.record.cells.iter().enumerate() {
-        if header.column(index).heading.is_none() && is_filled(cell) && !cell.is_malformed {
-            notes.push(format!("ignoring column {} ({:?})", index + 1, cell.text));
-        }
-    }
-    notes
+/// Returns the number and heading of each column that the import doesn't use.
+fn ignored_columns(header: &Header) -> impl Iterator<Item = (usize, &str)> {
+    let cells = header.record.cells.iter().enumerate();
+    let ignored = cells.filter(|(index, cell)| {
+        header.column(*index).heading.is_none() && is_filled(cell) && !cell.is_malformed
+    });
+    ignored.map(|(index, cell)| (index + 1, cell.text.as_str()))
+}
+
+fn too_many_rows() -> Error {
+    format_err!(
+        "the file has more rows than the limit of {MAX_USERS} managed users; use access.password_file"
+    )
 }
 
 /// Checks that `USER@TENANT` names the user within the tenant.

@@ -18,6 +18,7 @@ async function importUsers(page) {
   });
   await page.activate("Import …");
   for (const [csv, expected] of [["name,pasword\neve,x", "needs a header"], ["name\nada", "ada exists already"],
+    ["user_id,password_hash,salt\neve,ab,cd", "files from EMQX"],
     ['Name;Password\neve;"ä;""b"\npump;', /2 new[^]*1 generated password/]]) {
     await page.enter("CSV", csv);
     await press("Review");

@@ -10,6 +10,8 @@ use crate::error::{Context, Error, Result, format_err};
 const SEPARATORS: [u8; 4] = *b",;\t|";
 /// Number of rows that are searched for the header, which may follow a title.
 const MAX_HEADER_ROW: usize = 20;
+/// Line number of a header that is made of the field names in a JSON file.
+pub const NO_LINE: usize = 0;
 
 // Accepted column headings, in lower case and with only their letters and digits.
 const LOGIN: &[&str] = &[
@@ -32,6 +34,7 @@ const PASSWORD: &[&str] = &[
 ];
 const HASH: &[&str] = &["passwordhash", "hashedpassword", "hash"];
 const SALT: &[&str] = &["salt", "passwordsalt", "passwdsalt", "pwdsalt", "hashsalt"];
+const SUPERUSER: &[&str] = &["issuperuser", "superuser"];
 /// Headings of the tenant column, including the terms that EMQX and VerneMQ use.
 const TENANT: &[&str] = &[
     "tenant",
@@ -44,21 +47,20 @@ const TENANT: &[&str] = &[
 /// Row with the headings, and the meaning of its columns.
 pub struct Header {
     pub record: Record,
-    pub separator: u8,
     pub name: Column,
     pub password: Option<Column>,
     pub hash: Option<Column>,
     pub tenant: Option<Column>,
-    /// Column that is not imported, but shows that the passwords are hashes.
     pub salt: Option<Column>,
+    pub superuser: Option<Column>,
 }
 
 impl Header {
-    /// Finds the first row with the most known headings.
+    /// Finds the first row with the most known headings. Also returns its separator.
     ///
     /// # Errors
     /// No column has the user names, or two columns have the same meaning.
-    pub fn find(text: &str) -> Result<Header> {
+    pub fn find(text: &str) -> Result<(Header, u8)> {
         let separators = declared_separator(text).map_or(SEPARATORS.into(), |it| vec![it]);
         let rows = separators.into_iter().flat_map(|separator| {
             let records = Records::new(text, separator).take(MAX_HEADER_ROW);
@@ -70,6 +72,14 @@ impl Header {
         let (separator, record) =
             best.context("is empty; start it with the line `name,password`")?;
         record.check_width().map_err(Error::new)?;
+        Ok((Header::new(record)?, separator))
+    }
+
+    /// Finds the meaning of the headings in a row.
+    ///
+    /// # Errors
+    /// No column has the user names, or two columns have the same meaning.
+    pub fn new(record: Record) -> Result<Header> {
         let line = record.line;
         let column = |heading, spellings| match matching_columns(&record, spellings)[..] {
             [] => Ok(None),
@@ -77,6 +87,11 @@ impl Header {
                 index,
                 heading: Some(heading),
             })),
+            [first, second, ..] if line == NO_LINE => Err(format_err!(
+                "the fields {:?} and {:?} both mean `{heading}`; rename or delete one",
+                record.cells[first].text,
+                record.cells[second].text
+            )),
             [first, second, ..] => Err(format_err!(
                 "line {line}, columns {} and {}: both mean `{heading}`; rename or delete one",
                 first + 1,
@@ -86,6 +101,9 @@ impl Header {
         let has_login = !matching_columns(&record, LOGIN).is_empty();
         let name = column("name", if has_login { LOGIN } else { NAME })?;
         let name = name.with_context(|| {
+            if line == NO_LINE {
+                return "no user has the field `name` or `user_id`; add or rename one".into();
+            }
             format!("line {line}: no column has the heading `name`; rename one, or add a header such as `name,password`")
         })?;
         Ok(Header {
@@ -94,19 +112,31 @@ impl Header {
             hash: column("password_hash", HASH)?,
             tenant: column("tenant", TENANT)?,
             salt: column("salt", SALT)?,
-            separator,
+            superuser: column("is_superuser", SUPERUSER)?,
             record,
         })
     }
 
     /// Returns the column at a position.
     pub fn column(&self, index: usize) -> Column {
-        let used = [Some(self.name), self.password, self.hash, self.tenant];
+        let used = [
+            Some(self.name),
+            self.password,
+            self.hash,
+            self.tenant,
+            self.salt,
+            self.superuser,
+        ];
         let found = used.into_iter().flatten().find(|it| it.index == index);
         found.unwrap_or(Column {
             index,
             heading: None,
         })
+    }
+
+    /// Returns whether the column of the tenants has EMQX's heading. The devices of such users send no `@TENANT`.
+    pub fn has_namespaces(&self) -> bool {
+        !matching_columns(&self.record, &["namespace"]).is_empty()
     }
 
     /// Returns whether spaces surround the heading of a column. Spaces around its cells are then padding, not content.

@@ -2,14 +2,15 @@
 
 use dunlin_subsystems::managed_access::edit::{MAX_PASSWORD_BYTES, check_hash};
 
+use super::emqx::suggest_options;
 use crate::commands::users::csv::Cell;
-use crate::error::{Error, Result, format_err};
+use crate::error::{Result, bail, format_err};
 
 /// Numbers of hexadecimal digits of MD5, SHA-1 and SHA-2.
 const DIGEST_LENGTHS: [usize; 6] = [32, 40, 56, 64, 96, 128];
 
 /// Beginnings of the hashes of crypt, mosquitto-go-auth, Django, LDAP and PostgreSQL.
-const HASH_PREFIXES: &str = "$1$ $2a$ $2b$ $2y$ $5$ $6$ $7$ $y$ $apr1$ $argon2 $pbkdf2 $scrypt$ \
+const HASH_PREFIXES: &str = "$1$ $2a$ $2b$ $2y$ $5$ $6$ $7$ $y$ $apr1$ $argon2 $emqx$ $pbkdf2 $scrypt$ \
     PBKDF2$ pbkdf2_sha {SHA} {SSHA} SCRAM-SHA-256$";
 
 /// Password or hash of a row.
@@ -57,15 +58,14 @@ pub fn password(cell: &Cell, is_padded: bool) -> Result<Secret> {
 
 /// Reads a cell of the column `password_hash`.
 pub fn hash(text: &str) -> Result<Secret> {
-    let checked = if text.starts_with('$') {
-        check_hash(text).map_err(Error::new)
-    } else {
-        Err(format_err!(
-            "only hashes that begin with $argon2id$, $7$, $6$ or $2b$ are supported"
-        ))
-    };
+    if !text.starts_with('$') {
+        bail!(
+            "only hashes that begin with $argon2id$, $7$, $6$, $2b$ or $emqx$ name their algorithm; {}",
+            suggest_options(text)
+        );
+    }
     let fix = "copy the hash again, or put the password into a column `password`";
-    checked.map_err(|problem| format_err!("{problem}; {fix}"))?;
+    check_hash(text).map_err(|problem| format_err!("{problem}; {fix}"))?;
     Ok(Secret::Hash(text.into()))
 }
 

@@ -5,7 +5,7 @@ use crate::commands::users::csv;
 
 /// Returns the users of a valid file as `NAME:PASSWORD`.
 fn users(bytes: &[u8]) -> Vec<String> {
-    let sheet = Sheet::parse(bytes).expect("a table");
+    let sheet = Sheet::parse(bytes, None).expect("a table");
     assert_eq!(sheet.errors.messages(), [""; 0]);
     let describe = |row: Row| match row.secret {
         Secret::Password(password) => format!("{}:{password}", row.name),
@@ -24,6 +24,9 @@ fn reads_what_spreadsheets_save() {
         "User\n\nName\tSecret\tUsername\nZoë\ta,b\tzoë\nJames\t=x\t007\n",
         "user_id,password,is_superuser\nzoë,\"a,b\",false\n007,=x,",
         "name, password\nzoë , \"a,b\" \nname, password\n007, =x\n",
+        r#"[{"user_id": "zoë", "password": "a,b", "x": []}, {"user_id": "007", "password": "=x", "salt": null}]"#,
+        r#"{"users": [{"name": "zoë", "password": "a,b"}, {"name": "007", "password": "=x"}]}"#,
+        "{\"name\": \"zoë\", \"password\": \"a,b\"}\r\n{\"name\": \"007\", \"password\": \"=x\"}\r\n",
     ] {
         assert_eq!(users(text.as_bytes()), expected, "{text}");
         let utf_16 = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
@@ -49,11 +52,21 @@ fn reports_all_errors_with_their_place() {
         "line 14, column 1 (name): the row has only one cell",
         "line 15, column 4: the quotes don't match",
     ];
-    let sheet = Sheet::parse(text.as_bytes()).expect("a table");
+    let sheet = Sheet::parse(text.as_bytes(), None).expect("a table");
     let messages = sheet.errors.messages();
     assert_eq!(messages.len(), expected.len(), "{messages:#?}");
     for (message, start) in messages.iter().zip(expected) {
         assert!(message.starts_with(start), "{message}");
+    }
+}
+
+#[test]
+fn errors_in_json_name_the_line_or_else_the_entry() {
+    let text = "[\n{\"name\": \"{\\\"\"},\n\n{\"name\": \"b\",\n\"is_superuser\": \"maybe\"}]";
+    for (text, place) in [(text, "line 4"), (&text.replace('\n', ""), "entry 2")] {
+        let sheet = Sheet::parse(text.as_bytes(), None).expect("a table");
+        let expected = format!("{place} (is_superuser): enter true or false");
+        assert_eq!(sheet.errors.messages(), [expected]);
     }
 }
 
@@ -63,9 +76,16 @@ fn refuses_other_files() {
         ("", "is empty"),
         ("ada,x\n", "line 1: no column has the heading `name`"),
         ("name,pass,secret\n", "columns 2 and 3: both mean"),
+        ("[{\"name\": \"a\"},\n]", "trailing comma at line 2"),
+        (r#"[{"name": "a"}, 1]"#, "entry 2 is not a user"),
+        (r#"[{"id": "a"}]"#, "no user has the field"),
+        (
+            r#"[{"name": 1.0}]"#,
+            "line 1: the field \"name\" is not a text",
+        ),
         ("PK\x03\x04\0", "save it as"),
     ] {
-        let error = Sheet::parse(text.as_bytes()).err().expect("an error");
+        let error = Sheet::parse(text.as_bytes(), None).err().expect("an error");
         assert!(error.to_string().contains(part), "{error}");
     }
 }
@@ -84,7 +104,7 @@ proptest! {
 
     #[test]
     fn any_text_gives_valid_names_or_errors(rows in "[\",; \n\r\taé\u{FEFF}]{0,30}") {
-        let sheet = Sheet::parse(format!("name,password\n{rows}").as_bytes()).expect("a table");
+        let sheet = Sheet::parse(format!("name,password\n{rows}").as_bytes(), None).expect("a table");
         prop_assert!(sheet.rows.iter().all(|row| check_user_name(&row.name).is_ok()));
     }
 }

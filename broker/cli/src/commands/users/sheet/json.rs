@@ -1,0 +1,144 @@
+//! Turns a JSON file of users into a table, with a column for each field.
+
+use std::collections::BTreeSet;
+
+use dunlin_subsystems::managed_access::edit::MAX_USERS;
+use serde_json::{Deserializer, Map, Value};
+
+use super::header::{Header, NO_LINE};
+use super::too_many_rows;
+use crate::commands::users::csv::{Cell, Record};
+use crate::commands::users::problems::Places;
+use crate::error::{Result, bail, format_err};
+
+/// Maximum number of different fields in a file. Each row has a cell for each of them.
+const MAX_FIELDS: usize = 64;
+
+type Object = Map<String, Value>;
+
+/// Users of a JSON file.
+pub struct Table {
+    pub header: Header,
+    pub records: Vec<Record>,
+    /// Meaning of the line numbers in `records`.
+    pub places: Places,
+}
+
+/// Returns whether a text begins like a JSON array of objects or like an object, and not like the title of a table.
+pub fn is_json(text: &str) -> bool {
+    let mut characters = text.chars().filter(|character| !character.is_whitespace());
+    matches!(
+        (characters.next(), characters.next()),
+        (Some('['), Some('{' | '[' | ']' | '"' | '/') | None) | (Some('{'), _)
+    )
+}
+
+/// Parses an array of users as EMQX writes it, `{"users": [...]}` as `dunlin users export --json` writes it, or one
+/// object after another.
+///
+/// # Errors
+/// The text is not JSON, or has other values than users.
+pub fn parse(text: &str) -> Result<Table> {
+    let (users, depth) = users(text)?;
+    if users.len() > MAX_USERS {
+        return Err(too_many_rows());
+    }
+    let fields = BTreeSet::from_iter(users.iter().flat_map(Object::keys));
+    if fields.len() > MAX_FIELDS {
+        bail!("has more than {MAX_FIELDS} different fields; delete those that the import ignores");
+    }
+    let header = Header::new(Record {
+        line: NO_LINE,
+        cells: fields.iter().map(|field| cell(field.as_str())).collect(),
+    })?;
+    let mut lines = lines_of_objects(text, depth);
+    let mut places = Places::Lines;
+    if lines.len() != users.len() || !lines.is_sorted_by(|line, next| line < next) {
+        lines = Vec::from_iter(1..=users.len());
+        places = Places::Entries;
+    }
+    let mut records = Vec::new();
+    for (line, user) in lines.into_iter().zip(&users) {
+        let mut cells = Vec::new();
+        for (index, field) in fields.iter().enumerate() {
+            let is_used = header.column(index).heading.is_some();
+            let is_flag = header.superuser.is_some_and(|column| column.index == index);
+            cells.push(match user.get(*field) {
+                Some(Value::String(text)) => cell(text),
+                Some(Value::Bool(flag)) if is_flag => cell(&flag.to_string()),
+                // Other numbers would not keep their spelling.
+                Some(Value::Number(number)) if number.is_u64() => cell(&number.to_string()),
+                Some(value) if is_used && !value.is_null() => bail!(
+                    "{}: the field {field:?} is not a text; put its value in quotes",
+                    places.describe(&[line])
+                ),
+                _ => Cell::default(),
+            });
+        }
+        records.push(Record { line, cells });
+    }
+    Ok(Table {
+        header,
+        records,
+        places,
+    })
+}
+
+/// Returns the users, and the number of arrays and objects around each of them.
+fn users(text: &str) -> Result<(Vec<Object>, usize)> {
+    let values: Result<Vec<Value>, _> = Deserializer::from_str(text).into_iter().collect();
+    let mut values =
+        values.map_err(|error| format_err!("is not valid JSON: {error}; correct it there"))?;
+    let mut depth = 0;
+    if let [Value::Object(wrapper)] = &mut values[..]
+        && wrapper.get("users").is_some_and(Value::is_array)
+    {
+        values = Vec::from_iter(wrapper.remove("users"));
+        depth += 1;
+    }
+    if let [Value::Array(entries)] = &mut values[..] {
+        values = std::mem::take(entries);
+        depth += 1;
+    }
+    let users = (1..).zip(values).map(|(number, value)| match value {
+        Value::Object(user) => Ok(user),
+        _ => Err(format_err!(
+            "entry {number} is not a user; write one array such as [{{\"user_id\": \"ada\", \"password\": \"...\"}}]"
+        )),
+    });
+    Ok((users.collect::<Result<_>>()?, depth))
+}
+
+/// Returns the line of each object that is inside `depth` arrays and objects. `text` must be valid JSON.
+fn lines_of_objects(text: &str, depth: usize) -> Vec<usize> {
+    let mut lines = Vec::new();
+    let mut line = 1;
+    let mut open = 0;
+    let mut is_in_string = false;
+    let mut bytes = text.bytes();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => _ = bytes.next(),
+            b'"' => is_in_string = !is_in_string,
+            _ if is_in_string => {}
+            b'\n' => line += 1,
+            b'{' if open == depth => {
+                lines.push(line);
+                open += 1;
+            }
+            b'{' | b'[' => open += 1,
+            b'}' | b']' => open -= 1,
+            _ => {}
+        }
+    }
+    lines
+}
+
+/// Returns a cell whose text counts as it is, like one in quotes.
+fn cell(text: &str) -> Cell {
+    Cell {
+        text: text.into(),
+        is_quoted: true,
+        is_malformed: false,
+    }
+}

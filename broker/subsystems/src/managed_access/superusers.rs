@@ -1,0 +1,44 @@
+//! Rules for the superusers of an import. The broker has no superusers of its own, so they become users with rules for
+//! all topics.
+
+use std::collections::BTreeSet;
+
+use super::document::{Document, RuleRecord};
+
+/// Access and topic filter of each rule of a superuser. For a tenant's user, they apply within the tenant.
+const RULES: [(&str, &str); 2] = [("readwrite", "#"), ("read", "$SYS/#")];
+
+/// Users of an import that may use all topics.
+#[derive(Clone, Default)]
+pub struct Superusers {
+    pub names: BTreeSet<String>,
+    /// Whether the first managed rule would restrict other clients, because there is no ACL file.
+    pub first_rule_restricts: bool,
+}
+
+impl Superusers {
+    /// Returns whether the superusers get no rules, because these would take all topics away from other clients.
+    pub fn are_left_without_rules(&self, base: &Document) -> bool {
+        self.first_rule_restricts && base.rules.is_empty()
+    }
+
+    /// Returns the rules that the import adds to `base`.
+    pub fn missing_rules(&self, base: &Document) -> Vec<RuleRecord> {
+        if self.are_left_without_rules(base) {
+            return Vec::new();
+        }
+        let existing: BTreeSet<_> = (base.rules.values())
+            .filter_map(|rule| Some((rule.user.as_deref()?, &*rule.access, &*rule.topic)))
+            .collect();
+        let wanted = (self.names.iter())
+            .flat_map(|name| RULES.map(|(access, topic)| (name.as_str(), access, topic)));
+        let missing = wanted.filter(|rule| !existing.contains(rule));
+        let record = |(name, access, topic): (&str, &str, &str)| RuleRecord {
+            clients: "user".into(),
+            user: Some(name.into()),
+            access: access.into(),
+            topic: topic.into(),
+        };
+        missing.map(record).collect()
+    }
+}
