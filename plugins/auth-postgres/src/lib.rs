@@ -1,11 +1,12 @@
-//! Plugin that reads users and access rules from PostgreSQL, with the queries of mosquitto-go-auth.
+//! Plugin that reads users and access rules from PostgreSQL, with the queries of mosquitto-go-auth, or EMQX's query
+//! for users.
 //!
 //! This crate only runs the queries. `dunlin-logins` verifies passwords, caches results and chooses the server.
 #![forbid(unsafe_code)]
 
 use std::time::Duration;
 
-use dunlin_logins::{Account, Database, Filters, Logins, MAX_ANSWER_BYTES};
+use dunlin_logins::{Account, Database, Filters, Logins, MAX_ANSWER_BYTES, is_superuser};
 use dunlin_postgres_client::{error::Error, login::Login, session::Session, wire::Request};
 use dunlin_sdk::{Import, Manifest, clock};
 use serde::Deserialize;
@@ -105,17 +106,19 @@ impl Database for Postgres {
             username,
             deadline,
         };
-        let Some(hash) = lookup.hash(&self.user_query)? else {
+        let Some(user) = lookup.user(&self.user_query)? else {
             return Ok(None);
         };
         let filters = match (&self.acl_query, &self.superuser_query) {
             (None, _) => None,
+            _ if user.is_superuser => None,
             (_, Some(sql)) if lookup.is_superuser(sql)? => None,
             (Some(sql), _) => Some(lookup.filters(sql)?),
         };
         let tenant = self.tenant_query.as_ref().map(|sql| lookup.tenant(sql));
         Ok(Some(Account {
-            hash,
+            hash: user.hash,
+            salt: user.salt,
             filters,
             tenant: tenant.transpose()?,
         }))
@@ -146,6 +149,13 @@ impl Postgres {
     }
 }
 
+/// Result of `user_query`.
+struct User {
+    hash: Vec<u8>,
+    salt: Vec<u8>,
+    is_superuser: bool,
+}
+
 /// Queries about one user.
 struct Lookup<'a> {
     session: &'a mut Session,
@@ -154,16 +164,37 @@ struct Lookup<'a> {
 }
 
 impl Lookup<'_> {
-    fn hash(&mut self, sql: &str) -> Result<Option<Vec<u8>>, String> {
-        match self.run(sql, &[self.username]) {
-            Ok(rows) => {
-                let text = rows.into_iter().next().unwrap_or_default();
-                let hash = decode_bytea(&text).unwrap_or_else(|| text.into_bytes());
-                Ok((!hash.is_empty()).then_some(hash))
+    fn user(&mut self, sql: &str) -> Result<Option<User>, String> {
+        let mut request = self.request(sql, &[self.username]);
+        let table = match self
+            .session
+            .query_table(request.describe().sync(), MAX_ANSWER_BYTES)
+        {
+            Ok(table) => table,
+            Err(error) if INVALID_NAME_CODES.iter().any(|code| error.has_code(code)) => {
+                return Ok(None);
             }
-            Err(error) if INVALID_NAME_CODES.iter().any(|code| error.has_code(code)) => Ok(None),
-            Err(error) => Err(format!("`user_query` failed: {error}")),
-        }
+            Err(error) => return Err(format!("`user_query` failed: {error}")),
+        };
+        let Some(row) = table.rows.first() else {
+            return Ok(None);
+        };
+        let column = |name: &str| row.get(table.names.iter().position(|known| known == name)?);
+        let only_column = row.first().filter(|_| row.len() == 1);
+        // EMQX 4 has the hash in the column `password`.
+        let hash = only_column
+            .or(column("password_hash"))
+            .or(column("password"));
+        let hash = hash
+            .ok_or("`user_query` must return one column, or one with the name `password_hash`")?;
+        let bytes = |text: &String| decode_bytea(text).unwrap_or_else(|| text.clone().into_bytes());
+        let user = User {
+            hash: bytes(hash),
+            salt: column("salt").map(bytes).unwrap_or_default(),
+            is_superuser: column("is_superuser")
+                .is_some_and(|value| is_superuser(value.as_bytes())),
+        };
+        Ok((!user.hash.is_empty()).then_some(user))
     }
 
     fn is_superuser(&mut self, sql: &str) -> Result<bool, String> {
@@ -200,12 +231,18 @@ impl Lookup<'_> {
 
     /// Returns the only column of a query's result. NULL becomes an empty string.
     fn run(&mut self, sql: &str, parameters: &[&str]) -> Result<Vec<String>, Error> {
+        let mut request = self.request(sql, parameters);
+        self.session
+            .query_single_column(request.sync(), MAX_ANSWER_BYTES)
+    }
+
+    /// Returns a request that runs a query within the remaining time. It lacks its Sync.
+    fn request(&self, sql: &str, parameters: &[&str]) -> Request {
         let remaining = self.deadline.saturating_sub(clock::monotonic());
         let limit_ms = remaining.as_millis().max(1).to_string();
         let mut request = Request::default();
         request.run(SET_OPTIONS, &[&limit_ms]).run(sql, parameters);
-        self.session
-            .query_single_column(request.sync(), MAX_ANSWER_BYTES)
+        request
     }
 }
 

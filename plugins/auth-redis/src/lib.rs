@@ -1,4 +1,4 @@
-//! Plugin that reads users and access rules from Redis, with the keys of mosquitto-go-auth.
+//! Plugin that reads users and access rules from Redis, with the keys of mosquitto-go-auth or the users of EMQX.
 //!
 //! This file reads the keys, and `session` implements the protocol. `dunlin-logins` verifies passwords, caches results
 //! and chooses the server.
@@ -6,7 +6,7 @@
 
 use std::{cell::Cell, time::Duration};
 
-use dunlin_logins::{Account, Database, Filters, Logins};
+use dunlin_logins::{Account, Database, Filters, Logins, is_superuser};
 use dunlin_sdk::{Import, Manifest, log};
 use serde::Deserialize;
 
@@ -26,6 +26,8 @@ pub struct Redis {
     password: Option<String>,
     database: u32,
     tls: bool,
+    user_key: Option<String>,
+    rules: bool,
     superusers: bool,
     /// Whether the plugin has warned that it cannot tell if a server is a primary or a replica.
     #[serde(skip)]
@@ -39,6 +41,8 @@ impl Default for Redis {
             password: None,
             database: 1,
             tls: true,
+            user_key: None,
+            rules: true,
             superusers: true,
             has_warned: Cell::new(false),
         }
@@ -57,6 +61,13 @@ impl Database for Redis {
     fn check(&self) -> Result<(), String> {
         if self.user.is_some() && self.password.is_none() {
             return Err("`user` needs a `password`".into());
+        }
+        if self
+            .user_key
+            .as_ref()
+            .is_some_and(|key| !key.contains("%u"))
+        {
+            return Err("`user_key` needs %u for the user name, as in \"mqtt_user:%u\"".into());
         }
         Ok(())
     }
@@ -106,27 +117,65 @@ impl Database for Redis {
         deadline: Duration,
     ) -> Result<Option<Account>, String> {
         session.set_deadline(deadline);
-        session.send(&[["GET", username]])?;
-        let hash = match session.value() {
-            Ok(Some(hash)) => hash,
+        let user = match self.user(session, username) {
+            Ok(Some(user)) => user,
             Ok(None) => return Ok(None),
             // The user name is the name of a key that holds no password hash, such as the set `common:racls`.
             Err(Error::Server(error)) if error.starts_with("WRONGTYPE") => return Ok(None),
             Err(error) => return Err(error.into()),
         };
         send_for_keys(session, "GET", username, ["su", "tenant"])?;
-        let is_superuser = session.value()?.is_some_and(|value| value == b"true");
+        let has_superuser_key = session.value()?.is_some_and(|value| value == b"true");
+        let is_superuser = has_superuser_key || user.is_superuser;
         let tenant = session.value()?.map(String::from_utf8).transpose();
         let tenant = tenant.map_err(|_| "the user's tenant is not UTF-8")?;
-        let filters = if is_superuser && self.superusers {
+        let filters = if !self.rules || (is_superuser && self.superusers) {
             None
         } else {
             Some(filters(session, username)?)
         };
         Ok(Some(Account {
-            hash,
+            hash: user.hash,
+            salt: user.salt,
             filters,
             tenant,
+        }))
+    }
+}
+
+/// Content of the key with a user's password hash.
+#[derive(Default)]
+struct User {
+    hash: Vec<u8>,
+    salt: Vec<u8>,
+    is_superuser: bool,
+}
+
+impl Redis {
+    fn user(&self, session: &mut Session, username: &str) -> Result<Option<User>, Error> {
+        let Some(key) = &self.user_key else {
+            session.send(&[["GET", username]])?;
+            return Ok(session.value()?.map(|hash| User {
+                hash,
+                ..User::default()
+            }));
+        };
+        let key = key.replace("%u", username);
+        // EMQX 4 has the hash in the field `password`.
+        session.send(&[[
+            "HMGET",
+            &key,
+            "password_hash",
+            "password",
+            "salt",
+            "is_superuser",
+        ]])?;
+        let [hash, password, salt, superuser] = session.fields()?;
+        let hash = hash.or(password).filter(|hash| !hash.is_empty());
+        Ok(hash.map(|hash| User {
+            hash,
+            salt: salt.unwrap_or_default(),
+            is_superuser: superuser.is_some_and(|value| is_superuser(&value)),
         }))
     }
 }

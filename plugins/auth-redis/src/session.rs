@@ -78,6 +78,18 @@ impl Session {
         self.read_bulk_string_content(&digits, MAX_ANSWER_BYTES)
     }
 
+    /// Reads the reply to `HMGET` for `N` fields.
+    pub fn fields<const N: usize>(&mut self) -> Result<[Option<Vec<u8>>; N], Error> {
+        if self.header(b'*')?.parse() != Ok(N) {
+            return Err(Error::Malformed);
+        }
+        let mut values = [const { None }; N];
+        for value in &mut values {
+            *value = self.value()?;
+        }
+        Ok(values)
+    }
+
     /// Reads the reply to `SMEMBERS`. Omits members that are not UTF-8, which no topic can match.
     pub fn members(&mut self) -> Result<Vec<String>, Error> {
         let count: usize = self.header(b'*')?.parse().map_err(|_| Error::Malformed)?;

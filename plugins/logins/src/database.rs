@@ -51,6 +51,8 @@ pub trait Database: DeserializeOwned {
 pub struct Account {
     /// Password hash. Its salt may be binary.
     pub hash: Vec<u8>,
+    /// Salt that is stored next to the hash, as for EMQX. Empty if there is none.
+    pub salt: Vec<u8>,
     /// Topic filters that the user may access. `None` if the user may use all topics.
     pub filters: Option<Filters>,
     pub tenant: Option<String>,

@@ -9,7 +9,8 @@ use serde::Deserialize;
 
 use crate::{
     cache::{Cache, Key},
-    database::Database,
+    database::{Account, Database},
+    emqx::Algorithm,
     password::{self, SaltEncoding},
     servers::Servers,
 };
@@ -29,6 +30,8 @@ pub struct Logins<D: Database> {
     servers: Servers<D>,
     #[serde(default)]
     salt_encoding: SaltEncoding,
+    /// Algorithm of the hashes that don't name their own.
+    password_hash_algorithm: Option<Algorithm>,
     /// Seconds until a client must authenticate again.
     ttl: Option<u32>,
     /// Seconds between two checks that the user of a connection still exists.
@@ -47,6 +50,9 @@ impl<D: Database> Plugin for Logins<D> {
 
     fn configure(mut self) -> Result<Self, String> {
         self.servers.check()?;
+        if let Some(algorithm) = &self.password_hash_algorithm {
+            algorithm.check()?;
+        }
         self.cache
             .set_default_successful_login_ttl(DEFAULT_CACHE_SECONDS);
         Ok(self)
@@ -80,9 +86,7 @@ impl<D: Database> Auth for Logins<D> {
             return Outcome::Denied(Denial::BadMethod);
         };
         match self.servers.account(username) {
-            Ok(Some(it)) if password::normalize(&it.hash, self.salt_encoding).is_some() => {
-                Outcome::Next
-            }
+            Ok(Some(account)) if self.hash_of(&account).is_some() => Outcome::Next,
             Ok(_) => Outcome::Denied(Denial::NotAuthorized),
             Err(reason) => self.unavailable(username, reason, clock::monotonic()),
         }
@@ -96,9 +100,10 @@ impl<D: Database> Logins<D> {
             // client.
             return Ok(Outcome::Next);
         };
-        let Some(hash) = password::normalize(&account.hash, self.salt_encoding) else {
+        let Some(hash) = self.hash_of(&account) else {
             log::warn(format!(
-                "refusing user {username:?}: the stored value is not a PBKDF2, bcrypt or argon2id hash"
+                "refusing user {username:?}: the stored value is not a PBKDF2, bcrypt or argon2id hash; for a hash of \
+                 EMQX, set or correct `password_hash_algorithm`"
             ));
             return Ok(Outcome::Denied(Denial::BadCredentials));
         };
@@ -115,6 +120,16 @@ impl<D: Database> Logins<D> {
         };
         let seconds = self.recheck.unwrap_or(DEFAULT_RECHECK_SECONDS);
         Ok(Outcome::Granted(grant.recheck_every(seconds)))
+    }
+
+    /// Returns the hash in a format that the broker verifies, or `None` if the stored value is not a hash.
+    fn hash_of(&self, account: &Account) -> Option<String> {
+        match &self.password_hash_algorithm {
+            Some(algorithm) if algorithm.applies_to(&account.hash) => {
+                algorithm.normalize(&account.hash, &account.salt)
+            }
+            _ => password::normalize(&account.hash, self.salt_encoding),
+        }
     }
 
     /// Refuses a client in a way that counts neither for the circuit breaker nor for bans.

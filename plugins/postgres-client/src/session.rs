@@ -55,6 +55,16 @@ pub struct Answer {
     pub is_committed: bool,
     /// Whether the first statement has reported a count of 0 rows.
     pub has_no_effect: bool,
+    /// Body of the last RowDescription.
+    row_description: Option<Vec<u8>>,
+}
+
+/// Result of a query.
+pub struct Table {
+    /// Names of the columns, if the request [describes](Request::describe) the statement.
+    pub names: Vec<String>,
+    /// Values in text format. NULL is an empty string.
+    pub rows: Vec<Vec<String>>,
 }
 
 impl Session {
@@ -141,22 +151,36 @@ impl Session {
         request: &Request,
         max_bytes: usize,
     ) -> Result<Vec<String>, Error> {
+        let rows = self.query_table(request, max_bytes)?.rows;
+        let values = rows
+            .into_iter()
+            .map(|row| match <[String; 1]>::try_from(row) {
+                Ok([value]) => Ok(value),
+                Err(_) => Err(Error::Other("the result must have one column".into())),
+            });
+        values.collect()
+    }
+
+    /// Sends a request that ends with its only Sync, and returns all result rows.
+    pub fn query_table(&mut self, request: &Request, max_bytes: usize) -> Result<Table, Error> {
         self.send(request)?;
-        let (mut values, mut bytes) = (Vec::new(), 0);
-        self.read_answer(max_bytes + 1, |body| {
+        let mut rows = Vec::new();
+        let mut bytes = 0;
+        let answer = self.read_answer(max_bytes + 1, |body| {
             bytes += body.len();
             if bytes > max_bytes {
                 return Err(Error::Other(format!(
                     "the result has more than {max_bytes} bytes"
                 )));
             }
-            let Ok([value]) = <[String; 1]>::try_from(wire::columns(body)?) else {
-                return Err(Error::Other("the result must have one column".into()));
-            };
-            values.push(value);
+            rows.push(wire::columns(body)?);
             Ok(())
         })?;
-        Ok(values)
+        let names = answer.row_description.as_deref().map(wire::column_names);
+        Ok(Table {
+            names: names.transpose()?.unwrap_or_default(),
+            rows,
+        })
     }
 
     /// Reads the answer up to the next Sync, and ignores result rows.
@@ -222,12 +246,13 @@ impl Session {
                 }
                 b'D' => on_row(&self.body)?,
                 b't' => answer.parameter_types = wire::parameter_types(&self.body)?,
+                b'T' => answer.row_description = Some(self.body.clone()),
                 b'K' => {
                     self.process_id = i32::from_be_bytes(wire::take(&mut self.body.as_slice())?)
                 }
-                // ParseComplete, RowDescription, NoData, and the messages that
+                // ParseComplete, NoData, and the messages that
                 // can arrive at any time: NoticeResponse, NotificationResponse and ParameterStatus.
-                b'1' | b'T' | b'n' | b'N' | b'A' | b'S' => {}
+                b'1' | b'n' | b'N' | b'A' | b'S' => {}
                 _ => return Err(Error::malformed()),
             }
         }

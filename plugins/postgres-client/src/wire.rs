@@ -165,6 +165,20 @@ pub fn columns(mut body: &[u8]) -> Result<Vec<String>, Error> {
     (0..count).map(column).collect()
 }
 
+/// Parses the body of a RowDescription.
+pub fn column_names(mut body: &[u8]) -> Result<Vec<String>, Error> {
+    let count = u16::from_be_bytes(take(&mut body)?);
+    let column = |_| {
+        let end = body.iter().position(|byte| *byte == 0);
+        let name = end.and_then(|end| body.split_off(..end));
+        let name = name.ok_or_else(Error::malformed)?;
+        // Skips the end of the name, and the table, number, type, size, modifier and format of the column.
+        take::<19>(&mut body)?;
+        Ok(String::from_utf8_lossy(name).into_owned())
+    };
+    (0..count).map(column).collect()
+}
+
 /// Removes the first bytes of a message.
 pub fn take<const N: usize>(body: &mut &[u8]) -> Result<[u8; N], Error> {
     let (first, rest) = body.split_first_chunk().ok_or_else(Error::malformed)?;

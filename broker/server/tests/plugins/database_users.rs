@@ -8,6 +8,7 @@ use dunlin_codec::ReasonCode::{
     self, BadUserNameOrPassword, NotAuthorized, ServerUnavailable, Success,
 };
 use dunlin_codec::{Connect, Qos, Version, Will};
+use dunlin_testkit::emqx::EmqxHash;
 use dunlin_testkit::{Client, Daemon, LISTENER, Wait, free_port, fresh};
 use rustix::process::Signal;
 
@@ -125,6 +126,102 @@ fn users_from_redis() {
     check_removal(&daemon, &mut alice, || {
         server.run("DEL admin");
     });
+}
+
+#[test]
+fn hashes_of_emqx_in_postgres() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let port = free_port();
+    let server = Postgres::start(directory.path(), port);
+    server.sql(
+        "CREATE TABLE mqtt_user (username text, password_hash bytea, salt text, is_superuser bool)",
+    );
+    let queries = r#"
+        user = "dunlin"
+        user_query = "SELECT is_superuser, salt, password_hash FROM mqtt_user WHERE username = $1 LIMIT 1"
+        acl_query = "SELECT 'other' WHERE $1 = $1 AND $2 = $2"
+    "#;
+    let config = config("auth-postgres", directory.path(), port, queries);
+    check_emqx_hashes(&config, |name, hash, salt, is_superuser| {
+        server.sql(&format!(
+            "INSERT INTO mqtt_user VALUES ('{name}', '{hash}', '{salt}', {is_superuser})"
+        ));
+    });
+}
+
+#[test]
+fn hashes_of_emqx_in_redis() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let port = free_port();
+    let server = Redis::start(directory.path(), port);
+    let config = config(
+        "auth-redis",
+        directory.path(),
+        port,
+        "user_key = \"mqtt_user:%u\"",
+    );
+    check_emqx_hashes(&config, |name, hash, salt, is_superuser| {
+        let flag = u8::from(is_superuser);
+        server.run(&format!(
+            "HSET mqtt_user:{name} password_hash {hash} salt {salt} is_superuser {flag}"
+        ));
+    });
+
+    server.run(&format!("HSET mqtt_user:old password {HASH}"));
+    let daemon = Daemon::start(&format!("{config}\nrules = false"));
+    let (mut client, _) = login(&daemon, "old", "secret");
+    assert!(!outcome(&mut client, "chat").is_error());
+}
+
+/// Checks logins with each hash format. `store` gets the name, hash and salt of a user, and whether it is a superuser.
+fn check_emqx_hashes(config: &str, store: impl Fn(&str, &str, &str, bool)) {
+    let config = config.replace("failed_logins = 10", "failed_logins = 0");
+    let config = config.replace(
+        "[plugins.config]",
+        "limits.deadline = \"60s\"\n[plugins.config]\ntimeout_ms = 19000",
+    );
+    let mut daemon = Daemon::start(&config);
+    store("renewed", HASH, "unused", false);
+    for (number, hash) in EmqxHash::all().iter().enumerate() {
+        let name = format!("user-{number}");
+        let is_superuser = number % 2 == 0;
+        store(&name, hash.hash, hash.salt, is_superuser);
+        if number == 0 {
+            assert_eq!(login(&daemon, &name, "secret").1, BadUserNameOrPassword);
+            daemon.expect_log("password_hash_algorithm");
+        }
+        let keys = hash
+            .algorithm
+            .iter()
+            .map(|(key, value)| match value.parse::<u32>() {
+                Ok(number) => format!("\npassword_hash_algorithm.{key} = {number}"),
+                Err(_) => format!("\npassword_hash_algorithm.{key} = {value:?}"),
+            });
+        daemon.configure(&format!("{config}{}", String::from_iter(keys)));
+        daemon.signal(Signal::HUP);
+        daemon.expect_log("configuration reloaded");
+        let (mut client, reason) = login(&daemon, &name, "secret");
+        assert_eq!(reason, Success, "{:?}", hash.algorithm);
+        assert_eq!(outcome(&mut client, "chat") != NotAuthorized, is_superuser);
+        assert_eq!(login(&daemon, "renewed", "secret").1, Success);
+        let mut logins = vec![("renewed", HASH)];
+        logins.extend(
+            hash.wrong_passwords()
+                .into_iter()
+                .map(|wrong| (&*name, wrong)),
+        );
+        // The broker delays each refusal, so the logins run in parallel.
+        thread::scope(|scope| {
+            for (name, wrong) in logins {
+                let stream = daemon.dial();
+                scope.spawn(move || {
+                    let (_, frame) = Client::request_over(stream, &connect("c", name, wrong));
+                    assert_eq!(frame.connack().reason, BadUserNameOrPassword, "{name}");
+                });
+            }
+        });
+    }
+    assert_eq!(login(&daemon, "unknown", "secret").1, BadUserNameOrPassword);
 }
 
 fn config(name: &str, directory: &Path, port: u16, more: &str) -> String {
