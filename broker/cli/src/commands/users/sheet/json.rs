@@ -26,7 +26,16 @@ pub struct Table {
 
 /// Returns whether a text begins like a JSON array of objects or like an object, and not like the title of a table.
 pub fn is_json(text: &str) -> bool {
-    let mut characters = text.chars().filter(|character| !character.is_whitespace());
+    // Comments and the fences of Markdown aren't JSON, but the error of the JSON parser is the one that names them.
+    let is_remark = |line: &&str| {
+        ["//", "#", "```"]
+            .iter()
+            .any(|start| line.starts_with(start))
+    };
+    let lines = text.lines().filter(|line| !is_remark(line));
+    let mut characters = lines
+        .flat_map(str::chars)
+        .filter(|character| !character.is_whitespace());
     matches!(
         (characters.next(), characters.next()),
         (Some('['), Some('{' | '[' | ']' | '"' | '/') | None) | (Some('{'), _)
@@ -87,8 +96,9 @@ pub fn parse(text: &str) -> Result<Table> {
 /// Returns the users, and the number of arrays and objects around each of them.
 fn users(text: &str) -> Result<(Vec<Object>, usize)> {
     let values: Result<Vec<Value>, _> = Deserializer::from_str(text).into_iter().collect();
-    let mut values =
-        values.map_err(|error| format_err!("is not valid JSON: {error}; correct it there"))?;
+    let mut values = values.map_err(|error| {
+        format_err!("is not valid JSON: {error}; correct it, and remove any comments")
+    })?;
     let mut depth = 0;
     if let [Value::Object(wrapper)] = &mut values[..]
         && wrapper.get("users").is_some_and(Value::is_array)

@@ -78,6 +78,7 @@ fn refuses_other_files() {
         ("name,pass,secret\n", "columns 2 and 3: both mean"),
         ("[{\"name\": \"a\"},\n]", "trailing comma at line 2"),
         (r#"[{"name": "a"}, 1]"#, "entry 2 is not a user"),
+        ("// Users\n[{}]", "remove any comments"),
         (r#"[{"id": "a"}]"#, "no user has the field"),
         (
             r#"[{"name": 1.0}]"#,
