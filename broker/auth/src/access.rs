@@ -1,6 +1,7 @@
 //! Access policy of one listener.
 
 pub(crate) mod authentication;
+mod certificate_username;
 mod combination;
 mod logins;
 mod plugin_names;
@@ -17,6 +18,7 @@ use crate::{
     AccessRequest, AccessResponse, AclFile, Action, Authenticator, Authorizer, Coverage, Decision,
     Explanation, PasswordAuthenticator, Principal, PublishFilter, RequestedSubscription,
 };
+pub use certificate_username::CertificateUsername;
 use combination::{combine, precedence};
 
 /// Decides who may connect through a listener, and what each client may publish and receive.
@@ -87,18 +89,6 @@ pub enum AllowAnonymous {
     Yes,
     /// No client may connect without authentication.
     No,
-}
-
-/// Part of the client certificate that becomes the user name.
-///
-/// The certificate then authenticates the client: authenticators are skipped, user name and password in the CONNECT are
-/// ignored, and a client without a certificate is refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CertificateUsername {
-    /// Common name of the certificate's subject (`use_identity_as_username` in Mosquitto).
-    CommonName,
-    /// Complete subject of the certificate (`use_subject_as_username` in Mosquitto).
-    Subject,
 }
 
 impl AccessPolicy {

@@ -74,6 +74,23 @@ pub struct Certificate {
     pub common_name: Option<String>,
     /// Complete subject of the certificate in RFC 2253 format.
     pub subject: String,
+    /// Alternative names and fingerprint. `None` if a proxy or a node of release 0.3.0 has not reported them.
+    pub details: Option<Arc<CertificateDetails>>,
+}
+
+/// Subject alternative names and fingerprint of a client certificate. The names are printable ASCII.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CertificateDetails {
+    /// Host names.
+    pub dns: Vec<String>,
+    /// Email addresses.
+    pub email: Vec<String>,
+    /// URIs, such as SPIFFE IDs.
+    pub uri: Vec<String>,
+    /// IPv4 and IPv6 addresses.
+    pub ip: Vec<String>,
+    /// SHA-256 hash of the certificate in lower-case hexadecimal digits. Only test cases of plugins may omit it.
+    pub fingerprint: Option<String>,
 }
 
 impl Default for PeerIdentity {

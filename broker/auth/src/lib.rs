@@ -61,7 +61,10 @@ pub use access::{AccessPolicy, AllowAnonymous, CertificateUsername};
 pub use acl::{AclFile, AclRule, RuleAccess, RuleClients};
 pub use authenticate::{Authenticator, AuthenticatorOutcome, BoxFuture, Denial, Grant};
 pub use authorize::{AccessResponse, Authorizer, Explanation, Validity};
-pub use connect::{Certificate, ConnectRequest, EnhancedAuthentication, PeerIdentity, network_of};
+pub use connect::{
+    Certificate, CertificateDetails, ConnectRequest, EnhancedAuthentication, PeerIdentity,
+    network_of,
+};
 pub use decision_cache::{CachedDecision, DecisionCache};
 pub use encoding::DecodedText;
 pub use file::FileError;
@@ -70,9 +73,9 @@ pub use invisible::{describe_invisible, find_invisible, is_invisible};
 pub use login::{Login, LoginStatus, UserGeneration};
 pub use managed::{ManagedAccess, ManagedError};
 pub use password::{
-    GeneratedPassword, HashError, HashingBacklog, HashingPool, InvalidHash, PasswordAuthenticator,
-    PasswordFile, PasswordFileChange, PasswordHash, delete_user, generate_password, hash_password,
-    set_password,
+    EmqxScheme, GeneratedPassword, HashError, HashFunction, HashingBacklog, HashingPool,
+    InvalidHash, PasswordAuthenticator, PasswordFile, PasswordFileChange, PasswordHash,
+    SaltPosition, delete_user, generate_password, hash_password, set_password,
 };
 pub use principal::{Principal, PrincipalDetails};
 pub use recheck::Recheck;

@@ -39,6 +39,11 @@ impl Recheck {
         Ok(())
     }
 
+    /// Returns whether a grant asks for periodic checks.
+    pub fn is_requested(grant: &Grant) -> bool {
+        grant.attribute(ATTRIBUTE).is_some()
+    }
+
     /// Removes the `$recheck` attribute from a grant, so that other plugins don't see it, and returns its parsed value.
     pub fn take(grant: &mut Grant) -> Option<Self> {
         let (_, value) = grant

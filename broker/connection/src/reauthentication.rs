@@ -30,7 +30,7 @@ pub(crate) struct Reauthentication(Option<Box<State>>);
 struct State {
     /// Time at which the client's authentication expires.
     expires_at: Option<Monotonic>,
-    /// Verified certificate of a client that can re-authenticate.
+    /// Verified certificate of a client that can re-authenticate, or whose user a plugin checks again.
     certificate: Option<Certificate>,
     /// Running check of the credentials that the client has sent for re-authentication.
     check: Option<Pin<Box<dyn Future<Output = AuthOutcome>>>>,
@@ -71,14 +71,16 @@ impl Reauthentication {
     /// Continues the periodic check of the user. Returns whether the plugin has reported that the user was removed.
     #[inline]
     pub fn is_user_removed(&mut self, client: &Client, turn: &mut Turn<'_, '_>) -> bool {
-        let check = self.0.as_mut().and_then(|state| state.user_check.as_mut());
-        check.is_some_and(|it| {
-            it.poll(
-                &client.permissions.access,
-                || request_of(client, None),
-                turn,
-            )
-        })
+        let Some(State {
+            user_check: Some(check),
+            certificate,
+            ..
+        }) = self.0.as_deref_mut()
+        else {
+            return false;
+        };
+        let request = || request_of(client, certificate.clone());
+        check.poll(&client.permissions.access, request, turn)
     }
 
     /// Fails if the client's authentication has expired.

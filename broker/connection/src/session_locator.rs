@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use dunlin_auth::{Certificate, Grant};
-use dunlin_net::{ByteStream, Peer};
+use dunlin_net::{ByteStream, CertificateSerial, Peer};
 
 use crate::relays::Relays;
 
@@ -42,8 +42,10 @@ pub struct PreAuthenticated {
     pub address: Option<SocketAddr>,
     /// [Key](crate::ListenerContext::key) of the listener that accepted the client.
     pub listener: Arc<str>,
-    /// Verified certificate of a client that can re-authenticate.
+    /// Verified certificate of a client that can re-authenticate, or whose user a plugin checks again.
     pub certificate: Option<Certificate>,
+    /// Serial number of the client's certificate, for the revocation lists of this node.
+    pub certificate_serial: Option<Arc<CertificateSerial>>,
     /// Number that identifies the relay in the cluster, if the relaying node can take over the connection.
     pub relay_id: Option<u64>,
     /// Tenant that the other node has chosen for the client.
@@ -72,6 +74,7 @@ impl PreAuthenticated {
             },
             listener,
             certificate: None,
+            certificate_serial: None,
             relay_id: None,
             tenant: None,
         }

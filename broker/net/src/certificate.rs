@@ -1,38 +1,60 @@
-//! Common name and subject of client certificates.
+//! Names and fingerprint of client certificates.
 //!
 //! The subject has the same format as with Mosquitto's `use_subject_as_username` (OpenSSL's `XN_FLAG_RFC2253`), so user
 //! names in existing password and ACL files keep working: the most specific part comes first, and non-ASCII bytes are
 //! escaped. The result is a valid RFC 4514 string. The certificate was already verified by this listener or a proxy, so
-//! this module only reads its subject.
+//! this module only reads it.
+
+mod alternative_names;
 
 use std::fmt::Write as _;
+use std::sync::Arc;
 
+use ring::digest::{SHA256, digest};
 use rustls::pki_types::CertificateDer;
 
 use crate::der::{Element, TAG_SEQUENCE};
+use crate::revocation::CertificateSerial;
+pub use alternative_names::AlternativeNames;
 
-/// Subject of a verified client certificate. It was verified against `tls.client_ca`, or by a proxy.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Client certificate that was verified against `tls.client_ca`, or by a proxy.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientCertificate {
     /// First common name of the subject. `None` if there is none, or if it is not text or contains U+0000.
     pub common_name: Option<String>,
     /// Complete subject (RFC 4514), such as `CN=sensor 7,O=Example`. Empty if a proxy did not send the whole
     /// certificate.
     pub subject: String,
+    /// Subject alternative names. Empty if a proxy did not send the whole certificate.
+    pub alternative_names: AlternativeNames,
+    /// SHA-256 hash of the certificate in lower-case hexadecimal digits. `None` if a proxy did not send the whole
+    /// certificate.
+    pub fingerprint: Option<String>,
+    /// Serial number and issuers, to look the certificate up in revocation lists. `None` if a proxy has verified it.
+    pub serial: Option<Arc<CertificateSerial>>,
 }
 
 impl ClientCertificate {
-    /// Reads the subject of a certificate. Returns `None` if the subject cannot be parsed.
+    /// Reads the names and the fingerprint of a certificate. Returns `None` if the subject cannot be parsed.
     pub(crate) fn from_der(certificate: &CertificateDer<'_>) -> Option<Self> {
-        let certificate = webpki::EndEntityCert::try_from(certificate).ok()?;
-        Self::from_subject(certificate.subject())
+        let parsed = webpki::EndEntityCert::try_from(certificate).ok()?;
+        let mut fingerprint = String::new();
+        for byte in digest(&SHA256, certificate).as_ref() {
+            push_hex(&mut fingerprint, *byte);
+        }
+        fingerprint.make_ascii_lowercase();
+        Some(Self {
+            alternative_names: AlternativeNames::of_certificate(certificate),
+            fingerprint: Some(fingerprint),
+            ..Self::from_subject(parsed.subject())?
+        })
     }
 
     /// Creates the value for a client certificate of which at most the common name is known.
     pub(crate) fn with_common_name(name: Option<&str>) -> Self {
         Self {
             common_name: name.filter(|name| !name.contains('\0')).map(str::to_owned),
-            subject: String::new(),
+            ..Self::default()
         }
     }
 
@@ -62,6 +84,7 @@ impl ClientCertificate {
                 .and_then(|attribute| decode_text(&attribute.value))
                 .filter(|name| !name.contains('\0')),
             subject: subject_text(&attributes),
+            ..Self::default()
         })
     }
 }

@@ -19,8 +19,8 @@ impl<'a> Element<'a> {
         let (&[tag, first], rest) = bytes.split_first_chunk()?;
         let (length, rest) = match first {
             0..=0x7F => (first.into(), rest),
-            // Certificates are at most 16 MiB long (RFC 8446, 4.4.2), so three length bytes are enough.
-            0x81..=0x83 => {
+            // Only revocation lists above 16 MiB need four length bytes.
+            0x81..=0x84 => {
                 let (digits, rest) = rest.split_at_checked((first & 0x7F).into())?;
                 let add = |sum: usize, digit: &u8| sum << 8 | usize::from(*digit);
                 (digits.iter().fold(0, add), rest)

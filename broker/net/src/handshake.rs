@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 use std::sync::Once;
 use std::time::Duration;
 
-use tokio::net::{TcpStream, UnixStream};
+use dunlin_os::socket::AsyncLocalStream;
+use tokio::net::TcpStream;
 
 use crate::certificate::ClientCertificate;
 use crate::listener::{AcceptedConnection, AcceptedSocket};
@@ -106,8 +107,7 @@ pub struct Peer {
     /// Whether the connection comes from a browser on this machine, but from a web page whose origin is neither
     /// explicitly allowed nor that of this listener. Such a page is not trusted like a local client.
     pub is_cross_origin: bool,
-    /// Subject of the client certificate, verified by this listener or by the proxy. Boxed because most clients have
-    /// none.
+    /// Client certificate, verified by this listener or by the proxy. Boxed because most clients have none.
     pub certificate: Option<Box<ClientCertificate>>,
     /// Protocol that carries the MQTT packets.
     pub protocol: Protocol,
@@ -195,8 +195,9 @@ async fn accept_quic(
         ));
     };
     let (address, limit) = (attempt.address(), transport.handshake_timeout);
+    let (config, authorities) = tls.quic_config();
     let (stream, certificate) =
-        tokio::time::timeout(limit, quic.accept(attempt, tls.quic_config()))
+        tokio::time::timeout(limit, quic.accept(attempt, config, &authorities))
             .await
             .map_err(|_| HandshakeError::Timeout(limit))?
             .map_err(HandshakeError::Quic)?;
@@ -221,7 +222,10 @@ fn into_stream(accepted: AcceptedConnection) -> io::Result<(Stream, Peer)> {
         ),
         AcceptedSocket::Unix(socket) => {
             is_loopback = true;
-            let stream = Stream::Unix(UnixStream::from_std(socket)?, ReadinessSource::Runtime);
+            let stream = Stream::Unix(
+                AsyncLocalStream::from_std(socket)?,
+                ReadinessSource::Runtime,
+            );
             (stream, None, Protocol::Unix)
         }
         AcceptedSocket::Quic(_) => {
@@ -263,7 +267,7 @@ async fn run_handshakes(
         let header = proxy::read_header(&mut stream).await;
         let header = header.map_err(HandshakeError::Proxy)?;
         header.check(required).map_err(HandshakeError::Proxy)?;
-        peer.certificate = header.certificate.map(Box::new);
+        peer.certificate = header.certificate;
         match header.source {
             ClientSource::Client(address) => {
                 peer.address = Some(address);

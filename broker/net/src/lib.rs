@@ -15,8 +15,7 @@
 //! The worker that owns the connection calls [`handshake`], which registers the socket and performs the handshakes that
 //! the listener requires. The resulting [`Stream`] carries only MQTT bytes.
 //!
-//! This crate doesn't interpret MQTT, and doesn't limit the number or rate of connections. It is written for Linux, but
-//! also builds on other unix systems.
+//! This crate doesn't interpret MQTT, and doesn't limit the number or rate of connections.
 //!
 //! [`client`] contains outgoing connections for bridges and tools.
 //!
@@ -34,21 +33,22 @@ pub mod pem;
 mod proxy;
 mod quic;
 mod readiness;
+mod revocation;
 mod settings;
 mod stream;
 mod tls;
-mod unix_file;
 mod websocket;
 mod wildcard;
 mod wrong_protocol;
 
-pub use certificate::ClientCertificate;
+pub use certificate::{AlternativeNames, ClientCertificate};
 pub use forwarded::{AddressRange, is_forwarding_header};
 pub use handshake::{HandshakeError, Peer, Protocol, Transport, accept_tls, handshake};
 pub use listener::{AcceptedConnection, BindError, Listener};
 pub use proxy::Error as ProxyError;
 pub use quic::{QuicError, QuicPort};
 pub use readiness::ReadinessSource;
+pub use revocation::{CertificateSerial, RevocationLists};
 pub use settings::{
     ListenAddress, ListenerSettings, ProxyTls, SettingsError, TlsSettings, TlsVersion,
     WebSocketSettings,

@@ -38,7 +38,7 @@ pub(crate) struct Header {
     /// Whether the client uses TLS to connect to the proxy.
     pub tls: bool,
     /// Client certificate, verified by the proxy.
-    pub certificate: Option<ClientCertificate>,
+    pub certificate: Option<Box<ClientCertificate>>,
 }
 
 /// Source of a proxied connection, according to the PROXY header.
@@ -146,7 +146,7 @@ fn parse(bytes: &[u8]) -> Result<Header, Error> {
     Ok(Header {
         source,
         tls: tls.is_some(),
-        certificate: tls.as_ref().and_then(verified_certificate),
+        certificate: tls.as_ref().and_then(verified_certificate).map(Box::new),
     })
 }
 

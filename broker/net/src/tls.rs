@@ -23,12 +23,15 @@ use webpki::EndEntityCert;
 use crate::certificate::ClientCertificate;
 use crate::ignore_dates::IgnoreDates;
 use crate::pem;
+use crate::revocation::{ClientAuthorities, RevocationLists};
 use crate::settings::{SettingsError, TlsSettings, TlsVersion};
 pub(crate) use stream::TlsStream;
 
 /// Certificate, key and trusted CAs of a listener. They can be replaced while the listener is running.
 pub struct Tls {
     current: ArcSwap<LoadedTls>,
+    /// Lists for clients whose handshake is complete. They may be newer than those of the handshakes.
+    revocation_lists: ArcSwap<RevocationLists>,
 }
 
 struct LoadedTls {
@@ -37,7 +40,15 @@ struct LoadedTls {
     /// Configuration that follows the client's order of preference for cipher suites. Used for clients that list
     /// ChaCha20 first, which indicates that AES is slow on their CPU.
     client_order_config: Arc<ServerConfig>,
+    authorities: Arc<ClientAuthorities>,
     expiry: Option<SystemTime>,
+}
+
+/// Everything that is needed to check client certificates.
+struct ClientChecks {
+    verifier: Arc<dyn ClientCertVerifier>,
+    authorities: ClientAuthorities,
+    revocation_lists: RevocationLists,
 }
 
 impl Tls {
@@ -47,8 +58,10 @@ impl Tls {
     /// A file is unreadable or invalid, or the key doesn't match the certificate. The error names the setting and the
     /// file.
     pub fn load(settings: &TlsSettings) -> Result<Self, SettingsError> {
+        let (loaded, revocation_lists) = load(settings)?;
         Ok(Self {
-            current: ArcSwap::from_pointee(load(settings)?),
+            current: ArcSwap::from_pointee(loaded),
+            revocation_lists: ArcSwap::from_pointee(revocation_lists),
         })
     }
 
@@ -60,8 +73,20 @@ impl Tls {
     /// A file is unreadable or invalid, or the key doesn't match the certificate. The previously loaded certificates
     /// stay in use then.
     pub fn reload(&self, settings: &TlsSettings) -> Result<(), SettingsError> {
-        self.current.store(Arc::new(load(settings)?));
+        let (loaded, revocation_lists) = load(settings)?;
+        self.current.store(Arc::new(loaded));
+        self.set_revocation_lists(Arc::new(revocation_lists));
         Ok(())
+    }
+
+    /// Returns the revocation lists for clients whose handshake is complete.
+    pub fn revocation_lists(&self) -> Arc<RevocationLists> {
+        self.revocation_lists.load_full()
+    }
+
+    /// Replaces the result of [`revocation_lists`](Self::revocation_lists), without affecting handshakes.
+    pub fn set_revocation_lists(&self, lists: Arc<RevocationLists>) {
+        self.revocation_lists.store(lists);
     }
 
     /// Returns when the server certificate expires, or `None` if that cannot be determined.
@@ -72,16 +97,20 @@ impl Tls {
     /// Returns the configuration for a new QUIC connection, which always follows the client's order of preference for
     /// cipher suites. Unlike with TCP, the configuration can't be chosen by looking at the ClientHello, because quinn
     /// needs it before that message is readable.
-    pub(crate) fn quic_config(&self) -> Arc<ServerConfig> {
-        self.current.load().client_order_config.clone()
+    pub(crate) fn quic_config(&self) -> (Arc<ServerConfig>, Arc<ClientAuthorities>) {
+        let loaded = self.current.load();
+        (
+            loaded.client_order_config.clone(),
+            loaded.authorities.clone(),
+        )
     }
 
     pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: S,
     ) -> Result<(Box<TlsStream<S>>, Option<Box<ClientCertificate>>), TlsError> {
+        let loaded = self.current.load_full();
         let select_config = |hello: &[u8]| {
-            let loaded = self.current.load();
             if ciphers::prefers_chacha20(hello) {
                 loaded.client_order_config.clone()
             } else {
@@ -89,13 +118,12 @@ impl Tls {
             }
         };
         let stream = TlsStream::accept(stream, select_config).await?;
-        let certificate = stream
-            .client_certificate()
-            .map(|certificate| {
-                ClientCertificate::from_der(certificate).ok_or(TlsError::InvalidSubject)
-            })
-            .transpose()?;
-        Ok((stream, certificate.map(Box::new)))
+        let chain = stream.client_certificates();
+        if chain.is_empty() {
+            return Ok((stream, None));
+        }
+        let certificate = loaded.authorities.read_client(chain);
+        Ok((stream, Some(certificate.ok_or(TlsError::InvalidSubject)?)))
     }
 }
 
@@ -105,7 +133,7 @@ impl fmt::Debug for Tls {
     }
 }
 
-fn load(settings: &TlsSettings) -> Result<LoadedTls, SettingsError> {
+fn load(settings: &TlsSettings) -> Result<(LoadedTls, RevocationLists), SettingsError> {
     let certificate = File {
         key: "tls.certificate",
         path: &settings.certificate,
@@ -123,13 +151,14 @@ fn load(settings: &TlsSettings) -> Result<LoadedTls, SettingsError> {
         TlsVersion::Tls12 => &[&rustls::version::TLS13, &rustls::version::TLS12],
         TlsVersion::Tls13 => &[&rustls::version::TLS13],
     };
-    let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
+    let clients = client_checks(settings, Arc::clone(&provider))?;
+    let builder = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(versions)
         .map_err(|error| SettingsError::new("tls.minimum_version", error.to_string()))?
         .with_client_cert_verifier(if settings.ignore_client_dates {
-            Arc::new(IgnoreDates(client_verifier(settings, provider)?))
+            Arc::new(IgnoreDates(clients.verifier))
         } else {
-            client_verifier(settings, provider)?
+            clients.verifier
         });
     let mut config = builder
         .with_single_cert(chain, private)
@@ -158,11 +187,13 @@ fn load(settings: &TlsSettings) -> Result<LoadedTls, SettingsError> {
     }
     let client_order_config = Arc::new(config.clone());
     config.ignore_client_order = true;
-    Ok(LoadedTls {
+    let loaded = LoadedTls {
         config: Arc::new(config),
         client_order_config,
+        authorities: Arc::new(clients.authorities),
         expiry,
-    })
+    };
+    Ok((loaded, clients.revocation_lists))
 }
 
 /// Whether clients may resume TLS sessions. rustls doesn't verify the client certificate again when a session is
@@ -232,46 +263,65 @@ fn take_issuer(
     Some(authorities.remove(at))
 }
 
-fn client_verifier(
+fn client_checks(
     settings: &TlsSettings,
     provider: Arc<CryptoProvider>,
-) -> Result<Arc<dyn ClientCertVerifier>, SettingsError> {
+) -> Result<ClientChecks, SettingsError> {
     if settings.client_ca.is_empty() {
-        return Ok(WebPkiClientVerifier::no_client_auth());
+        return Ok(ClientChecks {
+            verifier: WebPkiClientVerifier::no_client_auth(),
+            authorities: ClientAuthorities::default(),
+            revocation_lists: RevocationLists::default(),
+        });
     }
     let mut roots = RootCertStore::empty();
+    let mut trusted: Vec<CertificateDer<'static>> = Vec::new();
     let key = "tls.client_ca";
     for path in authority_files(key, &settings.client_ca)? {
         let authorities = File { key, path: &path };
-        for certificate in authorities.read_pem_sections("certificate")? {
+        for certificate in
+            authorities.read_pem_sections::<CertificateDer<'static>>("certificate")?
+        {
             roots
-                .add(certificate)
+                .add(certificate.clone())
                 .map_err(|error| authorities.error(explain(&error)))?;
+            trusted.push(certificate);
         }
     }
+    let authorities = ClientAuthorities::new(&trusted, roots.roots.clone());
     let mut builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
     if !settings.require_client_certificate {
         builder = builder.allow_unauthenticated();
     }
     let Some(path) = &settings.crl else {
-        return builder
-            .build()
-            .map_err(|error| SettingsError::new("tls.client_ca", error.to_string()));
+        return Ok(ClientChecks {
+            verifier: builder
+                .build()
+                .map_err(|error| SettingsError::new("tls.client_ca", error.to_string()))?,
+            authorities,
+            revocation_lists: RevocationLists::default(),
+        });
     };
-    let revocation_lists = File {
+    let file = File {
         key: "tls.crl",
         path,
     };
     let crls: Vec<CertificateRevocationListDer<'static>> =
-        revocation_lists.read_pem_sections("revocation list")?;
+        file.read_pem_sections("revocation list")?;
+    let revocation_lists = RevocationLists::parse(&crls);
     // Client certificates are refused unless a current revocation list covers them. Lists for the CAs themselves are
-    // not required. Mosquitto does the same.
-    builder
+    // not required. Mosquitto does the same. Revoked intermediate CAs are found after the handshake.
+    let verifier = builder
         .with_crls(crls)
         .only_check_end_entity_revocation()
         .enforce_revocation_expiration()
         .build()
-        .map_err(|error| revocation_lists.error(error.to_string()))
+        .map_err(|error| file.error(error))?;
+    Ok(ClientChecks {
+        verifier,
+        authorities,
+        revocation_lists: revocation_lists.map_err(|error| file.error(error))?,
+    })
 }
 
 /// Returns the files that a setting refers to. Directories are replaced by the certificate files in them.

@@ -158,6 +158,7 @@ impl Listeners {
         self.review.apply_to_all_sessions(SessionTerms {
             listeners: Some(contexts).filter(|contexts| !contexts.is_empty()),
             policies: self.connection_policies(),
+            ..SessionTerms::default()
         });
         if have_rules_changed {
             self.hide_retained_of_unauthorized_publishers();
@@ -171,6 +172,7 @@ impl Listeners {
         self.review.apply_to_all_sessions(SessionTerms {
             listeners: None,
             policies: self.connection_policies(),
+            ..SessionTerms::default()
         });
     }
 

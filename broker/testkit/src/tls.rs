@@ -4,7 +4,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 pub use rcgen::ExtendedKeyUsagePurpose as Purpose;
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType,
+    IsCa, KeyIdMethod, KeyPair, RevokedCertParams, SanType, date_time_ymd,
+};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
@@ -100,6 +103,35 @@ impl Authority {
         let mut params = named(name, &[name]);
         params.extended_key_usages = vec![purpose];
         self.sign(&params)
+    }
+
+    /// Issues a certificate with a serial number, and with URIs as its alternative names.
+    pub fn issue_uris(&self, serial: u64, uris: &[&str]) -> Identity {
+        let mut params = named("device", &[]);
+        let name = |uri: &&str| SanType::URI((*uri).try_into().expect("ASCII"));
+        params.subject_alt_names = uris.iter().map(name).collect();
+        params.serial_number = Some(serial.into());
+        self.sign(&params)
+    }
+
+    /// Returns a revocation list with these serial numbers in PEM format.
+    pub fn revocation_list(&self, serials: &[u64]) -> String {
+        let revoked = |serial: &u64| RevokedCertParams {
+            serial_number: (*serial).into(),
+            revocation_time: date_time_ymd(2020, 1, 1),
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let params = CertificateRevocationListParams {
+            this_update: date_time_ymd(2020, 1, 1),
+            next_update: date_time_ymd(4000, 1, 1),
+            crl_number: 1_u64.into(),
+            issuing_distribution_point: None,
+            revoked_certs: serials.iter().map(revoked).collect(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        let list = params.signed_by(&self.0).expect("a list");
+        list.pem().expect("PEM")
     }
 
     fn sign(&self, params: &CertificateParams) -> Identity {

@@ -3,7 +3,6 @@
 use std::{any::Any, sync::Arc};
 
 use bytes::Bytes;
-use tracing::debug;
 
 use super::{AccessPolicy, AllowAnonymous, CertificateUsername};
 use crate::{
@@ -40,7 +39,8 @@ impl AccessPolicy {
     /// Decides whether a client may connect, and with which user name.
     pub async fn authenticate(&self, request: &ConnectRequest) -> AuthOutcome {
         if let Some(part) = self.certificate_username {
-            return certificate_outcome(part, request.peer.certificate.as_ref());
+            let certificate = request.peer.certificate.as_ref();
+            return certificate_outcome(part, certificate, self.tenancy.is_enabled());
         }
         for authenticator in &self.authenticators {
             match authenticator.authenticate(request).await {
@@ -201,23 +201,17 @@ impl AuthOutcome {
 fn certificate_outcome(
     part: CertificateUsername,
     certificate: Option<&Certificate>,
+    has_tenants: bool,
 ) -> AuthOutcome {
-    let name = certificate.and_then(|certificate| match part {
-        CertificateUsername::CommonName => certificate.common_name.as_deref(),
-        CertificateUsername::Subject => Some(certificate.subject.as_str()),
-    });
+    let name = match certificate {
+        Some(certificate) => part.find(certificate, has_tenants),
+        None => Err("the client has no certificate".into()),
+    };
     match name {
-        // Ignores an empty name, and one with U+0000, which a user name can't contain [MQTT-1.5.4-2].
-        Some(name) if !name.is_empty() && !name.contains('\0') => AuthOutcome::Granted(Grant {
+        Ok(name) => AuthOutcome::Granted(Grant {
             login: Login::Certificate,
             ..Grant::for_user(Some(name.to_owned()))
         }),
-        _ => {
-            debug!(
-                ?part,
-                "refusing a client, because its certificate is missing or has no valid user name in this part"
-            );
-            AuthOutcome::Denied(Denial::BadCredentials, None)
-        }
+        Err(cause) => AuthOutcome::Denied(Denial::BadCredentials, Some(cause)),
     }
 }

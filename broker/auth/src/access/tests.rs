@@ -295,6 +295,7 @@ async fn certificate_username_overrides_password_login() {
         let certificate = Certificate {
             common_name: common_name.map(Into::into),
             subject: subject.into(),
+            details: None,
         };
         let mut request = user("good");
         request.peer.certificate = Some(certificate);

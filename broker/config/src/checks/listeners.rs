@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use crate::broker::Config;
 use crate::schema::address::ListenAddress;
 use crate::schema::checker::Checker;
-use crate::sections::access::AnonymousAccess;
+use crate::sections::access::{AnonymousAccess, CertificateIdentity};
 use crate::sections::listener::{
     Durability, ListenerConfig, Protocol, ProxyTls, QuicConfig, TlsConfig, WebSocketConfig,
 };
@@ -251,8 +251,12 @@ fn check_access(config: &Config, listener: &ListenerConfig, path: &str, checker:
         .as_ref()
         .is_some_and(|tls| tls.require_client_certificate)
         || listener.proxy_tls == ProxyTls::Certificate;
+    let identity = own.use_identity_as_username;
     let names = [
-        ("use_identity_as_username", own.use_identity_as_username),
+        (
+            "use_identity_as_username",
+            identity != CertificateIdentity::None,
+        ),
         ("use_subject_as_username", own.use_subject_as_username),
     ];
     for (name, _) in names.iter().filter(|(_, set)| *set && !required) {
@@ -270,6 +274,12 @@ fn check_access(config: &Config, listener: &ListenerConfig, path: &str, checker:
     if names.iter().all(|(_, set)| *set) {
         let text = "conflicts with use_identity_as_username; remove one of them";
         checker.report_error(&format!("{path}.access.use_subject_as_username"), text);
+    }
+    if identity.is_alternative_name() && listener.proxy_protocol && listener.tls.is_none() {
+        let text = "most proxies send no alternative names in the PROXY header, and their clients are refused; \
+                    let the proxy pass TLS through to this listener, or send the whole certificate \
+                    (PP2_SUBTYPE_SSL_CLIENT_CERT)";
+        checker.report_warning(&format!("{path}.access.use_identity_as_username"), text);
     }
     let access = config.access.for_listener(own);
     let certificates = names.iter().any(|(_, set)| *set);

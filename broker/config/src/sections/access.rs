@@ -46,10 +46,11 @@ section! {
         pub allow_zero_length_clientid: Override<bool> = Override(None),
         /// Overrides `access.auto_id_prefix` for this listener.
         pub auto_id_prefix: Override<String> = Override(None),
-        /// Whether to use the common name of the client certificate as user name, without a
-        /// password. Requires `tls.require_client_certificate` or, behind a proxy, `proxy_tls =
-        /// "certificate"`.
-        pub use_identity_as_username: bool = false,
+        /// Part of the client certificate that becomes the user name, without a password: `true`
+        /// for the common name, or `"dns"`, `"email"`, `"uri"`, `"spiffe"` or `"ip"` for the only
+        /// subject alternative name of that type. Requires `tls.require_client_certificate` or,
+        /// behind a proxy, `proxy_tls = "certificate"`.
+        pub use_identity_as_username: CertificateIdentity = CertificateIdentity::None,
         /// Whether to use the whole subject of the client certificate as user name, such as
         /// `CN=door 3,OU=Doors,O=Example,C=GB`. Most proxies send only the common name; their
         /// clients are refused.
@@ -124,6 +125,65 @@ impl Scalar for AnonymousAccess {
 }
 
 setting_from_scalar!(AnonymousAccess);
+
+/// Name in a client certificate that becomes the user name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CertificateIdentity {
+    /// No name.
+    None,
+    /// Common name of the subject.
+    CommonName,
+    /// Alternative name that is a host name.
+    Dns,
+    /// Alternative name that is an email address.
+    Email,
+    /// Alternative name that is a URI.
+    Uri,
+    /// Alternative name that is a SPIFFE ID.
+    Spiffe,
+    /// Alternative name that is an IP address.
+    Ip,
+}
+
+impl CertificateIdentity {
+    /// Returns whether the name is a subject alternative name.
+    pub(crate) fn is_alternative_name(self) -> bool {
+        !matches!(self, Self::None | Self::CommonName)
+    }
+}
+
+impl Scalar for CertificateIdentity {
+    const EXPECTED: &'static str = "true, false, \"dns\", \"email\", \"uri\", \"spiffe\" or \"ip\"";
+
+    fn from_text(text: &str) -> Option<Self> {
+        match text {
+            "dns" => Some(Self::Dns),
+            "email" => Some(Self::Email),
+            "uri" => Some(Self::Uri),
+            "spiffe" => Some(Self::Spiffe),
+            "ip" => Some(Self::Ip),
+            _ => None,
+        }
+    }
+
+    fn from_bool(yes: bool) -> Option<Self> {
+        Some(if yes { Self::CommonName } else { Self::None })
+    }
+
+    fn to_value(&self) -> Value {
+        match self {
+            Self::None => Value::Bool(false),
+            Self::CommonName => Value::Bool(true),
+            Self::Dns => Value::Text("dns".into()),
+            Self::Email => Value::Text("email".into()),
+            Self::Uri => Value::Text("uri".into()),
+            Self::Spiffe => Value::Text("spiffe".into()),
+            Self::Ip => Value::Text("ip".into()),
+        }
+    }
+}
+
+setting_from_scalar!(CertificateIdentity);
 
 #[cfg(test)]
 mod tests {

@@ -125,8 +125,8 @@ choices! {
 }
 
 section! {
-    /// TLS settings of a listener. All files are in PEM format. A reload reads them again without
-    /// closing connections.
+    /// TLS settings of a listener. All files are in PEM format. A reload reads them again, and
+    /// only closes the connections of clients whose certificate is revoked.
     pub struct TlsConfig {
         /// Server certificate, followed by its intermediate certificates.
         pub certificate: PathBuf = PathBuf::new(),
@@ -145,7 +145,7 @@ section! {
         /// without a clock, or whose certificates are never renewed.
         pub ignore_client_certificate_dates: bool = false,
         /// Certificate revocation lists of all authorities in `client_ca`. Use it to block clients
-        /// before their certificates expire.
+        /// before their certificates expire. A new list also disconnects the clients in it.
         pub crl: Option<PathBuf> = None,
         /// Minimum TLS version. Use 1.3 if all clients support it.
         pub min_version: TlsVersion = TlsVersion::Tls12,

@@ -79,6 +79,7 @@ impl ConnectingClient {
         let pre_authenticated = PreAuthenticated {
             relay_id,
             certificate: certificate.cloned(),
+            certificate_serial: self.certificate_serial.clone(),
             tenant: negotiated.options().mount_point.tenant().map(Into::into),
             ..PreAuthenticated::new(&self.peer, grant.clone(), self.listener.key.clone())
         };

@@ -68,6 +68,7 @@ async fn a_reauthentication_has_the_certificate_of_the_connection() {
             certificate: Some(Certificate {
                 common_name: Some("a".into()),
                 subject: "CN=a".into(),
+                details: None,
             }),
             ..PreAuthenticated::default()
         });

@@ -16,6 +16,7 @@ use super::session::ParameterExposingConfig;
 use super::stream::QuicStream;
 use super::stream_limit::StreamLimitLog;
 use crate::certificate::ClientCertificate;
+use crate::revocation::ClientAuthorities;
 use crate::settings::{ListenerSettings, TlsSettings, TlsVersion};
 
 /// The only application protocol that clients may use.
@@ -69,6 +70,7 @@ impl QuicTransport {
         &self,
         attempt: Box<QuicIncoming>,
         tls: Arc<rustls::ServerConfig>,
+        authorities: &ClientAuthorities,
     ) -> Result<(QuicStream, Option<Box<ClientCertificate>>), QuicError> {
         debug_assert_eq!(
             tls.max_early_data_size, 0,
@@ -97,7 +99,7 @@ impl QuicTransport {
             });
         }
         let connection = connecting?.await?;
-        let certificate = client_certificate(&connection)?;
+        let certificate = client_certificate(&connection, authorities)?;
         // The client keeps its credit for the first stream, but gets none for another when that stream ends.
         connection.set_max_concurrent_bi_streams(0_u32.into());
         let (send, receive) = connection.accept_bi().await?;
@@ -122,15 +124,15 @@ fn idle_timeout(settings: &ListenerSettings) -> Duration {
 
 fn client_certificate(
     connection: &Connection,
+    authorities: &ClientAuthorities,
 ) -> Result<Option<Box<ClientCertificate>>, QuicError> {
     let Some(identity) = connection.peer_identity() else {
         return Ok(None);
     };
     let chain = identity.downcast_ref::<Vec<CertificateDer<'static>>>();
-    let read = |certificate| {
-        let subject = ClientCertificate::from_der(certificate);
-        subject.map(Box::new).ok_or(QuicError::InvalidSubject)
+    let Some(chain) = chain.filter(|chain| !chain.is_empty()) else {
+        return Ok(None);
     };
-    let first = chain.and_then(|chain| chain.first());
-    first.map(read).transpose()
+    let certificate = authorities.read_client(chain);
+    Ok(Some(certificate.ok_or(QuicError::InvalidSubject)?))
 }

@@ -52,9 +52,9 @@ impl Records {
         self.connection.protocol_version() == Some(ProtocolVersion::TLSv1_3)
     }
 
-    /// Returns the verified certificate of the client, if it has sent one.
-    pub fn client_certificate(&self) -> Option<&CertificateDer<'static>> {
-        self.connection.peer_certificates()?.first()
+    /// Returns the verified certificate of the client and its intermediate certificates. Empty if it has sent none.
+    pub fn client_certificates(&self) -> &[CertificateDer<'static>] {
+        self.connection.peer_certificates().unwrap_or_default()
     }
 
     /// Returns the number of bytes of incomplete TLS input that are left from earlier reads. The caller must leave this

@@ -70,9 +70,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream<S> {
         Ok(tls)
     }
 
-    /// Returns the verified certificate of the client, if it has sent one.
-    pub(super) fn client_certificate(&self) -> Option<&CertificateDer<'static>> {
-        self.records.client_certificate()
+    /// Returns the verified certificate of the client and its intermediate certificates. Empty if it has sent none.
+    pub(super) fn client_certificates(&self) -> &[CertificateDer<'static>] {
+        self.records.client_certificates()
     }
 
     fn poll_handshake(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -7,7 +7,8 @@ use std::time::SystemTime;
 use dunlin_net::TlsSettings;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType,
-    IsCa, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber, date_time_ymd,
+    IsCa, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SanType, SerialNumber,
+    date_time_ymd,
 };
 use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
@@ -43,6 +44,12 @@ impl Identity {
         &self.chain[0]
     }
 
+    /// Makes the client also send the certificate of an authority.
+    pub fn with_intermediate(mut self, authority: &Authority) -> Self {
+        self.chain.push(authority.issuer.der().clone());
+        self
+    }
+
     /// Reads a client certificate and its private key from one PEM file.
     pub fn read(pem: &Path) -> Self {
         let chain = CertificateDer::pem_file_iter(pem).unwrap();
@@ -52,6 +59,9 @@ impl Identity {
         }
     }
 }
+
+/// Serial number of each intermediate CA.
+pub const INTERMEDIATE_SERIAL: u64 = 1_000;
 
 impl Authority {
     pub fn new(name: &str) -> Self {
@@ -89,7 +99,8 @@ impl Authority {
 
     /// Issues an intermediate CA. Also returns the file of its certificate.
     pub fn issue_authority(&self, name: &str) -> (Self, PathBuf) {
-        let (params, key) = (parameters(name), KeyPair::generate().unwrap());
+        let (mut params, key) = (parameters(name), KeyPair::generate().unwrap());
+        params.serial_number = Some(SerialNumber::from(INTERMEDIATE_SERIAL));
         let issuer = CertifiedIssuer::signed_by(params, key, &self.issuer).unwrap();
         let file = self.write("intermediate.pem", &issuer.pem());
         let directory = tempfile::tempdir().unwrap();
@@ -98,6 +109,11 @@ impl Authority {
 
     pub fn issue_client(&self, name: &str, serial: u64) -> Identity {
         self.issue_client_until(name, serial, 4000)
+    }
+
+    /// Issues a client certificate with subject alternative names.
+    pub fn issue_client_with_names(&self, names: Vec<SanType>) -> Identity {
+        self.issue("named", 1, |params| params.subject_alt_names = names)
     }
 
     /// Issues a client certificate that expires at the start of the given year.

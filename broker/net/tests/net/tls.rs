@@ -1,5 +1,6 @@
 //! Tests of TLS versions, client certificates, revocation and reloading.
 
+mod client_certificates;
 mod resumption;
 
 use std::path::{Path, PathBuf};

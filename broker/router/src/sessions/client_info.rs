@@ -27,6 +27,9 @@ pub struct ClientInfo {
     pub is_local: bool,
     /// Source of the client's login: an encoded `dunlin_auth::Login`, which has 28 bits. 0 if unknown.
     pub login: u32,
+    /// Serial number of the client's certificate: a `dunlin_net::CertificateSerial`. Its type is hidden, because the
+    /// router doesn't depend on that crate. It is not stored, and doesn't move with an offline session.
+    pub certificate_serial: Option<Arc<dyn Any + Send + Sync>>,
     /// Set if the client has lost its access since it connected.
     pub revocation: Option<Revocation>,
 }
@@ -44,7 +47,7 @@ pub enum Revocation {
 #[derive(Clone, Default)]
 pub(super) struct PackedClientInfo {
     user: Option<Arc<str>>,
-    listener: Option<Arc<str>>,
+    origin: Origin,
     pub since: WallTime,
     ip: Option<IpAddr>,
     port: u16,
@@ -52,6 +55,28 @@ pub(super) struct PackedClientInfo {
     /// [`ClientInfo::login`] in the low 28 bits, and the flags [`RELAYED`], [`LOCAL`], [`CONNECTION_REVOKED`] and
     /// [`SESSION_REVOKED`] in the high bits.
     bits: u32,
+}
+
+/// Listener and certificate of a client. Has the size of the listener's name, so that only sessions with a certificate
+/// need memory for it.
+#[derive(Clone)]
+enum Origin {
+    Listener(Arc<str>),
+    /// Client with a certificate, or `None` if the listener is unknown.
+    Certified(Option<Arc<CertifiedOrigin>>),
+}
+
+struct CertifiedOrigin {
+    listener: Arc<str>,
+    serial: Arc<dyn Any + Send + Sync>,
+}
+
+const _: () = assert!(size_of::<Origin>() == size_of::<Arc<str>>());
+
+impl Default for Origin {
+    fn default() -> Self {
+        Origin::Certified(None)
+    }
 }
 
 const RELAYED: u32 = 1 << 31;
@@ -78,9 +103,16 @@ impl From<ClientInfo> for PackedClientInfo {
             Some(Revocation::Session) => SESSION_REVOKED,
         };
         let flags = (u32::from(info.is_relayed) * RELAYED) | (u32::from(info.is_local) * LOCAL);
+        let origin = match (info.listener, info.certificate_serial) {
+            (None, _) => Origin::default(),
+            (Some(listener), None) => Origin::Listener(listener),
+            (Some(listener), Some(serial)) => {
+                Origin::Certified(Some(Arc::new(CertifiedOrigin { listener, serial })))
+            }
+        };
         PackedClientInfo {
             user: info.user,
-            listener: info.listener,
+            origin,
             since: info.since,
             ip: info.address.map(|(ip, _)| ip),
             port: info.address.map_or(0, |(_, port)| port),
@@ -92,8 +124,16 @@ impl From<ClientInfo> for PackedClientInfo {
 
 impl From<PackedClientInfo> for ClientInfo {
     fn from(packed: PackedClientInfo) -> Self {
+        let revocation = packed.revocation();
+        let (listener, certificate_serial) = match packed.origin {
+            Origin::Listener(listener) => (Some(listener), None),
+            Origin::Certified(Some(origin)) => {
+                (Some(origin.listener.clone()), Some(origin.serial.clone()))
+            }
+            Origin::Certified(None) => (None, None),
+        };
         ClientInfo {
-            revocation: packed.revocation(),
+            revocation,
             address: packed.ip.map(|ip| (ip, packed.port)),
             since: packed.since,
             version: packed.version,
@@ -101,7 +141,8 @@ impl From<PackedClientInfo> for ClientInfo {
             is_local: packed.bits & LOCAL != 0,
             login: packed.bits & LOGIN_MASK,
             user: packed.user,
-            listener: packed.listener,
+            listener,
+            certificate_serial,
         }
     }
 }

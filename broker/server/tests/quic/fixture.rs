@@ -44,7 +44,7 @@ pub fn connect(client_id: &str) -> Connect<'_> {
 }
 
 /// A certificate authority for servers and clients.
-pub struct Authority(tls::Authority);
+pub struct Authority(pub tls::Authority);
 
 impl Authority {
     pub fn new() -> Self {
@@ -72,16 +72,25 @@ impl Authority {
 
     /// Returns the configuration of a client that trusts this authority, and has a certificate for `name` if given.
     pub fn client(&self, name: Option<&str>) -> ClientConfig {
+        self.client_with(name.map(|name| self.0.issue_named(name)).as_ref())
+    }
+
+    /// Returns the TLS configuration of a client that trusts this authority.
+    pub fn tls_client(&self, identity: Option<&tls::Identity>) -> rustls::ClientConfig {
         let builder = rustls::ClientConfig::builder().with_root_certificates(self.0.roots());
-        let mut tls = if let Some(name) = name {
-            let identity = self.0.issue_named(name);
+        if let Some(identity) = identity {
             let chain = vec![identity.certificate_der()];
             builder
                 .with_client_auth_cert(chain, identity.key_der())
                 .unwrap()
         } else {
             builder.with_no_client_auth()
-        };
+        }
+    }
+
+    /// Returns the configuration of a client that trusts this authority, and has the certificate `identity` if given.
+    pub fn client_with(&self, identity: Option<&tls::Identity>) -> ClientConfig {
+        let mut tls = self.tls_client(identity);
         tls.alpn_protocols = vec![b"mqtt".to_vec()];
         let mut config = ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls).unwrap()));
         // Without an idle timeout of its own, the client notices a closed connection only if the broker reports it.

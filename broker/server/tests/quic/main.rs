@@ -1,6 +1,7 @@
 //! MQTT over QUIC, with a quinn client and a broker process.
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
+mod client_certificates;
 mod configuration;
 mod connections;
 mod fixture;

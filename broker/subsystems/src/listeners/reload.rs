@@ -12,7 +12,7 @@ use dunlin_config::{Config, ListenerConfig};
 use dunlin_connection::{
     ConnectEventNodeAndPort, ConnectionLimits, EventFilters, ListenerContext, WillRules,
 };
-use dunlin_net::{ListenAddress, ListenerSettings};
+use dunlin_net::{ListenAddress, ListenerSettings, RevocationLists};
 use dunlin_router::Presence;
 use tokio::task::JoinHandle;
 
@@ -117,6 +117,7 @@ impl Listeners {
         let opened = self.replace_running(staged)?;
         (self.plugins, self.files) = (plugins, files);
         self.update_access_of_removed_listeners(config);
+        self.update_revocation_lists();
         Presence(&self.shared.router).set_lifetime(config.presence.lifetime);
         let event_filters = EventFilters::new(&self.shared.router, &contexts);
         if !event_filters.is_empty() && !config.presence.enabled {
@@ -135,6 +136,7 @@ impl Listeners {
             self.review.apply_to_all_sessions(SessionTerms {
                 listeners: Some(contexts),
                 policies: self.connection_policies(),
+                revocation_lists: self.connection_revocation_lists(),
             });
         }
         self.hide_retained_of_unauthorized_publishers();
@@ -189,12 +191,44 @@ impl Listeners {
         }
     }
 
-    /// Returns whether a new configuration has the same listeners, users and access rules as the current one.
+    /// Passes the new revocation lists to connections from earlier configurations, including those that are still in
+    /// their handshake. A removed listener has no `tls.crl` any more, so its clients get the lists of all listeners.
+    fn update_revocation_lists(&self) {
+        let mut all = RevocationLists::default();
+        for running in &self.running {
+            if let Some(context) = running.context() {
+                let lists = context.revocation_lists();
+                running.set_revocation_lists(&lists);
+                all.add(&lists);
+            }
+        }
+        let all = Arc::new(all);
+        for closed in &self.closed {
+            closed.set_revocation_lists(&all);
+        }
+    }
+
+    /// Returns the revocation lists of all connections, each with the name of its listener. Empty if there are none.
+    fn connection_revocation_lists(&self) -> Vec<(Arc<str>, Arc<RevocationLists>)> {
+        let listeners = self.running.iter().chain(&self.closed);
+        let all: Vec<_> = listeners
+            .flat_map(RunningListener::contexts)
+            .map(|context| (context.name.clone(), context.revocation_lists()))
+            .collect();
+        if all.iter().all(|(_, lists)| lists.is_empty()) {
+            return Vec::new();
+        }
+        all
+    }
+
+    /// Returns whether a new configuration has the same listeners, users, access rules and revocation lists as the
+    /// current one.
     fn has_same_access(&self, staged: &StagedListeners) -> bool {
         let is_same = |(running, next): (&RunningListener, &Arc<ListenerContext>)| {
             running.context().is_some_and(|current| {
                 (&current.name, &current.key) == (&next.name, &next.key)
                     && next.access.load().is_equivalent(&current.access.load())
+                    && next.revocation_lists() == current.revocation_lists()
             })
         };
         let is_kept = |(index, next): (usize, &StagedListener)| matches!(next, StagedListener::Keep(its, ..) if *its == index);

@@ -12,6 +12,7 @@ use dunlin_connection::{
 };
 use dunlin_net::{
     AcceptedConnection, ListenAddress, Listener as Socket, ListenerSettings, QuicPort,
+    RevocationLists,
 };
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -234,8 +235,22 @@ impl RunningListener {
     /// Returns the access policies of this listener's connections, each with the name that the listener had when they
     /// were accepted. There can be several, because connections outlive reloads of the configuration.
     pub fn rules(&self) -> impl Iterator<Item = (Arc<str>, Arc<AccessPolicy>)> {
-        let contexts = self.sockets.iter().flat_map(OpenSocket::contexts);
-        contexts.map(|context| (context.name.clone(), context.access.load_full()))
+        self.contexts()
+            .map(|context| (context.name.clone(), context.access.load_full()))
+    }
+
+    /// Returns the contexts (shared settings) of new and existing connections of the listener.
+    pub fn contexts(&self) -> impl Iterator<Item = Arc<ListenerContext>> {
+        self.sockets.iter().flat_map(OpenSocket::contexts)
+    }
+
+    /// Replaces the revocation lists of all connections of the listener.
+    pub fn set_revocation_lists(&self, lists: &Arc<RevocationLists>) {
+        for context in self.contexts() {
+            if let Some(tls) = context.transport.tls() {
+                tls.set_revocation_lists(lists.clone());
+            }
+        }
     }
 
     /// Accepts a client that another node has forwarded, as if the client had connected to this listener. A worker

@@ -4,7 +4,11 @@ use std::sync::Arc;
 
 use dunlin_auth::{AccessPolicy, Login, LoginStatus};
 use dunlin_codec::ReasonCode;
-use dunlin_connection::{ListenerContext, apply_read_permissions, is_reserved_client_id};
+use dunlin_connection::{
+    CERTIFICATE_REVOKED, ListenerContext, apply_read_permissions, certificate_serial,
+    is_reserved_client_id,
+};
+use dunlin_net::RevocationLists;
 use dunlin_queues::Address;
 use dunlin_router::{ClientInfo, Revocation, Router, Session};
 
@@ -17,22 +21,29 @@ pub struct SessionTerms {
     /// Access policies against which the login of each session's client is checked again. Each is paired with the name
     /// of its listener, by which a session finds its policy.
     pub policies: Vec<(Arc<str>, Arc<AccessPolicy>)>,
+    /// Revocation lists for client certificates, each with the name of its listener. Empty if this change doesn't
+    /// affect them.
+    pub revocation_lists: Vec<(Arc<str>, Arc<RevocationLists>)>,
 }
 
 impl SessionTerms {
     /// Returns whether there are no users or access rules to apply to sessions.
     pub fn is_empty(&self) -> bool {
-        self.listeners.is_none() && self.policies.is_empty()
+        self.listeners.is_none() && self.policies.is_empty() && self.revocation_lists.is_empty()
     }
 
     /// Replaces the users and access rules to apply with those of a later change.
     pub fn replace_with_newer(&mut self, newer: SessionTerms) {
         self.listeners = newer.listeners.or(self.listeners.take());
         self.policies = newer.policies;
+        if !newer.revocation_lists.is_empty() {
+            self.revocation_lists = newer.revocation_lists;
+        }
     }
 
     /// Updates the read permissions of a session. If the new users and rules would refuse its client's login,
-    /// disconnects the client without publishing its will. If its user was deleted, also ends the session.
+    /// disconnects the client without publishing its will. If its user was deleted or its certificate revoked, also
+    /// ends the session.
     pub fn enforce_on_session(&self, router: &Router, session: &Arc<Session>) {
         if let Some(listeners) = &self.listeners {
             apply_read_permissions(router, session, listeners);
@@ -50,6 +61,7 @@ impl SessionTerms {
         if is_reserved_client_id(&session.client_id) {
             return;
         }
+        self.enforce_revocation_lists(router, session);
         let (is_connected, message) = (session.is_connected(), "the user has lost access");
         dunlin_router::revoke_if(
             router,
@@ -62,6 +74,35 @@ impl SessionTerms {
                 LoginStatus::Deleted => Some(Revocation::Session),
             },
         );
+    }
+
+    /// Ends the connection and the session of a client whose certificate is revoked. An offline session only loses its
+    /// delayed will, because its client may return with a new certificate.
+    fn enforce_revocation_lists(&self, router: &Router, session: &Arc<Session>) {
+        if self.revocation_lists.is_empty() {
+            return;
+        }
+        // The signature of a list may have to be verified, which must not happen while the session is locked.
+        let checked = session.client_info();
+        let (Some(serial), Some(used)) = (certificate_serial(&checked), &checked.listener) else {
+            return;
+        };
+        // The listener of an offline client may have been replaced by one with the same name.
+        let all = || self.revocation_lists.iter();
+        let own = all().find(|(name, _)| Arc::ptr_eq(name, used));
+        let found = own.or_else(|| all().find(|(name, _)| name == used));
+        if !found.is_some_and(|(_, lists)| lists.revokes(serial)) {
+            return;
+        }
+        let revocation = if session.is_connected() {
+            Revocation::Session
+        } else {
+            Revocation::Connection
+        };
+        let reason = ReasonCode::NotAuthorized;
+        dunlin_router::revoke_if(router, session, reason, CERTIFICATE_REVOKED, |client| {
+            (certificate_serial(client) == Some(serial)).then_some(revocation)
+        });
     }
 
     /// Checks a client's login again, against the access policy of the listener that the client has used. Returns

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use dunlin_auth::{
     AccessPolicy, AllowAnonymous, CertificateUsername, HashingPool, PasswordAuthenticator, Tenancy,
 };
-use dunlin_config::{Config, ListenerConfig};
+use dunlin_config::{CertificateIdentity, Config, ListenerConfig};
 
 use super::access_files::AccessFiles;
 use super::error::ListenerError;
@@ -81,10 +81,18 @@ pub fn load_access_policy(
     let mut access = AccessPolicy::new(AllowAnonymous::No)
         .with_generation(generation)
         .with_tenancy(tenancy(config, listener));
-    if listener.access.use_subject_as_username {
-        access = access.with_certificate_username(CertificateUsername::Subject);
-    } else if listener.access.use_identity_as_username {
-        access = access.with_certificate_username(CertificateUsername::CommonName);
+    let part = match listener.access.use_identity_as_username {
+        _ if listener.access.use_subject_as_username => Some(CertificateUsername::Subject),
+        CertificateIdentity::None => None,
+        CertificateIdentity::CommonName => Some(CertificateUsername::CommonName),
+        CertificateIdentity::Dns => Some(CertificateUsername::Dns),
+        CertificateIdentity::Email => Some(CertificateUsername::Email),
+        CertificateIdentity::Uri => Some(CertificateUsername::Uri),
+        CertificateIdentity::Spiffe => Some(CertificateUsername::Spiffe),
+        CertificateIdentity::Ip => Some(CertificateUsername::Ip),
+    };
+    if let Some(part) = part {
+        access = access.with_certificate_username(part);
     }
     let mut users_to_check = None;
     if let Some(file) = &settings.password_file {

@@ -1,8 +1,10 @@
+use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_auth::{Certificate, Grant, GrantedRules, Login, Permission};
+use dunlin_auth::{Certificate, CertificateDetails, Grant, GrantedRules, Login, Permission};
 use dunlin_connection::PreAuthenticated;
 use dunlin_meta::{ClientHash, ClusterIdentity};
+use dunlin_net::CertificateSerial;
 use tokio::io::join;
 
 use super::id;
@@ -32,6 +34,7 @@ async fn client_descriptions_match_version_1() {
         address: Some("192.0.2.7:1024".parse().expect("an address")),
         listener: "[::]:1883".into(),
         certificate: None,
+        certificate_serial: None,
         relay_id: None,
         tenant: None,
     };
@@ -44,8 +47,27 @@ async fn client_descriptions_match_version_1() {
     with_login.certificate = Some(Certificate {
         common_name: Some("a".into()),
         subject: "CN=a".into(),
+        details: None,
     });
+    let mut with_details = nothing.clone();
+    with_details.certificate = Some(Certificate {
+        common_name: None,
+        subject: String::new(),
+        details: Some(Arc::new(CertificateDetails {
+            dns: vec!["a".into()],
+            email: vec!["b".into()],
+            uri: vec!["c".into()],
+            ip: vec!["::1".into()],
+            fingerprint: Some("0f".into()),
+        })),
+    });
+    let parts = [[vec![1], vec![2], vec![3]], [vec![4], vec![5], vec![6]]];
+    with_details.certificate_serial = CertificateSerial::from_parts(&parts).map(Arc::new);
     for (client, expected) in [
+        (
+            with_details,
+            r#"{"listener":"$node","address":null,"username":null,"expires":null,"attributes":[],"rules":null,"data":null,"certificate":[null,""],"certificate_details":{"dns":["a"],"email":["b"],"uri":["c"],"ip":["::1"],"fingerprint":"0f"},"certificate_serial":[[[1],[2],[3]],[[4],[5],[6]]]}"#,
+        ),
         (
             with_login,
             r#"{"listener":"$node","address":null,"username":null,"expires":null,"attributes":[],"rules":null,"data":null,"login":2,"certificate":["a","CN=a"]}"#,

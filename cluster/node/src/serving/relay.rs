@@ -15,12 +15,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_auth::{Certificate, Grant, GrantedRules, Login, Permission};
+use dunlin_auth::{Certificate, CertificateDetails, Grant, GrantedRules, Login, Permission};
 use dunlin_connection::{
     LocateError, PreAuthenticated, Relays, SessionLocation, SessionLocator, SessionRequest,
 };
 use dunlin_framing::Framing;
 use dunlin_meta::NodeId;
+use dunlin_net::CertificateSerial;
 use dunlin_peer::LinkStream;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, join, split};
@@ -146,6 +147,13 @@ struct ClientDescription {
     /// Common name and subject of the client's certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     certificate: Option<(Option<String>, String)>,
+    /// Alternative names and fingerprint of the client's certificate. Releases before 0.4.0 ignore this field and the
+    /// next one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    certificate_details: Option<DetailsDescription>,
+    /// Result of [`CertificateSerial::to_parts`]. Empty without a certificate.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    certificate_serial: Vec<[Vec<u8>; 3]>,
     /// Whether the sender waits for [`CONFIRMATION`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     confirm: bool,
@@ -157,6 +165,16 @@ struct ClientDescription {
     /// version 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     tenant: Option<String>,
+}
+
+/// Form of [`CertificateDetails`] in a [`ClientDescription`].
+#[derive(Serialize, Deserialize)]
+struct DetailsDescription {
+    dns: Vec<String>,
+    email: Vec<String>,
+    uri: Vec<String>,
+    ip: Vec<String>,
+    fingerprint: Option<String>,
 }
 
 /// Permissions, indexed by their number in the [`ClientDescription`] that is sent to the node with the client's
@@ -180,6 +198,9 @@ impl ClientDescription {
                 })
                 .collect()
         });
+        let certificate = client.certificate.as_ref();
+        let details = certificate.and_then(|certificate| certificate.details.as_deref());
+        let serial = client.certificate_serial.as_deref();
         ClientDescription {
             listener: client.listener.to_string(),
             address: client.address,
@@ -193,6 +214,14 @@ impl ClientDescription {
                 .certificate
                 .clone()
                 .map(|it| (it.common_name, it.subject)),
+            certificate_details: details.cloned().map(|details| DetailsDescription {
+                dns: details.dns,
+                email: details.email,
+                uri: details.uri,
+                ip: details.ip,
+                fingerprint: details.fingerprint,
+            }),
+            certificate_serial: serial.map(CertificateSerial::to_parts).unwrap_or_default(),
             confirm: false,
             relay: client.relay_id,
             tenant: client.tenant.clone(),
@@ -227,6 +256,13 @@ impl ClientDescription {
             data: self.data.map(Into::into),
             login: self.login.map_or(Login::Unknown, Login::decode),
         };
+        let details = self.certificate_details.map(|details| CertificateDetails {
+            dns: details.dns,
+            email: details.email,
+            uri: details.uri,
+            ip: details.ip,
+            fingerprint: details.fingerprint,
+        });
         Ok(PreAuthenticated {
             grant,
             address: self.address,
@@ -236,7 +272,10 @@ impl ClientDescription {
             certificate: self.certificate.map(|(common_name, subject)| Certificate {
                 common_name,
                 subject,
+                details: details.map(Arc::new),
             }),
+            certificate_serial: CertificateSerial::from_parts(&self.certificate_serial)
+                .map(Arc::new),
         })
     }
 }

@@ -78,7 +78,11 @@ fn tls_settings_are_converted() {
     let text = format!("{text}require_certificate true\nuse_identity_as_username true\n");
     let listener = load_valid(&text).config.listeners[0].clone();
     let tls = listener.tls.expect("TLS settings");
-    assert!(tls.require_client_certificate && listener.access.use_identity_as_username);
+    assert!(tls.require_client_certificate);
+    assert_eq!(
+        listener.access.use_identity_as_username,
+        dunlin_config::CertificateIdentity::CommonName
+    );
     assert_eq!(tls.client_ca, [Path::new("ca.pem"), Path::new("certs")]);
     assert_eq!(tls.crl, Some("crl.pem".into()));
 }

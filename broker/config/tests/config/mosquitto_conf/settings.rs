@@ -18,7 +18,11 @@ fn lists_and_booleans_are_converted() {
     let tls = listener.tls.as_ref().expect("TLS settings");
     assert!(tls.ignore_client_certificate_dates);
     let access = &listener.access;
-    assert!(access.use_identity_as_username && !access.use_subject_as_username);
+    assert_eq!(
+        access.use_identity_as_username,
+        dunlin_config::CertificateIdentity::CommonName
+    );
+    assert!(!access.use_subject_as_username);
     assert_eq!(listener.websocket.origins, ["null", "https://a.example/"]);
 }
 
@@ -199,8 +203,7 @@ fn bridges_are_converted() {
         panic!("two bridges: {:?}", loaded.config.remote_systems.bridges);
     };
     assert_eq!(first.name, "my_cloud");
-    let machine = rustix::system::uname();
-    let machine = machine.nodename().to_string_lossy();
+    let machine = dunlin_os::machine::hostname();
     assert_eq!(first.remote_clientid, Some(format!("{machine}.my/cloud")));
     assert_eq!(
         first.addresses,

@@ -137,6 +137,11 @@ const INVALID_FILES: &[(&str, &str)] = &[
          clients; set proxy_tls = \"certificate\"",
     ),
     (
+        "[[listeners]]\naccess.use_identity_as_username = \"spiffe\"",
+        "dunlin.toml:2: listeners[0].access.use_identity_as_username: needs certificates from all \
+         clients; set tls.require_client_certificate",
+    ),
+    (
         "[[listeners]]\nproxy_tls = \"required\"",
         "dunlin.toml:2: listeners[0].proxy_tls: requires the PROXY protocol; set proxy_protocol = \
          true",

@@ -128,3 +128,21 @@ fn port_option_is_ignored_with_a_warning_if_listeners_are_configured() {
         "command line option -p: is ignored because the configuration file defines listeners"
     );
 }
+
+#[test]
+fn alternative_names_behind_a_proxy_cause_a_warning() {
+    let (_directory, mut request) = request(
+        "[[listeners]]\nproxy_protocol = true\nproxy_tls = \"certificate\"\naccess.use_identity_as_username = true",
+    );
+    assert_eq!(load(&request).expect("valid").warnings, []);
+    request.variables = variables(&[(
+        "DUNLIN__LISTENERS__0__ACCESS__USE_IDENTITY_AS_USERNAME",
+        "dns",
+    )]);
+    let warnings = load(&request).expect("valid").warnings;
+    assert!(
+        warnings[0]
+            .to_string()
+            .contains("no alternative names in the PROXY header")
+    );
+}

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use dunlin_auth::{
-    AccessPolicy, Authenticator, AuthenticatorOutcome, BoxFuture, ConnectRequest, Denial,
+    AccessPolicy, Authenticator, AuthenticatorOutcome, BoxFuture, Certificate, ConnectRequest,
+    Denial,
 };
 
 use super::grants;
@@ -151,4 +152,17 @@ fn request_bytes(request: &ConnectRequest) -> usize {
         + request.password.as_ref().map_or(0, Bytes::len)
         + enhanced.map_or(0, |enhanced| enhanced.method.len() + enhanced.data.len())
         + grants::pairs_bytes(&request.user_properties)
+        + request
+            .peer
+            .certificate
+            .as_ref()
+            .map_or(0, certificate_bytes)
+}
+
+fn certificate_bytes(certificate: &Certificate) -> usize {
+    let details = certificate.details.iter();
+    let names =
+        details.flat_map(|details| [&details.dns, &details.email, &details.uri, &details.ip]);
+    let name_bytes = |name: &String| size_of::<String>() + name.len();
+    certificate.subject.len() + names.flatten().map(name_bytes).sum::<usize>()
 }
