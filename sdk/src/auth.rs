@@ -46,7 +46,8 @@ pub trait Auth: Plugin {
     }
 }
 
-/// Names in a verified client certificate.
+/// Subject of a verified client certificate. The module [`certificate`](crate::certificate) has its
+/// alternative names and its fingerprint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Certificate {
     /// Most specific common name of the subject.

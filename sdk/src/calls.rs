@@ -31,6 +31,19 @@ pub enum Metadata {
     Username,
 }
 
+/// Type of a subject alternative name in a certificate (RFC 5280, 4.2.1.6).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NameType {
+    /// Host name.
+    Dns,
+    /// Email address.
+    Email,
+    /// URI, such as a SPIFFE ID.
+    Uri,
+    /// IPv4 or IPv6 address.
+    Ip,
+}
+
 /// Reason why a token was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TokenError {

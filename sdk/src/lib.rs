@@ -32,9 +32,9 @@
 //! ```
 //!
 //! Plugins call the broker through the functions in [`log`], [`metrics`], [`clock`], [`random`],
-//! [`crypto`], [`http`], [`tcp`] and [`broker`]. In native builds, these functions call a [`mock`] of
-//! the broker. So `cargo test` can test a plugin, also with recorded test [cases], without a
-//! WebAssembly toolchain.
+//! [`crypto`], [`certificate`], [`http`], [`tcp`] and [`broker`]. In native builds, these functions
+//! call a [`mock`] of the broker. So `cargo test` can test a plugin, also with recorded test [cases],
+//! without a WebAssembly toolchain.
 //!
 //! The WIT interface in `wit/0.1.0` defines the plugin API. This crate adds convenient Rust types and
 //! depends only on serde and flate2, because the generated bindings are part of it.
@@ -62,6 +62,7 @@ pub mod auth;
 pub mod bridge;
 pub mod broker;
 mod calls;
+pub mod certificate;
 mod client;
 pub mod clock;
 pub mod condition;

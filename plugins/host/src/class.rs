@@ -61,6 +61,7 @@ impl PluginClass {
             "types" | "log" | "metrics" | "clock" | "random" | "crypto" => true,
             "broker" => self != Self::Connector,
             "http" | "tcp" => matches!(self, Self::Auth | Self::Connector),
+            "client-certificate" => self == Self::Auth,
             "metadata" => self == Self::Connector,
             "sparkplug" => matches!(self, Self::Filter | Self::Bridge | Self::Connector),
             _ => false,

@@ -23,6 +23,7 @@
 //! | Binary data | a string or `{"base64": "..."}` |
 //! | QoS | a number |
 //! | User properties and attributes | arrays of two strings |
+//! | `certificate` | `common_name`, `subject`, `fingerprint`, and the arrays `dns`, `email`, `uri` and `ip` |
 //!
 //! Each test case runs in a new plugin instance. `http` lists the responses to the plugin's HTTP
 //! requests, and `then` lists the client's responses in an enhanced authentication. `tcp` has an
@@ -66,6 +67,8 @@ pub fn auth<P: Auth>(config: &str, cases: &str) {
         let mut plugin = configured::<P>(config);
         case.read(Network::install(&case.json));
         let request = case.read(read::request(&case.json["authenticate"]));
+        let details = case.read(read::certificate_details(&case.json["authenticate"]));
+        crate::mock::certificate(details.alternative_names, details.fingerprint.as_deref());
         let mut outcome = plugin.authenticate(&request);
         for data in case.read(read::then(&case.json)) {
             let Outcome::Continue(step) = outcome else {

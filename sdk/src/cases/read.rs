@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::server::RecordedServer;
 use crate::{
     Action, Client, Message, Property, Qos, Question, Request, auth::Certificate, bridge,
-    connector::PollLimits, http::Response,
+    certificate::NameType, connector::PollLimits, http::Response,
 };
 
 type Read<T> = Result<T, String>;
@@ -35,6 +35,13 @@ pub struct Queued {
     pub username: Option<String>,
 }
 
+/// Parts of a client certificate that plugins get from the interface `client-certificate`.
+#[derive(Clone, Debug, Default)]
+pub struct CertificateDetails {
+    pub alternative_names: Vec<(NameType, String)>,
+    pub fingerprint: Option<String>,
+}
+
 /// Returns the test cases of a file with their line numbers.
 pub fn lines(file: &str) -> impl Iterator<Item = (usize, &str)> {
     let lines = (1..).zip(file.lines().map(str::trim));
@@ -57,7 +64,16 @@ pub fn request(json: &Value) -> Read<Request> {
     let certificate = match &json["certificate"] {
         Value::Null => None,
         names => {
-            fields(names, "certificate", &["common_name", "subject"])?;
+            let known = [
+                "common_name",
+                "subject",
+                "dns",
+                "email",
+                "uri",
+                "ip",
+                "fingerprint",
+            ];
+            fields(names, "certificate", &known)?;
             Some(Certificate {
                 common_name: text(names, "common_name")?,
                 subject: text(names, "subject")?.unwrap_or_default(),
@@ -74,6 +90,32 @@ pub fn request(json: &Value) -> Read<Request> {
         user_properties: properties(&json["user_properties"])?,
         method: text(json, "method")?,
         data: bytes(&json["data"])?,
+    })
+}
+
+/// Parses the alternative names and the fingerprint in the field `certificate` of a request.
+pub fn certificate_details(request: &Value) -> Read<CertificateDetails> {
+    let json = &request["certificate"];
+    let mut alternative_names = Vec::new();
+    for (field, name_type) in [
+        ("dns", NameType::Dns),
+        ("email", NameType::Email),
+        ("uri", NameType::Uri),
+        ("ip", NameType::Ip),
+    ] {
+        let names: Vec<String> = optional(json, field, Vec::new())?;
+        alternative_names.extend(names.into_iter().map(|name| (name_type, name)));
+    }
+    let fingerprint = text(json, "fingerprint")?;
+    let is_digit = |byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+    if let Some(digits) = &fingerprint
+        && (digits.len() != 64 || !digits.bytes().all(is_digit))
+    {
+        return Err("`fingerprint` must be 64 lower-case hexadecimal digits without colons".into());
+    }
+    Ok(CertificateDetails {
+        alternative_names,
+        fingerprint,
     })
 }
 

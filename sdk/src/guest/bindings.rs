@@ -1592,6 +1592,173 @@ pub mod dunlin {
                 }
             }
         }
+        /// Details of the client certificate in the running call of `authenticate` or `resume`. Available
+        /// since Dunlin 0.4.0.
+        #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
+        pub mod client_certificate {
+            use super::super::super::_rt;
+            /// Type of a subject alternative name (RFC 5280, 4.2.1.6).
+            #[repr(u8)]
+            #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+            pub enum NameType {
+                /// Host name.
+                Dns,
+                /// Email address.
+                Email,
+                /// URI, such as a SPIFFE ID.
+                Uri,
+                /// IPv4 or IPv6 address.
+                Ip,
+            }
+            impl ::core::fmt::Debug for NameType {
+                fn fmt(
+                    &self,
+                    f: &mut ::core::fmt::Formatter<'_>,
+                ) -> ::core::fmt::Result {
+                    match self {
+                        NameType::Dns => f.debug_tuple("NameType::Dns").finish(),
+                        NameType::Email => f.debug_tuple("NameType::Email").finish(),
+                        NameType::Uri => f.debug_tuple("NameType::Uri").finish(),
+                        NameType::Ip => f.debug_tuple("NameType::Ip").finish(),
+                    }
+                }
+            }
+            impl NameType {
+                #[doc(hidden)]
+                pub unsafe fn _lift(val: u8) -> NameType {
+                    if !cfg!(debug_assertions) {
+                        return unsafe { ::core::mem::transmute(val) };
+                    }
+                    match val {
+                        0 => NameType::Dns,
+                        1 => NameType::Email,
+                        2 => NameType::Uri,
+                        3 => NameType::Ip,
+                        _ => panic!("invalid enum discriminant"),
+                    }
+                }
+            }
+            #[allow(unused_unsafe, clippy::all)]
+            /// Returns the subject alternative names of a type, in the order of the certificate. Names that
+            /// are not printable ASCII are left out. The list is empty if the request has no certificate,
+            /// or if a proxy has only reported its common name.
+            #[allow(async_fn_in_trait)]
+            pub fn alternative_names(name_type: NameType) -> _rt::Vec<_rt::String> {
+                unsafe {
+                    #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                    #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                    struct RetArea(
+                        [::core::mem::MaybeUninit<
+                            u8,
+                        >; 2 * ::core::mem::size_of::<*const u8>()],
+                    );
+                    let mut ret_area = RetArea(
+                        [::core::mem::MaybeUninit::uninit(); 2
+                            * ::core::mem::size_of::<*const u8>()],
+                    );
+                    let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(
+                        wasm_import_module = "dunlin:plugin/client-certificate@0.1.0"
+                    )]
+                    unsafe extern "C" {
+                        #[link_name = "alternative-names"]
+                        fn wit_import1(_: i32, _: *mut u8);
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import1(_: i32, _: *mut u8) {
+                        unreachable!()
+                    }
+                    wit_import1(name_type.clone() as i32, ptr0);
+                    let l2 = *ptr0.add(0).cast::<*mut u8>();
+                    let l3 = *ptr0
+                        .add(::core::mem::size_of::<*const u8>())
+                        .cast::<usize>();
+                    let base7 = l2;
+                    let len7 = l3;
+                    let mut result7 = _rt::Vec::with_capacity(len7);
+                    for i in 0..len7 {
+                        let base = base7
+                            .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                        let e7 = {
+                            let l4 = *base.add(0).cast::<*mut u8>();
+                            let l5 = *base
+                                .add(::core::mem::size_of::<*const u8>())
+                                .cast::<usize>();
+                            let len6 = l5;
+                            let bytes6 = _rt::Vec::from_raw_parts(l4.cast(), len6, len6);
+                            _rt::string_lift(bytes6)
+                        };
+                        result7.push(e7);
+                    }
+                    _rt::cabi_dealloc(
+                        base7,
+                        len7 * (2 * ::core::mem::size_of::<*const u8>()),
+                        ::core::mem::size_of::<*const u8>(),
+                    );
+                    let result8 = result7;
+                    result8
+                }
+            }
+            #[allow(unused_unsafe, clippy::all)]
+            /// Returns the SHA-256 hash of the certificate in DER encoding, as 64 lower-case hexadecimal
+            /// digits. Returns none if the request has no certificate, or if a proxy has only reported its
+            /// common name.
+            #[allow(async_fn_in_trait)]
+            pub fn fingerprint() -> Option<_rt::String> {
+                unsafe {
+                    #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                    #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                    struct RetArea(
+                        [::core::mem::MaybeUninit<
+                            u8,
+                        >; 3 * ::core::mem::size_of::<*const u8>()],
+                    );
+                    let mut ret_area = RetArea(
+                        [::core::mem::MaybeUninit::uninit(); 3
+                            * ::core::mem::size_of::<*const u8>()],
+                    );
+                    let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(
+                        wasm_import_module = "dunlin:plugin/client-certificate@0.1.0"
+                    )]
+                    unsafe extern "C" {
+                        #[link_name = "fingerprint"]
+                        fn wit_import1(_: *mut u8);
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import1(_: *mut u8) {
+                        unreachable!()
+                    }
+                    wit_import1(ptr0);
+                    let l2 = i32::from(*ptr0.add(0).cast::<u8>());
+                    let result6 = match l2 {
+                        0 => None,
+                        1 => {
+                            let e = {
+                                let l3 = *ptr0
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l4 = *ptr0
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                let len5 = l4;
+                                let bytes5 = _rt::Vec::from_raw_parts(
+                                    l3.cast(),
+                                    len5,
+                                    len5,
+                                );
+                                _rt::string_lift(bytes5)
+                            };
+                            Some(e)
+                        }
+                        _ => _rt::invalid_enum_discriminant(),
+                    };
+                    result6
+                }
+            }
+        }
         /// Sparkplug B payloads, completed from their birth certificates. Available since Dunlin 0.3.0.
         #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
         pub mod sparkplug {

@@ -2,7 +2,7 @@
 
 use crate::{
     Qos,
-    calls::{Error, Level, Metadata, Request, Response, TcpError, TokenError},
+    calls::{Error, Level, Metadata, NameType, Request, Response, TcpError, TokenError},
     guest::bindings::dunlin::plugin as host,
 };
 
@@ -92,6 +92,19 @@ pub fn metadata(index: usize, field: Metadata) -> Option<String> {
         Metadata::Username => host::metadata::Field::Username,
     };
     host::metadata::get(index.try_into().ok()?, field)
+}
+
+pub fn alternative_names(name_type: NameType) -> Vec<String> {
+    host::client_certificate::alternative_names(match name_type {
+        NameType::Dns => host::client_certificate::NameType::Dns,
+        NameType::Email => host::client_certificate::NameType::Email,
+        NameType::Uri => host::client_certificate::NameType::Uri,
+        NameType::Ip => host::client_certificate::NameType::Ip,
+    })
+}
+
+pub fn fingerprint() -> Option<String> {
+    host::client_certificate::fingerprint()
 }
 
 pub fn decode_sparkplug(index: usize) -> Option<Result<String, ()>> {

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     Qos,
-    calls::{Error, Level, Metadata, Request, Response, TcpError, TokenError},
+    calls::{Error, Level, Metadata, NameType, Request, Response, TcpError, TokenError},
 };
 
 pub(crate) fn log(level: Level, line: &str) {
@@ -27,6 +27,18 @@ pub(crate) fn set(name: &str, value: f64) {
 
 pub(crate) fn metadata(index: usize, field: Metadata) -> Option<String> {
     with(|broker| broker.metadata.get(&(index, field)).cloned())
+}
+
+pub(crate) fn alternative_names(name_type: NameType) -> Vec<String> {
+    with(|broker| {
+        let names = broker.alternative_names.iter();
+        let names = names.filter(|(found, _)| *found == name_type);
+        names.map(|(_, name)| name.clone()).collect()
+    })
+}
+
+pub(crate) fn fingerprint() -> Option<String> {
+    with(|broker| broker.fingerprint.clone())
 }
 
 /// Always returns `None`. The real broker decodes a Sparkplug payload with the help of the

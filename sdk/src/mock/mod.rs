@@ -20,7 +20,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use crate::calls::{Error, Level, Metadata, Request, Response, TokenError};
+use crate::calls::{Error, Level, Metadata, NameType, Request, Response, TokenError};
 use state::{HTTP, TOKENS, with};
 
 pub(crate) mod imports;
@@ -92,6 +92,20 @@ pub fn metadata<V: Into<String>>(values: impl IntoIterator<Item = (usize, Metada
     let entry = |(index, field, value): (_, _, V)| ((index, field), value.into());
     let values = values.into_iter().map(entry).collect();
     with(|broker| broker.metadata = values);
+}
+
+/// Sets the values that the functions in [`certificate`](mod@crate::certificate) return. Replaces all
+/// earlier values.
+pub fn certificate<N: Into<String>>(
+    alternative_names: impl IntoIterator<Item = (NameType, N)>,
+    fingerprint: Option<&str>,
+) {
+    let entry = |(name_type, name): (_, N)| (name_type, name.into());
+    let names = alternative_names.into_iter().map(entry).collect();
+    with(|broker| {
+        broker.alternative_names = names;
+        broker.fingerprint = fingerprint.map(Into::into);
+    });
 }
 
 /// Returns all logged lines.

@@ -9,7 +9,7 @@ use std::{
 use super::peer::Peer;
 use crate::{
     Qos,
-    calls::{Error, Level, Metadata, Request, Response, TcpError, TokenError},
+    calls::{Error, Level, Metadata, NameType, Request, Response, TcpError, TokenError},
 };
 
 /// Initial time: 2026-01-01T00:00:00Z.
@@ -36,6 +36,8 @@ pub(super) struct Broker {
     pub keys: BTreeMap<String, Vec<u8>>,
     pub passwords: BTreeMap<String, Vec<u8>>,
     pub metadata: BTreeMap<(usize, Metadata), String>,
+    pub alternative_names: Vec<(NameType, String)>,
+    pub fingerprint: Option<String>,
     pub lines: Vec<(Level, String)>,
     pub counters: BTreeMap<String, u64>,
     pub gauges: BTreeMap<String, f64>,
@@ -54,6 +56,8 @@ impl Default for Broker {
             keys: BTreeMap::new(),
             passwords: BTreeMap::new(),
             metadata: BTreeMap::new(),
+            alternative_names: Vec::new(),
+            fingerprint: None,
             lines: Vec::new(),
             counters: BTreeMap::new(),
             gauges: BTreeMap::new(),

@@ -135,7 +135,9 @@ fn parse_input(case: &Value) -> Result<CaseInput, String> {
     let principal = || input::principal(read::client(&json["client"])?);
     Ok(match key {
         "authenticate" => {
-            CaseInput::Authenticate(input::connect_request(read::request(json)?)?, then, servers)
+            let request =
+                input::connect_request(read::request(json)?, read::certificate_details(json)?)?;
+            CaseInput::Authenticate(request, then, servers)
         }
         "authorize" => {
             read::fields(json, key, &["client", "questions"])?;

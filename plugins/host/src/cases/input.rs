@@ -3,10 +3,11 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use dunlin_auth::{
-    Certificate, ConnectRequest, EnhancedAuthentication, PeerIdentity, Principal, PrincipalDetails,
+    Certificate, CertificateDetails, ConnectRequest, EnhancedAuthentication, PeerIdentity,
+    Principal, PrincipalDetails,
 };
 use dunlin_codec::{PropertiesBuf, Property, Qos};
-use dunlin_sdk as sdk;
+use dunlin_sdk::{self as sdk, cases::read, certificate::NameType};
 use dunlin_topic::{TopicFilter, TopicName};
 
 use crate::{
@@ -15,7 +16,10 @@ use crate::{
     qos::contract_qos,
 };
 
-pub(super) fn connect_request(request: sdk::Request) -> Result<ConnectRequest, String> {
+pub(super) fn connect_request(
+    request: sdk::Request,
+    details: read::CertificateDetails,
+) -> Result<ConnectRequest, String> {
     let address = address(request.address)?;
     Ok(ConnectRequest {
         client_id: request.client_id,
@@ -30,6 +34,7 @@ pub(super) fn connect_request(request: sdk::Request) -> Result<ConnectRequest, S
             certificate: request.certificate.map(|names| Certificate {
                 common_name: names.common_name,
                 subject: names.subject,
+                details: Some(Arc::new(certificate_details(details))),
             }),
         },
         authentication: request.method.map(|method| EnhancedAuthentication {
@@ -38,6 +43,22 @@ pub(super) fn connect_request(request: sdk::Request) -> Result<ConnectRequest, S
         }),
         user_properties: request.user_properties,
     })
+}
+
+fn certificate_details(input: read::CertificateDetails) -> CertificateDetails {
+    let mut details = CertificateDetails {
+        fingerprint: input.fingerprint,
+        ..CertificateDetails::default()
+    };
+    for (name_type, name) in input.alternative_names {
+        match name_type {
+            NameType::Dns => details.dns.push(name),
+            NameType::Email => details.email.push(name),
+            NameType::Uri => details.uri.push(name),
+            NameType::Ip => details.ip.push(name),
+        }
+    }
+    details
 }
 
 pub(super) fn principal(client: sdk::Client) -> Result<Principal, String> {

@@ -121,6 +121,7 @@ fn authenticate(
     let enhanced = request.authentication.is_some();
     plugin.core.dry_run(http, |store, guest| {
         store.data_mut().network = Some(Network::Recorded(tcp));
+        store.data_mut().provide_certificate(request);
         let mut replies = responses.iter();
         let mut answer = guest.call_authenticate(&mut *store, input.request())?;
         loop {

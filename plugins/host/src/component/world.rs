@@ -96,6 +96,10 @@ fn allowed_interface_of_import(class: PluginClass, name: &str) -> Result<&str, S
             "imports {interface}, which is only available to auth plugins and connectors, not in the world {}",
             class.world()
         )),
+        Some("client-certificate") => Err(format!(
+            "imports client-certificate, which is only available to auth plugins, not in the world {}",
+            class.world()
+        )),
         Some("metadata") => Err(format!(
             "imports metadata, which is only available to connectors, not in the world {}",
             class.world()

@@ -5,6 +5,7 @@
 //! `dunlin-plugin-services`.
 
 mod broker;
+mod client_certificate;
 mod clock;
 mod crypto;
 mod http;
@@ -21,9 +22,9 @@ use wasmtime::{
 };
 
 use self::{
-    broker::BrokerImport, clock::ClockImport, crypto::CryptoImport, http::HttpImport,
-    log::LogImport, metadata::MetadataImport, metrics::MetricsImport, random::RandomImport,
-    sparkplug::SparkplugImport, tcp::TcpImport,
+    broker::BrokerImport, client_certificate::CertificateImport, clock::ClockImport,
+    crypto::CryptoImport, http::HttpImport, log::LogImport, metadata::MetadataImport,
+    metrics::MetricsImport, random::RandomImport, sparkplug::SparkplugImport, tcp::TcpImport,
 };
 use crate::{
     PluginClass, bindings::dunlin::plugin as contract, fault::error_chain,
@@ -81,6 +82,15 @@ fn define(linker: &mut Linker<InstanceState>, class: PluginClass) -> wasmtime::R
             call: &state.call,
             network: state.network.as_mut(),
         })?;
+    }
+    if class.may_import("client-certificate") {
+        contract::client_certificate::add_to_linker::<_, CertificateImport<'static>>(
+            linker,
+            |state| CertificateImport {
+                call: &state.call,
+                details: state.certificate.as_deref(),
+            },
+        )?;
     }
     if class.may_import("metadata") {
         contract::metadata::add_to_linker::<_, MetadataImport<'static>>(linker, |state| {

@@ -2,6 +2,7 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
+use dunlin_auth::{CertificateDetails, ConnectRequest};
 use dunlin_plugin_services::Response;
 
 use crate::instance::{
@@ -29,6 +30,8 @@ pub(crate) struct InstanceState {
     pub(crate) network: Option<Network>,
     /// Metadata of the messages in the running call of `deliver`. Empty in all other calls.
     pub(crate) batch_metadata: BatchMetadata,
+    /// Client certificate in the latest request to an auth plugin.
+    pub(crate) certificate: Option<Arc<CertificateDetails>>,
     /// Sparkplug payloads in the running call. Empty between calls.
     pub(crate) sparkplug: SparkplugPayloads,
     /// Reason why `crypto.verify-token` has refused the last token. `None` if it has accepted it.
@@ -46,7 +49,14 @@ impl InstanceState {
             network: None,
             batch_metadata: BatchMetadata::default(),
             sparkplug: SparkplugPayloads::default(),
+            certificate: None,
             token_refusal: None,
         }
+    }
+
+    /// Makes the certificate of a request available to the plugin, in place of that of the previous request.
+    pub(crate) fn provide_certificate(&mut self, request: &ConnectRequest) {
+        let certificate = request.peer.certificate.as_ref();
+        self.certificate = certificate.and_then(|certificate| certificate.details.clone());
     }
 }

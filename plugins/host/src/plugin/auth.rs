@@ -249,6 +249,7 @@ pub(crate) fn ask_guest(
     request: &ConnectRequest,
     reply: Option<&Reply>,
 ) -> Result<CheckedOutcome, GuestError> {
+    store.data_mut().provide_certificate(request);
     let view = RequestView::new(request);
     let answer = match reply {
         None => guest.call_authenticate(store, view.request())?,

@@ -3,6 +3,7 @@
 mod acl;
 mod auth;
 mod bridge;
+mod client_certificate;
 mod common;
 mod connector;
 mod filter;
