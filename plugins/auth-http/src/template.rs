@@ -1,8 +1,12 @@
 //! Templates for the request to the service.
 
-use std::collections::BTreeMap;
+use std::{borrow::Cow, collections::BTreeMap};
 
-use dunlin_sdk::{Request, http};
+use dunlin_sdk::{
+    Request,
+    certificate::{self, NameType},
+    http,
+};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -108,7 +112,7 @@ fn fill_json(json: &Value, request: &Request) -> Option<Value> {
             let mut template_parts = parts(template);
             match (template_parts.next(), template_parts.next()) {
                 (Some(Part::Placeholder(name)), None) => match value(name, request)? {
-                    PlaceholderValue::Text(text) => Value::String(text.to_owned()),
+                    PlaceholderValue::Text(text) => Value::String(text.into_owned()),
                     PlaceholderValue::Missing => Value::Null,
                     PlaceholderValue::NotUtf8 => return None,
                 },
@@ -141,7 +145,7 @@ fn fill_with(template: &str, request: &Request, append: fn(&mut String, &str)) -
         match part {
             Part::Text(text) => filled.push_str(text),
             Part::Placeholder(name) => match value(name, request)? {
-                PlaceholderValue::Text(text) => append(&mut filled, text),
+                PlaceholderValue::Text(text) => append(&mut filled, &text),
                 PlaceholderValue::Missing => {}
                 PlaceholderValue::NotUtf8 => return None,
             },
@@ -179,7 +183,7 @@ fn parts(template: &str) -> impl Iterator<Item = Part<'_>> {
 }
 
 enum PlaceholderValue<'a> {
-    Text(&'a str),
+    Text(Cow<'a, str>),
     NotUtf8,
     Missing,
 }
@@ -200,9 +204,28 @@ fn value<'a>(name: &str, request: &'a Request) -> Option<PlaceholderValue<'a>> {
         "listener" => Some(request.listener.as_str()),
         "common_name" => certificate.and_then(|names| names.common_name.as_deref()),
         "subject" => certificate.map(|names| names.subject.as_str()),
+        "fingerprint" => return Some(text_or_missing(certificate::fingerprint())),
+        "san.dns" => return Some(only_alternative_name(NameType::Dns)),
+        "san.email" => return Some(only_alternative_name(NameType::Email)),
+        "san.uri" => return Some(only_alternative_name(NameType::Uri)),
+        "san.ip" => return Some(only_alternative_name(NameType::Ip)),
         _ => request.user_property(name.strip_prefix("property.")?),
     };
-    Some(text.map_or(PlaceholderValue::Missing, PlaceholderValue::Text))
+    Some(text_or_missing(text))
+}
+
+fn text_or_missing<'a>(text: Option<impl Into<Cow<'a, str>>>) -> PlaceholderValue<'a> {
+    match text {
+        Some(text) => PlaceholderValue::Text(text.into()),
+        None => PlaceholderValue::Missing,
+    }
+}
+
+/// Returns the client certificate's alternative name of a type. If it has several, the value is missing, because their
+/// order has no meaning.
+fn only_alternative_name(name_type: NameType) -> PlaceholderValue<'static> {
+    let mut names = certificate::alternative_names(name_type);
+    text_or_missing(names.pop().filter(|_| names.is_empty()))
 }
 
 /// Returns the IP address in `1.2.3.4:5` or `[::1]:5`.
@@ -222,6 +245,21 @@ mod tests {
         body.check().unwrap();
         body.request("https://auth.example/", request)
             .map(|request| String::from_utf8(request.body).unwrap())
+    }
+
+    #[test]
+    fn templates_insert_the_fingerprint_and_unambiguous_alternative_names() {
+        let names = [
+            (NameType::Uri, "spiffe://example.org/pump"),
+            (NameType::Dns, "a.example"),
+            (NameType::Dns, "b.example"),
+        ];
+        dunlin_sdk::mock::certificate(names, Some("0f"));
+        let body = json!({"json": ["%{fingerprint}", "%{san.uri}", "%{san.dns}", "%{san.email}"]});
+        assert_eq!(
+            filled(body, &Request::new("c1")).unwrap(),
+            r#"["0f","spiffe://example.org/pump",null,null]"#
+        );
     }
 
     #[test]

@@ -11,7 +11,7 @@ use wit_bindgen_core::wit_parser::{
 fn built_plugins_export_their_world() {
     for (plugin, interfaces, used) in [
         ("acl-pattern", "acl", &[][..]),
-        ("auth-http", "auth", &["http"]),
+        ("auth-http", "auth", &["http", "client-certificate"]),
         ("auth-jwt", "auth", &["crypto"]),
         ("auth-postgres", "auth", &["tcp", "crypto", "random"]),
         ("auth-redis", "auth", &["tcp", "crypto"]),
