@@ -1,7 +1,5 @@
 //! `dunlin users import` with the files of EMQX.
 
-use std::thread;
-
 use dunlin_codec::{Connect, Qos, ReasonCode, Version};
 use dunlin_testkit::emqx::EmqxHash;
 use dunlin_testkit::managed::{get, log_in, log_in_with, rule, succeed, user};
@@ -56,27 +54,16 @@ fn users_of_each_hash_format_log_in_with_their_password_only() {
     let second = Daemon::with(settings);
     second.write("all.csv", &users(&first, "export"));
     users(&second, "import all.csv");
-    // The broker delays each refusal, so the logins run in parallel.
-    thread::scope(|scope| {
-        for (number, hash) in hashes.iter().enumerate() {
-            for (daemon, format) in [(&first, "csv"), (&second, "json")] {
-                let name = format!("{format}-{number}");
-                assert!(is_accepted(daemon, &name, "secret"), "{:?}", hash.algorithm);
-                for wrong in hash.wrong_passwords() {
-                    let stream = daemon.dial();
-                    let name = name.clone();
-                    scope.spawn(move || {
-                        let (_, frame) = Client::request_over(stream, &connect(&name, wrong));
-                        assert_eq!(
-                            frame.connack().reason,
-                            ReasonCode::BadUserNameOrPassword,
-                            "{name}"
-                        );
-                    });
-                }
+    for (number, hash) in hashes.iter().enumerate() {
+        for (daemon, format) in [(&first, "csv"), (&second, "json")] {
+            let name = format!("{format}-{number}");
+            assert!(is_accepted(daemon, &name, "secret"), "{:?}", hash.algorithm);
+            for wrong in hash.wrong_passwords() {
+                let reason = log_in_with(daemon, &name, wrong).1;
+                assert_eq!(reason, ReasonCode::BadUserNameOrPassword, "{name}");
             }
         }
-    });
+    }
 }
 
 fn connect<'a>(name: &'a str, password: &'a str) -> Connect<'a> {

@@ -204,22 +204,11 @@ fn check_emqx_hashes(config: &str, store: impl Fn(&str, &str, &str, bool)) {
         assert_eq!(reason, Success, "{:?}", hash.algorithm);
         assert_eq!(outcome(&mut client, "chat") != NotAuthorized, is_superuser);
         assert_eq!(login(&daemon, "renewed", "secret").1, Success);
-        let mut logins = vec![("renewed", HASH)];
-        logins.extend(
-            hash.wrong_passwords()
-                .into_iter()
-                .map(|wrong| (&*name, wrong)),
-        );
-        // The broker delays each refusal, so the logins run in parallel.
-        thread::scope(|scope| {
-            for (name, wrong) in logins {
-                let stream = daemon.dial();
-                scope.spawn(move || {
-                    let (_, frame) = Client::request_over(stream, &connect("c", name, wrong));
-                    assert_eq!(frame.connack().reason, BadUserNameOrPassword, "{name}");
-                });
-            }
-        });
+        assert_eq!(login(&daemon, "renewed", HASH).1, BadUserNameOrPassword);
+        for wrong in hash.wrong_passwords() {
+            let reason = login(&daemon, &name, wrong).1;
+            assert_eq!(reason, BadUserNameOrPassword, "{:?}", hash.algorithm);
+        }
     }
     assert_eq!(login(&daemon, "unknown", "secret").1, BadUserNameOrPassword);
 }
