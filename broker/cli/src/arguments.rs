@@ -15,6 +15,8 @@ mod import;
 mod operator;
 mod plugin;
 mod serve;
+#[cfg(windows)]
+mod service;
 mod sign_ins;
 mod template;
 mod tenants;
@@ -25,11 +27,12 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use dunlin_client::Publish;
+#[cfg(target_os = "linux")]
 use dunlin_load::scenario::Scenario;
 
 pub use self::access::{
-    AclCommand, ChangeOptions, GenerateOptions, ListOptions, PasswordOptions, UserExportOptions,
-    UserImportOptions, UsersCommand,
+    AclCommand, ChangeOptions, EmqxHashOptions, GenerateOptions, ListOptions, PasswordOptions,
+    UserExportOptions, UserImportOptions, UsersCommand,
 };
 pub use self::api::ApiOptions;
 pub use self::audit::AuditOptions;
@@ -48,6 +51,8 @@ pub use self::import::ImportOptions;
 pub use self::operator::{ClientColumn, ClientFilter, OperatorCommand};
 pub use self::plugin::{Deployment, PluginCommand, PluginKind};
 pub use self::serve::{CONFIG_VARIABLE, ServeOptions};
+#[cfg(windows)]
+pub use self::service::ServiceCommand;
 pub use self::sign_ins::SignInsCommand;
 pub use self::template::{ResultKind, SampleOptions, TemplateCommand, TemplateTest};
 pub use self::tenants::TenantsCommand;
@@ -257,14 +262,27 @@ pub enum Command {
     /// Subscribe to topics and print received messages
     Sub(Box<SubOptions>),
     /// Benchmark the broker on this machine, including CPU time per message
+    #[cfg(target_os = "linux")]
     Bench {
         /// Benchmark scenario
         #[command(subcommand)]
         scenario: Scenario,
     },
+    /// Benchmark a broker; needs Linux
+    #[cfg(not(target_os = "linux"))]
+    Bench {
+        #[arg(hide = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
+    /// Run the broker as a Windows service
+    #[cfg(windows)]
+    Service {
+        #[command(subcommand)]
+        command: ServiceCommand,
+    },
     /// Detects when the process of a node ends, and notifies the other nodes. Started by the node
     /// itself.
-    #[cfg(feature = "cluster")]
+    #[cfg(all(feature = "cluster", target_os = "linux"))]
     #[command(hide = true)]
     Witness,
     /// Print a shell completion script

@@ -11,20 +11,25 @@ mod client;
 mod daemon;
 pub mod damage;
 pub mod durable;
+pub mod emqx;
 pub mod families;
 pub mod fleet;
 pub mod flow;
 mod frame;
 pub mod http;
 pub mod managed;
+#[cfg(target_os = "linux")]
 mod mosquitto;
+#[cfg(target_os = "linux")]
 mod namespace;
 pub mod oidc;
+#[cfg(target_os = "linux")]
 mod ports;
 mod program;
 pub mod released;
 mod scale;
 pub mod settings;
+#[cfg(target_os = "linux")]
 mod signal;
 pub mod tenants;
 pub mod tls;
@@ -35,11 +40,15 @@ pub use client::{Client, Dial};
 pub use daemon::events::Events;
 pub use daemon::{Daemon, LISTENER, dial};
 pub use frame::Frame;
+#[cfg(target_os = "linux")]
 pub use mosquitto::Mosquitto;
+#[cfg(target_os = "linux")]
 pub use namespace::run_isolated;
+#[cfg(target_os = "linux")]
 pub use ports::free_port;
 pub use program::{Program, binary, input, installed, script};
 pub use scale::scaled;
+#[cfg(target_os = "linux")]
 pub use signal::send_signal;
 pub use values::{BOTH, fresh, id, properties};
 pub use wait::Wait;
