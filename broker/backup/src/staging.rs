@@ -10,7 +10,7 @@
 //! ```
 
 use std::ffi::{OsStr, OsString};
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -134,17 +134,17 @@ fn finish_commit(data: &Path) -> io::Result<Option<PathBuf>> {
     if let Some(replaced) = &replaced {
         fs::rename(old, replaced)?;
     }
-    File::open(data)?.sync_all()?;
+    dunlin_os::directory::sync(data)?;
     fs::remove_dir_all(moving)?;
     Ok(replaced)
 }
 
 /// Renames an entry of the data directory after all earlier changes of the directory are durable.
 fn rename(data: &Path, from: &str, to: &str) -> io::Result<()> {
-    let directory = File::open(data)?;
-    directory.sync_all()?;
+    let directory = dunlin_os::directory::OpenDirectory::open(data)?;
+    directory.sync()?;
     fs::rename(data.join(from), data.join(to))?;
-    directory.sync_all()
+    directory.sync()
 }
 
 fn names(directory: &Path) -> io::Result<Vec<OsString>> {

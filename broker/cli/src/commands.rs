@@ -32,6 +32,8 @@ mod response_body;
 mod restore;
 mod screen;
 mod scrub;
+#[cfg(windows)]
+pub(crate) mod service;
 mod sign_ins;
 mod store;
 mod table;

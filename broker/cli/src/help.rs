@@ -15,6 +15,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Run a broker",
         &[
             "serve",
+            "service",
             "check",
             "config",
             "passwd",

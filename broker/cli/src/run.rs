@@ -16,10 +16,11 @@ use crate::help;
 ///
 /// # Errors
 /// The command failed. The error contains the message for the user and the exit code.
-pub fn run<E: std::error::Error>(
+pub fn run<E: std::error::Error + 'static>(
     command: Command,
-    serve: impl FnOnce(ConfigRequest) -> Result<(), E>,
+    serve: fn(ConfigRequest) -> Result<(), E>,
 ) -> Result<(), Failure> {
+    dunlin_os::terminal::enable_escape_sequences();
     let done = match command {
         Command::Pub(options) => return options.run(),
         Command::Sub(options) => return feeds::sub(*options),
@@ -48,12 +49,19 @@ pub fn run<E: std::error::Error>(
         ),
         Command::Trace { target, api } => live::trace(&api, &target),
         Command::Report { file, api } => bug_report(&api, &file),
+        #[cfg(windows)]
+        Command::Service { command } => crate::commands::service::service(&command, serve),
+        #[cfg(not(target_os = "linux"))]
+        Command::Bench { .. } => Err(format_err!(
+            "`dunlin bench` needs Linux; run it there, with the address of this broker"
+        )),
+        #[cfg(target_os = "linux")]
         Command::Bench { scenario } => match scenario.run() {
             Ok(true) => Ok(()),
             Ok(false) => Err(format_err!("the broker lost or repeated messages")),
             Err(error) => Err(Error::new(error)),
         },
-        #[cfg(feature = "cluster")]
+        #[cfg(all(feature = "cluster", target_os = "linux"))]
         Command::Witness => dunlin_membership::run_exit_notifier().map_err(Error::new),
         Command::Completions { shell } => help::completions(shell),
         Command::Man => help::manual(),

@@ -10,7 +10,6 @@ use dunlin_net::client::{
 };
 use dunlin_session::client::{Options, Will};
 use rustls::ClientConfig;
-use tokio::net::UnixStream;
 
 use crate::Failure;
 use crate::options::ConnectOptions;
@@ -128,7 +127,7 @@ impl Broker {
     pub async fn connect(&self, time_limit: Duration) -> Result<Box<dyn ReadWrite>, String> {
         let (host, port, from, tls, websocket) = match &self.transport {
             Transport::Unix(path) => {
-                let stream = UnixStream::connect(path).await;
+                let stream = dunlin_os::unix_socket::connect(path).await;
                 let stream =
                     stream.map_err(|error| self.describe_connect_error(&error.to_string()))?;
                 return Ok(Box::new(stream));

@@ -8,11 +8,11 @@ use dunlin_codec::{
     Properties, PropertiesBuf, Qos, ReasonCode, SubscribeFiltersBuf, SubscriptionOptions,
     UnsubscribeFiltersBuf,
 };
+use dunlin_os::signal::StopRequests;
 use dunlin_session::client::Event;
 use dunlin_session::{IncomingPublish, Message, MessageParts, SessionId, SessionState};
 use dunlin_time::Clock;
 use dunlin_topic::{TopicFilter, TopicName};
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::Failure;
 use crate::broker::Broker;
@@ -252,9 +252,8 @@ async fn subscribe(
 
 /// Waits until the time limit of the option `-W` expires or a signal arrives.
 fn wait_for_exit(wait: Option<Duration>) -> Result<impl Future<Output = ExitReason>, Failure> {
-    let listen = |kind| signal(kind).map_err(|error| format!("cannot listen for signals: {error}"));
-    let mut interrupt = listen(SignalKind::interrupt())?;
-    let mut terminate = listen(SignalKind::terminate())?;
+    let mut stop =
+        StopRequests::new().map_err(|error| format!("cannot listen for signals: {error}"))?;
     Ok(async move {
         let over = async {
             match wait {
@@ -263,8 +262,7 @@ fn wait_for_exit(wait: Option<Duration>) -> Result<impl Future<Output = ExitReas
             }
         };
         tokio::select! {
-            _ = interrupt.recv() => ExitReason::Done,
-            _ = terminate.recv() => ExitReason::Done,
+            _ = stop.next() => ExitReason::Done,
             () = over => ExitReason::TimedOut,
         }
     })

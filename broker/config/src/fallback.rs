@@ -3,9 +3,8 @@
 //! The copy in the data directory has the values of the configuration file and the files that they refer to. The
 //! environment and the command line are not part of it: they describe the current process, such as the ID of its pod.
 
-use std::fs::{self, DirBuilder};
+use std::fs;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use crate::load::{LoadedConfig, load_leniently};
@@ -69,10 +68,7 @@ impl AcceptedConfig {
             return Ok(());
         }
         if let Some(data_dir) = self.path.parent() {
-            DirBuilder::new()
-                .recursive(true)
-                .mode(0o700)
-                .create(data_dir)?;
+            dunlin_os::private::create_directories(data_dir)?;
         }
         dunlin_log::replace_file(&self.path, &[FORMAT, &self.snapshot.0].concat())
     }

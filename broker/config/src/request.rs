@@ -6,7 +6,11 @@ use std::path::{Path, PathBuf};
 use crate::Config;
 
 /// Configuration file of the installed service.
-pub const INSTALLED_CONFIG: &str = "/etc/dunlin/dunlin.toml";
+pub const INSTALLED_CONFIG: &str = if cfg!(windows) {
+    r"C:\ProgramData\dunlin\dunlin.toml"
+} else {
+    "/etc/dunlin/dunlin.toml"
+};
 
 /// Command line options that determine the configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -47,8 +51,11 @@ impl ConfigRequest {
     /// Returns the command that starts a broker with this configuration and data directory.
     pub fn start_command(&self, config: &Config) -> String {
         let options = self.to_arguments(config);
-        if options == format!("--config {INSTALLED_CONFIG}") {
+        let is_installed = options == format!("--config {INSTALLED_CONFIG}");
+        if is_installed && cfg!(target_os = "linux") {
             "sudo systemctl start dunlin".into()
+        } else if is_installed && cfg!(windows) {
+            "net start dunlin".into()
         } else {
             format!("dunlin serve {options}")
         }

@@ -160,9 +160,7 @@ impl FileCopies {
             contents = rest;
             let copy = match self.0.entry(path) {
                 Entry::Occupied(copy) => copy.into_mut(),
-                Entry::Vacant(copy) => {
-                    copy.insert(MemoryFile::new()?)
-                }
+                Entry::Vacant(copy) => copy.insert(MemoryFile::new()?),
             };
             copy.set_content(bytes)?;
         }

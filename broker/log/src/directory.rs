@@ -1,17 +1,16 @@
 //! The file system implementation of [`Disk`]: a directory that only one process uses at a time.
 
 use std::fmt;
-use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io;
 use std::num::NonZeroU64;
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
-use std::time::UNIX_EPOCH;
 
+use dunlin_os::directory::{self, OpenDirectory};
+use dunlin_os::file::{self, FileExt};
+use dunlin_os::{lock, machine, private};
 use parking_lot::Mutex;
-use rustix::fs::{Advice, FallocateFlags, OFlags};
-use rustix::io::Errno;
 
 use crate::disk::{Disk, DiskFile, SyncPoint};
 use crate::latency::timed;
@@ -25,7 +24,7 @@ const LOCK: &str = "lock";
 pub struct Directory {
     path: PathBuf,
     /// Descriptor of the directory, for syncing file names and measuring free space.
-    names: File,
+    names: OpenDirectory,
     /// The lock file, locked so that no other process uses the directory. The operating system releases the lock when
     /// the process ends, even after a crash.
     _lock: Option<File>,
@@ -49,7 +48,7 @@ impl Directory {
     /// process holds the lock on its behalf.
     pub fn open_unlocked(path: impl Into<PathBuf>) -> Result<Self, DirectoryError> {
         let path = path.into();
-        match File::open(&path).map_err(Cause::Open) {
+        match OpenDirectory::open(&path).map_err(Cause::Open) {
             Ok(names) => Ok(Directory {
                 path,
                 names,
@@ -59,19 +58,12 @@ impl Directory {
         }
     }
 
-    fn open_locked(path: &Path) -> Result<(File, File), Cause> {
+    fn open_locked(path: &Path) -> Result<(OpenDirectory, File), Cause> {
         create_private_directory(path).map_err(Cause::Create)?;
-        let names = File::open(path).map_err(Cause::Open)?;
-        let mut options = OpenOptions::new();
-        options
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .mode(0o600);
-        let lock = retry_freeing_disk_reserve(path, || options.open(path.join(LOCK)))
+        let names = OpenDirectory::open(path).map_err(Cause::Open)?;
+        let lock = retry_freeing_disk_reserve(path, || private::open_or_create(&path.join(LOCK)))
             .map_err(Cause::Open)?;
-        match lock.try_lock() {
+        match lock::try_lock(&lock) {
             Ok(()) => Ok((names, lock)),
             Err(TryLockError::WouldBlock) => Err(Cause::InUse),
             Err(TryLockError::Error(error)) => Err(Cause::Lock(error)),
@@ -84,16 +76,16 @@ impl Directory {
     }
 
     fn file(&self, name: &str, create: bool) -> io::Result<Box<dyn DiskFile>> {
-        let mut options = OpenOptions::new();
-        options
-            .read(true)
-            .write(true)
-            .create_new(create)
-            .mode(0o600);
         let path = self.path.join(name);
-        let file = retry_freeing_disk_reserve(&path, || options.open(&path))?;
-        // Each read of a changed file would write its access time to the disk. Only the file's owner may turn that off.
-        let _ = rustix::fs::fcntl_setfl(&file, OFlags::NOATIME);
+        let file = retry_freeing_disk_reserve(&path, || {
+            if create {
+                private::create_new(&path)
+            } else {
+                File::options().read(true).write(true).open(&path)
+            }
+        })?;
+        // Each read of a changed file would write its access time to the disk.
+        file::skip_access_times(&file);
         Ok(Box::new(OpenFile {
             file,
             path: path.into(),
@@ -109,12 +101,9 @@ impl Directory {
 /// The path or one of its parents is a file, or a directory cannot be created or synced.
 pub fn create_private_directory(path: &Path) -> io::Result<()> {
     let missing: Vec<_> = path.ancestors().take_while(|path| !path.exists()).collect();
-    retry_freeing_disk_reserve(path, || {
-        DirBuilder::new().recursive(true).mode(0o700).create(path)
-    })?;
+    retry_freeing_disk_reserve(path, || private::create_directories(path))?;
     for created in missing.into_iter().filter(|path| *path != Path::new("")) {
-        let parent = created.parent().filter(|parent| *parent != Path::new(""));
-        File::open(parent.unwrap_or(Path::new(".")))?.sync_all()?;
+        directory::sync_parent(created)?;
     }
     Ok(())
 }
@@ -144,12 +133,11 @@ impl Disk for Directory {
 
     fn sync_names(&self, _: SyncPoint) -> io::Result<()> {
         assert_not_on_worker();
-        timed(&self.path().into(), || self.names.sync_all())
+        timed(&self.path().into(), || self.names.sync())
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        let space = rustix::fs::fstatvfs(&self.names)?;
-        Ok(space.f_bavail.saturating_mul(space.f_frsize))
+        Ok(self.names.space()?.free_bytes)
     }
 
     fn disk_reserve_bytes(&self) -> u64 {
@@ -158,8 +146,8 @@ impl Disk for Directory {
 
     fn boot_id(&self) -> u64 {
         static BOOT_ID: LazyLock<u64> = LazyLock::new(|| {
-            let id = fs::read("/proc/sys/kernel/random/boot_id");
-            id.map_or(0, |id| crc32fast::hash(&id).into())
+            // Stored end marks have the checksum of the whole line that Linux reports.
+            machine::boot_id().map_or(0, |id| crc32fast::hash(format!("{id}\n").as_bytes()).into())
         });
         *BOOT_ID
     }
@@ -213,24 +201,9 @@ impl DiskFile for OpenFile {
         if start >= bytes {
             return Ok(());
         }
-        self.run_write(|| {
-            loop {
-                // Allocating space also extends the file. Most writes then don't change its length, which makes syncing
-                // them cheaper.
-                match rustix::fs::fallocate(
-                    &self.file,
-                    FallocateFlags::empty(),
-                    start,
-                    bytes - start,
-                ) {
-                    Err(Errno::INTR) => {}
-                    // Some file systems cannot allocate space in advance. They may report a full disk later, when data
-                    // is written.
-                    Err(Errno::OPNOTSUPP) => return Ok(()),
-                    result => return Ok(result?),
-                }
-            }
-        })
+        // Allocating space also extends the file. Most writes then don't change its length, which makes syncing them
+        // cheaper. File systems that cannot allocate in advance may report a full disk later, when data is written.
+        self.run_write(|| file::extend_allocated(&self.file, start, bytes))
     }
 
     fn sync(&self, _: SyncPoint) -> io::Result<()> {
@@ -241,13 +214,7 @@ impl DiskFile for OpenFile {
     }
 
     fn identity(&self) -> u64 {
-        let Ok(metadata) = self.file.metadata() else {
-            return 0;
-        };
-        // A copy can get the inode number of the deleted original file, but has a different creation time.
-        let created = metadata.created().unwrap_or(UNIX_EPOCH);
-        let created = created.duration_since(UNIX_EPOCH).unwrap_or_default();
-        metadata.ino() ^ created.as_nanos() as u64
+        file::identity(&self.file).unwrap_or(0)
     }
 
     fn preallocate_final_file_size(&self, bytes: u64) {
@@ -255,13 +222,12 @@ impl DiskFile for OpenFile {
     }
 
     fn evict(&self) {
-        // If the file system doesn't support this, the cached content is read.
-        let _ = rustix::fs::fadvise(&self.file, 0, None, Advice::DontNeed);
+        file::evict(&self.file, None);
     }
 
     fn evict_before(&self, offset: u64) {
         if let Some(length) = NonZeroU64::new(offset) {
-            let _ = rustix::fs::fadvise(&self.file, 0, Some(length), Advice::DontNeed);
+            file::evict(&self.file, Some(length));
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use rustix::io::Errno;
+pub use dunlin_os::file::is_unreadable;
 
 /// A flat directory of files.
 ///
@@ -190,14 +190,6 @@ pub fn read_zeroing_unreadable_sectors(
         }
     }
     Ok(unreadable)
-}
-
-/// Whether an error means that the device or the file system has lost the data.
-pub fn is_unreadable(error: &io::Error) -> bool {
-    matches!(
-        Errno::from_io_error(error),
-        Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN)
-    )
 }
 
 pub(crate) fn open_or_create(disk: &dyn Disk, name: &str) -> io::Result<Box<dyn DiskFile>> {

@@ -47,6 +47,7 @@ mod image;
 mod kept_headers;
 mod latency;
 mod log;
+#[cfg_attr(not(target_os = "linux"), path = "mapped_tail/disabled.rs")]
 mod mapped_tail;
 mod memory;
 mod merge;

@@ -1,9 +1,10 @@
 //! Atomic replacement of small files.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+
+use dunlin_os::{directory, private};
 
 use crate::reserve::retry_freeing_disk_reserve;
 
@@ -18,8 +19,7 @@ pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let new = PathBuf::from(new);
     retry_freeing_disk_reserve(path, || write(&new, bytes))?;
     retry_freeing_disk_reserve(path, || fs::rename(&new, path))?;
-    let directory = path.parent().filter(|path| !path.as_os_str().is_empty());
-    File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
+    directory::sync_parent(path)
 }
 
 fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
@@ -28,19 +28,13 @@ fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(path)?;
+    let mut file = private::create_new(path)?;
     file.write_all(bytes)?;
     file.sync_all()
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt;
-
     use super::*;
 
     #[test]
@@ -52,8 +46,7 @@ mod tests {
             fs::write(directory.path().join("key.new"), "torn").expect("written");
             replace_file(&file, text.as_bytes()).expect("written");
             assert_eq!(fs::read_to_string(&file).expect("read"), text);
-            let permissions = fs::metadata(&file).expect("a file").permissions();
-            assert_eq!(permissions.mode() & 0o777, 0o600);
+            private::check(&file).expect("a private file");
         }
         assert_eq!(fs::read_dir(&directory).expect("a directory").count(), 1);
     }

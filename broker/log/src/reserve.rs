@@ -1,16 +1,18 @@
 //! Disk space that a data directory holds back, so that it can record deliveries and be compacted on a full disk.
 //!
-//! The reserve consists of empty files with allocated blocks, which take no space in copies of the directory. A write
+//! The reserve consists of empty files with allocated blocks, which take no space in copies of the directory. Only
+//! Linux has those, so elsewhere the files contain zeros. A write
 //! that finds the disk full removes these files one by one. This needs no coordination between the processes of a node,
 //! and frees only a little space at a time, so another program that fills the disk can't take much of it. Decision 083
 //! explains the design.
 
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FallocateFlags, fallocate, statvfs};
+use dunlin_os::directory::OpenDirectory;
+use dunlin_os::file::{CAN_EMPTY_FILES_HOLD_SPACE, hold_space, occupied_bytes};
+use dunlin_os::private;
 
 use crate::disk::is_out_of_space;
 
@@ -21,34 +23,23 @@ const FILE_COUNT: u64 = 8;
 const MAX_BYTES: u64 = 32 << 20;
 /// On a small disk, the reserve takes this fraction of the size.
 const DISK_SIZE_TO_RESERVE_RATIO: u64 = 8;
-/// Unit of [`MetadataExt::blocks`].
-const BLOCK_BYTES: u64 = 512;
 
 /// Allocates the missing parts of a data directory's reserve, unless this could leave less than `min_free_bytes`.
 ///
 /// # Errors
 /// The disk has failed, or its file system cannot allocate space in advance.
 pub fn fill_reserve(data: &Path, min_free_bytes: u64) -> io::Result<()> {
-    let space = statvfs(data)?;
-    let disk_bytes = space.f_blocks.saturating_mul(space.f_frsize);
-    let free_bytes = space.f_bavail.saturating_mul(space.f_frsize);
-    let reserve_bytes = MAX_BYTES.min(disk_bytes / DISK_SIZE_TO_RESERVE_RATIO);
-    if free_bytes < min_free_bytes.saturating_add(reserve_bytes) {
+    let space = OpenDirectory::open(data)?.space()?;
+    let reserve_bytes = MAX_BYTES.min(space.total_bytes / DISK_SIZE_TO_RESERVE_RATIO);
+    if space.free_bytes < min_free_bytes.saturating_add(reserve_bytes) {
         return Ok(());
     }
     let file_bytes = reserve_bytes / FILE_COUNT;
     for path in files(data) {
-        if fs::metadata(&path).is_ok_and(|file| file.blocks() * BLOCK_BYTES >= file_bytes) {
+        if fs::metadata(&path).is_ok_and(|file| occupied_bytes(&file) >= file_bytes) {
             continue;
         }
-        let mut options = OpenOptions::new();
-        options.write(true).create(true).truncate(false).mode(0o600);
-        fallocate(
-            options.open(path)?,
-            FallocateFlags::KEEP_SIZE,
-            0,
-            file_bytes,
-        )?;
+        hold_space(&private::open_or_create(&path)?, file_bytes)?;
     }
     Ok(())
 }
@@ -77,7 +68,7 @@ pub(crate) fn retry_freeing_disk_reserve<T>(
 pub(crate) fn disk_reserve_bytes(path: &Path) -> u64 {
     let candidates = path.ancestors().flat_map(files);
     let found = candidates.filter_map(|file| fs::symlink_metadata(file).ok());
-    found.map(|file| file.blocks() * BLOCK_BYTES).sum()
+    found.map(|file| occupied_bytes(&file)).sum()
 }
 
 /// Removes one file of the reserve. Returns `false` if none is left.
@@ -86,8 +77,9 @@ fn release_file(path: &Path) -> bool {
     // the data directory.
     let mut candidates = path.ancestors().flat_map(files);
     candidates.any(|file| {
-        let is_empty = fs::symlink_metadata(&file).is_ok_and(|found| found.len() == 0);
-        is_empty && fs::remove_file(file).is_ok()
+        let is_placeholder = fs::symlink_metadata(&file)
+            .is_ok_and(|found| found.len() == 0 || !CAN_EMPTY_FILES_HOLD_SPACE);
+        is_placeholder && fs::remove_file(file).is_ok()
     })
 }
 

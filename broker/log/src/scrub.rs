@@ -139,7 +139,7 @@ pub fn evict_synced_data_from_page_cache(
     file: &dyn DiskFile,
     bytes: u64,
 ) -> io::Result<()> {
-    let page_bytes = rustix::param::page_size() as u64;
+    let page_bytes = dunlin_os::machine::page_bytes();
     match EndMark::read(disk)?.map(|mark| mark.end) {
         Some(end) if end.segment == segment && bytes.saturating_sub(end.offset) > page_bytes => {
             file.evict_before(end.offset - end.offset % page_bytes);

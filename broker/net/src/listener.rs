@@ -2,26 +2,27 @@
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
-use std::os::fd::OwnedFd;
-use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use rustix::net::{SocketFlags, acceptfrom_with};
-use socket2::{Domain, SockAddr, Socket, TcpKeepalive, Type};
-use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
+use dunlin_os::listener::{
+    AcceptFailure, Accepted, FORBIDDEN_PORT_ADVICE, StreamListener, allow_rebinding,
+};
+use dunlin_os::socket::{LocalStream, set_keepalive};
+use dunlin_os::unix_socket::UnixFile;
+use socket2::{Domain, SockAddr, Socket, Type};
 
 use crate::quic::{QuicIncoming, QuicListener, QuicPort};
 use crate::settings::{ListenAddress, ListenerSettings};
 use crate::stream::{ByteStream, Stream};
-use crate::unix_file::UnixFile;
 use crate::wildcard::with_ipv4_fallback;
 
 /// Shortest and longest pause before connections are accepted again, after the system ran out of file descriptors or
 /// memory.
 const RETRY_PAUSE: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(10)..=Duration::from_millis(500);
+/// Number of TCP keepalive probes for a silent client. They take as long as the silence before them.
+const KEEPALIVE_PROBES: u32 = 4;
 /// Minimum interval between log messages about failures to accept connections.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -36,7 +37,7 @@ pub struct Listener {
 
 enum ListeningSocket {
     /// A TCP or unix socket.
-    Stream(AsyncFd<OwnedFd>),
+    Stream(StreamListener),
     Quic(QuicListener),
 }
 
@@ -47,7 +48,7 @@ pub struct AcceptedConnection {
 
 pub(crate) enum AcceptedSocket {
     Tcp(TcpStream, SocketAddr),
-    Unix(UnixStream),
+    Unix(LocalStream),
     Stream(Box<dyn ByteStream>),
     /// A connection that was already upgraded to WebSocket. The buffer contains data received after the upgrade
     /// request.
@@ -103,10 +104,10 @@ impl AcceptedConnection {
 ///
 /// # Errors
 /// The socket cannot be made non-blocking.
-impl TryFrom<UnixStream> for AcceptedConnection {
+impl TryFrom<LocalStream> for AcceptedConnection {
     type Error = io::Error;
 
-    fn try_from(socket: UnixStream) -> io::Result<Self> {
+    fn try_from(socket: LocalStream) -> io::Result<Self> {
         socket.set_nonblocking(true)?;
         Ok(Self {
             socket: AcceptedSocket::Unix(socket),
@@ -129,7 +130,7 @@ impl Listener {
                 bind_name(host, *port, settings).and_then(Self::tcp)
             }
             ListenAddress::Unix { path, mode } => UnixFile::bind(path, *mode, backlog(settings))
-                .and_then(|(socket, file)| Self::new(socket.into(), address.clone(), Some(file))),
+                .and_then(|(socket, file)| Self::new(socket, address.clone(), Some(file))),
         };
         listener.map_err(|cause| BindError::new(address.clone(), cause))
     }
@@ -141,20 +142,20 @@ impl Listener {
     /// The socket cannot be used.
     pub fn from_socket(
         address: ListenAddress,
-        socket: &OwnedFd,
+        socket: &Socket,
         settings: &ListenerSettings,
     ) -> Result<Self, BindError> {
         let prepared = || {
             if let ListenAddress::Udp(address) = address {
                 return QuicListener::from_socket(address, socket, settings).map(Self::quic);
             }
-            let socket = Socket::from(socket.try_clone()?);
+            let socket = socket.try_clone()?;
             if let ListenAddress::Tcp(_) = address {
                 set_connection_options(&socket, settings)?;
             }
             socket.listen(backlog(settings))?;
             socket.set_nonblocking(true)?;
-            Self::new(socket.into(), address.clone(), None)
+            Self::new(socket, address.clone(), None)
         };
         prepared().map_err(|cause| BindError::new(address.clone(), cause))
     }
@@ -173,13 +174,9 @@ impl Listener {
         }
     }
 
-    #[expect(
-        deprecated,
-        reason = "only unsound for types whose descriptor may change"
-    )]
-    fn new(socket: OwnedFd, address: ListenAddress, file: Option<UnixFile>) -> io::Result<Self> {
+    fn new(socket: Socket, address: ListenAddress, file: Option<UnixFile>) -> io::Result<Self> {
         Ok(Self {
-            socket: ListeningSocket::Stream(AsyncFd::with_interest(socket, Interest::READABLE)?),
+            socket: ListeningSocket::Stream(StreamListener::new(socket)?),
             address,
             last_failure_log: None,
             _unix_file: file,
@@ -234,16 +231,13 @@ impl Listener {
 
     /// Accepts a connection without registering its socket with the current tokio runtime, because a worker thread will
     /// serve the connection in its own runtime.
-    async fn try_accept(socket: &AsyncFd<OwnedFd>) -> io::Result<AcceptedSocket> {
-        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-        let accept = |listener: &OwnedFd| Ok(acceptfrom_with(listener, flags)?);
-        let (socket, address) = socket.async_io(Interest::READABLE, accept).await?;
-        Ok(match address.map(SocketAddr::try_from) {
-            Some(Ok(address)) => {
+    async fn try_accept(socket: &StreamListener) -> io::Result<AcceptedSocket> {
+        Ok(match socket.accept().await? {
+            Accepted::Tcp(socket, address) => {
                 let address = SocketAddr::new(address.ip().to_canonical(), address.port());
-                AcceptedSocket::Tcp(socket.into(), address)
+                AcceptedSocket::Tcp(socket, address)
             }
-            _ => AcceptedSocket::Unix(socket.into()),
+            Accepted::Unix(socket) => AcceptedSocket::Unix(socket),
         })
     }
 
@@ -256,29 +250,6 @@ impl Listener {
             self.last_failure_log = Some(now);
             tracing::error!(listener = %self.address, %error,
                 "cannot accept connections, retrying: if too many files are open, raise LimitNOFILE or ulimit -n");
-        }
-    }
-}
-
-/// Scope of an error of `accept`: one connection, the whole system or the listener.
-#[derive(Debug, PartialEq, Eq)]
-enum AcceptFailure {
-    /// Only the new connection failed, for example because the client closed it before it was accepted.
-    Connection,
-    /// The system is temporarily out of file descriptors or memory.
-    System,
-    /// The listener cannot accept any more connections.
-    Listener,
-}
-
-impl AcceptFailure {
-    fn of(error: &io::Error) -> Self {
-        match error.raw_os_error() {
-            Some(libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM) => Self::System,
-            Some(libc::EBADF | libc::EINVAL | libc::ENOTSOCK) => Self::Listener,
-            // accept(2) returns pending network errors of the new connection. EOPNOTSUPP is one of them. It can also
-            // mean that a socket doesn't support listening, but then binding would have failed.
-            _ => Self::Connection,
         }
     }
 }
@@ -304,7 +275,7 @@ fn bind_tcp(address: SocketAddr, settings: &ListenerSettings) -> io::Result<TcpL
     if address.is_ipv6() {
         socket.set_only_v6(settings.ipv6_only || !address.ip().is_unspecified())?;
     }
-    socket.set_reuse_address(true)?;
+    allow_rebinding(&socket)?;
     set_connection_options(&socket, settings)?;
     socket.bind(&SockAddr::from(address))?;
     socket.listen(backlog(settings))?;
@@ -317,7 +288,12 @@ fn bind_tcp(address: SocketAddr, settings: &ListenerSettings) -> io::Result<TcpL
 fn set_connection_options(socket: &Socket, settings: &ListenerSettings) -> io::Result<()> {
     socket.set_tcp_nodelay(true)?;
     match settings.tcp_keepalive {
-        Some(silence) => socket.set_tcp_keepalive(&keepalive_probes(silence)),
+        Some(silence) => set_keepalive(
+            socket,
+            silence,
+            silence / KEEPALIVE_PROBES,
+            KEEPALIVE_PROBES,
+        ),
         None => Ok(()),
     }
 }
@@ -326,16 +302,6 @@ fn set_connection_options(socket: &Socket, settings: &ListenerSettings) -> io::R
 /// `net.core.somaxconn`.
 fn backlog(settings: &ListenerSettings) -> i32 {
     i32::try_from(settings.backlog).unwrap_or(i32::MAX)
-}
-
-/// Makes the kernel send TCP keepalive probes to a client that has been silent for `silence`. It sends four probes
-/// within another `silence`, but at least one second apart.
-fn keepalive_probes(silence: Duration) -> TcpKeepalive {
-    const PROBES: u32 = 4;
-    TcpKeepalive::new()
-        .with_time(silence)
-        .with_interval((silence / PROBES).max(Duration::from_secs(1)))
-        .with_retries(PROBES)
 }
 
 /// Reason why a listener could not be bound.
@@ -363,30 +329,12 @@ impl BindError {
             }
             io::ErrorKind::AddrNotAvailable => "no interface of this machine has this address",
             io::ErrorKind::PermissionDenied if unix => "the directory must be writable",
-            io::ErrorKind::PermissionDenied => {
-                "ports below 1024 need CAP_NET_BIND_SERVICE: grant it, or choose another port"
-            }
+            io::ErrorKind::PermissionDenied => FORBIDDEN_PORT_ADVICE,
             io::ErrorKind::NotFound if unix => "create the directory first",
             io::ErrorKind::AlreadyExists => {
                 "the file is not a socket: remove it, or choose another"
             }
             _ => "check the address",
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn unknown_accept_errors_affect_only_the_connection() {
-        let of = |code| AcceptFailure::of(&io::Error::from_raw_os_error(code));
-        assert_eq!(of(libc::EMFILE), AcceptFailure::System);
-        assert_eq!(of(libc::ENOBUFS), AcceptFailure::System);
-        assert_eq!(of(libc::ECONNABORTED), AcceptFailure::Connection);
-        assert_eq!(of(libc::EPROTO), AcceptFailure::Connection);
-        assert_eq!(of(libc::EOPNOTSUPP), AcceptFailure::Connection);
-        assert_eq!(of(libc::EBADF), AcceptFailure::Listener);
     }
 }

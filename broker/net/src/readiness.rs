@@ -1,10 +1,10 @@
 //! Reads and writes sockets before the tokio runtime has reported that they are ready.
 
 use std::io::{self, IoSlice, Read, Write};
-use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use dunlin_os::socket::AsSocket;
 use socket2::{SockRef, Socket};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -24,7 +24,7 @@ pub enum ReadinessSource {
 }
 
 impl ReadinessSource {
-    fn poll_socket<S: AsFd, T>(
+    fn poll_socket<S: AsSocket, T>(
         self,
         socket: &S,
         runtime_result: Poll<io::Result<T>>,
@@ -40,7 +40,7 @@ impl ReadinessSource {
         }
     }
 
-    pub(crate) fn poll_read<S: AsyncRead + AsFd + Unpin>(
+    pub(crate) fn poll_read<S: AsyncRead + AsSocket + Unpin>(
         self,
         socket: &mut S,
         cx: &mut Context<'_>,
@@ -54,7 +54,7 @@ impl ReadinessSource {
         })
     }
 
-    pub(crate) fn poll_write<S: AsyncWrite + AsFd + Unpin>(
+    pub(crate) fn poll_write<S: AsyncWrite + AsSocket + Unpin>(
         self,
         socket: &mut S,
         cx: &mut Context<'_>,
@@ -64,7 +64,7 @@ impl ReadinessSource {
         self.poll_socket(socket, runtime_result, |mut socket| socket.write(bytes))
     }
 
-    pub(crate) fn poll_write_vectored<S: AsyncWrite + AsFd + Unpin>(
+    pub(crate) fn poll_write_vectored<S: AsyncWrite + AsSocket + Unpin>(
         self,
         socket: &mut S,
         cx: &mut Context<'_>,

@@ -2,12 +2,13 @@
 
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
-use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use dunlin_os::socket::AsyncLocalStream;
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, Join, ReadBuf};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::TcpStream;
 
 use crate::readiness::ReadinessSource;
 use crate::tls::TlsStream;
@@ -66,8 +67,8 @@ impl ByteStream for WebSocket<Stream> {
 pub enum Stream {
     /// Plain TCP connection.
     Tcp(TcpStream, ReadinessSource),
-    /// Plain unix socket connection.
-    Unix(UnixStream, ReadinessSource),
+    /// Plain unix socket connection, or one within the process.
+    Unix(AsyncLocalStream, ReadinessSource),
     /// TLS, QUIC or WebSocket connection, or a stream that is not a socket.
     Boxed(Box<dyn ByteStream>),
 }
@@ -81,7 +82,7 @@ impl Stream {
             #[cfg(any(target_os = "linux", target_os = "android"))]
             Self::Tcp(stream, _) => {
                 // An error is harmless: the kernel then acknowledges the data later.
-                let _ = socket2::SockRef::from(&*stream).set_tcp_quickack(true);
+                let _ = SockRef::from(&*stream).set_tcp_quickack(true);
             }
             Self::Boxed(stream) => {
                 if let Some(below) = stream.inner_mut() {
@@ -114,7 +115,7 @@ impl Stream {
         match self {
             Self::Tcp(socket, _) => {
                 // The socket can't be taken out of the layers above it, so a duplicate replaces it.
-                *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+                *socket = TcpStream::from_std(SockRef::from(&*socket).try_clone()?.into())?;
                 Ok(())
             }
             Self::Boxed(stream) => stream

@@ -14,6 +14,5 @@ pub fn with_ipv4_fallback(address: SocketAddr) -> SocketAddr {
 
 fn has_ipv6() -> bool {
     let probed = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0));
-    let code = probed.err().and_then(|error| error.raw_os_error());
-    !matches!(code, Some(libc::EAFNOSUPPORT | libc::EADDRNOTAVAIL))
+    !probed.is_err_and(|error| dunlin_os::socket::is_address_missing(&error))
 }

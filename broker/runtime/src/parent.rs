@@ -1,19 +1,19 @@
 //! Connection of a failover instance to the node that has started it.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::os::fd::AsFd;
-use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::sync::mpsc;
 use std::thread::Builder;
 
 use dunlin_config::{ConfigRequest, ConfigSnapshot, FileCopies, LoadedConfig};
+use dunlin_os::signal::request_stop;
+use dunlin_os::socket::LocalStream;
+use dunlin_os::supervisor::attach_to_parent;
 use dunlin_store::Preload;
 use dunlin_subsystems::logging::LogHandle;
 use dunlin_subsystems::process::instance_channel::{InstanceStart, LOADED, ToInstance};
 use dunlin_subsystems::process::usage;
 use dunlin_subsystems::storage::standby;
-use rustix::process::{Signal, getpid, kill_process, set_parent_process_death_signal};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
@@ -23,7 +23,7 @@ use crate::error::Error;
 pub struct Parent {
     pub start: InstanceStart,
     data_dir: PathBuf,
-    socket: UnixStream,
+    socket: LocalStream,
     snapshot: watch::Receiver<ConfigSnapshot>,
     files: FileCopies,
     take_over: mpsc::Receiver<PathBuf>,
@@ -31,7 +31,7 @@ pub struct Parent {
 
 /// Receives the messages of the parent node after the first configuration.
 pub struct ParentReader {
-    input: BufReader<UnixStream>,
+    input: BufReader<LocalStream>,
     snapshot: watch::Sender<ConfigSnapshot>,
     take_over: mpsc::Sender<PathBuf>,
 }
@@ -43,8 +43,7 @@ impl Parent {
     /// This process was not started by a node, or the node has exited.
     pub fn connect(request: &ConfigRequest) -> io::Result<(Self, ParentReader)> {
         // If the node dies, this instance ends too. Another node then takes over the sessions that it serves.
-        set_parent_process_death_signal(Some(Signal::KILL))?;
-        let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+        let socket = attach_to_parent()?;
         let mut input = BufReader::new(socket.try_clone()?);
         let start = read_message(&mut input)?;
         let ToInstance::Config { bytes } = read_message(&mut input)? else {
@@ -125,8 +124,7 @@ impl ParentReader {
     pub fn spawn(mut self, log: LogHandle) -> io::Result<()> {
         let run = move || {
             while self.receive(&log).is_ok() {}
-            // A process may always send a signal to itself.
-            let _ = kill_process(getpid(), Signal::TERM);
+            request_stop();
         };
         Builder::new().name("parent".into()).spawn(run).map(drop)
     }

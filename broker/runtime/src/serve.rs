@@ -87,6 +87,7 @@ fn run_broker(
 ) -> Result<(), Error> {
     let read = FileWatch::new(&initial.loaded);
     let inherited = InheritedSockets::from_env();
+    dunlin_os::clock::request_precise_timers();
     machine::raise_file_limit(wiring::effective_limits(&initial.loaded.config).connections);
     let runtime = Builder::new_current_thread()
         .enable_all()

@@ -93,7 +93,11 @@ impl Sampler {
         let probe = move || {
             // Sync the file whose last read or write was slow. Errors are ignored, because the probe only measures
             // time: the file may have been deleted since, and the store reports a full or failing disk itself.
-            let _ = File::open(slow_file).and_then(|file| file.sync_data());
+            let _ = File::options()
+                .read(true)
+                .write(cfg!(windows))
+                .open(slow_file)
+                .and_then(|file| file.sync_data());
             // Also time a real write to a scratch file, because syncing an unchanged file can return without any disk
             // access.
             let _ = write_block(&scratch);

@@ -2,7 +2,6 @@
 //! other nodes of the cluster.
 
 use std::io;
-use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -12,6 +11,7 @@ use dunlin_connection::{
     Admissions, ConnectionLimits, ListenerAdmissions, ListenerContext, NewConnection,
 };
 use dunlin_net::{AcceptedConnection, Transport};
+use dunlin_os::socket::LocalStream;
 use dunlin_router::MountPoints;
 use dunlin_session::ServerOptions;
 
@@ -77,7 +77,7 @@ impl ConnectorFactory {
 
     /// Creates the connector for connections from other nodes of the cluster. `window` limits the messages in flight on
     /// each connection, separately for both directions.
-    #[cfg(feature = "cluster")]
+    #[cfg(all(feature = "cluster", target_os = "linux"))]
     pub fn create_for_nodes(&self, label: &str, window: u16) -> Arc<Connector> {
         let terms = ServerOptions {
             receive_maximum: window,
@@ -130,8 +130,8 @@ impl Connector {
     ///
     /// # Errors
     /// The system has no sockets left, or the worker is overloaded.
-    pub fn open(&self) -> io::Result<UnixStream> {
-        let (near, far) = UnixStream::pair()?;
+    pub fn open(&self) -> io::Result<LocalStream> {
+        let (near, far) = dunlin_os::socket::pair()?;
         self.accept(AcceptedConnection::try_from(far)?)?;
         Ok(near)
     }

@@ -44,10 +44,10 @@ pub mod local_token;
 pub mod logging;
 pub mod managed_access;
 pub mod message_limits;
-#[cfg(not(feature = "cluster"))]
+#[cfg(not(all(feature = "cluster", target_os = "linux")))]
 #[path = "node_identity/disabled.rs"]
 pub mod node_identity;
-#[cfg(feature = "cluster")]
+#[cfg(all(feature = "cluster", target_os = "linux"))]
 pub mod node_identity;
 pub mod partitions;
 #[cfg(not(feature = "plugins"))]

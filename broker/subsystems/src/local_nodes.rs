@@ -7,7 +7,9 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::net::SocketAddr;
 
-use super::local_token::{lock_unused_file, runtime_directory};
+use dunlin_os::runtime_directory;
+
+use super::local_token::lock_unused_file;
 
 /// Number of consecutive ports that a node tries for its admin address, including the default port.
 const CANDIDATE_PORTS: u16 = 16;
@@ -25,14 +27,14 @@ pub fn candidates(default: SocketAddr) -> impl Iterator<Item = SocketAddr> {
 /// # Errors
 /// The runtime directory cannot be written.
 pub fn register(address: SocketAddr) -> io::Result<File> {
-    let directory = runtime_directory()?.join(DIRECTORY);
+    let directory = runtime_directory::own()?.join(DIRECTORY);
     fs::create_dir_all(&directory)?;
     lock_unused_file(&directory, address)
 }
 
 /// Returns the addresses of this user's running nodes that couldn't use the default address.
 pub fn non_default_admin_addresses(default: SocketAddr) -> Vec<SocketAddr> {
-    let Ok(directory) = runtime_directory() else {
+    let Ok(directory) = runtime_directory::own() else {
         return Vec::new();
     };
     let is_running = |address: &SocketAddr| {

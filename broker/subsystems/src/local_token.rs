@@ -9,27 +9,17 @@
 //! ignore a file that isn't locked, so they never send a token to another process that has taken over the address.
 
 use std::fmt::Write as _;
-use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::fs::{File, TryLockError};
 use std::io::{self, Read, Seek, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use dunlin_config::Secret;
 use dunlin_config::schema::scalar::Scalar;
-use rustix::fs::OFlags;
-use rustix::process::geteuid;
+use dunlin_os::{lock, private, runtime_directory};
 
 /// Name of the file in the data directory that contains the admin token.
 const TOKEN_FILE: &str = "admin-token";
-/// Runtime directory of the packaged systemd service.
-const SYSTEMD_RUNTIME_DIRECTORY: &str = "/run/dunlin";
-/// Directories in which the broker creates its runtime directory if `/run/dunlin` doesn't exist or belongs to another
-/// user. Only root can use `/run`. `/run/user` isn't suitable, because its directories are deleted when the user logs
-/// out.
-const RUNTIME_PARENTS: [&str; 2] = ["/run", "/tmp"];
-/// Prefix of the runtime directory's name, which is followed by the user ID.
-const DIRECTORY_PREFIX: &str = "dunlin-";
 /// Length of an admin token in hexadecimal digits.
 const TOKEN_CHARS: usize = 48;
 /// Maximum number of brokers with the same admin address, each in its own network namespace.
@@ -55,7 +45,7 @@ impl LocalToken {
         address: SocketAddr,
         data_dir: Option<&Path>,
     ) -> Result<Self, TokenError> {
-        LocalToken::publish_in(runtime_directory(), address, data_dir)
+        LocalToken::publish_in(runtime_directory::own(), address, data_dir)
     }
 
     fn publish_in(
@@ -120,7 +110,7 @@ pub struct FoundTokens {
 
 /// Finds the admin tokens of running brokers on this machine that can be reached at `targets` or use `data_dir`.
 pub fn find(targets: &[SocketAddr], data_dir: Option<&Path>) -> FoundTokens {
-    find_in(&searched_directories(), targets, data_dir)
+    find_in(&runtime_directory::searched(), targets, data_dir)
 }
 
 fn find_in(
@@ -167,23 +157,22 @@ fn listen_addresses(target: &SocketAddr) -> Vec<SocketAddr> {
 
 /// Returns the possible names of the token file for this admin address, in the order in which brokers use them.
 fn file_names(address: SocketAddr) -> impl Iterator<Item = String> {
+    let mut name = address.to_string();
+    if cfg!(windows) {
+        // File names cannot contain colons there.
+        name = name.replace(':', "_");
+    }
     (1..=MAX_SAME_ADDRESS).map(move |n| match n {
-        1 => address.to_string(),
-        n => format!("{address}-{n}"),
+        1 => name.clone(),
+        n => format!("{name}-{n}"),
     })
 }
 
 /// Opens and locks the first token file for this admin address that no running broker uses.
 pub(super) fn lock_unused_file(directory: &Path, address: SocketAddr) -> io::Result<File> {
     for name in file_names(address) {
-        let file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .mode(0o600)
-            .open(directory.join(name))?;
-        match file.try_lock() {
+        let file = private::open_or_create(&directory.join(name))?;
+        match lock::try_lock(&file) {
             Ok(()) => return Ok(file),
             Err(TryLockError::WouldBlock) => {}
             Err(TryLockError::Error(error)) => return Err(error),
@@ -209,7 +198,7 @@ fn store_and_lock(path: &Path, token: &str, exists: bool) -> io::Result<File> {
     }
     let file = File::open(path)?;
     // Locking blocks briefly if a command is checking whether the broker runs.
-    file.lock()?;
+    lock::lock(&file)?;
     Ok(file)
 }
 
@@ -217,15 +206,8 @@ fn store_and_lock(path: &Path, token: &str, exists: bool) -> io::Result<File> {
 /// incomplete.
 fn read_if_locked(path: &Path) -> io::Result<Option<String>> {
     // Commands that root runs also search directories of other users, so don't follow links or block on pipes there.
-    let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
-    let mut file = OpenOptions::new()
-        .read(true)
-        .custom_flags(flags.bits().cast_signed())
-        .open(path)?;
-    match file.try_lock_shared() {
-        Err(TryLockError::WouldBlock) => Ok(read(&mut file)),
-        _ => Ok(None),
-    }
+    let mut file = dunlin_os::file::open_without_following(path)?;
+    Ok(lock::is_locked(&file).then(|| read(&mut file)).flatten())
 }
 
 /// Reads the admin token from an open file, or returns `None` if the token is incomplete.
@@ -249,56 +231,6 @@ fn random_token() -> Result<String, TokenError> {
     Ok(token)
 }
 
-/// Returns the directory for the file in which commands find the admin token. Only the broker's user can write there.
-pub(super) fn runtime_directory() -> io::Result<PathBuf> {
-    let user = geteuid().as_raw();
-    let is_own = |path: &Path| {
-        path.symlink_metadata()
-            .is_ok_and(|found| found.is_dir() && found.uid() == user && found.mode() & 0o022 == 0)
-    };
-    if is_own(Path::new(SYSTEMD_RUNTIME_DIRECTORY)) {
-        return Ok(SYSTEMD_RUNTIME_DIRECTORY.into());
-    }
-    let mut refused = io::Error::from(io::ErrorKind::NotFound);
-    for path in own_directories(user) {
-        match DirBuilder::new().mode(0o700).create(&path) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => refused = error,
-            _ if is_own(&path) => return Ok(path),
-            _ => refused = io::Error::other(format!("{} belongs to another user", path.display())),
-        }
-    }
-    Err(refused)
-}
-
-fn own_directories(user: u32) -> impl Iterator<Item = PathBuf> {
-    let parents = RUNTIME_PARENTS.iter().map(Path::new);
-    parents.map(move |parent| parent.join(format!("{DIRECTORY_PREFIX}{user}")))
-}
-
-/// Returns the directories that commands of this user search for token files. Root searches the directories of all
-/// users.
-fn searched_directories() -> Vec<PathBuf> {
-    let user = geteuid();
-    let mut directories = vec![PathBuf::from(SYSTEMD_RUNTIME_DIRECTORY)];
-    if !user.is_root() {
-        directories.extend(own_directories(user.as_raw()));
-        return directories;
-    }
-    let entries = RUNTIME_PARENTS
-        .iter()
-        .filter_map(|parent| fs::read_dir(parent).ok());
-    for entry in entries.flatten().flatten() {
-        let name = entry.file_name();
-        let user = name
-            .to_str()
-            .and_then(|name| name.strip_prefix(DIRECTORY_PREFIX));
-        if user.is_some_and(|user| user.parse::<u32>().is_ok()) {
-            directories.push(entry.path());
-        }
-    }
-    directories
-}
-
 /// Reason why the broker has no token of its own.
 #[derive(Debug, thiserror::Error)]
 pub enum TokenError {
@@ -310,6 +242,7 @@ pub enum TokenError {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;

@@ -3,9 +3,8 @@
 mod format;
 mod writer;
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -174,9 +173,7 @@ fn open(path: &Path) -> Result<File, LogError> {
     let directory = path.parent().map_or(Ok(()), std::fs::create_dir_all);
     // The log contains client IDs and topics, so only the file's owner and its group may read it. Log collectors can
     // join the group.
-    let mut options = OpenOptions::new();
-    options.create(true).append(true).mode(0o640);
-    let file = directory.and_then(|()| options.open(path));
+    let file = directory.and_then(|()| dunlin_os::file::open_log(path));
     file.map_err(|error| LogError::Open(path.into(), error))
 }
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use dunlin_config::Config;
 pub use dunlin_node::{add_names_to_node_ids, name_of_node};
 
-use crate::process::machine;
+use dunlin_os::machine;
 
 /// Returns the directory with the cluster's metadata on this node.
 pub fn directory(config: &Config) -> PathBuf {

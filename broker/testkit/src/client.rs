@@ -194,10 +194,34 @@ impl Client {
 
     /// Receives the next packet, or `None` if the connection ends, also in the middle of a packet.
     pub fn read_until_gone(&mut self) -> Option<Frame> {
-        match self.poll_until_gone() {
+        let polled = if cfg!(windows) {
+            self.poll_until_port_closes()
+        } else {
+            self.poll_until_gone()
+        };
+        match polled {
             Poll::Ready(frame) => frame,
             Poll::Pending => panic!("nothing came"),
         }
+    }
+
+    /// Like [`Client::poll_until_gone`], but also ends when the broker's port is closed. Wine keeps a socket open if its
+    /// process is killed in the middle of a read or write.
+    fn poll_until_port_closes(&mut self) -> Poll<Option<Frame>> {
+        let timeout = self
+            .stream
+            .read_timeout()
+            .expect("a socket")
+            .expect("a time limit");
+        let is_closed =
+            |stream: &TcpStream| stream.peer_addr().and_then(TcpStream::connect).is_err();
+        self.set_timeout(Duration::from_secs(1));
+        let polled = (0..timeout.as_secs()).find_map(|_| match self.poll_until_gone() {
+            Poll::Ready(frame) => Some(frame),
+            Poll::Pending => is_closed(&self.stream).then_some(None),
+        });
+        self.set_timeout(timeout);
+        polled.map_or(Poll::Pending, Poll::Ready)
     }
 
     /// Like [`Client::read_until_gone`], but returns `Pending` if no packet arrives within the time limit.
@@ -212,11 +236,14 @@ impl Client {
             match self.stream.read(&mut some) {
                 Ok(0) => return Poll::Ready(None),
                 Ok(count) => self.received.extend_from_slice(&some[..count]),
-                Err(error) if error.kind() == ErrorKind::ConnectionReset => {
-                    return Poll::Ready(None);
-                }
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return Poll::Pending,
-                Err(error) => panic!("nothing came: {error}"),
+                Err(error) => match error.kind() {
+                    ErrorKind::ConnectionReset | ErrorKind::ConnectionAborted => {
+                        return Poll::Ready(None);
+                    }
+                    // Windows reports an expired time limit with the second kind.
+                    ErrorKind::WouldBlock | ErrorKind::TimedOut => return Poll::Pending,
+                    _ => panic!("nothing came: {error}"),
+                },
             }
         }
     }

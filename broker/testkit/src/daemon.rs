@@ -13,10 +13,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use dunlin_codec::{Connect, ReasonCode, Version};
-use rustix::process::{Pid, Signal};
 use tempfile::TempDir;
 
-use crate::{Client, Wait, binary, send_signal};
+use crate::{Client, Wait, binary};
 
 /// Time limit for each event that a test waits for.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -222,8 +221,9 @@ impl Daemon {
     }
 
     /// Sends a signal to the process.
-    pub fn signal(&self, signal: Signal) {
-        send_signal(Pid::from_child(&self.process), signal);
+    #[cfg(target_os = "linux")]
+    pub fn signal(&self, signal: rustix::process::Signal) {
+        crate::send_signal(rustix::process::Pid::from_child(&self.process), signal);
     }
 
     /// Waits for a log line that contains `text`, and returns it. Lines that were already read are not searched again.
@@ -309,6 +309,8 @@ pub fn dial(address: SocketAddr) -> TcpStream {
 
 fn complete(directory: &TempDir, toml: &str) -> String {
     let path = directory.path().to_str().expect("a path in UTF-8");
+    // In TOML, a backslash would start an escape sequence.
+    let path = path.replace('\\', "/");
     let admin = if toml.contains("admin.") {
         ""
     } else {
@@ -319,7 +321,7 @@ fn complete(directory: &TempDir, toml: &str) -> String {
     } else {
         "workers = 2\n"
     };
-    format!("{workers}{admin}{toml}").replace("{dir}", path)
+    format!("{workers}{admin}{toml}").replace("{dir}", &path)
 }
 
 /// Replaces a file atomically, so the broker never reads half of it.

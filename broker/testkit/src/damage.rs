@@ -1,7 +1,7 @@
 //! Damages the files of a broker, and scrubs them.
 
 use std::fs::{self, File};
-use std::os::unix::fs::FileExt;
+use std::io::{Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -36,8 +36,9 @@ pub fn find_message(directory: &Path, kind: FileKind, number: u32) -> (PathBuf, 
 /// Changes one byte of the message that [`find_message`] finds, and returns the name of its file.
 pub fn damage_message(directory: &Path, kind: FileKind, number: u32) -> String {
     let (path, at) = find_message(directory, kind, number);
-    let file = File::options().write(true).open(&path).expect("a file");
-    file.write_all_at(&[0xff], at).expect("a write");
+    let mut file = File::options().write(true).open(&path).expect("a file");
+    file.seek(SeekFrom::Start(at)).expect("a file");
+    file.write_all(&[0xff]).expect("a write");
     path.file_name().expect("a name").to_string_lossy().into()
 }
 

@@ -18,7 +18,11 @@ pub fn binary() -> &'static str {
         std::env::var("CARGO_BIN_EXE_dunlin").unwrap_or_else(|_| {
             // Without Cargo's environment, only the location of the test is known: target/PROFILE/deps/TEST.
             let test = std::env::current_exe().expect("the path of this test");
-            let binary = test.parent().expect("a folder").with_file_name("dunlin");
+            let binary = test
+                .parent()
+                .expect("a folder")
+                .with_file_name("dunlin")
+                .with_extension(std::env::consts::EXE_EXTENSION);
             assert!(
                 binary.is_file(),
                 "{binary:?} is missing; run `cargo build -p dunlin`"

@@ -3,7 +3,6 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use crate::boot_time::boot_time_ms;
 use crate::now::{Monotonic, Now, WallTime, milliseconds};
 use crate::reading::ClockReading;
 
@@ -110,7 +109,7 @@ impl Clock {
     pub fn sample(&self) -> ClockSample {
         let monotonic = self.now().monotonic;
         let boot_ms = match self.0 {
-            Source::System(..) => boot_time_ms(),
+            Source::System(..) => milliseconds(dunlin_os::clock::since_boot()),
             Source::Manual(manual) => monotonic.0 + manual.suspended_ms.load(Ordering::Relaxed),
         };
         ClockSample {

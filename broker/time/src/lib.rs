@@ -8,13 +8,12 @@
 //! neither expire anything early nor extend its life. Devices without a battery-backed clock adjust it after each boot.
 //! A restarted process continues where the last one stopped ([`Clock::resume`]), and adds the [`Downtime`] between them if
 //! it is short. A long one may be a step of the system clock. Wall-clock time may therefore differ from the date, and
-//! needs [`ClockReading::date_ms`] before it is shown. Time during which the machine is suspended doesn't count.
-//! Code that must notice a suspension, such as the lease of a cluster node, compares [`ClockSample`]s.
+//! needs [`ClockReading::date_ms`] before it is shown. Time during which the machine is suspended doesn't count,
+//! except on Windows. Code that must notice a suspension, such as the lease of a cluster node, compares [`ClockSample`]s.
 //!
 //! Start reading at [`Clock`].
-#![deny(unsafe_code)]
+#![forbid(unsafe_code)]
 
-mod boot_time;
 mod clock;
 mod now;
 mod reading;

@@ -10,8 +10,11 @@ pub const NODE_REMOVED: &str =
     "this node was removed from its cluster; with an empty data_dir it can join again";
 
 /// Message of a build without the feature `cluster`.
-pub const NOT_BUILT: &str =
-    "this dunlin was built without clusters; use one built with the default features";
+pub const NOT_BUILT: &str = if cfg!(target_os = "linux") {
+    "this dunlin was built without clusters; use one built with the default features"
+} else {
+    "clusters need Linux; on this system, Dunlin runs as a single broker"
+};
 
 /// Reason why this broker cannot start as a node of its cluster.
 #[derive(Debug, thiserror::Error)]
@@ -26,7 +29,7 @@ pub enum ClusterError {
     NoToken,
     #[error("cluster.token_file: {0}")]
     TokenFile(SecretError),
-    #[cfg(feature = "cluster")]
+    #[cfg(all(feature = "cluster", target_os = "linux"))]
     #[error("{0}: {1}")]
     Token(&'static str, dunlin_node::TokenError),
     #[error("cluster.secret: {0}")]
@@ -42,7 +45,7 @@ pub enum ClusterError {
     Start(io::Error),
     #[error("cannot start replication: {0}")]
     Replication(io::Error),
-    #[cfg(feature = "cluster")]
+    #[cfg(all(feature = "cluster", target_os = "linux"))]
     #[error("cluster: {0}")]
     NotReady(dunlin_node::ReadyError),
     #[error("{NODE_REMOVED}")]
@@ -132,10 +135,10 @@ pub enum CommandError {
     Lock(#[from] dunlin_log::DirectoryError),
     #[error(transparent)]
     DataDir(#[from] io::Error),
-    #[cfg(feature = "cluster")]
+    #[cfg(all(feature = "cluster", target_os = "linux"))]
     #[error(transparent)]
     Authority(#[from] dunlin_node::AuthorityError),
-    #[cfg(feature = "cluster")]
+    #[cfg(all(feature = "cluster", target_os = "linux"))]
     #[error(transparent)]
     Propose(#[from] dunlin_node::ProposeError),
 }

@@ -6,25 +6,25 @@
 //! [`dunlin_subsystems::ports`] for them.
 //!
 //! ```text
-//!  enabled         implementation for builds with the feature `cluster`
-//!  disabled        the same interface for builds without it
+//!  enabled         implementation for builds for Linux with the feature `cluster`
+//!  disabled        the same interface for all other builds
 //!  wait_requests   requests of operators to a node that is still starting
 //!  view   error    types of the interface
 //! ```
 //!
 //! Start reading at [`Cluster`]. `enabled.rs` has a map of the other files.
 
-#[cfg(not(feature = "cluster"))]
+#[cfg(not(all(feature = "cluster", target_os = "linux")))]
 mod disabled;
-#[cfg(feature = "cluster")]
+#[cfg(all(feature = "cluster", target_os = "linux"))]
 mod enabled;
 mod error;
 mod view;
 mod wait_requests;
 
-#[cfg(not(feature = "cluster"))]
+#[cfg(not(all(feature = "cluster", target_os = "linux")))]
 pub use disabled::*;
-#[cfg(feature = "cluster")]
+#[cfg(all(feature = "cluster", target_os = "linux"))]
 pub use enabled::*;
 pub use error::{ClusterError, CommandError};
 pub use view::{

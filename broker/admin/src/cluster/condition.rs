@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use dunlin_membership::{Failover, LocalNodeHealth};
-use dunlin_subsystems::process::machine;
+use dunlin_os::machine;
 use tokio::time::sleep;
 
 use crate::context::Admin;

@@ -17,13 +17,13 @@ use dunlin_connection::{
     Admissions, ConnectionLimits, ListenerAdmissions, ListenerContext, NewConnection,
 };
 use dunlin_net::{AcceptedConnection, Stream, Transport};
+use dunlin_os::socket::{self, AsyncLocalStream};
 use dunlin_router::Router;
 use dunlin_session::ServerOptions;
 use dunlin_subsystems::process::workers::Workers;
 use dunlin_subsystems::wiring;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use tokio::net::UnixStream;
 
 use super::audit::AuditTrail;
 use super::mqtt_login::{TenantLogins, TokenAuthenticator, revoked_users};
@@ -153,11 +153,12 @@ impl MqttEndpoint {
     ///
     /// # Errors
     /// The system has no sockets left.
-    pub(crate) fn open_for_reply(&self) -> io::Result<UnixStream> {
-        let (near, far) = UnixStream::pair()?;
+    pub(crate) fn open_for_reply(&self) -> io::Result<AsyncLocalStream> {
+        let (near, far) = socket::pair()?;
+        let near = socket::register(near)?;
         let connection = NewConnection {
             listener: self.reply_context.clone(),
-            accepted: AcceptedConnection::try_from(far.into_std()?)?,
+            accepted: AcceptedConnection::try_from(far)?,
             admission: self.connections.admit_unchecked(),
             pre_authenticated: None,
         };

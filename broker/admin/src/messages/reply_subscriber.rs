@@ -11,8 +11,8 @@ use dunlin_codec::{
     ReasonCode, RetainHandling, Subscribe, SubscribeFiltersBuf, SubscriptionOptions, Version,
     decode, encode, packet_length,
 };
+use dunlin_os::socket::AsyncLocalStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::UnixStream;
 
 use crate::context::MqttEndpoint;
 
@@ -38,7 +38,7 @@ pub enum SubscriberError {
 
 /// Subscriber of a response topic. Dropping it ends its session.
 pub struct ReplySubscriber {
-    stream: UnixStream,
+    stream: AsyncLocalStream,
     input: BytesMut,
 }
 

@@ -37,6 +37,7 @@ pub fn describe(caller: &Caller) -> PreAuthenticated {
         address: caller.address,
         listener: API_LISTENER.into(),
         certificate: None,
+        certificate_serial: None,
         relay_id: None,
         tenant: None,
     }

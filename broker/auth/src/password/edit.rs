@@ -1,11 +1,12 @@
 //! Changes to password files, used by `dunlin passwd`.
 
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{self, OpenOptions},
     io::{self, Write},
-    os::unix::fs::{MetadataExt, OpenOptionsExt, fchown},
     path::{Path, PathBuf},
 };
+
+use dunlin_os::{directory, private};
 
 use super::{deletions, file::MAX_FILE_BYTES, hash_password};
 use crate::{FileError, file::read_text};
@@ -139,30 +140,16 @@ fn write_in_place(target: &Path, text: &str) -> io::Result<()> {
 }
 
 fn write_and_rename(new: &Path, target: &Path, text: &str) -> io::Result<()> {
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(new)?;
+    let mut file = private::create_new(new)?;
     file.write_all(text.as_bytes())?;
-    copy_owner_and_mode(&file, target)?;
+    // With the old permissions, the broker can still read the file after an administrator has changed it.
+    match private::copy_permissions(target, &file, new) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        copied => copied?,
+    }
     file.sync_all()?;
     fs::rename(new, target)?;
-    File::open(parent_directory(target))?.sync_all()
-}
-
-/// Copies owner, group and mode to the new file. The broker can then still read the file after an administrator has
-/// changed it.
-fn copy_owner_and_mode(new: &File, old: &Path) -> io::Result<()> {
-    let old = match fs::metadata(old) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        metadata => metadata?,
-    };
-    let new_metadata = new.metadata()?;
-    if (new_metadata.uid(), new_metadata.gid()) != (old.uid(), old.gid()) {
-        fchown(new, Some(old.uid()), Some(old.gid()))?;
-    }
-    new.set_permissions(old.permissions())
+    directory::sync_parent(target)
 }
 
 fn temporary_path(target: &Path) -> Result<PathBuf, FileError> {
@@ -172,14 +159,7 @@ fn temporary_path(target: &Path) -> Result<PathBuf, FileError> {
             "cannot write it: the operating system provided no random bytes",
         )
     })?;
-    Ok(parent_directory(target).join(format!(".dunlin-passwd-{number:016x}")))
-}
-
-fn parent_directory(file: &Path) -> &Path {
-    match file.parent() {
-        Some(folder) if !folder.as_os_str().is_empty() => folder,
-        _ => Path::new("."),
-    }
+    Ok(directory::parent(target).join(format!(".dunlin-passwd-{number:016x}")))
 }
 
 #[cfg(test)]

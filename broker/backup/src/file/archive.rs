@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
-use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use dunlin_log::{Disk, DiskFile, SyncPoint};
+use dunlin_os::file::FileExt;
 
 use super::frames::{CHUNK_BYTES, HEADER_BYTES, chunks};
 use super::manifest::{LOCATIONS_ENTRY, Manifest, SavedStore};

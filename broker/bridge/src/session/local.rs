@@ -8,7 +8,6 @@ use dunlin_net::client::ReadWrite;
 use dunlin_session::Client;
 use dunlin_session::client::Event;
 use dunlin_time::{Clock, Monotonic, Now};
-use tokio::net::UnixStream;
 
 use super::qos_0::Qos0Admission;
 use crate::backoff::RestartDelay;
@@ -81,10 +80,7 @@ impl LocalSession {
         if !self.link.is_connection_attempt_due(now) {
             return;
         }
-        let stream = self.broker.connect().and_then(|stream| {
-            stream.set_nonblocking(true)?;
-            UnixStream::from_std(stream)
-        });
+        let stream = self.broker.connect().and_then(dunlin_os::socket::register);
         let stream = match stream {
             Ok(stream) => Ok(Box::new(stream) as Box<dyn ReadWrite>),
             Err(error) => Err(error.to_string()),

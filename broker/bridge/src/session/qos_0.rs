@@ -80,8 +80,8 @@ impl Qos0DropLog {
 
 #[cfg(test)]
 mod tests {
+    use dunlin_os::socket::LocalStream;
     use std::io;
-    use std::os::unix::net::UnixStream;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use super::*;
@@ -91,7 +91,7 @@ mod tests {
     struct CountingBroker(AtomicUsize);
 
     impl LocalBroker for CountingBroker {
-        fn connect(&self) -> io::Result<UnixStream> {
+        fn connect(&self) -> io::Result<LocalStream> {
             Err(io::ErrorKind::Unsupported.into())
         }
 

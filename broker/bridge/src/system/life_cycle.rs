@@ -44,7 +44,7 @@ impl Context {
     pub fn for_tests(dead_letter_topic: Option<&str>) -> Self {
         struct Unreachable;
         impl LocalBroker for Unreachable {
-            fn connect(&self) -> std::io::Result<std::os::unix::net::UnixStream> {
+            fn connect(&self) -> std::io::Result<dunlin_os::socket::LocalStream> {
                 Err(std::io::ErrorKind::Unsupported.into())
             }
         }

@@ -1,9 +1,9 @@
 //! Services of the local broker for a remote system, which runs in the same process.
 
 use std::io;
-use std::os::unix::net::UnixStream;
 use std::pin::Pin;
 
+use dunlin_os::socket::LocalStream;
 use dunlin_sdk::sparkplug::LazyBirth;
 
 use super::mapper::TransitMessage;
@@ -18,7 +18,7 @@ pub trait LocalBroker: Send + Sync {
     ///
     /// # Errors
     /// The system has no sockets left, or the broker is overloaded.
-    fn connect(&self) -> io::Result<UnixStream>;
+    fn connect(&self) -> io::Result<LocalStream>;
 
     /// Returns the client ID of the session, if it isn't the one in the settings. The partitions of a webhook or connector
     /// share their settings.

@@ -5,8 +5,6 @@
 //! and passes the token in an environment variable.
 
 use std::ffi::{OsStr, OsString};
-use std::os::unix::process::CommandExt;
-use std::process::Command;
 
 /// Text that replaces the join token on the command line.
 const TOKEN_PLACEHOLDER: &str = "(hidden)";
@@ -18,16 +16,8 @@ const TOKEN_VARIABLE: &str = "DUNLIN__CLUSTER__TOKEN";
 /// visible token.
 pub fn hide_token() {
     let mut arguments: Vec<_> = std::env::args_os().collect();
-    if let Some(token) = take_token(&mut arguments)
-        && let Ok(program) = std::env::current_exe()
-        && let Some((name, arguments)) = arguments.split_first()
-    {
-        let mut command = Command::new(program);
-        command
-            .arg0(name)
-            .args(arguments)
-            .env(TOKEN_VARIABLE, token);
-        let _refused = command.exec();
+    if let Some(token) = take_token(&mut arguments) {
+        let _refused = dunlin_os::process::restart(&arguments, (TOKEN_VARIABLE, &token));
     }
 }
 

@@ -7,6 +7,7 @@ use dunlin_config::{
     AdminConfig, AdminToken, Config, ConfigRequest, ConfigSource, Diagnostic, INSTALLED_CONFIG,
     InvalidConfig, Secret, StoreKind,
 };
+use dunlin_os::{directory, private};
 use dunlin_subsystems::local_token;
 
 use crate::arguments::{ApiOptions, CONFIG_VARIABLE};
@@ -100,7 +101,10 @@ pub fn find_broker(
 
 /// Returns the configuration file of the installed service, if it exists.
 pub fn installed_config() -> Option<PathBuf> {
-    Some(PathBuf::from(INSTALLED_CONFIG)).filter(|path| path.exists())
+    let path = PathBuf::from(INSTALLED_CONFIG);
+    // On Windows, any user could have created the directory.
+    let is_trusted = || cfg!(unix) || private::check(directory::parent(&path)).is_ok();
+    (path.exists() && is_trusted()).then_some(path)
 }
 
 /// Loads a configuration to find its broker and admin token. Errors in unrelated keys are only printed, because a running

@@ -1,8 +1,7 @@
 //! `dunlin backup`: saves a running broker or cluster, or the data directory of a stopped broker.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind, IsTerminal, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Instant, SystemTime};
 
@@ -203,17 +202,14 @@ impl TemporaryBackupFile {
             }
             _ => {}
         }
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create_new(true).mode(0o600);
-        let file = options.open(&path).context(target.display())?;
+        let file = dunlin_os::private::create_new(&path).context(target.display())?;
         Ok(TemporaryBackupFile { file, path })
     }
 
     fn rename(self, target: &Path) -> io::Result<()> {
         self.file.sync_all()?;
         fs::rename(&self.path, target)?;
-        let directory = target.parent().filter(|it| !it.as_os_str().is_empty());
-        File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
+        dunlin_os::directory::sync_parent(target)
     }
 }
 

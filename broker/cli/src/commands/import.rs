@@ -1,12 +1,12 @@
 //! `dunlin import-mosquitto`: imports files of Mosquitto.
 
 mod bridge_queues;
+#[cfg_attr(not(target_os = "linux"), path = "import/install/disabled.rs")]
 mod install;
 mod store;
 
 use std::fs;
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use dunlin_auth::DecodedText;
@@ -166,8 +166,7 @@ fn import_users(file: &Path, text: &str) -> Result<String> {
         bail!("{name}: the file exists; run the command in another directory");
     }
     for (name, text) in [("users", &files.users), ("acl", &files.acl)] {
-        let mut options = fs::OpenOptions::new();
-        let new = options.write(true).create_new(true).mode(0o600).open(name);
+        let new = dunlin_os::private::create_new(name.as_ref());
         let written = new.and_then(|mut new| new.write_all(text.as_bytes()));
         written.map_err(|error| {
             format_err!("{name}: {error}; run the command in another directory")

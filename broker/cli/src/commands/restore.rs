@@ -3,8 +3,6 @@
 mod tenants;
 
 use std::fs::File;
-use std::io;
-use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -34,7 +32,7 @@ use crate::error::{Context, Error, Result, bail};
 pub fn restore(options: RestoreOptions) -> Result<()> {
     let (path, part) = (&options.file, options.part.unwrap_or(BackupPart::WHOLE));
     let input = if path == Path::new("-") {
-        io::stdin().as_fd().try_clone_to_owned().map(File::from)
+        dunlin_os::file::standard_input()
     } else {
         File::open(path)
     };

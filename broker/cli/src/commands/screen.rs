@@ -4,13 +4,9 @@ use std::io::{self, IsTerminal, Read};
 use std::sync::Arc;
 use std::thread;
 
+use dunlin_os::signal::StopRequests;
+use dunlin_os::terminal::{self, Keyboard};
 use parking_lot::Mutex;
-use rustix::process::getpgrp;
-use rustix::termios::{
-    LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetpgrp, tcgetwinsize,
-    tcsetattr,
-};
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::output::print;
 use crate::error::Result;
@@ -27,7 +23,7 @@ const DEFAULT_SIZE: (usize, usize) = (80, 24);
 /// Terminal that shows one page at a time. While it exists, the key `q` ends the process.
 pub struct Screen {
     /// Input settings to restore at the end; `None` if the keyboard isn't read.
-    original: Arc<Mutex<Option<Termios>>>,
+    original: Arc<Mutex<Option<Keyboard>>>,
 }
 
 impl Screen {
@@ -36,7 +32,7 @@ impl Screen {
         if !io::stdout().is_terminal() {
             return None;
         }
-        let original = tcgetattr(io::stdin()).ok().filter(|_| is_in_foreground());
+        let original = Keyboard::open();
         let has_keyboard = original.is_some();
         let screen = Screen {
             original: Arc::new(Mutex::new(original)),
@@ -73,15 +69,9 @@ impl Screen {
 
     /// Makes the terminal pass on each key immediately, without showing it.
     fn disable_line_input(&self) {
-        let original = self.original.lock();
-        let Some(mut settings) = original.clone().filter(|_| is_in_foreground()) else {
-            return;
-        };
-        settings.local_modes -= LocalModes::ICANON | LocalModes::ECHO;
-        settings.special_codes[SpecialCodeIndex::VMIN] = 1;
-        settings.special_codes[SpecialCodeIndex::VTIME] = 0;
-        // If the terminal settings can't be changed, the user has to press Enter after `q`.
-        let _ = tcsetattr(io::stdin(), OptionalActions::Now, &settings);
+        if let Some(keyboard) = &*self.original.lock() {
+            keyboard.disable_line_input();
+        }
     }
 
     fn quit_on_key(&self) {
@@ -98,24 +88,9 @@ impl Screen {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_io()
             .build()?;
-        let (mut interrupt, mut terminate) = {
-            let _context = runtime.enter();
-            (
-                signal(SignalKind::interrupt())?,
-                signal(SignalKind::terminate())?,
-            )
-        };
+        let mut stop = runtime.block_on(async { StopRequests::new() })?;
         let original = self.original.clone();
-        thread::spawn(move || {
-            let kind = runtime.block_on(async {
-                tokio::select! {
-                    _ = interrupt.recv() => SignalKind::interrupt(),
-                    _ = terminate.recv() => SignalKind::terminate(),
-                }
-            });
-            // Exits with 128 plus the signal number, as shells report for a process that a signal has killed.
-            quit(&original, 128 + kind.as_raw_value());
-        });
+        thread::spawn(move || quit(&original, runtime.block_on(stop.next())));
         Ok(())
     }
 }
@@ -128,10 +103,7 @@ impl Drop for Screen {
 
 /// Returns the columns and lines of the terminal at standard output, or [`DEFAULT_SIZE`] if there is none.
 pub fn terminal_size() -> (usize, usize) {
-    match tcgetwinsize(io::stdout()) {
-        Ok(size) if size.ws_col > 0 && size.ws_row > 0 => (size.ws_col.into(), size.ws_row.into()),
-        _ => DEFAULT_SIZE,
-    }
+    terminal::size().unwrap_or(DEFAULT_SIZE)
 }
 
 /// Breaks a text into lines of at most `columns` characters, and starts all but the first with `indent` spaces.
@@ -152,22 +124,16 @@ pub fn wrap(text: &str, columns: usize, indent: usize) -> String {
     wrapped
 }
 
-fn quit(original: &Mutex<Option<Termios>>, status: i32) -> ! {
+fn quit(original: &Mutex<Option<Keyboard>>, status: i32) -> ! {
     let mut original = original.lock();
     restore(original.take());
     std::process::exit(status)
 }
 
-fn restore(original: Option<Termios>) {
-    if let Some(original) = original.filter(|_| is_in_foreground()) {
-        // Restoring the input settings fails only if the terminal has been closed.
-        let _ = tcsetattr(io::stdin(), OptionalActions::Now, &original);
+fn restore(original: Option<Keyboard>) {
+    if let Some(keyboard) = original {
+        keyboard.restore();
     }
-}
-
-/// Returns whether this process may use the keyboard. The system stops background jobs that try to.
-fn is_in_foreground() -> bool {
-    tcgetpgrp(io::stdin()).is_ok_and(|group| group == getpgrp())
 }
 
 /// Cuts a page to the size of a terminal, and appends a footer. The last line of the terminal is left for the cursor.

@@ -2,20 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
-use rustix::fs::{Access, AtFlags, CWD, accessat};
-use rustix::io::Errno;
+use dunlin_os::directory::check_writable;
 
 use super::diagnostic::Diagnostic;
 use super::text_file::describe_read_error;
 use super::tree::Origin;
-
-/// Permissions to list a directory, access its entries and create files.
-const DIRECTORY_ACCESS: Access = Access::EXEC_OK
-    .union(Access::READ_OK)
-    .union(Access::WRITE_OK);
 
 /// Whether the files named in a configuration must exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,22 +131,19 @@ impl<'a> Checker<'a> {
         // directory.
         let nearest = path.ancestors().find(is_there).unwrap_or(Path::new("."));
         let shown = nearest.display();
-        Some(
-            match accessat(CWD, nearest, DIRECTORY_ACCESS, AtFlags::EACCESS) {
-                _ if !nearest.is_dir() => {
-                    format!("{shown} is not a directory; remove it or use another path")
-                }
-                Ok(()) => return None,
-                Err(Errno::ROFS) => {
-                    format!("{shown} is mounted read-only; remount it or use another path")
-                }
-                Err(error) => format!(
-                    "{shown} is not writable: {}; change its owner to the user of dunlin, or use \
-                 another path",
-                    std::io::Error::from(error)
-                ),
-            },
-        )
+        Some(match check_writable(nearest) {
+            _ if !nearest.is_dir() => {
+                format!("{shown} is not a directory; remove it or use another path")
+            }
+            Ok(()) => return None,
+            Err(error) if error.kind() == ErrorKind::ReadOnlyFilesystem => {
+                format!("{shown} is mounted read-only; remount it or use another path")
+            }
+            Err(error) => format!(
+                "{shown} is not writable: {error}; change its owner to the user of dunlin, or use \
+                 another path"
+            ),
+        })
     }
 
     fn diagnostic(&self, key: &str, text: &str) -> Diagnostic {

@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::env::VarError;
-use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -108,7 +107,7 @@ pub fn describe_json_error(text: &str, error: &serde_json::Error) -> String {
 
 fn read_bytes(path: &Path) -> Result<Vec<u8>, ReadError> {
     let mut bytes = Vec::new();
-    let file = fs::File::open(path)?;
+    let file = dunlin_os::file::open(path)?;
     if file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
         return Err(ReadError::TooLong);
     }

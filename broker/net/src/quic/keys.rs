@@ -35,8 +35,7 @@ pub(super) fn endpoint_config(key_file: &Path, address: SocketAddr) -> io::Resul
 fn derive_stateless_reset_key(key_file: &Path, address: SocketAddr) -> io::Result<hmac::Key> {
     let private = pem::read_private_key(key_file)
         .map_err(|problem| io::Error::other(format!("{}: {problem}", key_file.display())))?;
-    let system = rustix::system::uname();
-    let host = system.nodename().to_string_lossy();
+    let host = dunlin_os::machine::hostname();
     let label = format!("dunlin stateless reset {host} {address}");
     let secret = hmac::Key::new(HMAC_SHA256, private.secret_der());
     let derived = hmac::sign(&secret, label.as_bytes());

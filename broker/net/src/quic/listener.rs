@@ -2,7 +2,6 @@
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
-use std::os::fd::OwnedFd;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -61,7 +60,7 @@ impl QuicListener {
     /// Uses a UDP socket that another process has bound to `address`.
     pub fn from_socket(
         address: SocketAddr,
-        socket: &OwnedFd,
+        socket: &Socket,
         settings: &ListenerSettings,
     ) -> io::Result<Self> {
         Self::open(address, settings, || Ok(socket.try_clone()?.into()))

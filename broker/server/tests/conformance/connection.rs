@@ -4,8 +4,7 @@
 use std::num::NonZeroU32;
 
 use dunlin_codec::{Connect, Disconnect, Packet, Property, Qos, ReasonCode, Version};
-use dunlin_testkit::{BOTH, Client, Daemon, fresh, properties};
-use rustix::process::Signal;
+use dunlin_testkit::{BOTH, Client, fresh, properties};
 
 use crate::broker::Broker;
 
@@ -204,10 +203,16 @@ fn mqtt5_4_12_0_6_auth_requires_an_authentication_method() {
 #[test]
 fn mqtt_4_13_a_stopping_server_sends_disconnect() {
     for version in BOTH {
-        let broker = Daemon::with("");
+        #[cfg(target_os = "linux")]
+        let broker = dunlin_testkit::Daemon::with("");
+        #[cfg(not(target_os = "linux"))]
+        let broker = Broker::start("", "");
         let mut client = Client::clean(&broker, version, "client");
         let mut other = Client::clean(&broker, version, "other");
-        broker.signal(Signal::TERM);
+        #[cfg(target_os = "linux")]
+        broker.signal(rustix::process::Signal::TERM);
+        #[cfg(not(target_os = "linux"))]
+        drop(broker);
         client.expect_end(ReasonCode::ServerShuttingDown);
         other.expect_end(ReasonCode::ServerShuttingDown);
     }

@@ -8,18 +8,32 @@
 //!   error message that contains the cause and the fix.
 //! - `inflight`: unacknowledged messages are resent.
 //! - `start`: health checks work while the broker loads its data.
+//!
+//! Only `kill` also runs on macOS and Windows.
 
+#[cfg(target_os = "linux")]
 mod damage;
+#[cfg(target_os = "linux")]
 mod directory;
+#[cfg(target_os = "linux")]
 mod faulty;
+#[cfg(target_os = "linux")]
 mod full;
+#[cfg(target_os = "linux")]
 mod hung;
+#[cfg(target_os = "linux")]
 mod inflight;
 mod kill;
 mod random;
+#[cfg(target_os = "linux")]
 mod scrub;
+#[cfg(target_os = "linux")]
 mod small_disk;
+#[cfg(target_os = "linux")]
 mod start;
+#[cfg(target_os = "linux")]
 mod sync;
+#[cfg(target_os = "linux")]
 mod unread;
+#[cfg(target_os = "linux")]
 mod wear;

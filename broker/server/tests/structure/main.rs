@@ -73,6 +73,7 @@ fn the_workspace_follows_the_rules() {
     files_do_not_import_each_other_in_a_cycle(&imports);
     one_file_uses_the_unbuffered_api_of_rustls(&crates);
     only_their_own_files_and_one_entry_point_name_bursts(&crates);
+    a_single_broker_uses_unix_interfaces_only_through_one_crate(&crates);
 }
 
 fn files_do_not_import_each_other_in_a_cycle(crates: &[Imports]) {
@@ -127,6 +128,40 @@ fn only_their_own_files_and_one_entry_point_name_bursts(crates: &[Crate]) {
         Vec::from_iter(files),
         ["broker/router/src/publish/dispatch.rs"]
     );
+}
+
+/// `.ci/run` doesn't compile for macOS and Windows, so this finds the most common way to break them.
+fn a_single_broker_uses_unix_interfaces_only_through_one_crate(crates: &[Crate]) {
+    const ALLOWED: [&str; 7] = [
+        "broker/os/",
+        "broker/cli/src/commands/import/install/",
+        "broker/load/",
+        "broker/log/src/mapped_tail.rs",
+        "broker/testkit/",
+        "benches/",
+        "cluster/",
+    ];
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let interfaces = [
+        "os::unix",
+        "os::fd",
+        "rustix::",
+        "libc::",
+        "::unix::",
+        "UnixStream",
+    ];
+    let mut files = files_with(crates, &interfaces);
+    files.retain(|file| {
+        let source = std::fs::read_to_string(root.join(file)).expect("a file");
+        let product = source
+            .split("#[cfg(test)]\nmod tests")
+            .next()
+            .expect("a first part");
+        !ALLOWED.iter().any(|start| file.starts_with(start))
+            && !file.ends_with("tests.rs")
+            && interfaces.iter().any(|name| product.contains(name))
+    });
+    assert!(files.is_empty(), "use `dunlin-os` in {files:?}");
 }
 
 #[test]

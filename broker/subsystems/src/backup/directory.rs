@@ -3,15 +3,15 @@
 //! A file is named `dunlin-TIME-OWNER-NUMBER.backup`. The owner is a random ID in the data directory, because brokers
 //! can share a directory, and host names can change. The number orders the files of one owner, whatever the clock says.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use bytes::Bytes;
 use dunlin_config::Config;
 use dunlin_log::{create_private_directory, replace_file};
+use dunlin_os::{directory, file};
 use dunlin_text::timestamps::{format_utc, unix_millis};
 use tokio::sync::mpsc::{Receiver, channel};
 
@@ -94,7 +94,7 @@ impl BackupDirectory {
         // The store refuses messages at the reserve, so stay clear of it. This applies to every directory, because
         // subvolumes with different device numbers can share their space.
         let mut min_free_bytes = self.reserve_bytes.saturating_mul(2);
-        if self.path.metadata()?.dev() == self.data_dir.metadata()?.dev() {
+        if file::id(&self.path)?.file_system == file::id(&self.data_dir)?.file_system {
             // Once the expired backups are deleted, the store can grow by as much as the others use.
             let growth = (total_bytes(kept) + bytes).saturating_sub(total_bytes(expired));
             min_free_bytes = min_free_bytes.saturating_add(growth);
@@ -107,7 +107,7 @@ impl BackupDirectory {
             .map_or(1, |last| last.number.saturating_add(1));
         let path = self.path.join(file_name(SystemTime::now(), owner, number));
         fs::rename(partial, &path)?;
-        File::open(&self.path)?.sync_all()?;
+        directory::sync(&self.path)?;
         expired.iter().for_each(SavedBackup::delete);
         SavedBackup::read(path, number)
     }

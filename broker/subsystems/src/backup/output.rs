@@ -2,13 +2,13 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use bytes::{Buf, Bytes};
 use dunlin_backup::verify;
+use dunlin_os::directory::{self, OpenDirectory};
+use dunlin_os::private;
 use dunlin_text::display::format_bytes;
-use rustix::fs::fstatvfs;
 use tokio::sync::mpsc::Receiver;
 
 /// Bytes between two syncs and checks of the free space. One large sync would delay those of the store.
@@ -26,13 +26,9 @@ pub fn write_verified(
 ) -> io::Result<()> {
     // A crash may have left the file. If it cannot be removed, creating it fails.
     let _ = fs::remove_file(path);
-    let file = File::options()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(path)?;
     let output = Output {
-        file,
+        directory: OpenDirectory::open(directory::parent(path))?,
+        file: private::create_new(path)?,
         remaining_bytes: bytes,
         unsynced_bytes: 0,
         min_free_bytes,
@@ -64,6 +60,7 @@ impl Read for Input {
 }
 
 struct Output {
+    directory: OpenDirectory,
     file: File,
     remaining_bytes: u64,
     unsynced_bytes: usize,
@@ -78,10 +75,12 @@ impl Output {
     }
 
     fn check_space(&self) -> io::Result<()> {
-        let space = fstatvfs(&self.file)?;
-        let free = space.f_bavail.saturating_mul(space.f_frsize);
+        let space = self.directory.space()?;
+        let free = space.free_bytes;
         // Some network file systems report no size.
-        if space.f_blocks == 0 || free >= self.remaining_bytes.saturating_add(self.min_free_bytes) {
+        if space.total_bytes == 0
+            || free >= self.remaining_bytes.saturating_add(self.min_free_bytes)
+        {
             return Ok(());
         }
         let text = format!(

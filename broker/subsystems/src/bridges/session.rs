@@ -1,7 +1,6 @@
 //! Sessions of remote systems in this broker.
 
 use std::io::{self, Write};
-use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +8,7 @@ use dunlin_bridge::{LocalBroker, MessageError, PendingCommit, TransitMessage};
 use dunlin_codec::{Connect, Disconnect, Packet, Qos, Version, encode};
 use dunlin_config::remote_systems::local_client_id;
 use dunlin_connection::BRIDGE_CLIENT_ID_PREFIX;
+use dunlin_os::socket::LocalStream;
 use dunlin_router::{Partition, Partitioning, Router};
 use dunlin_sdk::sparkplug::LazyBirth;
 use parking_lot::Mutex;
@@ -119,7 +119,7 @@ impl SystemSession {
 }
 
 impl LocalBroker for SystemSession {
-    fn connect(&self) -> io::Result<UnixStream> {
+    fn connect(&self) -> io::Result<LocalStream> {
         self.connector.open()
     }
 

@@ -1,47 +1,32 @@
 //! Sockets inherited from systemd (`LISTEN_FDS`). Clients that connect while the broker restarts wait instead of being
 //! refused.
 
-use std::io;
 use std::net::Ipv6Addr;
-use std::os::fd::OwnedFd;
 
 use dunlin_net::{ListenAddress, Listener as Socket, ListenerSettings};
-use listenfd::ListenFd;
+use dunlin_os::inherited::{InheritedAddress, InheritedSocket, take_sockets};
 
 use crate::wiring::ListenerError;
 
 /// Listening sockets passed by the parent process. A listener with the same address uses the inherited socket, also
 /// after a reload.
 #[derive(Default)]
-pub struct InheritedSockets(Vec<(ListenAddress, OwnedFd)>);
+pub struct InheritedSockets(Vec<(ListenAddress, InheritedSocket)>);
 
 impl InheritedSockets {
     /// Takes the sockets that the environment variable `LISTEN_FDS` announces, and removes the variable. Call this
     /// once, before other threads read the environment.
     pub fn from_env() -> Self {
-        let mut handed = ListenFd::from_env();
-        let count = handed.len();
-        let mut take = |index| {
-            if let Ok(Some(socket)) = handed.take_tcp_listener(index) {
-                return Ok((ListenAddress::Tcp(socket.local_addr()?), socket.into()));
+        let mut sockets = Vec::new();
+        for taken in take_sockets() {
+            match taken {
+                Ok((address, socket)) => sockets.push((listen_address(address), socket)),
+                Err(error) => {
+                    tracing::warn!(%error, "ignoring a file descriptor of LISTEN_FDS that is not a listening TCP socket, a UDP socket or a unix socket with a path")
+                }
             }
-            if let Ok(Some(socket)) = handed.take_udp_socket(index) {
-                return Ok((ListenAddress::Udp(socket.local_addr()?), socket.into()));
-            }
-            let socket = handed.take_unix_listener(index)?;
-            let socket = socket.ok_or(io::ErrorKind::InvalidInput)?;
-            let address = socket.local_addr()?;
-            let path = address.as_pathname().ok_or(io::ErrorKind::InvalidInput)?;
-            let (path, mode) = (path.to_owned(), 0);
-            Ok((ListenAddress::Unix { path, mode }, socket.into()))
-        };
-        let sockets = (0..count).filter_map(|index| {
-            let warn = |error: &io::Error| {
-                tracing::warn!(%error, "ignoring a file descriptor of LISTEN_FDS that is not a listening TCP socket, a UDP socket or a unix socket with a path");
-            };
-            take(index).inspect_err(warn).ok()
-        });
-        InheritedSockets(sockets.collect())
+        }
+        InheritedSockets(sockets)
     }
 
     /// Returns the inherited socket with the configured address, or binds a new one.
@@ -72,6 +57,14 @@ impl InheritedSockets {
                  change the unit or add a listener"
             );
         }
+    }
+}
+
+fn listen_address(address: InheritedAddress) -> ListenAddress {
+    match address {
+        InheritedAddress::Tcp(address) => ListenAddress::Tcp(address),
+        InheritedAddress::Udp(address) => ListenAddress::Udp(address),
+        InheritedAddress::Unix(path) => ListenAddress::Unix { path, mode: 0 },
     }
 }
 

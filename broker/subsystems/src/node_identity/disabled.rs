@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use dunlin_config::Config;
 
-use crate::process::machine;
+use dunlin_os::machine;
 
 pub fn is_clustered(_: &Config) -> bool {
     false

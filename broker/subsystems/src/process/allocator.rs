@@ -7,10 +7,8 @@
 /// Sets whether the process may use huge pages of 2 MiB. They speed up lookups, but an idle broker needs 15 MiB more
 /// memory with them. The environment variable `MIMALLOC_ALLOW_THP` takes precedence.
 pub fn allow_large_pages(allow: bool) {
-    #[cfg(target_os = "linux")]
     if std::env::var_os("MIMALLOC_ALLOW_THP").is_none() {
-        // Disabling huge pages fails only on kernels that don't have them.
-        let _ = rustix::thread::disable_transparent_huge_pages(!allow);
+        dunlin_os::process::allow_huge_pages(allow);
     }
 }
 

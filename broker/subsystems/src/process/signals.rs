@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use dunlin_os::signal::{OtherRequest, OtherRequests, StopRequests};
 use tokio::sync::Notify;
 
 /// Request that a signal makes to the broker.
@@ -18,14 +18,7 @@ pub enum SignalRequest {
 /// Source of the requests to reload or stop.
 pub enum Signals {
     /// Signal handlers of the process.
-    Process {
-        hangup: Signal,
-        interrupt: Signal,
-        terminate: Signal,
-        /// SIGUSR1 and SIGUSR2, which are ignored: scripts written for Mosquitto send them to save the database or to
-        /// print subscriptions.
-        user_defined: [Signal; 2],
-    },
+    Process(StopRequests, OtherRequests),
     /// Request to stop from the program that embeds the broker, which keeps the signals for itself.
     Embedded(Arc<Notify>),
 }
@@ -36,36 +29,25 @@ impl Signals {
     /// # Errors
     /// The system refused to install a handler.
     pub fn new() -> io::Result<Self> {
-        Ok(Signals::Process {
-            hangup: signal(SignalKind::hangup())?,
-            interrupt: signal(SignalKind::interrupt())?,
-            terminate: signal(SignalKind::terminate())?,
-            user_defined: [
-                signal(SignalKind::user_defined1())?,
-                signal(SignalKind::user_defined2())?,
-            ],
-        })
+        Ok(Signals::Process(
+            StopRequests::new()?,
+            OtherRequests::new()?,
+        ))
     }
 
-    /// Waits for SIGHUP, SIGINT or SIGTERM, and returns the corresponding request.
+    /// Waits for a request to reload or to stop.
     pub async fn next(&mut self) -> SignalRequest {
-        let Signals::Process {
-            hangup,
-            interrupt,
-            terminate,
-            user_defined: [user_defined1, user_defined2],
-        } = self
-        else {
+        let Signals::Process(stop, other) = self else {
             self.wait_for_stop().await;
             return SignalRequest::Stop;
         };
         loop {
-            tokio::select! {
-                _ = hangup.recv() => return SignalRequest::Reload,
-                _ = interrupt.recv() => return SignalRequest::Stop,
-                _ = terminate.recv() => return SignalRequest::Stop,
-                _ = user_defined1.recv() => {}
-                _ = user_defined2.recv() => {}
+            let request = tokio::select! {
+                _ = stop.next() => return SignalRequest::Stop,
+                request = other.next() => request,
+            };
+            if request == OtherRequest::Reload {
+                return SignalRequest::Reload;
             }
             tracing::info!(
                 "ignoring SIGUSR1 and SIGUSR2, which make Mosquitto save its database and print its subscriptions; \
@@ -75,17 +57,10 @@ impl Signals {
         }
     }
 
-    /// Waits for SIGINT or SIGTERM.
+    /// Waits for a request to stop.
     pub async fn wait_for_stop(&mut self) {
         match self {
-            Signals::Process {
-                interrupt,
-                terminate,
-                ..
-            } => tokio::select! {
-                _ = interrupt.recv() => {}
-                _ = terminate.recv() => {}
-            },
+            Signals::Process(stop, _) => _ = stop.next().await,
             Signals::Embedded(stop) => stop.notified().await,
         }
     }

@@ -1,20 +1,15 @@
-//! Notifies the process supervisor with the protocol of `sd_notify(3)`. Systemd uses it for units with `Type=notify` or
-//! `Type=notify-reload`.
+//! Notifies the process supervisor: systemd for units with `Type=notify` or `Type=notify-reload`, or the service manager of
+//! Windows.
 
 use std::convert::Infallible;
-use std::ffi::OsStr;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
 use std::rc::Rc;
 use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
-use socket2::{Domain, SockAddr, Socket, Type};
+use dunlin_os::supervisor::{Notifier, State};
 
 use crate::process::workers::Heartbeat;
 
-/// Maximum time to send a notification to the process supervisor.
-const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval at which the supervisor's startup timeout is extended.
 const STARTUP_TIMEOUT_EXTENSION_INTERVAL: Duration = Duration::from_secs(5);
 /// Duration of each extension of the supervisor's startup timeout.
@@ -23,25 +18,24 @@ const EXTENSION: Duration = Duration::from_secs(30);
 /// Connection to the process supervisor, such as systemd, if it has requested notifications.
 #[derive(Default)]
 pub struct Supervisor {
-    socket: Option<(Socket, SockAddr)>,
+    notifier: Option<Notifier>,
     /// The supervisor kills this process if it gets no notification for this time. `None` if the watchdog is disabled.
     watchdog: Option<Duration>,
 }
 
 impl Supervisor {
-    /// Connects to the process supervisor named by `NOTIFY_SOCKET`. Reads its watchdog settings from `WATCHDOG_USEC`
+    /// Connects to the process supervisor. Reads its watchdog settings from `WATCHDOG_USEC`
     /// and `WATCHDOG_PID`.
     pub fn from_env() -> Self {
-        let Some(name) = std::env::var_os("NOTIFY_SOCKET") else {
+        let Ok(Some(notifier)) = Notifier::connect().inspect_err(log_error) else {
             return Supervisor::default();
         };
-        let socket = open(&name).inspect_err(log_error).ok();
         let number = |name| std::env::var(name).ok()?.parse::<u64>().ok();
         let own_pid = u64::from(std::process::id());
         let is_for_us = number("WATCHDOG_PID").is_none_or(|pid| pid == own_pid);
         let watchdog = number("WATCHDOG_USEC").filter(|limit| *limit > 0 && is_for_us);
         Supervisor {
-            socket,
+            notifier: Some(notifier),
             watchdog: watchdog.map(Duration::from_micros),
         }
     }
@@ -49,8 +43,7 @@ impl Supervisor {
     /// Extends the supervisor's startup timeout repeatedly, because reading a large store can exceed it. Never returns.
     pub async fn extend_start_timeout(&self) -> Infallible {
         loop {
-            let grace = EXTENSION.as_micros();
-            self.notify(&format!("EXTEND_TIMEOUT_USEC={grace}\nSTATUS=starting"));
+            self.notify(State::Starting(EXTENSION));
             tokio::time::sleep(STARTUP_TIMEOUT_EXTENSION_INTERVAL).await;
         }
     }
@@ -60,22 +53,17 @@ impl Supervisor {
     pub fn notify_ready(&self, status: &str) {
         // The `sd_notify` protocol allows only one line of status text.
         let status = status.lines().next().unwrap_or_default();
-        self.notify(&format!("READY=1\nSTATUS={status}"));
+        self.notify(State::Ready(status));
     }
 
     /// Tells the process supervisor that a reload of the configuration has started.
     pub fn notify_reloading(&self) {
-        // Systemd compares this time with the time of its reload request, to match the two.
-        let now = Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default();
-        let now = now.as_micros();
-        self.notify(&format!(
-            "RELOADING=1\nMONOTONIC_USEC={now}\nSTATUS=reloading"
-        ));
+        self.notify(State::Reloading);
     }
 
     /// Tells the process supervisor that the broker is shutting down.
     pub fn notify_stopping(&self) {
-        self.notify("STOPPING=1\nSTATUS=stopping");
+        self.notify(State::Stopping);
     }
 
     /// Notifies the supervisor's watchdog as long as all worker threads make progress. Returns only if the watchdog is
@@ -87,18 +75,17 @@ impl Supervisor {
         let mut seen = vec![0; workers.len()];
         loop {
             if have_all_advanced(&workers, &mut seen) {
-                self.notify("WATCHDOG=1");
+                self.notify(State::Alive);
             }
             tokio::time::sleep(limit / 3).await;
         }
     }
 
-    fn notify(&self, what: &str) {
-        if let Some((socket, address)) = &self.socket {
-            let sent = socket.send_to(what.as_bytes(), address);
-            if let Err(error) = sent {
-                log_error(&error);
-            }
+    fn notify(&self, state: State<'_>) {
+        if let Some(notifier) = &self.notifier
+            && let Err(error) = notifier.notify(state)
+        {
+            log_error(&error);
         }
     }
 }
@@ -111,18 +98,6 @@ fn have_all_advanced(workers: &[Heartbeat], seen: &mut Vec<u64>) -> bool {
         *seen = now;
     }
     all
-}
-
-fn open(name: &OsStr) -> io::Result<(Socket, SockAddr)> {
-    let mut name = name.as_bytes().to_vec();
-    // Abstract socket names start with a NUL byte. Environment variables can't contain it and have an @ instead.
-    if let Some(first) = name.first_mut().filter(|first| **first == b'@') {
-        *first = 0;
-    }
-    let address = SockAddr::unix(OsStr::from_bytes(&name))?;
-    let socket = Socket::new(Domain::UNIX, Type::DGRAM, None)?;
-    socket.set_write_timeout(Some(SEND_TIMEOUT))?;
-    Ok((socket, address))
 }
 
 fn log_error(error: &io::Error) {

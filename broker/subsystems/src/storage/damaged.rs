@@ -2,7 +2,7 @@
 //! the operator.
 
 use std::cell::Cell;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -68,7 +68,7 @@ pub(super) fn record_loss(data_dir: &Path, description: &str) -> io::Result<()> 
         .open(directory.join(LOSS_FILE))?;
     writeln!(file, "{description}")?;
     file.sync_all()?;
-    File::open(directory)?.sync_all()
+    dunlin_os::directory::sync(&directory)
 }
 
 /// Moves the subdirectory `damaged` of a failover instance into the one of its node, because the instance's directory is
@@ -88,7 +88,7 @@ pub fn move_damaged_files_from_instance(data_dir: &Path, instance: &Path) -> io:
     let directory = data_dir.join(DIRECTORY);
     create_private_directory(&directory)?;
     fs::rename(kept, directory.join(name))?;
-    File::open(directory)?.sync_all()
+    dunlin_os::directory::sync(&directory)
 }
 
 /// Copies the bytes that follow the valid end of a log to a file, without preallocated space. Returns the path of that file,

@@ -5,9 +5,8 @@
 //! block = length:u32 crc:u32 bytes         little endian
 //! ```
 
-use std::fs::{self, File, OpenOptions};
+use std::fs;
 use std::io::{self, BufWriter, ErrorKind, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
@@ -78,7 +77,7 @@ pub fn keep_updated(store: &DiskStore, data_dir: &Path, keep_running: &Receiver<
 /// Removes the file of an earlier run, because this run may give the session IDs in that file to other clients.
 pub fn remove(data_dir: &Path) -> io::Result<()> {
     match fs::remove_file(data_dir.join(SESSIONS_FILE)) {
-        Ok(()) => File::open(data_dir)?.sync_all(),
+        Ok(()) => dunlin_os::directory::sync(data_dir),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
     }
@@ -118,9 +117,9 @@ fn size_and_checksum(store: &DiskStore) -> (u64, u32) {
 /// broker writes the file again from there.
 fn write(data_dir: &Path, records: impl Iterator<Item = Vec<u8>>) -> io::Result<()> {
     let new = data_dir.join(format!("{SESSIONS_FILE}.new"));
-    let mut options = OpenOptions::new();
-    options.write(true).create(true).truncate(true).mode(0o600);
-    let mut file = BufWriter::new(options.open(&new)?);
+    let file = dunlin_os::private::open_or_create(&new)?;
+    file.set_len(0)?;
+    let mut file = BufWriter::new(file);
     for block in std::iter::once(version::TEXT.as_bytes().to_vec()).chain(records) {
         let length = u32::try_from(block.len()).map_err(io::Error::other)?;
         file.write_all(&length.to_le_bytes())?;

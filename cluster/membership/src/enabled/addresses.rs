@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
 use dunlin_config::LoadedConfig;
-use dunlin_subsystems::process::machine;
+use dunlin_os::machine;
 
 /// Returns the addresses at which other nodes reach this one: by default the IP address that it listens on, and the
 /// host name. If it listens on all addresses, uses the local address of the route to a node in `cluster.join`.

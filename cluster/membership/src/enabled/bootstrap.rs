@@ -2,8 +2,8 @@
 
 use dunlin_config::Config;
 use dunlin_node::JoinToken;
+use dunlin_os::machine;
 use dunlin_subsystems::node_identity::directory;
-use dunlin_subsystems::process::machine;
 
 use crate::error::CommandError;
 

@@ -9,8 +9,8 @@ use std::rc::Rc;
 
 use dunlin_config::ConfigSnapshot;
 use dunlin_failover::StandbyState;
+use dunlin_os::linux::private_memory_bytes;
 use dunlin_subsystems::process::instance_channel::{InstanceStart, LOADED, ToInstance};
-use dunlin_subsystems::process::usage::private_memory_bytes;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -216,7 +216,7 @@ impl Instances {
         if all.is_empty() {
             return;
         }
-        let total = sum + usage::private_memory_bytes(std::process::id()).unwrap_or(0);
+        let total = sum + dunlin_os::linux::private_memory_bytes(std::process::id()).unwrap_or(0);
         for (instance, own) in all.values().zip(used) {
             instance.notify(ToInstance::OtherMemory { bytes: total - own });
         }

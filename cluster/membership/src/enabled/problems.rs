@@ -9,7 +9,8 @@ use dunlin_config::Config;
 use dunlin_node::{
     ClusterProblem, MISSING_FILE_DIGEST, Node, NodeCondition, NodeMemory, SETTING_DIGEST_PREFIX,
 };
-use dunlin_subsystems::process::{machine, usage};
+use dunlin_os::machine;
+use dunlin_subsystems::process::usage;
 use dunlin_subsystems::wiring;
 use sha2::{Digest, Sha256};
 use tokio::time::sleep;
@@ -61,7 +62,7 @@ pub fn report_condition(node: &Node, own: LocalNodeHealth) {
 
 /// Reports the memory use of this broker to the other nodes, if the system measures it.
 pub fn report_memory(node: &Node, config: &Config) {
-    let own_bytes = usage::private_memory_bytes(std::process::id());
+    let own_bytes = dunlin_os::linux::private_memory_bytes(std::process::id());
     if let Some((used_bytes, own_bytes)) = usage::budgeted_memory_bytes().zip(own_bytes) {
         let limit = wiring::effective_limits(config).memory_bytes;
         node.set_memory(NodeMemory {

@@ -1,14 +1,14 @@
 //! Disk cache for compiled plugin code.
 
 use std::{
-    fs::{self, DirBuilder, File, OpenOptions},
+    fs::{self, File},
     hash::{Hash, Hasher},
     io::{self, Read, Write},
-    os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
     time::SystemTime,
 };
 
+use dunlin_os::private::{self, REPAIR_ADVICE};
 use sha2::{Digest, Sha256};
 use tracing::warn;
 use wasmtime::{Engine, component::Component};
@@ -53,7 +53,7 @@ impl CodeCache {
     /// users.
     pub(crate) fn open(directory: &Path) -> Result<Self, String> {
         let path_text = directory.display();
-        match DirBuilder::new().mode(0o700).create(directory) {
+        match private::create_directory(directory) {
             Ok(()) => {}
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             Err(error) => return Err(format!("{path_text}: cannot create directory: {error}")),
@@ -66,11 +66,8 @@ impl CodeCache {
                 "{path_text}: not a directory, but needed as cache for compiled plugins; remove it"
             ));
         }
-        check_owner_and_mode(&metadata).map_err(|error| {
-            format!(
-                "{path_text}: cannot use directory as cache for compiled plugins: {error}; run \
-                     chown and chmod 700"
-            )
+        private::check(directory).map_err(|error| {
+            format!("{path_text}: cannot use directory as cache for compiled plugins: {error}; {REPAIR_ADVICE}")
         })?;
         Ok(CodeCache {
             directory: directory.into(),
@@ -110,11 +107,7 @@ impl CodeCache {
         getrandom::fill(&mut unique).map_err(io::Error::other)?;
         let temporary = self.directory.join(format!("{}.tmp", hex(&unique)));
         let written = (|| {
-            let mut file = OpenOptions::new()
-                .write(true)
-                .create_new(true)
-                .mode(0o600)
-                .open(&temporary)?;
+            let mut file = private::create_new(&temporary)?;
             file.write_all(MAGIC)?;
             file.write_all(&Sha256::digest(code))?;
             file.write_all(code)?;
@@ -155,11 +148,7 @@ fn log_unusable_code(path: &Path, error: &str) {
 /// # Errors
 /// If the file is damaged or accessible to other users.
 fn read(path: &Path) -> io::Result<Option<TrustedCode>> {
-    let opened = OpenOptions::new()
-        .read(true)
-        .custom_flags(rustix::fs::OFlags::NOFOLLOW.bits() as i32)
-        .open(path);
-    let mut file = match opened {
+    let mut file = match dunlin_os::file::open_without_following(path) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
@@ -168,7 +157,7 @@ fn read(path: &Path) -> io::Result<Option<TrustedCode>> {
     if !metadata.is_file() {
         return Err(io::Error::other("not a regular file"));
     }
-    check_owner_and_mode(&metadata).map_err(io::Error::other)?;
+    private::check_file(&file)?;
     if metadata.len() > MAX_FILE_BYTES {
         return Err(io::Error::other("too large"));
     }
@@ -186,17 +175,6 @@ fn read_code(file: &mut File) -> io::Result<TrustedCode> {
         Ok(TrustedCode(code))
     } else {
         Err(io::Error::other("damaged"))
-    }
-}
-
-fn check_owner_and_mode(metadata: &fs::Metadata) -> Result<(), String> {
-    if metadata.uid() != rustix::process::geteuid().as_raw() {
-        return Err(format!("owned by user {}", metadata.uid()));
-    }
-    let mode = metadata.mode() & 0o7777;
-    match mode & 0o077 {
-        0 => Ok(()),
-        _ => Err(format!("accessible to other users (mode {mode:03o})")),
     }
 }
 

@@ -8,8 +8,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rustix::time::{ClockId, clock_gettime};
-
 /// Time for which a reading of the thread's CPU clock is reused. It is also the maximum error of a
 /// measurement.
 const RESOLUTION: Duration = Duration::from_micros(100);
@@ -38,7 +36,9 @@ impl CpuTimer {
         if elapsed < RESOLUTION {
             return elapsed;
         }
-        thread_cpu_time(now).saturating_sub(self.cpu_at_start)
+        let used = thread_cpu_time(now).saturating_sub(self.cpu_at_start);
+        // Windows charges a whole tick of about 16 ms to the thread that runs at its end.
+        used.min(elapsed)
     }
 }
 
@@ -48,9 +48,7 @@ fn thread_cpu_time(now: Instant) -> Duration {
     {
         return cpu + (now - read_at);
     }
-    let time = clock_gettime(ClockId::ThreadCPUTime);
-    // The thread's CPU clock starts at zero, so seconds and nanoseconds are never negative.
-    let cpu = Duration::new(time.tv_sec as u64, time.tv_nsec as u32);
+    let cpu = dunlin_os::clock::thread_cpu_time();
     LAST_READING.set(Some((now, cpu)));
     cpu
 }

@@ -1,4 +1,4 @@
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 
 use super::*;
 use crate::PasswordFile;
@@ -156,6 +156,6 @@ fn errors_name_the_file_and_leave_it_unchanged() {
 
 #[test]
 fn relative_file_uses_current_directory() {
-    assert_eq!(parent_directory(Path::new("passwd")), Path::new("."));
-    assert_eq!(parent_directory(Path::new("a/passwd")), Path::new("a"));
+    assert_eq!(directory::parent(Path::new("passwd")), Path::new("."));
+    assert_eq!(directory::parent(Path::new("a/passwd")), Path::new("a"));
 }

@@ -87,10 +87,7 @@ impl BridgeSettings {
     /// Returns the configured or default client ID for the remote broker.
     pub(crate) fn remote_id(&self) -> String {
         let configured = self.remote_client_id.clone();
-        configured.unwrap_or_else(|| {
-            let machine = rustix::system::uname();
-            format!("{}.{}", self.name, machine.nodename().to_string_lossy())
-        })
+        configured.unwrap_or_else(|| format!("{}.{}", self.name, dunlin_os::machine::hostname()))
     }
 
     /// Returns the configured or default client ID for the local broker.

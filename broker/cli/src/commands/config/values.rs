@@ -11,6 +11,7 @@ use dunlin_config::managed::{
     ManagedSettings, SettingKey, for_each_file, format_toml, parse_toml, parse_value,
 };
 use dunlin_config::schema::text_file::{read_secret_file, read_text};
+use dunlin_os::file::STANDARD_INPUT;
 use dunlin_subsystems::uploads::MAX_UPLOAD_BYTES;
 use serde_json::{Map, Value, json};
 
@@ -20,7 +21,6 @@ use crate::error::{Context, Result, bail};
 
 /// Beginning of a path that names a file on the operator's machine.
 const LOCAL_PREFIX: &str = "upload:";
-const STANDARD_INPUT: &str = "/dev/stdin";
 
 /// Parses words of the form `KEY=VALUE` or `KEY VALUE`. Each key gets `prefix`.
 ///

@@ -35,6 +35,10 @@ const MESSAGES_PER_COMMIT: usize = 1000;
 #[derive(Default)]
 pub struct Imported {
     /// Whether a `mosquitto.db` was read.
+    #[cfg_attr(
+        not(target_os = "linux"),
+        expect(dead_code, reason = "only `--install` reads it")
+    )]
     pub has_database: bool,
     /// Descriptions of data that was not imported.
     pub warnings: Vec<String>,
@@ -48,6 +52,7 @@ pub struct Imported {
 
 impl Imported {
     /// Creates the result for a Mosquitto without a database.
+    #[cfg(target_os = "linux")]
     pub fn empty_with_warning(warning: String) -> Imported {
         Imported {
             warnings: vec![warning],

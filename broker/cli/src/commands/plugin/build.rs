@@ -1,7 +1,6 @@
 //! `dunlin plugin build`: compiles a crate to a WebAssembly component.
 
 use std::env;
-use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -80,7 +79,7 @@ impl Toolchain {
         let host = version.lines().find_map(|line| line.strip_prefix("host: "));
         let host = host.context("rustc -vV printed no host; check that it is the Rust compiler")?;
         let tools = sysroot.join("lib/rustlib").join(host).join("bin");
-        let linker = tools.join("wasm-component-ld");
+        let linker = tools.join(format!("wasm-component-ld{}", env::consts::EXE_SUFFIX));
         if !linker.is_file() {
             bail!(
                 "{} not found; install Rust from https://rustup.rs",
@@ -113,11 +112,10 @@ impl Toolchain {
 
     /// Runs cargo. Returns the path of the compiled WebAssembly module.
     fn run_cargo(&self, directory: &Path) -> Result<PathBuf> {
-        let mut path = OsString::from(&self.linker_directory);
-        if let Some(usual) = env::var_os("PATH") {
-            path.push(":");
-            path.push(usual);
-        }
+        let usual = env::var_os("PATH").unwrap_or_default();
+        let directories =
+            std::iter::once(self.linker_directory.clone()).chain(env::split_paths(&usual));
+        let path = env::join_paths(directories).context("cannot extend PATH")?;
         let mut cargo = Command::new("cargo");
         cargo
             .current_dir(directory)

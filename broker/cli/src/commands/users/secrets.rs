@@ -2,9 +2,9 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::fd::AsFd;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
+
+use dunlin_os::{directory, private};
 
 use crate::commands::api_client::ChangeError;
 use crate::commands::output::print;
@@ -23,7 +23,7 @@ impl<'a> SecretOutput<'a> {
     pub fn new(file: Option<&'a Path>) -> Result<Self> {
         let file = file.filter(|path| *path != Path::new("-"));
         if let Some(path) = file {
-            fs::metadata(directory_of(path)).context(path.display())?;
+            fs::metadata(directory::parent(path)).context(path.display())?;
             if path.symlink_metadata().is_ok() {
                 bail!(
                     "{}: exists already and is not overwritten; choose another name",
@@ -40,14 +40,12 @@ impl<'a> SecretOutput<'a> {
     /// The text was not written completely. Unlike for other output, a closed pipe is an error.
     pub fn write(&self, text: &str) -> Result<()> {
         let Some(path) = self.file else {
-            let output = io::stdout().as_fd().try_clone_to_owned();
-            let written = output.and_then(|output| write_durably(output.into(), text));
+            let output = dunlin_os::file::standard_output();
+            let written = output.and_then(|output| write_durably(output, text));
             return written.context("standard output");
         };
-        let mut options = File::options();
-        options.write(true).create_new(true).mode(0o600);
-        write_durably(options.open(path).context(path.display())?, text)
-            .and_then(|()| File::open(directory_of(path))?.sync_all())
+        write_durably(private::create_new(path).context(path.display())?, text)
+            .and_then(|()| directory::sync_parent(path))
             .inspect_err(|_| self.discard())
             .context(path.display())
     }
@@ -102,9 +100,4 @@ fn write_durably(mut file: File, text: &str) -> io::Result<()> {
         file.sync_all()?;
     }
     Ok(())
-}
-
-fn directory_of(path: &Path) -> &Path {
-    let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
-    parent.unwrap_or(Path::new("."))
 }

@@ -112,8 +112,7 @@ impl BridgeDraft {
 
 /// Returns Mosquitto's default `remote_clientid` for the bridge with this name.
 pub fn default_client_id(name: &str) -> String {
-    let machine = rustix::system::uname();
-    format!("{}.{name}", machine.nodename().to_string_lossy())
+    format!("{}.{name}", dunlin_os::machine::hostname())
 }
 
 /// Replaces characters that Dunlin does not allow in bridge names, because the names are part of

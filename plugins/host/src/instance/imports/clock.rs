@@ -2,7 +2,6 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use rustix::time::{ClockId, clock_gettime};
 use wasmtime::component::HasData;
 
 use crate::{bindings::dunlin::plugin::clock::Host, instance::call::PluginCall};
@@ -21,9 +20,7 @@ impl Host for ClockImport<'_> {
 
     fn monotonic_ns(&mut self) -> wasmtime::Result<u64> {
         self.0.check_serving()?;
-        let now = clock_gettime(ClockId::Monotonic);
-        // The monotonic clock starts at boot, so seconds and nanoseconds are never negative.
-        Ok(now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64)
+        Ok(dunlin_os::clock::monotonic().as_nanos() as u64)
     }
 }
 

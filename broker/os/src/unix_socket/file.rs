@@ -3,13 +3,13 @@
 use std::fs;
 use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
-use std::os::unix::net::{UnixListener, UnixStream};
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use socket2::{Domain, SockAddr, Socket, Type};
 
 /// File of a bound unix socket. Removed on drop, unless another socket has replaced it.
-pub(crate) struct UnixFile {
+pub struct UnixFile {
     path: PathBuf,
     device_and_inode: (u64, u64),
 }
@@ -17,7 +17,7 @@ pub(crate) struct UnixFile {
 impl UnixFile {
     /// Binds a unix socket. Replaces the file of a socket that is no longer in use. Sets the permissions before
     /// listening, so that no client can connect before they are in effect.
-    pub(crate) fn bind(path: &Path, mode: u32, backlog: i32) -> io::Result<(UnixListener, Self)> {
+    pub fn bind(path: &Path, mode: u32, backlog: i32) -> io::Result<(Socket, Self)> {
         remove_unused(path)?;
         let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
         socket.bind(&SockAddr::unix(path)?)?;
@@ -28,7 +28,7 @@ impl UnixFile {
         fs::set_permissions(path, fs::Permissions::from_mode(mode))?;
         socket.listen(backlog)?;
         socket.set_nonblocking(true)?;
-        Ok((socket.into(), file))
+        Ok((socket, file))
     }
 }
 
