@@ -38,3 +38,26 @@ jobs:
           name: manual
           path: target/book
           if-no-files-found: error
+
+  single-broker:
+    strategy:
+      fail-fast: false
+      matrix:
+        system: [macos-15, windows-2025]
+    runs-on: ${{ matrix.system }}
+    timeout-minutes: 90
+    defaults:
+      run:
+        shell: bash
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.95 --profile minimal --component clippy && rustup default 1.95
+      - run: cargo clippy --locked --package dunlin --package dunlin-os --lib --bins -- -D warnings
+      # The ignored test installs the Windows service. The scale makes 20 kills of each test in `faults`.
+      - run: >-
+          cargo test --locked --package dunlin --package dunlin-os --lib --test conformance --test portable --test faults
+          --no-fail-fast -- --include-ignored
+        env:
+          DUNLIN_TEST_SCALE: 5

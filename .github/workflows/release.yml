@@ -64,8 +64,40 @@ jobs:
           path: dist
           if-no-files-found: error
 
+  single-broker:
+    needs: version
+    strategy:
+      matrix:
+        include:
+          - { system: macos-15, name: macos-arm64, ending: "", flags: "" }
+          # With the C runtime inside, the program needs no other file.
+          - { system: windows-2025, name: windows-amd64, ending: .exe, flags: -C target-feature=+crt-static }
+    runs-on: ${{ matrix.system }}
+    timeout-minutes: 90
+    env:
+      NAME: ${{ matrix.name }}
+      ENDING: ${{ matrix.ending }}
+      RUSTFLAGS: ${{ matrix.flags }}
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - name: Build and start the program
+        run: |
+          cargo build --release --locked --package dunlin
+          file=dist/dunlin-${GITHUB_REF_NAME#v}-$NAME$ENDING
+          mkdir dist
+          cp "target/release/dunlin$ENDING" "$file"
+          "$file" check
+      - uses: actions/upload-artifact@v7
+        with:
+          name: single-broker-${{ matrix.name }}
+          path: dist
+          if-no-files-found: error
+
   files:
-    needs: [ci, advisories, packages]
+    needs: [ci, advisories, packages, single-broker]
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     permissions:
@@ -84,6 +116,11 @@ jobs:
           path: dist
       - uses: actions/download-artifact@v8
         with:
+          pattern: single-broker-*
+          merge-multiple: true
+          path: dist
+      - uses: actions/download-artifact@v8
+        with:
           name: manual
           path: manual
       - name: Pack the chart and the manual
@@ -96,7 +133,7 @@ jobs:
           helm package helm --destination dist
           tar -czf "dist/dunlin-$version-manual.tar.gz" manual
           cd dist
-          sha256sum "./dunlin-$version.tgz" "./dunlin-$version-manual.tar.gz" >>SHA256SUMS
+          sha256sum "./dunlin-$version.tgz" "./dunlin-$version-manual.tar.gz" ./dunlin-*-{macos,windows}-* >>SHA256SUMS
       - uses: actions/upload-artifact@v7
         with:
           name: chart
