@@ -72,6 +72,16 @@ impl Database for Redis {
         Ok(())
     }
 
+    fn check_plain_passwords(&self) -> Result<(), String> {
+        // Otherwise the key `alice:su` would be a user with the password `true`.
+        if self.user_key.is_none() {
+            let problem =
+                "the algorithm `plain` would make a login of every key with a text: set `user_key`";
+            return Err(problem.into());
+        }
+        Ok(())
+    }
+
     fn connect(&self, address: &str, deadline: Duration) -> Result<Session, String> {
         let mut session = Session::connect(address, self.tls, deadline)?;
         match (&self.user, &self.password) {

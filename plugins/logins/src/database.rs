@@ -20,6 +20,11 @@ pub trait Database: DeserializeOwned {
     /// Validates the settings beyond the schema.
     fn check(&self) -> Result<(), String>;
 
+    /// Fails if a lookup can return other values than passwords. With the algorithm `plain`, each would be a login.
+    fn check_plain_passwords(&self) -> Result<(), String> {
+        Ok(())
+    }
+
     /// Connects to a server, and logs in.
     fn connect(&self, address: &str, deadline: Duration) -> Result<Self::Connection, String>;
 

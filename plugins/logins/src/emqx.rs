@@ -58,6 +58,11 @@ impl Algorithm {
         Err(format!("`password_hash_algorithm` {problem}"))
     }
 
+    /// Returns whether the stored values are passwords in clear text.
+    pub fn is_plain(&self) -> bool {
+        self.name == "plain"
+    }
+
     /// Returns whether a stored value has this algorithm, instead of naming its own.
     pub fn applies_to(&self, stored: &[u8]) -> bool {
         !(NAMED_HASHES.iter()).any(|prefix| stored.starts_with(prefix.as_bytes()))
@@ -66,7 +71,7 @@ impl Algorithm {
     /// Returns a hash for [`dunlin_sdk::crypto::verify_password`], or `None` if the stored value doesn't fit.
     pub fn normalize(&self, stored: &[u8], salt: &[u8]) -> Option<String> {
         let salt = BASE64_STANDARD_NO_PAD.encode(salt);
-        if self.name == "plain" {
+        if self.is_plain() {
             // The stored value is the password with its salt. The broker compares digests of both, in constant time.
             let digest = Sha256::digest(stored);
             let digest = String::from_iter(digest.iter().map(|byte| format!("{byte:02x}")));

@@ -52,6 +52,9 @@ impl<D: Database> Plugin for Logins<D> {
         self.servers.check()?;
         if let Some(algorithm) = &self.password_hash_algorithm {
             algorithm.check()?;
+            if algorithm.is_plain() {
+                self.servers.check_plain_passwords()?;
+            }
         }
         self.cache
             .set_default_successful_login_ttl(DEFAULT_CACHE_SECONDS);

@@ -43,6 +43,11 @@ impl<D: Database> Servers<D> {
         self.database.check()
     }
 
+    /// Checks that the database's settings are safe for passwords in clear text.
+    pub fn check_plain_passwords(&self) -> Result<(), String> {
+        self.database.check_plain_passwords()
+    }
+
     /// Reads the account of a user from the first server that answers.
     pub fn account(&mut self, username: &str) -> Result<Option<Account>, String> {
         metrics::add("lookups", 1);
