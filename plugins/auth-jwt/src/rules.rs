@@ -69,6 +69,15 @@ impl Rules {
             }
             rules = json::rules(value).map_err(|error| format!("rules of the token: {error}"))?;
         }
+        // Among ordered rules the first match decides, so the token's rules would override the templates.
+        let is_denial = |template: &Template| {
+            Permission::from_name(&template.permission) == Some(Permission::Deny)
+        };
+        if rules.first().is_some_and(is_order_marker) && self.templates.iter().any(is_denial) {
+            let problem = "the token has ordered rules, which would override the denials in `rules.templates`: \
+                           remove its `$ordered/` rules";
+            return Err(problem.into());
+        }
         for template in &self.templates {
             template.expand(claims, &mut rules)?;
             if rules.len() > MAX_RULES {
@@ -124,6 +133,12 @@ impl Template {
         );
         Ok(())
     }
+}
+
+/// Returns whether a rule starts a section of ordered rules.
+fn is_order_marker(rule: &Rule) -> bool {
+    rule.permission == Permission::Deny
+        && matches!(rule.filter.as_str(), "$ordered/read" | "$ordered/write")
 }
 
 /// Returns a claim by name. Names that start with a slash are JSON pointers (RFC 6901).

@@ -193,3 +193,16 @@ fn contradictory_settings_are_explained() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+#[test]
+fn ordered_rules_of_a_token_cannot_override_denials_in_templates() {
+    let claims = r#"{"sub": "pump", "r": [
+        {"permission": "deny", "filter": "$ordered/read"}, {"permission": "read", "filter": "a/+"}]}"#;
+    let mut plain = plugin(r#", "rules": {"claim": "r"}"#);
+    assert!(granted(log_in(&mut plain, claims)).rules.is_some());
+    let mut denying = plugin(
+        r#", "rules": {"claim": "r", "templates": [{"permission": "deny", "filter": "a/b"}]}"#,
+    );
+    let outcome = log_in(&mut denying, claims);
+    assert!(matches!(outcome, Outcome::Denied(Denial::Unavailable(_))));
+}
