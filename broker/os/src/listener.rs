@@ -67,6 +67,10 @@ impl StreamListener {
                 target_os = "linux" => listener.accept4(libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK),
                 target_os = "macos" => {
                     let (socket, address) = listener.accept()?;
+                    // An aborted TCP connection can arrive without an address, and would pass for a local one.
+                    if address.len() == 0 {
+                        return Err(io::Error::from(Errno::CONNABORTED));
+                    }
                     socket.set_nonblocking(true)?;
                     Ok((socket, address))
                 }
