@@ -57,6 +57,16 @@ pub fn standard_output() -> io::Result<File> {
     duplicate(io::stdout())
 }
 
+/// Returns whether an open file is a regular one, and no pipe or terminal.
+pub fn is_regular(file: &File) -> bool {
+    // On Windows, the metadata of a pipe can look like that of a file.
+    #[cfg(windows)]
+    if !crate::windows::files::is_on_disk(file) {
+        return false;
+    }
+    file.metadata().is_ok_and(|found| found.is_file())
+}
+
 /// Extends a file from its length `start` to `end`, and allocates the space, so that writing there cannot fail on a full
 /// disk. Does nothing if the file system cannot allocate space in advance.
 pub fn extend_allocated(file: &File, start: u64, end: u64) -> io::Result<()> {
@@ -185,6 +195,13 @@ mod tests {
         assert_eq!(file.metadata().unwrap().len(), 1 << 16);
         assert_eq!(file.read_at(&mut start, 1 << 16).unwrap(), 0);
         assert!(file.read_exact_at(&mut start, (1 << 16) - 1).is_err());
+    }
+
+    #[test]
+    fn a_pipe_is_no_regular_file() {
+        let (reader, _writer) = io::pipe().unwrap();
+        assert!(!is_regular(&duplicate(reader).unwrap()));
+        assert!(is_regular(&tempfile::tempfile().unwrap()));
     }
 
     #[test]

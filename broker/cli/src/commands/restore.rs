@@ -10,6 +10,7 @@ use std::time::SystemTime;
 use dunlin_backup::{ACCESS_ENTRY, Archive, BANS_ENTRY, BackupPart, Merge, PART_FILE, Staging};
 use dunlin_config::StoreKind;
 use dunlin_log::{Directory, Disk, replace_file};
+use dunlin_os::file::is_regular;
 use dunlin_subsystems::managed_access::file as access_file;
 use dunlin_subsystems::protected_file;
 use dunlin_subsystems::uploads::{Uploads, backup_entry_name};
@@ -64,7 +65,7 @@ pub fn restore(options: RestoreOptions) -> Result<()> {
     // A missing data directory is created only after the backup is verified, unless the backup comes from a pipe and
     // must be buffered there.
     let begin = || Staging::begin(data).map_err(Error::new);
-    let locked = (data.exists() || !is_file(&input))
+    let locked = (data.exists() || !is_regular(&input))
         .then(begin)
         .transpose()?;
     let archive = open(input, path, data)?;
@@ -90,17 +91,13 @@ pub fn restore(options: RestoreOptions) -> Result<()> {
 fn open(input: File, path: &Path, spare: &Path) -> Result<Archive> {
     let mut bar = ProgressBar::new("Verifying");
     let progress = &mut |done, total| bar.set(done, total);
-    if is_file(&input) {
+    if is_regular(&input) {
         return Archive::open(input, progress).context(path.display());
     }
     let copy = TemporaryBackupFile::create(&spare.join("dunlin-backup"))?
         .file
         .try_clone();
     Archive::receive(input, copy.context(spare.display())?, progress).context(path.display())
-}
-
-fn is_file(input: &File) -> bool {
-    input.metadata().is_ok_and(|it| it.is_file())
 }
 
 /// Writes the files of a data directory to `target`, or only checks that this is possible. Returns a description of the content,

@@ -96,7 +96,7 @@ impl<'a> SecretOutput<'a> {
 
 fn write_durably(mut file: File, text: &str) -> io::Result<()> {
     file.write_all(text.as_bytes())?;
-    if file.metadata()?.is_file() {
+    if dunlin_os::file::is_regular(&file) {
         file.sync_all()?;
     }
     Ok(())
