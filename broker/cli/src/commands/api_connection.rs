@@ -120,9 +120,11 @@ impl Read for ProbedSocket {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let begin = Instant::now();
         loop {
-            match self.stream.read(buffer) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                result => return result,
+            // On Windows, a read that times out can lose data, so the wait consumes none.
+            match self.stream.peek(&mut [0]) {
+                Ok(_) => return self.stream.read(buffer),
+                Err(error) if is_read_timeout(&error) => {}
+                Err(error) => return Err(error),
             }
             if begin.elapsed() >= SILENCE_TIMEOUT {
                 return Err(ErrorKind::TimedOut.into());
@@ -172,7 +174,12 @@ fn probe(address: SocketAddr, timeout: Duration) -> io::Result<()> {
     stream.set_read_timeout(Some(timeout))?;
     stream.write_all(format!("GET /livez HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes())?;
     match stream.read(&mut [0; 1024]) {
-        Err(error) if error.kind() == ErrorKind::WouldBlock => Err(ErrorKind::TimedOut.into()),
+        Err(error) if is_read_timeout(&error) => Err(ErrorKind::TimedOut.into()),
         result => result.map(drop),
     }
+}
+
+/// Whether the time limit of a socket has expired. Unix reports the first kind, and Windows the second.
+fn is_read_timeout(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut)
 }
