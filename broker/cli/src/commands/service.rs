@@ -60,6 +60,9 @@ fn run_broker<E: std::error::Error>(
 }
 
 fn install() -> Result<()> {
+    if service_directory().exists() {
+        check_directory()?;
+    }
     with_advice(service::stop(), "manage services")?;
     prepare_directory()?;
     let program = copy_program()?;
@@ -67,9 +70,11 @@ fn install() -> Result<()> {
         service::install(&program, &["service", "run"]),
         "install the service",
     )?;
-    if !with_advice(service::start(), "start the service")? {
-        bail!("the service is installed, but has stopped; the reason is at the end of {LOG}");
-    }
+    service::start().map_err(|error| {
+        format_err!(
+            "the service is installed, but didn't start: {error}; the reason is at the end of {LOG}"
+        )
+    })?;
     print(&format!(
         "The service dunlin is running.\nProgram:       {}\nConfiguration: {INSTALLED_CONFIG}\nLog:           {LOG}\n",
         program.display()
@@ -79,15 +84,7 @@ fn install() -> Result<()> {
 fn prepare_directory() -> Result<()> {
     let path = service_directory();
     match service::create_directory(path) {
-        // Any user can create this directory, and would then choose the service's configuration.
-        Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            private::check(path).map_err(|error| {
-                format_err!(
-                    "{}: {error}; rename it, run this command again, and copy its files back",
-                    path.display()
-                )
-            })?
-        }
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => check_directory()?,
         created => created.context(path.display())?,
     }
     if !Path::new(INSTALLED_CONFIG).exists() {
@@ -96,6 +93,17 @@ fn prepare_directory() -> Result<()> {
         fs::write(INSTALLED_CONFIG, FIRST_CONFIG).context(INSTALLED_CONFIG)?;
     }
     Ok(())
+}
+
+/// Refuses a directory that others control. Any user can create it, and would then choose the service's configuration.
+fn check_directory() -> Result<()> {
+    let path = service_directory();
+    private::check(path).map_err(|error| {
+        format_err!(
+            "{}: {error}; run this command as an administrator, and if the error remains, rename the directory first",
+            path.display()
+        )
+    })
 }
 
 /// Copies this program to a place that the service can read, and that only administrators can change.

@@ -78,11 +78,14 @@ pub fn uninstall() -> io::Result<bool> {
     Ok(true)
 }
 
-/// Starts the service. Returns `true` when it is ready, or `false` if it has stopped again.
-pub fn start() -> io::Result<bool> {
+/// Starts the service, and waits until it is ready.
+pub fn start() -> io::Result<()> {
     let service = open()?.ok_or(io::ErrorKind::NotFound)?;
     service.start::<&OsStr>(&[]).map_err(into_io)?;
-    Ok(wait_until_settled(&service)? == ServiceState::Running)
+    match wait_until_settled(&service)? {
+        ServiceState::Running => Ok(()),
+        _ => Err(io::Error::other("it has stopped again")),
+    }
 }
 
 /// Stops the service if it exists and runs, and waits for that.
