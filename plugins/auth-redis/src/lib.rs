@@ -26,7 +26,7 @@ pub struct Redis {
     password: Option<String>,
     database: u32,
     tls: bool,
-    user_key: Option<String>,
+    user_key_pattern: Option<String>,
     rules: bool,
     superusers: bool,
     /// Whether the plugin has warned that it cannot tell if a server is a primary or a replica.
@@ -41,7 +41,7 @@ impl Default for Redis {
             password: None,
             database: 1,
             tls: true,
-            user_key: None,
+            user_key_pattern: None,
             rules: true,
             superusers: true,
             has_warned: Cell::new(false),
@@ -63,20 +63,21 @@ impl Database for Redis {
             return Err("`user` needs a `password`".into());
         }
         if self
-            .user_key
+            .user_key_pattern
             .as_ref()
             .is_some_and(|key| !key.contains("%u"))
         {
-            return Err("`user_key` needs %u for the user name, as in \"mqtt_user:%u\"".into());
+            return Err(
+                "`user_key_pattern` needs %u for the user name, as in \"mqtt_user:%u\"".into(),
+            );
         }
         Ok(())
     }
 
     fn check_plain_passwords(&self) -> Result<(), String> {
         // Otherwise the key `alice:su` would be a user with the password `true`.
-        if self.user_key.is_none() {
-            let problem =
-                "the algorithm `plain` would make a login of every key with a text: set `user_key`";
+        if self.user_key_pattern.is_none() {
+            let problem = "the algorithm `plain` would make a login of every key with a text: set `user_key_pattern`";
             return Err(problem.into());
         }
         Ok(())
@@ -163,7 +164,7 @@ struct User {
 
 impl Redis {
     fn user(&self, session: &mut Session, username: &str) -> Result<Option<User>, Error> {
-        let Some(key) = &self.user_key else {
+        let Some(key) = &self.user_key_pattern else {
             session.send(&[["GET", username]])?;
             return Ok(session.value()?.map(|hash| User {
                 hash,

@@ -164,6 +164,6 @@ fn plain_passwords_need_a_user_key() {
     let plain = r#", "password_hash_algorithm": {"name": "plain", "salt_position": "disable"}"#;
     let config = format!(r#"{{"hosts": ["a:1"]{plain}}}"#);
     let error = cases::configure::<Logins<Redis>>(&config).err().unwrap();
-    assert!(error.contains("set `user_key`"), "{error}");
-    plugin(&format!(r#"{plain}, "user_key": "mqtt_user:%u""#));
+    assert!(error.contains("set `user_key_pattern`"), "{error}");
+    plugin(&format!(r#"{plain}, "user_key_pattern": "mqtt_user:%u""#));
 }

@@ -158,7 +158,7 @@ fn hashes_of_emqx_in_redis() {
         "auth-redis",
         directory.path(),
         port,
-        "user_key = \"mqtt_user:%u\"",
+        "user_key_pattern = \"mqtt_user:%u\"",
     );
     check_emqx_hashes(&config, |name, hash, salt, is_superuser| {
         let flag = u8::from(is_superuser);
