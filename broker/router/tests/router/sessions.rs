@@ -263,7 +263,7 @@ async fn a_takeover_sends_a_control_message() {
             matches!(
                 &control,
                 Some(Control::TakeOver {
-                    is_clean_start: true,
+                    is_clean_start: false,
                     ..
                 })
             ),

@@ -145,7 +145,7 @@ fn a_sign_in_stays_ended_when_its_role_returns() {
         "config set admin.oidc.roles.0.value=other",
         "Saved",
     );
-    expect_output(&daemon, "config rollback", "Saved");
+    expect_output(&daemon, "config set admin.oidc.roles.0.value=ops", "Saved");
     assert_eq!(me(&daemon, &token).0, 401);
     assert_eq!(me(&daemon, &provider.sign_in(&daemon, &daemon)).0, 200);
 }

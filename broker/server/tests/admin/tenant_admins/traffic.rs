@@ -188,7 +188,7 @@ fn idle_connections_do_not_end_the_live_view_of_a_tenant() {
     for mut client in connect(&broker) {
         offer(&mut client, "t", b"");
     }
-    expect_only(&trace.next("packet"), "ada@acme");
+    expect_only(&trace.next("packet"), "$tenant/acme/pump");
 }
 
 #[test]

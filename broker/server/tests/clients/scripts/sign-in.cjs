@@ -5,6 +5,7 @@
 const assert = require("node:assert/strict");
 const { once } = require("node:events");
 const readline = require("node:readline");
+const { setTimeout: sleep } = require("node:timers/promises");
 const { withPage } = require("./chromium.cjs");
 const { startProvider } = require("./provider.cjs");
 
@@ -75,7 +76,17 @@ async function endSignInOfTenant(page) {
   await page.shows(/Grace Hopper[^]*connected to ws:/);
 }
 
+// The broker reuses the provider's last answer for a second.
+async function waitUntilProviderIsMissed() {
+  const request = { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify({ redirect_url: url }) };
+  for (let attempt = 0; (await fetch(`${url}sign-in/start`, request)).status !== 503; attempt++) {
+    assert.ok(attempt < 100, "the broker still starts sign-ins");
+    await sleep(200);
+  }
+}
+
 async function workWithoutProvider(page) {
+  await waitUntilProviderIsMissed();
   const token = await tokenOf(page);
   assert.equal((await api(token, "clients")).status, 200);
   await page.call(() => sessionStorage.clear());
