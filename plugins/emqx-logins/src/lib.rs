@@ -10,6 +10,7 @@
 
 mod acl;
 mod attributes;
+mod number;
 
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use acl::{NoMatch, PlaceholderValues};
+use number::integer;
 
 /// Largest `expire_at` that counts as seconds, in the year 5138. Times in milliseconds exceed it since 1973.
 const MAX_UNIX_SECONDS: u64 = 100_000_000_000;
@@ -130,11 +132,6 @@ fn check_overrides(fields: &Map<String, Value>, request: &Request) -> Result<(),
 /// Returns the value of a field if it is a string that is not empty.
 fn text<'a>(fields: &'a Map<String, Value>, name: &str) -> Option<&'a str> {
     fields.get(name)?.as_str().filter(|text| !text.is_empty())
-}
-
-/// Returns a whole number that is not negative. It may be a string, because forms have no other type.
-fn integer(value: &Value) -> Option<u64> {
-    value.as_u64().or_else(|| value.as_str()?.parse().ok())
 }
 
 /// Returns whether EMQX takes a value of `is_superuser` for true.

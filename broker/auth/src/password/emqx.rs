@@ -17,7 +17,7 @@ use ripemd::Ripemd160;
 use sha1::Sha1;
 use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
 
-use super::hash::{BASE64, InvalidHash, MAX_DIGEST_BYTES, MAX_PBKDF2_ROUNDS, parse_bounded};
+use super::fields::{BASE64, InvalidHash, MAX_DIGEST_BYTES, MAX_PBKDF2_ROUNDS, parse_bounded};
 
 const MAX_SALT_BYTES: usize = 128;
 /// Lengths of a PBKDF2 key. Wrong passwords could match a shorter one.

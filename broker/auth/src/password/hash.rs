@@ -3,13 +3,14 @@
 use argon2::{Algorithm, Argon2, Params, Version};
 use base64::{
     Engine,
-    alphabet::{BCRYPT, STANDARD},
+    alphabet::BCRYPT,
     engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
 };
 use sha2::{Digest, Sha512};
 use subtle::ConstantTimeEq;
 
 use super::emqx::EmqxScheme;
+use super::fields::{BASE64, InvalidHash, MAX_DIGEST_BYTES, MAX_PBKDF2_ROUNDS, parse_bounded};
 
 /// Parameters for new hashes: 19 MiB and 2 passes, OWASP's first recommendation for argon2id.
 const DEFAULT_COST: Argon2Cost = Argon2Cost {
@@ -25,7 +26,6 @@ const DEFAULT_DIGEST_BYTES: usize = 32;
 
 /// Cost limits for existing hashes, so that a password file can't stall the broker or exhaust its memory.
 /// `MAX_ARGON2_WORK_KIB` limits memory times passes to about 4 s of work.
-pub(super) const MAX_PBKDF2_ROUNDS: u32 = 2_000_000;
 const MAX_ARGON2_MEMORY_KIB: u32 = 256 * 1024;
 const MAX_ARGON2_LANES: u32 = 16;
 const MAX_ARGON2_WORK_KIB: u64 = 4 << 20;
@@ -33,21 +33,11 @@ const MAX_ARGON2_WORK_KIB: u64 = 4 << 20;
 const MAX_BCRYPT_COST: u32 = 15;
 const SALT_BYTES: std::ops::RangeInclusive<usize> = 8..=64;
 const ARGON2_DIGEST_BYTES: std::ops::RangeInclusive<usize> = 16..=64;
-/// Maximum length of a digest in any scheme.
-pub(super) const MAX_DIGEST_BYTES: usize = 128;
 const SHA512_BYTES: usize = 64;
 const BCRYPT_SALT_BYTES: usize = 16;
 const BCRYPT_DIGEST_BYTES: usize = 23;
 /// Number of password bytes that bcrypt uses. It ignores all further bytes.
 const BCRYPT_KEY_BYTES: usize = 72;
-
-/// Standard base64 alphabet. Decoding accepts padding, which Mosquitto uses and PHC strings don't.
-pub(super) const BASE64: GeneralPurpose = GeneralPurpose::new(
-    &STANDARD,
-    GeneralPurposeConfig::new()
-        .with_encode_padding(false)
-        .with_decode_padding_mode(DecodePaddingMode::Indifferent),
-);
 
 /// Base64 with bcrypt's alphabet. Ignores the unused bits of the last character, which some implementations don't
 /// clear.
@@ -100,20 +90,6 @@ pub enum HashError {
     /// The operating system provided no random bytes.
     #[error("the operating system provided no random bytes")]
     NoRandomness,
-}
-
-/// Reason why a text is not a usable password hash. Contains no part of the text, which may be a password.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum InvalidHash {
-    /// The text has none of the supported formats.
-    #[error("{0}; {RESET_HINT}")]
-    Format(&'static str),
-    /// A cost parameter is malformed or out of range.
-    #[error("{0}; {RESET_HINT}")]
-    Cost(String),
-    /// The salt or the digest is malformed.
-    #[error("{0}; {RESET_HINT}")]
-    Encoding(String),
 }
 
 /// Hashes a password for a password file, using argon2id and a random salt.
@@ -327,8 +303,6 @@ pub(super) fn salted_sha512(password: &[u8], salt: &[u8]) -> [u8; SHA512_BYTES] 
     digest.finalize().into()
 }
 
-const RESET_HINT: &str = "set a new password with `dunlin passwd`";
-
 fn unknown_format(fields: &[&str]) -> InvalidHash {
     InvalidHash::Format(match *fields {
         [""] => "the hash is missing",
@@ -342,16 +316,6 @@ fn unknown_format(fields: &[&str]) -> InvalidHash {
         ["", ..] => "the hash does not begin with $argon2id$, $7$, $6$ or $2b$",
         _ => "the password is not hashed",
     })
-}
-
-/// Parses a decimal number from 1 to `max`.
-pub(super) fn parse_bounded(what: &str, digits: &str, max: u32) -> Result<u32, InvalidHash> {
-    let is_decimal = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
-    is_decimal
-        .then(|| digits.parse().ok())
-        .flatten()
-        .filter(|number| (1..=max).contains(number))
-        .ok_or_else(|| InvalidHash::Cost(format!("{what} is not a number from 1 to {max}")))
 }
 
 fn decode(what: &str, text: &str) -> Result<Box<[u8]>, InvalidHash> {

@@ -3,6 +3,7 @@
 use serde_json::{Map, Value};
 
 use super::placeholders::{PlaceholderValues, Topic};
+use crate::number::integer;
 
 /// Limits for the topics of an `acl`, and for the resulting rules. The broker accepts 1,024 rules from a plugin.
 const MAX_RULES: usize = 1024;
@@ -178,7 +179,7 @@ fn parse_rule(rule: &Value) -> Result<(Effect, &[Value]), String> {
 fn parse_qos(qos: &Value) -> Option<Applies> {
     let levels: Option<Vec<u64>> = match qos {
         Value::Null => return Some(Applies::Always),
-        Value::Array(levels) => levels.iter().map(crate::integer).collect(),
+        Value::Array(levels) => levels.iter().map(integer).collect(),
         Value::String(text) => text.split(',').map(|level| level.parse().ok()).collect(),
         level => level.as_u64().map(|level| vec![level]),
     };
@@ -197,6 +198,6 @@ fn parse_retain(retain: &Value) -> Option<Applies> {
     }
     let is_flag = retain.is_boolean()
         || matches!(retain.as_str(), Some("true" | "false"))
-        || matches!(crate::integer(retain), Some(0 | 1));
+        || matches!(integer(retain), Some(0 | 1));
     is_flag.then_some(Applies::DependingOn("retain"))
 }

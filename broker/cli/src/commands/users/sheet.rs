@@ -3,6 +3,7 @@
 mod emqx;
 mod header;
 mod json;
+mod rows;
 mod secret;
 mod tenants;
 
@@ -13,10 +14,10 @@ use dunlin_subsystems::managed_access::edit::{MAX_USERS, check_hash, check_user_
 use dunlin_topic::tenant;
 
 pub use self::emqx::Algorithm;
-use self::emqx::suggest_options;
 use self::header::{Header, declared_separator};
+use self::rows::too_many_rows;
 pub use self::secret::Secret;
-use self::secret::{hash, is_digest, password};
+use self::secret::{hash, is_digest, password, suggest_options};
 use super::csv::{Cell, Record, Records, unescape_formula};
 use super::problems::{Column, Places, Problems};
 use crate::error::{Context, Error, Result, bail, format_err};
@@ -349,12 +350,6 @@ fn ignored_columns(header: &Header) -> impl Iterator<Item = (usize, &str)> {
         header.column(*index).heading.is_none() && is_filled(cell) && !cell.is_malformed
     });
     ignored.map(|(index, cell)| (index + 1, cell.text.as_str()))
-}
-
-fn too_many_rows() -> Error {
-    format_err!(
-        "the file has more rows than the limit of {MAX_USERS} managed users; use access.password_file"
-    )
 }
 
 /// Checks that `USER@TENANT` names the user within the tenant.

@@ -3,7 +3,7 @@
 use dunlin_auth::{EmqxScheme, HashFunction, SaltPosition};
 use dunlin_subsystems::managed_access::edit::check_hash;
 
-use super::secret::{Secret, hash, password};
+use super::secret::{Secret, hash, is_hexadecimal, password, suggest_options};
 use crate::arguments::EmqxHashOptions;
 use crate::commands::users::csv::Cell;
 use crate::error::{Context, Result, bail, format_err};
@@ -122,29 +122,6 @@ impl Algorithm {
     }
 }
 
-/// Returns advice for a hash that doesn't name its algorithm.
-pub fn suggest_options(hash: &str) -> String {
-    let advice = "for a file from EMQX, add --hash-algorithm and the other settings of its password_hash_algorithm";
-    let name = match hash.len() {
-        _ if !is_hexadecimal(hash) => None,
-        32 => Some("md5"),
-        40 => Some("sha"),
-        64 => Some("sha256"),
-        128 => Some("sha512"),
-        _ => {
-            return format!(
-                "{advice}: the length suggests pbkdf2 with --mac-fun, --iterations and --dk-length"
-            );
-        }
-    };
-    match name {
-        Some(name) => format!(
-            "{advice}: the length suggests {name} with --salt-position, or pbkdf2 with --mac-fun and --iterations"
-        ),
-        None => format!("{advice}, or else put the password into a column `password`"),
-    }
-}
-
 fn known_position(position: Option<SaltPosition>, salt: &str) -> Result<SaltPosition> {
     let without_salt = salt.is_empty().then_some(SaltPosition::Disable);
     position.or(without_salt).context(
@@ -166,8 +143,4 @@ fn unsalted(secret: Secret, salt: &str, position: SaltPosition) -> Result<Secret
         "this is not a password with its salt; correct --hash-algorithm or --salt-position",
     )?;
     Ok(Secret::Password(password.into()))
-}
-
-fn is_hexadecimal(text: &str) -> bool {
-    text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }

@@ -6,7 +6,7 @@ use dunlin_subsystems::managed_access::edit::MAX_USERS;
 use serde_json::{Deserializer, Map, Value};
 
 use super::header::{Header, NO_LINE};
-use super::too_many_rows;
+use super::rows::too_many_rows;
 use crate::commands::users::csv::{Cell, Record};
 use crate::commands::users::problems::Places;
 use crate::error::{Result, bail, format_err};

@@ -2,7 +2,6 @@
 
 use dunlin_subsystems::managed_access::edit::{MAX_PASSWORD_BYTES, check_hash};
 
-use super::emqx::suggest_options;
 use crate::commands::users::csv::Cell;
 use crate::error::{Result, bail, format_err};
 
@@ -67,6 +66,33 @@ pub fn hash(text: &str) -> Result<Secret> {
     let fix = "copy the hash again, or put the password into a column `password`";
     check_hash(text).map_err(|problem| format_err!("{problem}; {fix}"))?;
     Ok(Secret::Hash(text.into()))
+}
+
+/// Returns advice for a hash that doesn't name its algorithm.
+pub fn suggest_options(hash: &str) -> String {
+    let advice = "for a file from EMQX, add --hash-algorithm and the other settings of its password_hash_algorithm";
+    let name = match hash.len() {
+        _ if !is_hexadecimal(hash) => None,
+        32 => Some("md5"),
+        40 => Some("sha"),
+        64 => Some("sha256"),
+        128 => Some("sha512"),
+        _ => {
+            return format!(
+                "{advice}: the length suggests pbkdf2 with --mac-fun, --iterations and --dk-length"
+            );
+        }
+    };
+    match name {
+        Some(name) => format!(
+            "{advice}: the length suggests {name} with --salt-position, or pbkdf2 with --mac-fun and --iterations"
+        ),
+        None => format!("{advice}, or else put the password into a column `password`"),
+    }
+}
+
+pub fn is_hexadecimal(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 /// Returns whether a text looks like a hexadecimal hash. It may also be a random token.
