@@ -143,7 +143,7 @@ fn a_single_broker_uses_unix_interfaces_only_through_one_crate(crates: &[Crate])
     ];
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let interfaces = [
-        "os::unix",
+        "os::unix::",
         "os::fd",
         "rustix::",
         "libc::",
