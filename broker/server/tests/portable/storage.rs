@@ -55,9 +55,9 @@ fn scheduled_backups_replace_each_other() {
 #[test]
 fn the_last_accepted_configuration_brings_its_files() {
     let mut broker = Daemon::with("");
+    broker.crash();
     broker.write("acl", "topic readwrite allowed\n");
     broker.configure(&format!("access.acl_file = 'acl'{LISTENER}"));
-    broker.crash();
     let start = |broker: &Daemon| run(broker, "serve --config dunlin.toml --fallback-config");
     start(&broker).line_with("ready for clients");
     std::fs::remove_file(broker.file("acl")).unwrap();
