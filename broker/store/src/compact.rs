@@ -46,7 +46,8 @@ impl DiskStore {
     /// # Errors
     /// An old file could not be removed. A later step tries it again.
     pub fn compact(&self) -> io::Result<bool> {
-        if self.journal.lock().state.files.continue_removal() {
+        let continue_removal = |journal: &mut Journal| journal.state.files.continue_removal();
+        if self.journal.step(continue_removal) {
             return Ok(true);
         }
         let (oldest, newest) = self.log.segment_range();
@@ -55,35 +56,44 @@ impl DiskStore {
         }
         let next = self.journal.lock().compaction.cleared_before.max(oldest);
         let is_pinned = self.pins.lock().is_segment_pinned(next);
-        let mut journal = self.journal.lock();
-        if journal.compaction.removal.is_none() {
+        let step = self.journal.step(|journal| {
             let may_continue = next == oldest
                 || !is_pinned
                     && next - oldest < MAX_REMOVED_SEGMENTS
                     && journal.compaction.rewritten_bytes < MAX_REWRITTEN_BYTES;
-            if may_continue
+            let is_due = journal.compaction.removal.is_none()
+                && may_continue
                 && next < newest
-                && self.is_worth_compacting(&journal, next)
-                && self.fits_on_followers(&mut journal, next)
-            {
-                match self.rewrite_live_data(&mut journal, next) {
-                    Step::More => {}
-                    Step::Done => journal.compaction.cleared_before = next + 1,
-                    Step::LongSession(session) => {
-                        drop(journal);
-                        let bytes = self.rewrite_session(session, None).unwrap_or(0);
-                        self.journal.lock().compaction.rewritten_bytes += bytes;
-                    }
-                }
-                return Ok(true);
-            } else if next == oldest {
-                return Ok(false);
+                && self.is_worth_compacting(journal, next)
+                && self.fits_on_followers(journal, next);
+            is_due.then(|| self.rewrite_live_data(journal, next))
+        });
+        match step {
+            Some(Step::More) => Ok(true),
+            Some(Step::Done) => {
+                self.journal.lock().compaction.cleared_before = next + 1;
+                Ok(true)
             }
+            Some(Step::LongSession(session)) => {
+                let bytes = self.rewrite_session(session, None).unwrap_or(0);
+                self.journal.lock().compaction.rewritten_bytes += bytes;
+                Ok(true)
+            }
+            None => self.remove_cleared_segments(oldest..next),
         }
+    }
+
+    /// Removes segments whose live data was written again, once that data is committed. Returns whether they were removed.
+    fn remove_cleared_segments(&self, segments: Range<u64>) -> io::Result<bool> {
+        if segments.is_empty() {
+            return Ok(false);
+        }
+        let mut journal = self.journal.lock();
         let Journal {
             state, compaction, ..
         } = &mut *journal;
-        let removal = || (self.log.appended(), state.files.removable_after(next - 1));
+        let last = segments.end - 1;
+        let removal = || (self.log.appended(), state.files.removable_after(last));
         let (obsolete_at, files) = compaction.removal.get_or_insert_with(removal);
         // The newer records that replace the segments' data may not be committed yet. The segments must be kept until
         // they are.
@@ -93,7 +103,7 @@ impl DiskStore {
         }
         let files = files.clone();
         drop(journal);
-        self.remove_segments(oldest..next, &files)
+        self.remove_segments(segments, &files)
     }
 
     /// Removes cleared segments and unused files, unless a backup needs them. Returns whether they were removed.

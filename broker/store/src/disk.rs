@@ -10,7 +10,7 @@ use std::time::Duration;
 use dunlin_journal::{
     Amount, Arrivals, Change, EncodedDeliveries, Excerpt, FilePin, FormatVersion, History,
     HistoryPart, Page, PageEntry, PinnedQueue, Progress, QueueEntry, QueueSnapshot, QueuedDelivery,
-    SessionRecord, StreamName,
+    SessionRecord, StoreState, StreamName,
 };
 use dunlin_log::{
     CommitError, CommitStage, Disk, Log, LogStats, OpenError, Options, Position, RecoveryProgress,
@@ -33,6 +33,9 @@ use crate::pager_signal::PagerSignal;
 use crate::pin::{Pins, SegmentPin};
 use crate::preload::Preload;
 use crate::{history, prepend, recovery};
+
+/// Maximum number of backlogs whose first message is looked up while the state is locked.
+const MAX_BACKLOGS_PER_STEP: usize = 256;
 
 /// A store that keeps sessions, queues and retained messages through restarts and power loss.
 ///
@@ -322,7 +325,8 @@ impl Store for DiskStore {
     }
 
     fn apply_queued(&self, queued: &[QueuedDelivery], is_last: bool) {
-        self.journal.lock().state.apply_queued(queued, is_last);
+        self.journal
+            .step(|journal| journal.state.apply_queued(queued, is_last));
     }
 
     fn session(&self, session: SessionId) -> Option<SessionRecord> {
@@ -455,14 +459,15 @@ impl Store for DiskStore {
         self.has_backlogs.load(Ordering::Relaxed)
     }
 
-    fn oldest_backlog_message_time_ms(&self, session: SessionId) -> Option<u64> {
-        let state = &self.journal.lock().state;
-        let backlog = state.backlog(session)?;
-        if let Some(page) = backlog.pages.front() {
-            return (page.accepted_ms > 0).then_some(page.accepted_ms);
-        }
-        let first = state.tail(backlog).next()?;
-        Some(Provenance::decode(first.message.provenance())?.accepted_ms)
+    fn oldest_backlog_message_time_ms(&self, sessions: &[SessionId]) -> Option<u64> {
+        let oldest_in_step = |sessions: &[SessionId]| {
+            self.journal.step(|journal| {
+                let time_ms = |session| first_backlog_message_time_ms(&journal.state, session);
+                sessions.iter().copied().filter_map(time_ms).min()
+            })
+        };
+        let steps = sessions.chunks(MAX_BACKLOGS_PER_STEP);
+        steps.filter_map(oldest_in_step).min()
     }
 
     fn wake_pager_to_load_backlog(&self) {
@@ -513,6 +518,15 @@ impl Store for DiskStore {
             waker,
         )
     }
+}
+
+fn first_backlog_message_time_ms(state: &StoreState, session: SessionId) -> Option<u64> {
+    let backlog = state.backlog(session)?;
+    if let Some(page) = backlog.pages.front() {
+        return (page.accepted_ms > 0).then_some(page.accepted_ms);
+    }
+    let first = state.tail(backlog).next()?;
+    Some(Provenance::decode(first.message.provenance())?.accepted_ms)
 }
 
 fn log_stage_for_durability(durability: Durability) -> CommitStage {

@@ -99,6 +99,22 @@ impl SharedJournal {
         JournalGuard { intake, journal }
     }
 
+    /// Runs one of many consecutive steps of a long job with the state locked, and then hands the locks to the threads
+    /// that wait for them.
+    ///
+    /// A dropped [`JournalGuard`] only wakes such a thread. The job would lock the state again before that thread runs, so
+    /// a worker could wait until the whole job is done.
+    pub fn step<T>(&self, work: impl FnOnce(&mut Journal) -> T) -> T {
+        let mut journal = self.journal.lock();
+        let mut intake = self.intake.lock();
+        intake.unapplied.apply_to(&mut journal.state);
+        let result = work(&mut journal);
+        intake.copy_from_state(&journal.state);
+        MutexGuard::unlock_fair(intake);
+        MutexGuard::unlock_fair(journal);
+        result
+    }
+
     /// Fast path for *routine changes*: the publication of a small message to a few queues, or the sending and
     /// acknowledging of messages. Appends the changes to the log as one record, and leaves the update of the state to a
     /// later batch. For any other changes, does nothing and returns `None`.
@@ -233,5 +249,56 @@ fn can_apply_changes_later(changes: &[Change<'_>]) -> bool {
                     .iter()
                     .all(|change| matches!(change, Change::Sent { .. } | Change::Dequeued { .. }))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::thread;
+    use std::time::Duration;
+
+    use super::*;
+
+    /// Returns how many steps of a job begin while another thread waits to run `wait`.
+    fn steps_until_served(wait: impl Fn(&SharedJournal, &AtomicBool) + Sync) -> usize {
+        let journal = SharedJournal::new(StoreState::default());
+        let is_served = AtomicBool::new(false);
+        thread::scope(|scope| {
+            let mut start_waiter = Some(|| scope.spawn(|| wait(&journal, &is_served)));
+            let mut step = |_: &mut Journal| {
+                if let Some(start) = start_waiter.take() {
+                    start();
+                }
+                if is_served.load(Ordering::Relaxed) {
+                    return false;
+                }
+                // Stands for the work of the step, during which the other thread goes to sleep.
+                thread::sleep(Duration::from_millis(20));
+                true
+            };
+            (0..50).take_while(|_| journal.step(&mut step)).count()
+        })
+    }
+
+    /// A thread that starts late needs further steps, so only most attempts must succeed.
+    fn is_served_after_one_step(wait: impl Fn(&SharedJournal, &AtomicBool) + Sync) -> bool {
+        (0..15).filter(|_| steps_until_served(&wait) == 1).count() > 7
+    }
+
+    #[test]
+    fn a_long_job_lets_a_thread_use_the_state_between_two_steps() {
+        assert!(is_served_after_one_step(|journal, is_served| {
+            let _state = journal.lock();
+            is_served.store(true, Ordering::Relaxed);
+        }));
+    }
+
+    #[test]
+    fn a_long_job_lets_a_thread_append_between_two_steps() {
+        assert!(is_served_after_one_step(|journal, is_served| {
+            let _intake = journal.intake.lock();
+            is_served.store(true, Ordering::Relaxed);
+        }));
     }
 }

@@ -4,6 +4,7 @@
 //! are few. Otherwise it gets the figures of a background task, which visits the sessions at a fixed rate.
 
 use std::cell::Ref;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_router::{Listing, NODE_CLIENT_ID_PREFIX, QueueUsage, Router, is_feed_client_id};
@@ -71,6 +72,7 @@ fn scan_shard_and_count_sessions(admin: &Admin, shard: usize) -> usize {
     let sessions = router.sessions_in_shard(shard).unwrap_or_default();
     let (count, mut found, mut others) = (sessions.len(), ShardCensus::default(), Vec::new());
     let now = router.now().monotonic;
+    let mut with_messages = Vec::new();
     for session in sessions {
         let QueueUsage { total, backlog } = session.usage();
         let messages = total.messages;
@@ -84,8 +86,7 @@ fn scan_shard_and_count_sessions(admin: &Admin, shard: usize) -> usize {
         }
         if messages > 0 {
             found.queued.bytes += session.bytes_in_memory() as u64 + session.backlog_bytes();
-            let since = router.queued_since(&session);
-            found.queued.since = since.into_iter().chain(found.queued.since).min();
+            with_messages.push(session.clone());
         }
         if let Some(name) =
             tenant::of(&session.client_id).filter(|_| messages > 0 && session.is_persistent())
@@ -106,6 +107,7 @@ fn scan_shard_and_count_sessions(admin: &Admin, shard: usize) -> usize {
             others.push(session);
         }
     }
+    found.queued.since = router.any_queued_since(with_messages.iter().map(Arc::as_ref));
     if !others.is_empty() {
         found
             .notable

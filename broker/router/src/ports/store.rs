@@ -162,8 +162,9 @@ pub trait Store: Send + Sync + 'static {
         false
     }
 
-    /// Returns when the first message in the backlog of a session was accepted, in milliseconds since 1970.
-    fn oldest_backlog_message_time_ms(&self, _session: SessionId) -> Option<u64> {
+    /// Returns when the oldest of the first messages in the backlogs of these sessions was accepted, in milliseconds since
+    /// 1970.
+    fn oldest_backlog_message_time_ms(&self, _sessions: &[SessionId]) -> Option<u64> {
         None
     }
 

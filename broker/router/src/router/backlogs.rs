@@ -24,14 +24,29 @@ impl Router {
     /// Returns when the oldest message in a session's queue was accepted, in milliseconds since 1970. Returns `None` if the
     /// queue is empty, or the message has no time.
     pub fn queued_since(&self, session: &Session) -> Option<u64> {
-        let oldest = session.oldest_message();
-        let in_memory =
-            oldest.and_then(|message| Some(Provenance::decode(message.provenance())?.accepted_ms));
-        let on_disk = if session.deferred().messages > 0 {
-            self.store.oldest_backlog_message_time_ms(session.id)
-        } else {
-            None
-        };
+        self.any_queued_since([session])
+    }
+
+    /// Returns the earliest [`Router::queued_since`] of these sessions. Asks the store once for all of them, because each
+    /// request may have to wait for the store's lock.
+    pub fn any_queued_since<'s>(
+        &self,
+        sessions: impl IntoIterator<Item = &'s Session>,
+    ) -> Option<u64> {
+        let mut in_memory = Vec::new();
+        let mut with_backlog = Vec::new();
+        for session in sessions {
+            let oldest = session.oldest_message();
+            in_memory.extend(
+                oldest.and_then(|message| {
+                    Some(Provenance::decode(message.provenance())?.accepted_ms)
+                }),
+            );
+            if session.deferred().messages > 0 {
+                with_backlog.push(session.id);
+            }
+        }
+        let on_disk = self.store.oldest_backlog_message_time_ms(&with_backlog);
         in_memory.into_iter().chain(on_disk).min()
     }
 

@@ -3,7 +3,7 @@
 use std::ops::Bound;
 use std::time::Duration;
 
-use dunlin_journal::{Amount, PageEntry, PageList};
+use dunlin_journal::{Amount, PageEntry, PageList, StoreState};
 use dunlin_log::RepairState;
 use dunlin_metrics::Counter;
 use dunlin_router::report_expired;
@@ -11,6 +11,7 @@ use dunlin_session::SessionId;
 use dunlin_time::Now;
 
 use super::new_file::NewFile;
+use super::sweep_progress::Sweep;
 use super::{Pager, amount_of, is_stream_with_offsets};
 
 /// Interval between sweeps. A file whose used bytes have changed within this time is probably being delivered, so it
@@ -132,12 +133,10 @@ impl Pager {
         loop {
             let before = used.len();
             let first = used.last().map_or(0, |(file, _)| file + 1);
-            let files = &self.store.journal.lock().state.files;
-            used.extend(
-                files
-                    .bytes_per_used_file_from(first)
-                    .take(MAX_SEARCHED_ITEMS),
-            );
+            self.store.journal.step(|journal| {
+                let files = journal.state.files.bytes_per_used_file_from(first);
+                used.extend(files.take(MAX_SEARCHED_ITEMS));
+            });
             if used.len() - before < MAX_SEARCHED_ITEMS {
                 return used;
             }
@@ -157,47 +156,10 @@ impl Pager {
         Some(room.saturating_sub(self.store.unused_file_bytes()))
     }
 
-    fn search(&mut self, (first_session, mut first_page): (SessionId, usize), now: Now) {
-        let journal = self.store.journal.lock();
+    fn search(&mut self, from: (SessionId, usize), now: Now) {
         let sweep = &mut self.sweep;
-        sweep.search_from = None;
-        let mut remaining = MAX_SEARCHED_ITEMS;
-        'sessions: for (&id, session) in journal.state.sessions.range(first_session..) {
-            // Expired messages keep their offsets in a stream.
-            let has_offsets = is_stream_with_offsets(&journal.state, id);
-            let pages = session.backlog.as_ref().map(|backlog| &backlog.pages);
-            // Resume the search at the page where the previous step stopped. `take` resets the index, so all later
-            // sessions are searched from their first page.
-            let start = std::mem::take(&mut first_page);
-            // The range has one more iteration than there are pages, so that even a session without pages uses up some
-            // of `remaining`, the work limit of this step.
-            for at in start..=pages.map_or(0, PageList::len) {
-                if remaining == 0 {
-                    sweep.search_from = Some((id, at));
-                    break 'sessions;
-                }
-                remaining -= 1;
-                let Some(page) = pages.and_then(|pages| pages.get(at)) else {
-                    break;
-                };
-                debug_assert!(
-                    journal.state.files.is_used(page.file),
-                    "the file of a queued page could be removed"
-                );
-                if page.expires <= now.wall && !has_offsets {
-                    sweep.expired.push((id, at, page.clone()));
-                } else if sweep.sparse.contains(&page.file) {
-                    // Expired pages are dropped first, which lowers this page's index. This session's expired pages are
-                    // at the end of `expired`.
-                    let of_others = sweep.expired.partition_point(|(other, ..)| *other < id);
-                    let earlier = sweep.expired.len() - of_others;
-                    sweep
-                        .moved
-                        .push((id, at.saturating_sub(earlier), page.clone()));
-                }
-            }
-        }
-        drop(journal);
+        let journal = &self.store.journal;
+        journal.step(|journal| search_pages(sweep, &journal.state, from, now));
         if sweep.search_from.is_none() {
             // The disk budget isn't enforced while a sweep drops expired pages, so a long sweep must be followed by a
             // pause.
@@ -214,30 +176,17 @@ impl Pager {
     fn drop_expired_in_tails(&mut self, now: Now) {
         let mut from = Bound::Unbounded;
         loop {
-            let journal = self.store.journal.lock();
-            let state = &journal.state;
             let mut found = Vec::new();
             let mut last = None;
-            for &id in state
-                .with_tail
-                .range((from, Bound::Unbounded))
-                .take(MAX_STEP_ITEMS)
-            {
-                last = Some(id);
-                let Some(backlog) = state
-                    .backlog(id)
-                    .filter(|_| !is_stream_with_offsets(state, id))
-                else {
-                    continue;
-                };
-                let is_expired =
-                    |entry: &PageEntry| entry.message.expires().is_some_and(|at| at <= now.wall);
-                let expired = Vec::from_iter(state.tail(backlog).take_while(is_expired));
-                if !expired.is_empty() {
-                    found.push((id, expired));
+            self.store.journal.step(|journal| {
+                let sessions = journal.state.with_tail.range((from, Bound::Unbounded));
+                for &id in sessions.take(MAX_STEP_ITEMS) {
+                    last = Some(id);
+                    if let Some(expired) = expired_in_tail(&journal.state, id, now) {
+                        found.push((id, expired));
+                    }
                 }
-            }
-            drop(journal);
+            });
             for (id, expired) in found {
                 let ids = expired
                     .iter()
@@ -303,4 +252,61 @@ impl Pager {
         }
         self.write_file(file);
     }
+}
+
+/// Searches a limited number of pages for those that have expired or are in a file that the sweep empties.
+fn search_pages(
+    sweep: &mut Sweep,
+    state: &StoreState,
+    (first_session, mut first_page): (SessionId, usize),
+    now: Now,
+) {
+    sweep.search_from = None;
+    let mut remaining = MAX_SEARCHED_ITEMS;
+    for (&id, session) in state.sessions.range(first_session..) {
+        // Expired messages keep their offsets in a stream.
+        let has_offsets = is_stream_with_offsets(state, id);
+        let pages = session.backlog.as_ref().map(|backlog| &backlog.pages);
+        // Resume the search at the page where the previous step stopped. `take` resets the index, so all later
+        // sessions are searched from their first page.
+        let start = std::mem::take(&mut first_page);
+        // The range has one more iteration than there are pages, so that even a session without pages uses up some
+        // of `remaining`, the work limit of this step.
+        for at in start..=pages.map_or(0, PageList::len) {
+            if remaining == 0 {
+                sweep.search_from = Some((id, at));
+                return;
+            }
+            remaining -= 1;
+            let Some(page) = pages.and_then(|pages| pages.get(at)) else {
+                break;
+            };
+            debug_assert!(
+                state.files.is_used(page.file),
+                "the file of a queued page could be removed"
+            );
+            if page.expires <= now.wall && !has_offsets {
+                sweep.expired.push((id, at, page.clone()));
+            } else if sweep.sparse.contains(&page.file) {
+                // Expired pages are dropped first, which lowers this page's index. This session's expired pages are
+                // at the end of `expired`.
+                let of_others = sweep.expired.partition_point(|(other, ..)| *other < id);
+                let earlier = sweep.expired.len() - of_others;
+                sweep
+                    .moved
+                    .push((id, at.saturating_sub(earlier), page.clone()));
+            }
+        }
+    }
+}
+
+/// Returns the expired messages at the front of a backlog's tail, if there are any that may be dropped.
+fn expired_in_tail(state: &StoreState, session: SessionId, now: Now) -> Option<Vec<PageEntry>> {
+    let backlog = state.backlog(session)?;
+    if is_stream_with_offsets(state, session) {
+        return None;
+    }
+    let is_expired = |entry: &PageEntry| entry.message.expires().is_some_and(|at| at <= now.wall);
+    let expired = Vec::from_iter(state.tail(backlog).take_while(is_expired));
+    (!expired.is_empty()).then_some(expired)
 }

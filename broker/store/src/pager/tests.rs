@@ -81,6 +81,31 @@ fn slowly_growing_backlogs_have_few_pages() {
 }
 
 #[test]
+fn the_oldest_message_of_many_queues_is_found_in_memory_and_in_backlogs() {
+    let names = Vec::from_iter((0..600).map(|number| number.to_string()));
+    let filters = Vec::from_iter(names.iter().map(|name| (&**name, &**name)));
+    let options = PagerOptions {
+        memory_bytes: 96 << 10,
+        ..OPTIONS
+    };
+    let broker = Broker::with_sessions(MemoryDisk::default(), options, &filters);
+    for (name, accepted_ms) in names.iter().zip(1000..) {
+        broker.publish_accepted_at(name, accepted_ms);
+    }
+    // The oldest message comes last.
+    let sessions = Vec::from_iter(names.iter().rev().map(|name| broker.session(name)));
+    let since = |count| {
+        let first = sessions.iter().take(count).map(|session| &**session);
+        broker.router.any_queued_since(first)
+    };
+    assert_eq!(sessions[299].deferred().messages, 1);
+    assert_eq!(since(300), Some(1300));
+    assert_eq!(sessions[599].deferred().messages, 0);
+    assert_eq!(since(600), Some(1000));
+    assert_eq!(since(0), None);
+}
+
+#[test]
 fn a_forgotten_session_pins_no_other_data() {
     let disk = MemoryDisk::default();
     let broker = Broker::with_sessions(disk.clone(), OPTIONS, &[("a", "#"), ("forgotten", "rare")]);

@@ -14,7 +14,7 @@ use dunlin_router::ports::{Store, Urgency};
 use dunlin_router::{
     AttachRequest, DetachRequest, Dispatch, Origin, Router, Session, Settings, SubscribeRequest,
 };
-use dunlin_session::{Message, MessageParts, SessionId, SessionState};
+use dunlin_session::{Message, MessageParts, Provenance, SessionId, SessionState};
 use dunlin_time::{Clock, ManualClock, WallTime};
 use dunlin_topic::SubscriptionBuf;
 
@@ -33,7 +33,7 @@ pub const OPTIONS: PagerOptions = PagerOptions {
 
 pub struct Broker {
     pub store: Arc<DiskStore>,
-    router: Arc<Router>,
+    pub router: Arc<Router>,
     pager: RefCell<Pager>,
     dispatch: RefCell<Dispatch>,
     clock: &'static ManualClock,
@@ -116,6 +116,29 @@ impl Broker {
     }
 
     pub fn publish_with(&self, topic: &str, number: u32, expiry: Option<Duration>) {
+        self.publish_message(topic, number, expiry, &[]);
+    }
+
+    /// Publishes a message that was accepted at this time, in milliseconds since 1970.
+    pub fn publish_accepted_at(&self, topic: &str, accepted_ms: u64) {
+        let provenance = Provenance {
+            accepted_ms,
+            serial: 0,
+            client_id: "",
+            user_name: "",
+        };
+        let mut encoded = Vec::new();
+        provenance.encode(&mut encoded);
+        self.publish_message(topic, 0, None, &encoded);
+    }
+
+    fn publish_message(
+        &self,
+        topic: &str,
+        number: u32,
+        expiry: Option<Duration>,
+        provenance: &[u8],
+    ) {
         let parts = MessageParts {
             publisher: SessionId::SERVER,
             qos: Qos::AtLeastOnce,
@@ -123,7 +146,7 @@ impl Broker {
             expires: expiry.map(|expiry| self.router.now().wall + expiry),
             topic,
             forwarded: &[],
-            provenance: &[],
+            provenance,
             payload: &number.to_be_bytes().repeat(PAYLOAD_BYTES / 4),
         };
         let message = Message::new(parts, &mut Vec::new());
