@@ -134,8 +134,8 @@ pub enum Denial {
     NotAuthorized,
     /// The client didn't authenticate, and anonymous access is not allowed from its address (reason code 0x87).
     #[error(
-        "the client has no valid password: create one for access.password_file with `dunlin passwd`, or set \
-         access.allow_anonymous = true"
+        "the client has no valid password: create a user with `dunlin users add`, or in access.password_file with \
+         `dunlin passwd`, or set access.allow_anonymous = true"
     )]
     AnonymousDenied,
     /// The client is a web page from another origin. Anonymous access is limited to this machine, and any website could
@@ -149,7 +149,8 @@ pub enum Denial {
     /// client (reason code 0x87).
     #[error(
         "only clients on this machine may connect without a password, and this client does not count as one because \
-         it connects through an HTTP proxy: give it a password from `dunlin passwd`, or set access.allow_anonymous = true"
+         it connects through an HTTP proxy: give it a password with `dunlin users add` or `dunlin passwd`, or set \
+         access.allow_anonymous = true"
     )]
     ForwardedByProxy,
     /// No authenticator supports the authentication method (reason code 0x8C).

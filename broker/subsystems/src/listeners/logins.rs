@@ -42,8 +42,8 @@ impl AnonymousNotice {
     pub fn log_anonymous_access(&self) {
         match self {
             AnonymousNotice::Local => tracing::info!(
-                "clients without a user name are accepted from this machine only; other clients need a user in \
-                 access.password_file (see `dunlin passwd`), or set access.allow_anonymous = true"
+                "clients without a user name are accepted from this machine only; other clients need a user from \
+                 `dunlin users add` or in access.password_file (see `dunlin passwd`), or set access.allow_anonymous = true"
             ),
             AnonymousNotice::Refused => tracing::info!(
                 "listeners on which users can log in refuse clients without a user name, even clients on this machine; \
