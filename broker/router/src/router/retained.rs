@@ -5,6 +5,7 @@ use std::num::NonZeroU16;
 use dunlin_session::{Message, MessageParts};
 use dunlin_time::Now;
 use dunlin_topic::{Cursor, ScanPage, TopicFilter, TopicName};
+use parking_lot::MutexGuard;
 
 use super::Router;
 use crate::retained::limits::RetainedLimit;
@@ -36,7 +37,11 @@ impl Router {
         filter: TopicFilter<'_>,
         from: Option<&Cursor>,
     ) -> ScanPage<Message> {
-        self.retained.lock().scan(filter, from, MAX_TOPICS_PER_LOCK)
+        let retained = self.retained.lock();
+        let page = retained.scan(filter, from, MAX_TOPICS_PER_LOCK);
+        // The caller asks for the next page before a woken worker could take the lock, so the lock is handed over.
+        MutexGuard::unlock_fair(retained);
+        page
     }
 
     /// Returns the retained message of a topic.
