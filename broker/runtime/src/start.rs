@@ -16,7 +16,6 @@ use dunlin_store::Preload;
 use dunlin_subsystems::housekeeping::system_topics::SystemTopics;
 use dunlin_subsystems::listeners::InheritedSockets;
 use dunlin_subsystems::logging::LogHandle;
-use dunlin_subsystems::process::allocator;
 use dunlin_subsystems::process::supervisor::Supervisor;
 use dunlin_subsystems::process::usage::resident_memory_bytes;
 use dunlin_subsystems::storage::restore::complete_interrupted_restore;
@@ -92,9 +91,6 @@ pub async fn start(
     admin.set_configuration(&loaded);
     startup.finish(admin.clone());
 
-    let restored_memory = resident_memory_bytes().unwrap_or(0);
-    // Loading a large store frees much memory. A worker would otherwise return it to the system while clients wait.
-    allocator::release_unused();
     tracing::info!("ready for clients");
     supervisor.notify_ready(READY_STATUS);
     spawn_local(supervisor.clone().run_watchdog(heartbeats));
@@ -107,7 +103,7 @@ pub async fn start(
         clock,
         supervisor,
         store_threads,
-        restored_memory,
+        restored_memory: resident_memory_bytes().unwrap_or(0),
         system_topics: SystemTopics::default(),
         reloads,
         _pid_file: pid_file,

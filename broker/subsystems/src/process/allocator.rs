@@ -33,7 +33,7 @@ pub fn adapt_to_limit(limit: Option<u64>) {
 ///
 /// The allocator normally keeps unused memory for later allocations. When the process exceeds its memory budget, the
 /// memory freed by dropping queues must not count any more.
-pub fn release_unused() {
+pub(crate) fn release_unused() {
     // SAFETY: `mi_collect` takes no pointer, can be called by any thread at any time, and only affects unused memory of
     // the calling thread's heap.
     unsafe { libmimalloc_sys::mi_collect(true) };
