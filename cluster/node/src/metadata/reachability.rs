@@ -13,9 +13,8 @@ use crate::metadata::proposals::Proposals;
 /// Minimum time without a link to another live node before a node closes its clients, in addition to twice the longest
 /// lease. Must be long enough for a leader to mark unresponsive nodes as down, even after a change of leader.
 const BASE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time added to [`BASE_TIMEOUT`] for each working link of a node, except the one to the leader. When two live nodes
-/// can't reach each other, one must disconnect its clients, and this makes the node with fewer working links time out
-/// first.
+/// Time added to [`BASE_TIMEOUT`] for each working link of a node. When two live nodes can't reach each other, one must
+/// disconnect its clients, and this makes the node with fewer working links time out first.
 const EXTRA_TIMEOUT_PER_LINK: Duration = Duration::from_secs(5);
 /// Time added to the timeout of the node with the lower ID, when two live nodes can't reach each other. It breaks the
 /// tie if their timeouts are otherwise equal, so that only one of them disconnects its clients.
@@ -84,6 +83,13 @@ impl Reachability {
         lease: Duration,
         now: Instant,
     ) -> Option<NodeId> {
+        // Among three nodes, both have only the link to the leader, so links can't decide. In larger clusters, all versions
+        // must count them alike, or nodes with more links could time out first during an update.
+        let time_per_link = if others.len() > 2 {
+            EXTRA_TIMEOUT_PER_LINK
+        } else {
+            Duration::ZERO
+        };
         let is_connected = |node: &NodeId| self.connected.contains(node);
         let (connected_nodes, disconnected_since): (Vec<_>, Vec<_>) =
             others.into_iter().partition(is_connected);
@@ -94,8 +100,7 @@ impl Reachability {
             )
         };
         self.disconnected_since = disconnected_since.into_iter().map(since).collect();
-        let further_links = connected_nodes.len().saturating_sub(1) as u32;
-        let limit = 2 * lease + BASE_TIMEOUT + EXTRA_TIMEOUT_PER_LINK * further_links;
+        let limit = 2 * lease + BASE_TIMEOUT + time_per_link * connected_nodes.len() as u32;
         let mut disconnected_since = self.disconnected_since.iter();
         let unreachable = disconnected_since.find(|(node, since)| {
             let longer = if **node > me {
@@ -140,8 +145,8 @@ mod tests {
         assert_eq!(leaves(3, &[2], &[1, 2]), Some(26));
         assert_eq!(leaves(1, &[2], &[2, 3]), Some(28));
         // Node 1 is new and only connected to the leader, so it is the first to close its clients.
-        assert_eq!(leaves(1, &[2], &[2, 3, 4]), Some(28));
-        assert_eq!(leaves(4, &[2, 3], &[1, 2, 3]), Some(31));
+        assert_eq!(leaves(1, &[2], &[2, 3, 4]), Some(33));
+        assert_eq!(leaves(4, &[2, 3], &[1, 2, 3]), Some(36));
     }
 
     #[test]
