@@ -49,7 +49,7 @@ GROUPS = {
     "dunlin_tenant_": ("Tenants", "Add up the values of all nodes, except for retained messages and quotas, which every node has."),
     "dunlin_queue_": (
         "Queues and streams",
-        "Only the node with the messages of a queue or stream has its metrics. The counters restart when it moves to another node.",
+        "Only the node with the messages of a queue or stream has its metrics. They are absent while it moves to another node, and the counters restart there.",
     ),
     "dunlin_plugin_": ("Plugins", "`dunlin_plugin_value` appears when a plugin first sets one of its own metrics."),
     "dunlin_cluster_": ("In a cluster", "The label `node` is the name of another node."),

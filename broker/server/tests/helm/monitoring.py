@@ -1,5 +1,6 @@
 """Tests of the alerts and dashboard queries in the Helm chart with Prometheus."""
 
+import functools
 import json
 import re
 import subprocess
@@ -131,18 +132,21 @@ def queries():
             yield panel["title"], text.replace("$__rate_interval", "10s")
 
 
-def every_metric(scraped):
-    """Checks that the broker provides all metrics used by alerts and dashboard."""
-    known = set(re.findall(r"^# TYPE (\S+)", scraped, re.MULTILINE))
+def missing_metrics(pods, numbers, token):
+    """Returns the metrics that alerts or dashboard use, and that none of the pods provides."""
+    known = set()
+    for number in numbers:
+        _, scraped = pods.get(number, "/metrics", token)
+        known.update(re.findall(r"^# TYPE (\S+)", scraped, re.MULTILINE))
     asked = (CHART / "files/alerts.yaml").read_text() + "".join(text for _, text in queries())
-    for name in re.findall(r"\b(dunlin_\w+?)(?:_bucket)?(?=\{)", asked):
-        assert name in known, f"{name} is not a metric"
+    return set(re.findall(r"\b(dunlin_\w+?)(?:_bucket)?(?=\{)", asked)) - known
 
 
 def scrape(pods, numbers, token):
     """Tests that all dashboard queries return data after Prometheus has scraped the pods."""
-    # Only one node has the metrics of each queue and stream.
-    every_metric("".join(pods.get(number, "/metrics", token)[1] for number in numbers))
+    # Only one node has the metrics of a queue or stream, and none while it moves. New ones move to even out the load.
+    missing = functools.partial(missing_metrics, pods, numbers, token)
+    pods.until(lambda: not missing(), lambda: f"no pod has the metrics {sorted(missing())}")
     targets = [
         {"targets": [pods.at(n, 9883)], "labels": {"namespace": NAMESPACE, "pod": f"dunlin-{n}"}} for n in numbers
     ]
