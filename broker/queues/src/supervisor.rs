@@ -6,9 +6,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_router::{Control, Router, Session, WhenFull};
+use dunlin_router::{Control, Router, WhenFull};
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::task::{JoinHandle, JoinSet, spawn_local, yield_now};
+use tokio::task::{JoinHandle, JoinSet, spawn_local};
 use tokio::time::timeout;
 
 use crate::active_topics::{set_active_topic_filters, watch_topics};
@@ -68,10 +68,10 @@ async fn follow_catalog<P: Placement>(context: Rc<HostContext<P>>) {
     let mut hosts = BTreeMap::<_, JoinHandle<()>>::new();
     let mut watchers = BTreeMap::<Vec<FeedId>, JoinSet<()>>::new();
     let mut stored = Vec::new();
-    for_each_session(&context.router, |session| {
-        stored.extend(FeedId::from_client_id(&session.client_id))
-    })
-    .await;
+    context
+        .router
+        .for_each_session(|session| stored.extend(FeedId::from_client_id(&session.client_id)))
+        .await;
     stored.sort_unstable();
     let mut known_topics = Vec::new();
     loop {
@@ -127,31 +127,21 @@ async fn follow_catalog<P: Placement>(context: Rc<HostContext<P>>) {
 
 async fn notify_consumers(router: &Router) {
     let mut consumers = Vec::new();
-    for_each_session(router, |session| {
-        if session.is_connected()
-            && router
-                .subscriptions_of(&session)
-                .iter()
-                .any(Address::may_be_address)
-        {
-            consumers.push(session);
-        }
-    })
-    .await;
+    router
+        .for_each_session(|session| {
+            if session.is_connected()
+                && router
+                    .subscriptions_of(&session)
+                    .iter()
+                    .any(Address::may_be_address)
+            {
+                consumers.push(session);
+            }
+        })
+        .await;
     // Sorted, so that simulations are reproducible.
     consumers.sort_unstable_by_key(|session| session.id);
     for session in &consumers {
         session.send_control(Control::FeedsChanged);
-    }
-}
-
-async fn for_each_session(router: &Router, mut visit: impl FnMut(Arc<Session>)) {
-    const SESSIONS_PER_STEP: usize = 1000;
-    let shards = (0..).map_while(|shard| router.sessions_in_shard(shard));
-    for (count, session) in (1..).zip(shards.flatten()) {
-        visit(session);
-        if count % SESSIONS_PER_STEP == 0 {
-            yield_now().await;
-        }
     }
 }

@@ -25,9 +25,21 @@ impl Router {
     }
 
     /// Returns the sessions in one shard of the session directory, in arbitrary order, or `None` after the last shard.
-    /// Callers that visit all sessions should yield between shards.
+    /// Tasks that visit all sessions should use [`Router::for_each_session`].
     pub fn sessions_in_shard(&self, shard: usize) -> Option<Vec<Arc<Session>>> {
         self.sessions.directory.sessions_in_shard(shard)
+    }
+
+    /// Calls `visit` for each session, in arbitrary order. Yields to other tasks in between: 50,000 sessions take 10 ms.
+    pub async fn for_each_session(&self, mut visit: impl FnMut(Arc<Session>)) {
+        const SESSIONS_PER_STEP: usize = 500;
+        let shards = (0..).map_while(|shard| self.sessions_in_shard(shard));
+        for (visited, session) in (1..).zip(shards.flatten()) {
+            visit(session);
+            if visited % SESSIONS_PER_STEP == 0 {
+                tokio::task::yield_now().await;
+            }
+        }
     }
 
     /// Returns the number of sessions, connected or offline. Includes the queues for other nodes.
