@@ -144,7 +144,7 @@ fn a_partition_between_two_nodes_stops_one_of_them() {
     let test = "replication::a_partition_between_two_nodes_stops_one_of_them";
     networks::run_isolated(test, || {
         let networks = Networks::new();
-        let nodes = networks.three("");
+        let mut nodes = networks.three("");
         expect_replicas(&nodes[0], 3);
         let leads = |node: &Daemon| own_status(node)["leader"] == true;
         let leader = nodes.iter().position(leads).expect("one of them");
@@ -158,10 +158,14 @@ fn a_partition_between_two_nodes_stops_one_of_them() {
         let is_away = |at: &usize| nodes[*at].http("GET", "/readyz", "").0 == 503;
         let wait = Wait::up_to(TIMEOUT).every_ms(100);
         wait.until("one node stops", || apart.iter().any(is_away));
+        let away = apart.into_iter().find(is_away).expect("it stays down");
         for at in apart {
             expect_session(&nodes[leader], &at.to_string()).disconnect();
         }
         assert!(!apart.iter().all(is_away), "both have gone");
+        // The leader has forwarded the report of the other node, so the node didn't wait for the longer timeout.
+        let warning = nodes[away].expect_log("no link to a node that the cluster considers up");
+        assert!(warning.contains("links_of_other_node=1"), "{warning}");
         networks::heal();
         // The node that stopped serving clients restarts itself, and takes its sessions back from the node that served
         // them meanwhile.

@@ -2,6 +2,7 @@
 
 mod frames;
 mod leases;
+mod links;
 mod store_check;
 
 use std::sync::Arc;
@@ -14,7 +15,6 @@ use dunlin_peer::{Channel, Transport};
 
 use crate::control::channel::ControlChannel;
 use crate::control::conditions::Conditions;
-use crate::control::effects::live_peers;
 use crate::control::exits::PendingNodeExits;
 use crate::control::local_member::LocalMember;
 use crate::control::peer_info::PeerInfo;
@@ -256,13 +256,7 @@ impl Metadata {
         let state = state_machine.state();
         self.leader_tasks
             .tick(&mut self.consensus, state, proposals, &self.slow_disks, now);
-        if let Some(leader) = self.leader {
-            let others = live_peers(state, proposals.node_id()).collect();
-            let leases = state.members().map(|member| state.lease(member.node.id));
-            let lease = leases.max().unwrap_or_default();
-            self.reachability
-                .check(leader, others, lease, proposals, now);
-        }
+        self.check_links(now);
         self.request_lease();
         self.send_revocations();
         let state = self.member.state_machine.state();

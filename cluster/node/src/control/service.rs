@@ -72,6 +72,10 @@ impl NodeStatePublisher {
         self.0.send_replace(NodeState::Removed);
     }
 
+    pub fn is_ready(&self) -> bool {
+        *self.0.borrow() == NodeState::Ready
+    }
+
     pub fn is_removed(&self) -> bool {
         *self.0.borrow() == NodeState::Removed
     }

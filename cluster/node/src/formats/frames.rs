@@ -103,6 +103,14 @@ fn control_frames_have_the_bytes_of_version_1() {
         (ControlFrame::Damage { text: "bad".into() }, "5f 'bad'"),
         (ControlFrame::Revoke { term: 7, number: 5 }, "64 07 05"),
         (ControlFrame::Released { term: 7, number: 5 }, "65 07 05"),
+        (
+            ControlFrame::NoLink {
+                origin: id(2),
+                target: id(3),
+                links: 7,
+            },
+            "66 02 03 07",
+        ),
     ]);
 }
 

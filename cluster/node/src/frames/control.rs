@@ -119,6 +119,13 @@ pub(crate) enum ControlFrame {
     Revoke { term: u64, number: u64 },
     /// Response to `Revoke`: the sender has stopped serving.
     Released { term: u64, number: u64 },
+    /// Reports that `origin` has no link to `target`, but has `links` links to other nodes that are up. It is sent to the
+    /// leader, which forwards it to `target`.
+    NoLink {
+        origin: NodeId,
+        target: NodeId,
+        links: u16,
+    },
 }
 
 /// Large frames that can be delayed: snapshots of the metadata, and retained messages.
@@ -199,6 +206,7 @@ wire_enum! {
         95 Damage { text } since 5
         100 Revoke { term number } since 5
         101 Released { term number } since 5
+        102 NoLink { origin target links } since 5
     }
     BulkFrame {
         1 SnapshotChunk { chunk }

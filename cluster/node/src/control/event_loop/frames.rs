@@ -82,6 +82,11 @@ impl Metadata {
             ControlFrame::Released { term, number } => {
                 self.receive_lease_release(from, term, number, now)
             }
+            ControlFrame::NoLink {
+                origin,
+                target,
+                links,
+            } => self.receive_link_report(origin, target, links, now),
             ControlFrame::Condition { condition } => self.conditions.record(from, condition),
             ControlFrame::Memory { memory } => drop(self.conditions.memory.insert(from, memory)),
             ControlFrame::Damage { text } => drop(self.conditions.damage.insert(from, text)),
