@@ -51,17 +51,33 @@ pub fn delete(kind: &str, deletion: &Deletion) -> Result<()> {
 pub fn fetch_and_describe_message_count(kind: &str, target: &FeedTarget) -> Result<String> {
     // The API response for a stream also parses as a `Queue`, with no dead letters.
     let found: Queue = parse(&ApiClient::new(&target.api)?.get(&path(kind, target))?)?;
-    let messages = count(found.summary.messages as usize, "message");
-    let contents = match (found.summary.node, found.dead_letters) {
-        (None, _) => "its messages on a node that is unavailable".into(),
-        (_, 0) => messages,
-        (_, dead) => format!("{messages} and {}", count(dead as usize, "dead letter")),
-    };
+    let contents = describe_contents(&found.summary, found.dead_letters);
     Ok(format!(
         "{} {} has {contents}.",
         capitalize(kind),
         target.name
     ))
+}
+
+fn describe_contents(summary: &Summary, dead_letters: u64) -> String {
+    if summary.node.is_none() {
+        return "its messages on a node that is unavailable".into();
+    }
+    let mut contents = count(summary.messages as usize, "message");
+    if dead_letters > 0 {
+        contents += &format!(" and {}", count(dead_letters as usize, "dead letter"));
+    }
+    let partitions = summary.partitions.iter().flatten();
+    let uncounted = partitions
+        .filter(|partition| partition.node.is_none())
+        .count();
+    if uncounted > 0 {
+        contents += &format!(
+            ", not counting {}",
+            count(uncounted, "unavailable partition")
+        );
+    }
+    contents
 }
 
 /// Formats the fields of `summary`, `figures` and the settings in `definition`, one per line.
@@ -129,4 +145,29 @@ pub fn size_cell(summary: &Summary) -> String {
 pub fn oldest_cell(summary: &Summary) -> String {
     let now = unix_millis(SystemTime::now());
     cell((summary.oldest_at).map(|at| age(now.saturating_sub(at) / 1000)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prompt_names_the_partitions_that_it_cannot_count() {
+        let on = |node: Option<&str>| Partition {
+            node: node.map(String::from),
+            ..Partition::default()
+        };
+        let mut summary = Summary {
+            node: Some("a".into()),
+            messages: 2,
+            partitions: Some(vec![on(Some("a")), on(Some("a"))]),
+            ..Summary::default()
+        };
+        assert_eq!(describe_contents(&summary, 0), "2 messages");
+        summary.partitions = Some(vec![on(Some("a")), on(None)]);
+        assert_eq!(
+            describe_contents(&summary, 1),
+            "2 messages and 1 dead letter, not counting 1 unavailable partition"
+        );
+    }
 }
