@@ -53,8 +53,8 @@ pub enum ManageError {
     #[error("no queue or stream has this name")]
     NotFound,
     #[error(
-        "the node that stores this queue or stream does not respond: check that it is running and ready and that its \
-         disk is neither full nor stalled, then try again"
+        "the node that stores this queue or stream does not respond, or the messages are moving to another node: try \
+         again; if this repeats, check that the node is running and ready and that its disk is neither full nor stalled"
     )]
     Unavailable,
     #[error(

@@ -159,7 +159,7 @@ function consumers(kind, feed) {
 function problems(kind, feed) {
   switch (feed.state) {
     case "unavailable":
-      return [{ shape: "bad", title: "Unavailable", text: "The node with its messages is down or still starting." }];
+      return [{ shape: "bad", title: "Unavailable", text: "It is moving to another node, or its node is down or still starting." }];
     case "degraded":
       return [{ shape: "warn", title: "Degraded", text: "Some partitions are moving, or their node is down. The counts leave them out." }];
     case "undeclared":
