@@ -6,6 +6,7 @@ use dunlin_testkit::managed::{delete, get, request, succeed};
 use dunlin_testkit::{Daemon, Wait};
 use serde_json::{Value, json};
 
+use crate::managed_feeds::expect_feeds_on_different_nodes;
 use crate::nodes::{NO_FAILOVER, three_nodes_with};
 
 const WAIT: Wait = Wait::seconds(60).every_ms(100);
@@ -44,6 +45,7 @@ fn a_tenant_leaves_all_nodes_and_the_other_keeps_its_messages_and_offsets() {
             client.disconnect();
         }
     }
+    expect_feeds_on_different_nodes(&nodes[0]);
     let mut kept = WAIT.matching(|| stream(&nodes[0]), |messages| messages.len() == 6);
     WAIT.until("all jobs are queued", || {
         get(&nodes[0], "queues/jobs")["messages"] == 6

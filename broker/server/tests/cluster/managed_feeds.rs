@@ -37,6 +37,17 @@ fn host_of(node: &Daemon, path: &str, messages: u64) -> usize {
         .expect("a node")
 }
 
+/// Waits until the queue `jobs` and the stream `log` run on different nodes. If one node has claimed both, one of them
+/// moves, and is unavailable meanwhile.
+pub fn expect_feeds_on_different_nodes(node: &Daemon) {
+    let read = || PATHS.map(|path| request(node, "GET", path, &Value::Null).1);
+    WAIT.matching(read, |[queue, stream]| {
+        queue["state"] == "running"
+            && stream["state"] == "running"
+            && queue["node"] != stream["node"]
+    });
+}
+
 #[test]
 fn a_definition_of_one_node_applies_on_all_and_survives_a_restart() {
     let mut nodes = three_nodes_with(&format!("cluster.name = \"node-{{node}}\"\n{NO_FAILOVER}"));
@@ -44,6 +55,7 @@ fn a_definition_of_one_node_applies_on_all_and_survives_a_restart() {
     for (node, payload) in nodes.iter().zip(["0", "1", "2"]) {
         publish(node, payload);
     }
+    expect_feeds_on_different_nodes(&nodes[1]);
     let host = host_of(&nodes[1], "queues/jobs", 3);
     let other = (host + 1) % 3;
     nodes[host].crash();

@@ -175,7 +175,9 @@ fn messages_offsets_and_dead_letters_survive_the_removal_of_their_node_and_a_res
     output(backup(&nodes[1], "backup"));
     nodes[1..].iter_mut().for_each(Daemon::crash);
     let parts = (1..=3).map(|part| restore(&nodes[1], &["--part", &format!("{part}/3")]));
-    let restored = start_with_secret(parts.collect(), FEEDS);
+    // A move could interrupt the retry of the dead letter.
+    let settings = format!("cluster.move_after = \"0s\"{FEEDS}");
+    let restored = start_with_secret(parts.collect(), &settings);
     assert!(read_history(&restored[1], end) > 0);
     fill(&mut restored[2].client("publisher"), end..end + 1);
     work(&restored[0], "$queue/jobs", 20..end + 1);
