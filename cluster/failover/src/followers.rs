@@ -27,6 +27,9 @@ const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// Time for which replication to a node must have worked after catching up, before the backoff between attempts to
 /// replicate to that node is reset.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
+/// Time after which a follower is replaced if it still receives the log although it is down, which happens while it has no
+/// link to a third node. Its copy is complete, but it can't take over. A node that is stopping exits sooner.
+const MAX_DOWN_TIME_OF_FOLLOWER: Duration = Duration::from_secs(20);
 
 /// Settings of the replication of a node's session store.
 #[derive(Clone, Copy, Debug)]
@@ -88,6 +91,8 @@ struct Peer {
     had_copy: bool,
     /// Time since which the node is unreachable, or has not responded after a failure.
     absent_since: Option<Instant>,
+    /// Time since which the node is down, although its stream has caught up and still runs.
+    down_since: Option<Instant>,
     /// Whether the last stream has failed, and no later one has caught up.
     has_failed: bool,
     is_disk_full: bool,
@@ -95,6 +100,18 @@ struct Peer {
     /// Pause before replication to this node is retried after its next failure.
     pause: Duration,
     retry_at: Option<Instant>,
+}
+
+impl Peer {
+    /// Records whether the node is down, and returns whether it has been for too long to remain a follower.
+    fn stays_down(&mut self, is_down: bool, now: Instant) -> bool {
+        if is_down && self.caught_up_at.is_some() {
+            now - *self.down_since.get_or_insert(now) >= MAX_DOWN_TIME_OF_FOLLOWER
+        } else {
+            self.down_since = None;
+            false
+        }
+    }
 }
 
 /// State machine that chooses the followers of a store.
@@ -199,9 +216,11 @@ impl Followers {
                 || peer.had_copy && store.followers.is_empty() && !state.has_replica_sets();
             let has_copy =
                 peer.had_copy || store.outdated_on(node).is_some() || returning == Some(node);
-            let is_ready = state
-                .member(node)
-                .is_ok_and(|member| member.status == MemberStatus::Ready);
+            let status = state.member(node).ok().map(|member| member.status);
+            let is_ready = status == Some(MemberStatus::Ready);
+            // The node that takes its store back is down until it has it.
+            let is_down = status == Some(MemberStatus::Down) && returning != Some(node);
+            let stays_down = peer.stays_down(is_down, now);
             peer.is_disk_full = view.is_disk_full(node);
             let is_full = peer.is_disk_full && !tries_full_disks;
             let is_reachable =
@@ -213,9 +232,9 @@ impl Followers {
             }
             let may_try =
                 (is_named || is_reachable && !is_full) && peer.retry_at.is_none_or(|at| at <= now);
-            if view.is_too_slow(node) {
-                // A node that is too slow is not chosen as a follower. But if the metadata log already lists it as one,
-                // and no retry pause is running, replication to it continues until another node has caught up.
+            if view.is_too_slow(node) || stays_down {
+                // Such a node is not chosen as a follower. But if the metadata log already lists it as one, and no retry
+                // pause is running, replication to it continues until another node has caught up.
                 if is_named && may_try {
                     streams.insert(node);
                 }

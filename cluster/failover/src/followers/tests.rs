@@ -112,6 +112,27 @@ fn a_stalled_follower_is_replaced_unless_most_nodes_are_stalled() {
 }
 
 #[test]
+fn a_follower_that_stays_down_is_replaced_although_its_stream_works() {
+    let mut owner = Owner::new(1, 1 << 30);
+    owner.record(2, &RETURN, 0);
+    let mut state = (*owner.view.state).clone();
+    let epoch = state.member(id(2)).expect("a member").epoch;
+    apply_command(
+        &mut state,
+        2,
+        dunlin_meta::Command::Down { node: id(2), epoch },
+    );
+    owner.view = view_of(&state, 1);
+    assert_eq!(owner.plan(1), [2]);
+    assert_eq!(owner.plan(20), [2]);
+    assert_eq!(owner.plan(21), [2, 3]);
+    assert_eq!(owner.store.followers, [id(2)]);
+    owner.record(3, &RETURN, 22);
+    assert_eq!(owner.plan(22), [3]);
+    assert_eq!(owner.store.followers, [id(3)]);
+}
+
+#[test]
 fn a_small_store_gets_another_follower_at_once() {
     let mut owner = Owner::new(1, 1 << 20);
     owner.record(2, &[StreamEvent::Failed], 0);
