@@ -66,7 +66,7 @@ pub fn receive_replica(
             // state in memory, for example after a network partition. Refuse the data: otherwise, the cluster would
             // hand the store back, and this process would serve its outdated state.
             None => Err(io::Error::other(
-                "this node has to restart before it takes its sessions back",
+                "another node has taken over the sessions of this node, which restarts itself and takes them back once it reaches all nodes that are up",
             )),
         };
         if let Err(error) = node

@@ -63,7 +63,7 @@ fn leader_and_voter_problems(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
         let remedy = if left < needed || !is_down {
             "Check the node and the network".into()
         } else {
-            format!("Start the node, or remove it for good with `dunlin cluster remove {name}`")
+            format!("Start the node, or remove it for good with `dunlin cluster remove {name}`. If it is running, check the network")
         };
         let text = format!(
             "voter {name} is unreachable: this node reaches {left} of {all} voters, and the cluster needs {needed}. \
