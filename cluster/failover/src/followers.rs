@@ -218,7 +218,7 @@ impl Followers {
                 peer.had_copy || store.outdated_on(node).is_some() || returning == Some(node);
             let status = state.member(node).ok().map(|member| member.status);
             let is_ready = status == Some(MemberStatus::Ready);
-            // The node that takes its store back is down until it has it.
+            // A returning node is down until it has its store back, and must stay a follower for that.
             let is_down = status == Some(MemberStatus::Down) && returning != Some(node);
             let stays_down = peer.stays_down(is_down, now);
             peer.is_disk_full = view.is_disk_full(node);
@@ -233,8 +233,8 @@ impl Followers {
             let may_try =
                 (is_named || is_reachable && !is_full) && peer.retry_at.is_none_or(|at| at <= now);
             if view.is_too_slow(node) || stays_down {
-                // Such a node is not chosen as a follower. But if the metadata log already lists it as one, and no retry
-                // pause is running, replication to it continues until another node has caught up.
+                // A node that is too slow or stays down is not chosen as a follower. But if the metadata log already lists
+                // it as one, and no retry pause is running, replication to it continues until another node has caught up.
                 if is_named && may_try {
                     streams.insert(node);
                 }

@@ -72,6 +72,7 @@ impl NodeStatePublisher {
         self.0.send_replace(NodeState::Removed);
     }
 
+    /// Returns whether this node accepts clients.
     pub fn is_ready(&self) -> bool {
         *self.0.borrow() == NodeState::Ready
     }

@@ -6,8 +6,8 @@
 //!  node ──NoLink, with its number of links──▶ leader ──NoLink──▶ other node
 //! ```
 //!
-//! Only nodes that serve clients send reports, and a node that serves none gives way to them. Nodes of release 0.3.0 never
-//! report. Without a report, timeouts that grow with the number of links select the node, and that takes longer.
+//! Only nodes that serve clients send reports. A node that gets one while it serves no clients goes down, whatever its
+//! links. Nodes of release 0.3.0 never report. Without a report, longer timeouts select the node by its number of links.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -46,8 +46,8 @@ pub(crate) struct Reachability {
 struct MissingLink {
     since: Instant,
     /// Time at which this node last reported the missing link to the other node.
-    reported_at: Option<Instant>,
-    last_report: Option<ReceivedReport>,
+    report_sent_at: Option<Instant>,
+    received_report: Option<ReceivedReport>,
 }
 
 /// Report of the node at the other end of a missing link.
@@ -57,7 +57,7 @@ struct ReceivedReport {
     /// Number of links of the other node.
     links: u16,
     /// Whether this node, and not the other one, must close its clients.
-    must_give_way: bool,
+    must_close_clients: bool,
 }
 
 impl Reachability {
@@ -85,14 +85,14 @@ impl Reachability {
         links: u16,
         now: Instant,
     ) {
-        // The numbers are compared at once. If a third node goes down later, both nodes would find that the other one
-        // has reported more links.
+        // Compare now, not at the timeout: if a third node goes down in between, both nodes lose a link, and each would
+        // have fewer links than the other one has reported.
         let has_priority = self.links > links || self.links == links && me < node;
         if let Some(missing) = self.missing.get_mut(&node) {
-            missing.last_report = Some(ReceivedReport {
+            missing.received_report = Some(ReceivedReport {
                 at: now,
                 links,
-                must_give_way: !is_serving || !has_priority,
+                must_close_clients: !is_serving || !has_priority,
             });
         }
     }
@@ -108,8 +108,8 @@ impl Reachability {
         for node in missing {
             self.missing.entry(node).or_insert(MissingLink {
                 since: now,
-                reported_at: None,
-                last_report: None,
+                report_sent_at: None,
+                received_report: None,
             });
         }
     }
@@ -121,10 +121,10 @@ impl Reachability {
             // Usually, the other node has failed, and the leader marks it as down within the lease.
             let is_lasting = now - missing.since > self.lease;
             let is_due = missing
-                .reported_at
+                .report_sent_at
                 .is_none_or(|at| now - at >= REPORT_INTERVAL);
             if is_lasting && is_due {
-                missing.reported_at = Some(now);
+                missing.report_sent_at = Some(now);
                 reports.push(ControlFrame::NoLink {
                     origin: me,
                     target: *node,
@@ -169,11 +169,11 @@ impl Reachability {
     /// clients, or must stay down if it `has_closed` them already.
     fn find_unreachable(&self, me: NodeId, has_closed: bool, now: Instant) -> Option<NodeId> {
         let is_overdue = |node: NodeId, missing: &MissingLink| {
-            let must_give_way = missing
+            let must_close_clients = missing
                 .recent_report(now)
-                .is_some_and(|report| report.must_give_way);
-            // The other node stops its reports as soon as this node is down.
-            let timeout = if must_give_way || has_closed {
+                .is_some_and(|report| report.must_close_clients);
+            // The other node stops its reports as soon as this node is down, so `has_closed` must keep the short timeout.
+            let timeout = if must_close_clients || has_closed {
                 self.lease + BASE_TIMEOUT
             } else {
                 self.timeout_without_report(me, node)
@@ -199,7 +199,7 @@ impl Reachability {
 
 impl MissingLink {
     fn recent_report(&self, now: Instant) -> Option<ReceivedReport> {
-        self.last_report
+        self.received_report
             .filter(|report| now - report.at < REPORT_LIFETIME)
     }
 }
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_serves_no_clients_gives_way_despite_its_links() {
+    fn a_node_that_serves_no_clients_goes_down_despite_its_links() {
         let begin = Instant::now();
         let now = begin + Duration::from_secs(16);
         let mut reachability = without_link_to_node_2(begin);

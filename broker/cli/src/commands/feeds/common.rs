@@ -59,6 +59,7 @@ pub fn fetch_and_describe_message_count(kind: &str, target: &FeedTarget) -> Resu
     ))
 }
 
+/// Describes what a deletion would remove, including what can't be counted now.
 fn describe_contents(summary: &Summary, dead_letters: u64) -> String {
     if summary.node.is_none() {
         return "its messages on a node that is unavailable".into();

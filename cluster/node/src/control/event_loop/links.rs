@@ -23,7 +23,7 @@ impl Metadata {
         let lease = leases.max().unwrap_or_default();
         self.reachability.update(live_peers(state, me), lease, now);
         self.reachability.check(leader, proposals, now);
-        // No other node must give way to one that serves no clients.
+        // A report can make the other node close its clients, which only helps if this node serves its own.
         if leader == me || proposals.is_partitioned || !self.member.service().is_ready() {
             return;
         }
