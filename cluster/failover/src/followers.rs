@@ -27,9 +27,9 @@ const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// Time for which replication to a node must have worked after catching up, before the backoff between attempts to
 /// replicate to that node is reset.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
-/// Time after which a follower is replaced if it still receives the log although it is down, which happens while it has no
-/// link to a third node. Its copy is complete, but it can't take over. A node that is stopping exits sooner.
-const MAX_DOWN_TIME_OF_FOLLOWER: Duration = Duration::from_secs(20);
+/// Minimum wait for a follower that still receives the log although it is down, which happens while it has no link to a
+/// third node. Its copy is complete, but it can't take over. A node that is stopping exits sooner.
+const MIN_WAIT_FOR_DOWN_FOLLOWER: Duration = Duration::from_secs(20);
 
 /// Settings of the replication of a node's session store.
 #[derive(Clone, Copy, Debug)]
@@ -104,9 +104,9 @@ struct Peer {
 
 impl Peer {
     /// Records whether the node is down, and returns whether it has been for too long to remain a follower.
-    fn stays_down(&mut self, is_down: bool, now: Instant) -> bool {
+    fn stays_down(&mut self, is_down: bool, max_wait: Duration, now: Instant) -> bool {
         if is_down && self.caught_up_at.is_some() {
-            now - *self.down_since.get_or_insert(now) >= MAX_DOWN_TIME_OF_FOLLOWER
+            now - *self.down_since.get_or_insert(now) >= max_wait.max(MIN_WAIT_FOR_DOWN_FOLLOWER)
         } else {
             self.down_since = None;
             false
@@ -220,7 +220,7 @@ impl Followers {
             let is_ready = status == Some(MemberStatus::Ready);
             // A returning node is down until it has its store back, and must stay a follower for that.
             let is_down = status == Some(MemberStatus::Down) && returning != Some(node);
-            let stays_down = peer.stays_down(is_down, now);
+            let stays_down = peer.stays_down(is_down, max_wait, now);
             peer.is_disk_full = view.is_disk_full(node);
             let is_full = peer.is_disk_full && !tries_full_disks;
             let is_reachable =

@@ -113,23 +113,22 @@ fn a_stalled_follower_is_replaced_unless_most_nodes_are_stalled() {
 
 #[test]
 fn a_follower_that_stays_down_is_replaced_although_its_stream_works() {
-    let mut owner = Owner::new(1, 1 << 30);
-    owner.record(2, &RETURN, 0);
-    let mut state = (*owner.view.state).clone();
-    let epoch = state.member(id(2)).expect("a member").epoch;
-    apply_command(
-        &mut state,
-        2,
-        dunlin_meta::Command::Down { node: id(2), epoch },
-    );
-    owner.view = view_of(&state, 1);
-    assert_eq!(owner.plan(1), [2]);
-    assert_eq!(owner.plan(20), [2]);
-    assert_eq!(owner.plan(21), [2, 3]);
-    assert_eq!(owner.store.followers, [id(2)]);
-    owner.record(3, &RETURN, 22);
-    assert_eq!(owner.plan(22), [3]);
-    assert_eq!(owner.store.followers, [id(3)]);
+    for (log_bytes, wait_seconds) in [(1 << 20, 20), (1 << 30, 60)] {
+        let mut owner = Owner::new(1, log_bytes);
+        owner.record(2, &RETURN, 0);
+        let mut state = (*owner.view.state).clone();
+        let epoch = state.member(id(2)).expect("a member").epoch;
+        let down = dunlin_meta::Command::Down { node: id(2), epoch };
+        apply_command(&mut state, 2, down);
+        owner.view = view_of(&state, 1);
+        assert_eq!(owner.plan(0), [2]);
+        assert_eq!(owner.plan(wait_seconds - 1), [2]);
+        assert_eq!(owner.plan(wait_seconds), [2, 3]);
+        assert_eq!(owner.store.followers, [id(2)]);
+        owner.record(3, &RETURN, wait_seconds);
+        assert_eq!(owner.plan(wait_seconds), [3]);
+        assert_eq!(owner.store.followers, [id(3)]);
+    }
 }
 
 #[test]
