@@ -17,7 +17,7 @@ use crate::reference::{current_binary, reference_binary};
 
 const FILE: &str = "dunlin-data/bans.json";
 
-fn connect(node: &Daemon, client_id: &str) -> ReasonCode {
+pub fn connect(node: &Daemon, client_id: &str) -> ReasonCode {
     let connect = Connect {
         version: Version::Mqtt5,
         client_id,
@@ -27,7 +27,7 @@ fn connect(node: &Daemon, client_id: &str) -> ReasonCode {
     node.ask(&connect).1
 }
 
-fn ban(node: &Daemon, client_id: &str) -> Value {
+pub fn ban(node: &Daemon, client_id: &str) -> Value {
     succeed(
         node,
         "POST",
@@ -36,7 +36,7 @@ fn ban(node: &Daemon, client_id: &str) -> Value {
     )
 }
 
-fn expect_stored_ban(node: &Daemon, client_id: &str) {
+pub fn expect_stored_ban(node: &Daemon, client_id: &str) {
     WAIT.until("the ban is only in the document", || {
         let document = fs::read_to_string(node.file("dunlin-data/access.json")).unwrap_or_default();
         document.contains(client_id) && !node.file(FILE).exists()
@@ -127,7 +127,7 @@ fn a_broker_brings_its_users_and_bans_into_a_cluster_that_only_has_bans() {
 }
 
 #[test]
-fn bans_work_during_a_rolling_update_and_are_imported_afterwards() {
+fn bans_work_during_a_rolling_update() {
     let old = reference_binary();
     let new = current_binary();
     let mut nodes = cluster_of([old.as_path(), &new, &new], free_port(), NO_FAILOVER);

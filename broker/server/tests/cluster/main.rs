@@ -35,6 +35,7 @@ mod moves;
 mod moving_clients;
 mod networks;
 mod nodes;
+mod older_members;
 mod one_machine;
 mod presence;
 mod real_clients;

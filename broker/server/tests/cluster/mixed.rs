@@ -141,7 +141,7 @@ impl Update<'_> {
     }
 }
 
-fn connect_client(address: SocketAddr) -> (Client, ReasonCode, bool) {
+pub fn connect_client(address: SocketAddr) -> (Client, ReasonCode, bool) {
     let expiry = properties(&[Property::SessionExpiryInterval(3600)]);
     let connect = Connect {
         version: Version::Mqtt5,
@@ -155,7 +155,7 @@ fn connect_client(address: SocketAddr) -> (Client, ReasonCode, bool) {
 }
 
 /// Waits until the client [`CLIENT`] can resume its session through this node, whichever node stores the session.
-fn expect_session(address: SocketAddr) {
+pub fn expect_session(address: SocketAddr) {
     Wait::up_to(TIMEOUT).every_ms(50).ok(|| {
         let (client, reason, present) = connect_client(address);
         if reason == ReasonCode::Success {
@@ -323,34 +323,34 @@ fn a_node_can_be_removed_during_an_update() {
     expect_session(nodes[1].listener(0));
 }
 
+/// Returns a stopped single broker whose store has format 5.
+pub fn single_broker_with_format_5() -> Daemon {
+    let mut single = Daemon::with("streams = [{ name = 'log', topics = ['r'] }]\n");
+    single
+        .client("publisher")
+        .publish_retained("r", b"1", Qos::AtLeastOnce);
+    single.crash();
+    // As after a restore, the stream gets a gap in its offsets, which needs format 5.
+    single.write("dunlin-data/outdated", "");
+    single.start_again();
+    single.crash();
+    single
+}
+
 #[test]
-fn a_single_broker_with_new_data_only_joins_updated_clusters() {
-    for (binary, is_updated) in [(reference_binary(), false), (current_binary(), true)] {
-        let mut single = Daemon::with("streams = [{ name = 'log', topics = ['r'] }]\n");
-        single
-            .client("publisher")
-            .publish_retained("r", b"1", Qos::AtLeastOnce);
-        single.crash();
-        // As after a restore, the stream gets a gap in its offsets, which needs the newest format.
-        single.write("dunlin-data/outdated", "");
-        single.start_again();
-        single.crash();
+fn a_single_broker_with_data_joins_clusters_of_both_releases() {
+    for binary in [reference_binary(), current_binary()] {
+        let mut single = single_broker_with_format_5();
         let ((directory, token), port) = (create_cluster(&binary), free_port());
         let founder = start(&binary, directory, &node(port, ""));
         let join = format!("cluster.join = [\"127.0.0.1:{port}\"]\ncluster.token = \"{token}\"\n");
         single.configure(&node(0, &join));
-        if is_updated {
-            single.start_again();
-            let mut subscriber = founder.client("subscriber");
-            subscriber.subscribe("t", Qos::AtLeastOnce);
-            single
-                .client("publisher")
-                .publish("t", b"2", Qos::AtLeastOnce);
-            subscriber.expect_message("t", b"2");
-        } else {
-            single.launch_again();
-            let line = single.expect_log("cannot join the cluster");
-            assert!(line.contains("needs version 5"), "{line}");
-        }
+        single.start_again();
+        let mut subscriber = founder.client("subscriber");
+        subscriber.subscribe("t", Qos::AtLeastOnce);
+        single
+            .client("publisher")
+            .publish("t", b"2", Qos::AtLeastOnce);
+        subscriber.expect_message("t", b"2");
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! The directories are in `stored`, next to these tests. Its README describes how to create those of another release.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
@@ -37,7 +38,7 @@ fn settings() -> String {
 }
 
 /// Commits of the releases whose data directories are archived.
-const RELEASES: [&str; 3] = ["5baadb1", "331779a2", REFERENCE];
+const RELEASES: [&str; 4] = ["5baadb1", "331779a2", "92f258fe", REFERENCE];
 
 fn archive(release: &str, name: &str) -> PathBuf {
     let stored = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/stored");
@@ -52,7 +53,7 @@ fn tar(arguments: &[&str], archive: &Path, directory: &Path) {
 }
 
 /// Unpacks an archived data directory of the earlier release into a temporary directory.
-fn unpacked(release: &str, name: &str) -> TempDir {
+pub fn unpacked(release: &str, name: &str) -> TempDir {
     let directory = TempDir::new().expect("a directory");
     tar(&["-xzf"], &archive(release, name), directory.path());
     directory
@@ -119,12 +120,6 @@ fn store_everything(broker: &mut Daemon) {
     begin_flows(broker, &mut publisher);
     let body = r#"{"kind":"client","value":"banned"}"#;
     assert_eq!(broker.http("POST", "/api/v1/bans", body).0, 200);
-    // Release 0.3.0 writes bans.json after its response.
-    let has_ban =
-        |file| std::fs::read_to_string(broker.file(file)).is_ok_and(|text| text.contains("banned"));
-    while !has_ban("dunlin-data/access.json") && !has_ban("dunlin-data/bans.json") {
-        thread::sleep(Duration::from_millis(20));
-    }
     // The connection of this client breaks. The delay of its will ends after this broker has stopped, so the next
     // broker must publish the will.
     with_will(broker, "lost earlier", "w/later", Some(5)).lose();
@@ -377,6 +372,13 @@ const PORT: u16 = 17_883;
 /// data.
 const SESSIONS: [&str; 2] = ["own", "replicated"];
 
+/// Opens the lock file for the archived clusters. A test that listens on [`PORT`] locks it exclusively, because the
+/// nodes of other tests from the same archive would connect to its processes. Those other tests take a shared lock.
+pub fn archive_lock() -> File {
+    let path = std::env::temp_dir().join("dunlin-test-archives.lock");
+    File::create(path).expect("a file")
+}
+
 /// Creates the data directory of a cluster node with sessions, the metadata log and a replica of another node. The node
 /// can start without the others.
 fn fill_cluster() -> TempDir {
@@ -441,6 +443,8 @@ fn expect_cluster(directory: TempDir, start: impl FnOnce(TempDir, &str) -> Daemo
 
 #[test]
 fn a_node_continues_with_data_of_an_earlier_release() {
+    let lock = archive_lock();
+    lock.lock().expect("a lock");
     for release in RELEASES {
         expect_cluster(unpacked(release, "node"), Daemon::prepared);
     }

@@ -71,26 +71,31 @@ fn other_nodes_answer_only_for_the_tenant() {
 }
 
 #[test]
-fn a_node_of_the_earlier_release_is_missing() {
-    let binaries = [reference_binary(), current_binary()];
-    let [old, new] = cluster_of([&*binaries[0], &*binaries[1]], free_port(), TENANTS);
+fn a_node_of_the_earlier_release_answers_for_the_tenant_or_is_missing() {
+    let binaries = [current_binary(), reference_binary()];
+    let [new, mut old] = cluster_of([&*binaries[0], &*binaries[1]], free_port(), TENANTS);
     add_token(&new);
-    let _client = Device::new("pump", "ada@acme2").connect(&old);
-    for path in [
-        "tenants",
-        "clients",
-        "subscriptions",
-        "drops",
-        "topics/list",
-        "queues",
-        "streams",
-    ] {
-        let (_, text) = request(&new, "GET", path);
-        assert!(
-            text.contains(r#""missing":[""#) && !text.contains("acme2"),
-            "{path}: {text}"
-        );
-    }
+    let _clients = ["ada@acme2", "ada@acme"].map(|user| Device::new("pump", user).connect(&old));
+    let expect_lists = |missing: &str| {
+        for path in [
+            "tenants",
+            "clients",
+            "subscriptions",
+            "drops",
+            "topics/list",
+            "queues",
+            "streams",
+        ] {
+            let ask = || request(&new, "GET", path);
+            let (_, text) = WAIT.matching(ask, |(_, text)| text.contains(missing));
+            assert!(!text.contains("acme2"), "{path}: {text}");
+        }
+    };
+    expect_lists(r#""missing":[]"#);
+    assert_eq!(request(&new, "GET", "clients/$tenant/acme/pump").0, 200);
+
+    old.crash();
+    expect_lists(r#""missing":[""#);
     let (status, text) = request(&new, "GET", "clients/$tenant/acme/pump");
     assert!(status == 404 && text.contains("missing"), "{text}");
 }

@@ -237,37 +237,6 @@ fn changes_reach_nodes_of_the_previous_release() {
     );
 }
 
-#[test]
-fn hashes_from_emqx_wait_until_all_nodes_can_read_them() {
-    let hash = "$emqx$sha256$prefix$c2FsdA$bede90386d450cea8b77b822f8887065e4e5abf132c2f9dccfcc7fbd4cba5e35";
-    let ada = json!({ "name": "ada", "password_hash": hash });
-    let body = json!({ "users": [ada] });
-    let (old, new) = (reference_binary(), current_binary());
-    let mut nodes = cluster_of([&*old, &*new, &*new], free_port(), "");
-    expect_voters(&nodes[0], 3);
-    for (path, body) in [
-        ("access/users/check", &body),
-        (IMPORT, &body),
-        ("users", &ada),
-    ] {
-        let answer = request(&nodes[1], "POST", path, body).1.to_string();
-        assert!(
-            answer.contains("from EMQX need a newer release"),
-            "{answer}"
-        );
-    }
-    nodes[0].signal(Signal::TERM);
-    nodes[0].wait();
-    nodes[0].install(&new);
-    nodes[0].start_again();
-    WAIT.until("the import", || {
-        request(&nodes[1], "POST", IMPORT, &body).0 == 200
-    });
-    WAIT.until("a login", || {
-        log_in_with(&nodes[0], "ada", "secret").1 == ReasonCode::Success
-    });
-}
-
 /// Returns the body of an import, and the password of its users.
 fn devices(count: usize) -> (Value, String) {
     let generated = generate_password().expect("randomness");
