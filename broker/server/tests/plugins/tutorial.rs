@@ -2,38 +2,38 @@
 //! broker.
 
 use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use dunlin_testkit::{binary, free_port};
+use dunlin_testkit::{binary, free_port, installed};
 
 const PAGE: &str = include_str!("../../../docs/guides/write-a-plugin.md");
+const CACHED_CARGO: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/plugins/cached-cargo");
+const TEMPLATES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../sdk/templates");
 
 /// Returns the path of a Rust toolchain for WebAssembly: the value of `WASM_RUST`, or else the one that `.ci/setup`
 /// installs on systems whose Rust lacks this target.
 fn wasm_rust() -> Option<PathBuf> {
-    let made = root().join("target/clients/wasm-rust");
+    let made = installed("wasm-rust");
     let given = std::env::var_os("WASM_RUST").map(PathBuf::from);
     given.or(made.join("ready").is_file().then_some(made))
 }
 
-fn root() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..")
-}
-
-/// Runs a shell script with the tested `dunlin` in its `PATH`.
+/// Runs a shell script whose `PATH` has the tested `dunlin`, and a `cargo` that doesn't repeat a build.
 fn run(script: &str, directory: &Path) -> Output {
     let tools = directory.join("path");
-    fs::create_dir_all(&tools).expect("a directory");
-    if !tools.join("dunlin").exists() {
-        std::os::unix::fs::symlink(binary(), tools.join("dunlin")).expect("a link");
-    }
+    fs::create_dir(&tools).expect("a directory");
+    symlink(binary(), tools.join("dunlin")).expect("a link");
+    symlink(CACHED_CARGO, tools.join("cargo")).expect("a link");
     let path = std::env::var("PATH").expect("a path");
     let mut shell = Command::new("bash");
     shell
         .args(["-euc", script])
         .current_dir(directory)
         .env("PATH", format!("{}:{path}", tools.display()))
+        .env("CARGO", env!("CARGO"))
+        .env("BUILDS", installed("plugin-builds"))
         .env("DUNLIN__ADMIN__ADDRESS", "off");
     if let Some(rust) = wasm_rust() {
         shell.env("WASM_RUST", rust);
@@ -119,6 +119,22 @@ fn the_tutorial_creates_a_working_plugin() {
     }
 }
 
+/// The tests of the SDK run the native tests of the templates.
+#[test]
+fn all_templates_become_components() {
+    for template in fs::read_dir(TEMPLATES).expect("a directory") {
+        let kind = template.expect("an entry").file_name();
+        let kind = kind.display();
+        let script = format!(
+            "dunlin plugin new {kind} new-{kind}\ncd new-{kind}\n\
+             dunlin plugin build\ndunlin plugin check new_{kind}.wasm"
+        );
+        let directory = tempfile::tempdir().expect("a directory");
+        let text = succeeds(&script, directory.path());
+        assert!(text.contains("dunlin:plugin@0.1.0"), "{text}");
+    }
+}
+
 #[test]
 fn plugins_in_c_and_javascript() {
     for language in ["c", "javascript"] {
@@ -132,7 +148,7 @@ fn a_plugin_in_python() {
     test_example("python", "");
 }
 
-/// Builds an example ACL plugin, runs `commands`, and runs test cases against the plugin with its default limits.
+/// Runs `commands` and test cases against an example ACL plugin with its default limits. `.ci/setup` builds it.
 fn test_example(language: &str, commands: &str) {
     let directory = tempfile::tempdir().expect("a directory");
     let case = |topic: &str, effect: &str| {
@@ -149,13 +165,9 @@ fn test_example(language: &str, commands: &str) {
         r#"{"prefix": "secret/"}"#,
     )
     .expect("a file");
-    let build = root().join("sdk/examples").join(language).join("build");
-    let place = root().join("target/clients").join(language);
     let script = format!(
-        "{} {place}\nplugin={place}/acl.wasm\n{commands}\n\
-         dunlin plugin test $plugin cases.jsonl --config config.json",
-        build.display(),
-        place = place.display(),
+        "plugin={:?}\n{commands}\ndunlin plugin test $plugin cases.jsonl --config config.json",
+        installed(language).join("acl.wasm")
     );
     let text = succeeds(&script, directory.path());
     assert!(text.contains("all as expected"), "{text}");
