@@ -252,43 +252,52 @@ fn can_apply_changes_later(changes: &[Change<'_>]) -> bool {
     }
 }
 
+#[cfg(target_os = "linux")]
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
     use std::sync::atomic::{AtomicBool, Ordering};
-    use std::thread;
-    use std::time::Duration;
+    use std::sync::mpsc::channel;
+    use std::time::{Duration, Instant};
+    use std::{fs, thread};
 
     use super::*;
 
-    /// Returns how many steps of a job begin while another thread waits to run `wait`.
-    fn steps_until_served(wait: impl Fn(&SharedJournal, &AtomicBool) + Sync) -> usize {
+    /// Waits until the thread with this path below `/proc` sleeps.
+    fn expect_sleep(thread: &Path) {
+        let status = Path::new("/proc").join(thread).join("status");
+        let start = Instant::now();
+        while !fs::read_to_string(&status).unwrap().contains("State:\tS") {
+            assert!(start.elapsed() < Duration::from_secs(30), "it never sleeps");
+            thread::sleep(Duration::from_millis(1));
+        }
+    }
+
+    /// Returns whether a thread that begins to `wait` during one step of a job is served before the next step.
+    fn is_served_between_two_steps(wait: impl Fn(&SharedJournal, &AtomicBool) + Sync) -> bool {
         let journal = SharedJournal::new(StoreState::default());
         let is_served = AtomicBool::new(false);
+        let (sender, paths) = channel();
         thread::scope(|scope| {
-            let mut start_waiter = Some(|| scope.spawn(|| wait(&journal, &is_served)));
-            let mut step = |_: &mut Journal| {
-                if let Some(start) = start_waiter.take() {
-                    start();
-                }
-                if is_served.load(Ordering::Relaxed) {
-                    return false;
-                }
-                // Stands for the work of the step, during which the other thread goes to sleep.
-                thread::sleep(Duration::from_millis(20));
-                true
-            };
-            (0..50).take_while(|_| journal.step(&mut step)).count()
+            journal.step(|_| {
+                scope.spawn(|| {
+                    sender.send(fs::read_link("/proc/thread-self")).unwrap();
+                    wait(&journal, &is_served);
+                });
+                expect_sleep(&paths.recv().unwrap().unwrap());
+            });
+            journal.step(|_| is_served.load(Ordering::Relaxed))
         })
     }
 
-    /// A thread that starts late needs further steps, so only most attempts must succeed.
-    fn is_served_after_one_step(wait: impl Fn(&SharedJournal, &AtomicBool) + Sync) -> bool {
-        (0..15).filter(|_| steps_until_served(&wait) == 1).count() > 7
+    /// Repeats the attempt, because an unfair lock sometimes serves the thread too.
+    fn is_always_served(wait: impl Fn(&SharedJournal, &AtomicBool) + Sync) -> bool {
+        (0..15).all(|_| is_served_between_two_steps(&wait))
     }
 
     #[test]
     fn a_long_job_lets_a_thread_use_the_state_between_two_steps() {
-        assert!(is_served_after_one_step(|journal, is_served| {
+        assert!(is_always_served(|journal, is_served| {
             let _state = journal.lock();
             is_served.store(true, Ordering::Relaxed);
         }));
@@ -296,7 +305,7 @@ mod tests {
 
     #[test]
     fn a_long_job_lets_a_thread_append_between_two_steps() {
-        assert!(is_served_after_one_step(|journal, is_served| {
+        assert!(is_always_served(|journal, is_served| {
             let _intake = journal.intake.lock();
             is_served.store(true, Ordering::Relaxed);
         }));
