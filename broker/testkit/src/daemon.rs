@@ -15,13 +15,15 @@ use std::time::{Duration, Instant};
 use dunlin_codec::{Connect, ReasonCode, Version};
 use tempfile::TempDir;
 
-use crate::{Client, Wait, binary};
+use crate::{Client, Wait, binary, plugin_code};
 
 /// Time limit for each event that a test waits for.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const WAIT: Wait = Wait::up_to(TIMEOUT);
 /// Time limit for a log line while the broker logs other lines.
 const LOG_TIMEOUT: Duration = Duration::from_secs(180);
+/// Cache of compiled plugins in the default data directory.
+const PLUGIN_CODE: &str = "dunlin-data/plugins";
 
 /// A running `dunlin` process. Dropping it kills the process.
 pub struct Daemon {
@@ -88,6 +90,9 @@ impl Daemon {
     }
 
     fn launch(program: Command, directory: TempDir) -> Daemon {
+        if caches_plugins(&directory) {
+            plugin_code::provide(&directory.path().join(PLUGIN_CODE));
+        }
         let mut program = serving(program, &directory);
         let (process, log) = run(&mut program);
         Daemon {
@@ -144,6 +149,7 @@ impl Daemon {
     fn read_start(&mut self) {
         let since = Instant::now();
         while !self.read_start_line(since).contains("ready for clients") {}
+        plugin_code::share(&self.file(PLUGIN_CODE));
     }
 
     fn read_start_line(&mut self, since: Instant) -> String {
@@ -322,6 +328,13 @@ fn complete(directory: &TempDir, toml: &str) -> String {
         "workers = 2\n"
     };
     format!("{workers}{admin}{toml}").replace("{dir}", &path)
+}
+
+/// Returns whether the broker in this directory loads plugins, and keeps their code in [`PLUGIN_CODE`].
+fn caches_plugins(directory: &TempDir) -> bool {
+    let toml = std::fs::read_to_string(directory.path().join("dunlin.toml")).expect("a file");
+    let has_any = |texts: [&str; 2]| texts.iter().any(|text| toml.contains(text));
+    has_any(["[[plugins]]", "[[connectors]]"]) && !has_any(["data_dir", "store = \"memory\""])
 }
 
 /// Replaces a file atomically, so the broker never reads half of it.

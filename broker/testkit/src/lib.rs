@@ -23,6 +23,7 @@ mod mosquitto;
 #[cfg(target_os = "linux")]
 mod namespace;
 pub mod oidc;
+pub mod plugin_code;
 #[cfg(target_os = "linux")]
 mod ports;
 mod program;

@@ -303,9 +303,13 @@ pub struct TestHost {
 
 impl TestHost {
     pub fn new() -> Self {
+        Self::with_code_cache(None)
+    }
+
+    pub fn with_code_cache(code_cache: Option<std::path::PathBuf>) -> Self {
         let broker = Arc::new(RecordingBroker::default());
         let host = Host::new(HostSettings {
-            code_cache: None,
+            code_cache,
             broker: Arc::<RecordingBroker>::clone(&broker),
         });
         TestHost {

@@ -438,10 +438,11 @@ fn cases_use_recorded_servers() {
 
 #[test]
 fn included_connectors_pass_their_cases() {
-    let (test_host, plugins) = (
-        TestHost::new(),
-        Path::new(env!("CARGO_MANIFEST_DIR")).join(".."),
-    );
+    let directory = tempfile::tempdir().expect("a directory");
+    let cache = directory.path().join("compiled");
+    dunlin_testkit::plugin_code::provide(&cache);
+    let test_host = TestHost::with_code_cache(Some(cache.clone()));
+    let plugins = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     for name in ["influx", "kafka", "postgres"] {
         let mut settings = PluginSettings::new(plugins.join(format!("dist/{name}.wasm")));
         let config = fs::read(plugins.join(name).join("config.json")).expect("readable");
@@ -456,6 +457,7 @@ fn included_connectors_pass_their_cases() {
             .load(name, &settings)
             .expect("the cases pass");
     }
+    dunlin_testkit::plugin_code::share(&cache);
 }
 
 #[test]
