@@ -2,7 +2,7 @@
 //! the bug, but not without it.
 //!
 //! ```text
-//! cargo test -p dunlin-simulator --test planted -- --include-ignored --nocapture
+//! .ci/test --test planted --run-ignored all --no-capture
 //! ```
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 

@@ -1,10 +1,11 @@
 //! Runs the simulator with many seeds, on all cores. The simulation must succeed with every seed.
 //!
 //! ```text
-//! cargo test -p dunlin-simulator --test seeds                                            193 seeds
-//! DUNLIN_TEST_SCALE=100 cargo test -p dunlin-simulator --test seeds                      19,300 seeds
-//! DUNLIN_SIMULATOR_SEEDS=500..900 cargo test -p dunlin-simulator delivery -- --nocapture    a range, with statistics
-//! DUNLIN_SIMULATOR_SEED=42 cargo test -p dunlin-simulator delivery -- --nocapture           one seed, with all events
+//! .ci/test --test seeds                                                      fixed seeds, and those of the commit
+//! DUNLIN_TEST_SCALE=100 .ci/test --test seeds                                100 times as many
+//! DUNLIN_SIMULATOR_SEEDS=500..900 .ci/test --test seeds delivery --no-capture   a range, with statistics
+//! DUNLIN_SIMULATOR_SEED=42 .ci/test --test seeds delivery --no-capture          one seed, with all events
+//! DUNLIN_SIMULATOR_COMMIT=HASH .ci/test --test seeds commit                  the seeds of another commit
 //! ```
 //!
 //! Seeds from 1000000 on add a declared queue and a stream. Those from 2000000 on choose their own features and faults.
@@ -20,22 +21,19 @@ use std::sync::Mutex;
 
 use dunlin_simulator::{Bug, Plan};
 
-/// Number of seeds that are run by default, or with `DUNLIN_TEST_SCALE=1`.
-const SEEDS: u64 = 100;
+/// The seeds of each kind of run, and how many of them are tested. Half of those are fixed, and half depend on the commit.
+const KINDS: [(Range<u64>, u64); 5] = [
+    (0..Plan::FIRST_SEED_WITH_FEEDS, 100),
+    (Plan::FIRST_SEED_WITH_FEEDS..Plan::FIRST_MIXED_SEED, 20),
+    (Plan::FIRST_MIXED_SEED..Plan::FIRST_SEED_WITH_BUDGETS, 16),
+    (
+        Plan::FIRST_SEED_WITH_BUDGETS..Plan::FIRST_SEED_WITH_PARTITIONS,
+        50,
+    ),
+    (Plan::FIRST_SEED_WITH_PARTITIONS..3_000_000, 8),
+];
 
-/// Number of further seeds whose runs have a declared queue and a stream.
-const SEEDS_WITH_FEEDS: u64 = 20;
-
-/// Number of further seeds whose queue and stream have partitions.
-const SEEDS_WITH_PARTITIONS: u64 = 8;
-
-/// Number of further seeds that choose their own features and faults.
-const MIXED_SEEDS: u64 = 15;
-
-/// Number of further seeds that can have small budgets and quotas.
-const SEEDS_WITH_BUDGETS: u64 = 50;
-
-/// Counts that must be above 0 after the default seeds, because the checks of budgets would otherwise prove little.
+/// Counts that must be above 0 after the fixed seeds, because the checks of budgets would otherwise prove little.
 const EXPECTED_COUNTS: [&str; 14] = [
     "accounts compared: queues",
     "accounts compared: retained messages",
@@ -100,38 +98,65 @@ fn delivery_guarantees_hold() {
     if let Some(seed) = number("DUNLIN_SIMULATOR_SEED") {
         return trace(seed);
     }
-    let scale = number("DUNLIN_TEST_SCALE").unwrap_or(1);
-    let scaled = |first: u64, count: u64| first..first + count * scale;
-    let seeds = match range("DUNLIN_SIMULATOR_SEEDS") {
-        Some(seeds) => vec![seeds],
-        None => vec![
-            scaled(0, SEEDS),
-            scaled(Plan::FIRST_SEED_WITH_FEEDS, SEEDS_WITH_FEEDS),
-            scaled(Plan::FIRST_MIXED_SEED, MIXED_SEEDS),
-            scaled(Plan::FIRST_SEED_WITH_BUDGETS, SEEDS_WITH_BUDGETS),
-            scaled(Plan::FIRST_SEED_WITH_PARTITIONS, SEEDS_WITH_PARTITIONS),
-        ],
-    };
-    let summary = run_in_child_processes(&seeds);
-    println!("seeds {seeds:?}");
-    summary.print();
-    let kinds: Vec<_> = summary.violations.keys().collect();
-    assert!(
-        kinds.is_empty(),
-        "violations: {kinds:?}; to print all events of a seed, set DUNLIN_SIMULATOR_SEED"
-    );
-    if range("DUNLIN_SIMULATOR_SEEDS").is_none() {
-        for what in EXPECTED_COUNTS {
-            let count = summary.counts.get(what).copied().unwrap_or(0);
-            assert!(count > 0, "the default seeds have no {what}");
-        }
+    if let Some(seeds) = range("DUNLIN_SIMULATOR_SEEDS") {
+        return run_with_statistics(&[seeds]).expect_no_violations();
+    }
+    // `few_seeds.rs` runs the first seed of each kind.
+    let fixed = KINDS.map(|(all, count)| all.start + 1..all.start + half_scaled(count));
+    let summary = run_with_statistics(&fixed);
+    summary.expect_no_violations();
+    for what in EXPECTED_COUNTS {
+        let count = summary.counts.get(what).copied().unwrap_or(0);
+        assert!(count > 0, "the fixed seeds have no {what}");
     }
 }
 
 #[test]
+fn seeds_of_the_commit_pass() {
+    let commit = commit();
+    println!("to repeat: DUNLIN_SIMULATOR_COMMIT={commit} .ci/test --test seeds commit");
+    let hash = u64::from_str_radix(&commit, 16).expect("the hash of a commit");
+    let seeds = KINDS.map(|(all, count)| {
+        let count = half_scaled(count);
+        let starts = all.start + count..all.end - count;
+        let start = starts.start + hash % (starts.end - starts.start);
+        start..start + count
+    });
+    println!("seeds {seeds:?}");
+    run_in_child_processes(&seeds).expect_no_violations();
+}
+
+#[test]
 fn seeds_that_have_failed_pass() {
-    let summary = run_in_child_processes(&REGRESSIONS.map(|seed| seed..seed + 1));
-    assert_eq!(summary.violations, BTreeMap::new());
+    run_in_child_processes(&REGRESSIONS.map(|seed| seed..seed + 1)).expect_no_violations();
+}
+
+/// Returns half of this number of seeds, multiplied by `DUNLIN_TEST_SCALE`.
+fn half_scaled(count: u64) -> u64 {
+    count / 2 * number("DUNLIN_TEST_SCALE").unwrap_or(1)
+}
+
+/// Returns the first 12 digits of `DUNLIN_SIMULATOR_COMMIT`, or else of the commit that is checked out.
+fn commit() -> String {
+    let mut commit = std::env::var("DUNLIN_SIMULATOR_COMMIT").unwrap_or_else(|_| {
+        let git = Command::new("git").args(["rev-parse", "HEAD"]).output();
+        let git = git.ok().filter(|git| git.status.success());
+        let git = git.expect("a Git repository, or a hash in DUNLIN_SIMULATOR_COMMIT");
+        String::from_utf8(git.stdout).unwrap()
+    });
+    assert!(commit.len() >= 12, "{commit}: use at least 12 digits");
+    commit.truncate(12);
+    commit
+}
+
+/// Runs the seeds, and prints their statistics.
+fn run_with_statistics(seeds: &[Range<u64>]) -> Summary {
+    let summary = run_in_child_processes(seeds);
+    println!("seeds {seeds:?}");
+    for (what, count) in &summary.counts {
+        println!("{count:>12} {what}");
+    }
+    summary
 }
 
 /// Results of many simulation runs.
@@ -159,11 +184,7 @@ impl Summary {
         }
     }
 
-    fn print(&self) {
-        for (what, count) in &self.counts {
-            println!("{count:>12} {what}");
-        }
-        println!("{} kinds of violations", self.violations.len());
+    fn expect_no_violations(&self) {
         for (kind, seeds) in &self.violations {
             let first: Vec<_> = seeds.keys().take(MAX_LISTED_SEEDS).collect();
             println!("{kind}: {} seeds, first {first:?}", seeds.len());
@@ -171,6 +192,10 @@ impl Summary {
                 println!("    seed {seed}: {description:.400}");
             }
         }
+        assert!(
+            self.violations.is_empty(),
+            "to print all events of a seed: DUNLIN_SIMULATOR_SEED=N .ci/test --test seeds delivery --no-capture"
+        );
     }
 }
 
