@@ -8,25 +8,34 @@ use std::time::{Duration, Instant};
 #[derive(Clone, Copy)]
 pub struct Wait {
     limit: Duration,
-    interval: Duration,
+    min_interval: Duration,
+    max_interval: Duration,
 }
 
 impl Wait {
-    /// Polls every 20 ms, up to this time limit.
+    /// Polls up to this time limit: first every 20 ms, and then after a tenth of the time waited so far, but at least
+    /// every 200 ms. An attempt often costs the broker more than the work that is awaited.
     pub const fn up_to(limit: Duration) -> Wait {
-        let interval = Duration::from_millis(20);
-        Wait { limit, interval }
+        Wait {
+            limit,
+            min_interval: Duration::from_millis(20),
+            max_interval: Duration::from_millis(200),
+        }
     }
 
-    /// Polls every 20 ms, up to this number of seconds.
+    /// Like [`Wait::up_to`], with a number of seconds.
     pub const fn seconds(limit: u64) -> Wait {
         Wait::up_to(Duration::from_secs(limit))
     }
 
-    /// Changes the pause between two attempts.
+    /// Sets a fixed pause between two attempts, for example because they are the load of a test.
     pub const fn every_ms(self, interval: u64) -> Wait {
         let interval = Duration::from_millis(interval);
-        Wait { interval, ..self }
+        Wait {
+            min_interval: interval,
+            max_interval: interval,
+            ..self
+        }
     }
 
     /// Waits until an attempt succeeds. The panic after the time limit shows the last error.
@@ -38,7 +47,8 @@ impl Wait {
                 Ok(value) => return value,
                 Err(error) => assert!(start.elapsed() < self.limit, "timed out: {error}"),
             }
-            sleep(self.interval);
+            let interval = start.elapsed() / 10;
+            sleep(interval.clamp(self.min_interval, self.max_interval));
         }
     }
 

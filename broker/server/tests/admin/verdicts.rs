@@ -14,7 +14,9 @@ fn leave_session(broker: &Daemon, user: &str) {
 
 fn fill_tenant(pump: &mut Client) {
     let is_refused = |reason: &ReasonCode| *reason == ReasonCode::QuotaExceeded;
-    Wait::seconds(30).matching(|| offer(pump, "t", &[0; 2000]), is_refused);
+    Wait::seconds(30)
+        .every_ms(20)
+        .matching(|| offer(pump, "t", &[0; 2000]), is_refused);
 }
 
 #[track_caller]

@@ -83,13 +83,15 @@ fn remove_while_publishing(nodes: &[Daemon; 3], backlog: u32) -> u32 {
     fill(&mut publisher, 0..backlog);
     cluster_command(&nodes[1], &["remove", "n0"]);
     let mut end = backlog;
-    Wait::seconds(90).until("the session has moved", || {
-        fill(&mut publisher, end..end + 1);
-        end += 1;
-        let has_session = |node: &Daemon| node.metric("queued_messages") >= backlog.into();
-        nodes[1..].iter().any(has_session)
-            && nodes[1..].iter().all(|node| instances(node).is_empty())
-    });
+    Wait::seconds(90)
+        .every_ms(20)
+        .until("the session has moved", || {
+            fill(&mut publisher, end..end + 1);
+            end += 1;
+            let has_session = |node: &Daemon| node.metric("queued_messages") >= backlog.into();
+            nodes[1..].iter().any(has_session)
+                && nodes[1..].iter().all(|node| instances(node).is_empty())
+        });
     end
 }
 
@@ -226,7 +228,7 @@ fn a_full_queue_refuses_the_publishers_of_other_nodes_and_loses_nothing() {
     let nodes = three_nodes_with("limits.when_full = \"refuse\"\nlimits.queued_messages = 5\n");
     create_session(&nodes[0], "away");
     let mut taken = 0;
-    Wait::seconds(20).until("a refusal", || {
+    Wait::seconds(20).every_ms(20).until("a refusal", || {
         // Each message has a new publisher.
         let reason = offer(
             &mut nodes[1].client(&format!("publisher-{taken}")),

@@ -112,7 +112,7 @@ fn a_node_that_needs_a_replica_on_a_full_disk_serves_only_consumers() {
     nodes[0].expect_metric("cluster_copies", 2);
     let (mut client, _) = connect_persistent(&nodes[0], "consumer");
     client.subscribe("t", Qos::AtLeastOnce);
-    WAIT.until("messages are refused", || {
+    WAIT.every_ms(20).until("messages are refused", || {
         offer(&mut client, "other", 0) == ReasonCode::QuotaExceeded
     });
     assert_eq!(nodes[0].metric("short_of_storage"), 0);

@@ -12,6 +12,9 @@ use crate::networks;
 /// Setting for tests of a node that is down or paused, which a failover instance would replace, and which would restart.
 pub const NO_FAILOVER: &str = "cluster.takeover = \"1h\"\n";
 
+/// Setting for tests that wait until the lease of a paused or isolated node has ended, and don't measure that time.
+pub const SHORT_LEASE: &str = "cluster.lease = \"3s\"\n";
+
 pub fn node(port: u16, settings: &str) -> String {
     format!(
         "cluster.address = \"127.0.0.1:{port}\"\n{settings}{}",
@@ -57,19 +60,8 @@ pub fn cluster_address(node: &Daemon) -> String {
 
 /// Waits until the cluster has this number of Raft voters.
 pub fn expect_voters(node: &Daemon, count: u64) {
-    let admin = node.admin().to_string();
-    Wait::seconds(30).every_ms(50).ok(|| {
-        let mut status = Command::new(binary());
-        let output = status
-            .env("DUNLIN__ADMIN__TOKEN", networks::TOKEN)
-            .args(["cluster", "status", "--json", "--admin", &admin])
-            .output();
-        let said = String::from_utf8(output.expect("it runs").stdout).expect("text");
-        if said.contains(&format!("\"voters\":{count}")) {
-            return Ok(());
-        }
-        Err(said)
-    });
+    let has_voters = |(_, text): &(u16, String)| text.contains(&format!("\"voters\":{count}"));
+    Wait::seconds(30).matching(|| request_status(node), has_voters);
 }
 
 /// Connects a client with a persistent session. Returns whether the session existed.
@@ -114,10 +106,18 @@ pub fn cluster_command(node: &Daemon, arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).expect("text")
 }
 
-/// Returns the entry of this node in the output of `dunlin cluster status`.
+/// Asks a node for the status of the cluster. Polling with `dunlin cluster status` would keep a core busy.
+fn request_status(node: &Daemon) -> (u16, String) {
+    let token = format!("Authorization: Bearer {}\r\n", networks::TOKEN);
+    let (code, _, text) = node.http_with("GET", "/api/v1/cluster", &token, "");
+    (code, text)
+}
+
+/// Returns the entry of this node in the status of the cluster.
 pub fn own_status(node: &Daemon) -> serde_json::Value {
-    let status = cluster_command(node, &["status", "--json"]);
-    let status: serde_json::Value = serde_json::from_str(&status).expect("JSON");
+    let (code, text) = request_status(node);
+    assert_eq!(code, 200, "{text}");
+    let status: serde_json::Value = serde_json::from_str(&text).expect("JSON");
     let mut nodes = status["nodes"].as_array().expect("nodes").iter();
     nodes
         .find(|node| node["this"] == true)

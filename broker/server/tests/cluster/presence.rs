@@ -172,13 +172,17 @@ fn roam(
             .cycle()
             .skip(number + round);
 
-        *connection = Some(Wait::seconds(90).some("a node accepts the client", || {
-            let mut client =
-                Client::over(TcpStream::connect(targets.next()?).ok()?, Version::Mqtt5);
-            client.set_timeout(Duration::from_secs(60));
-            device.send_connect(&mut client);
-            (client.read_until_gone()?.connack().reason == ReasonCode::Success).then_some(client)
-        }));
+        *connection = Some(Wait::seconds(90).every_ms(20).some(
+            "a node accepts the client",
+            || {
+                let mut client =
+                    Client::over(TcpStream::connect(targets.next()?).ok()?, Version::Mqtt5);
+                client.set_timeout(Duration::from_secs(60));
+                device.send_connect(&mut client);
+                (client.read_until_gone()?.connack().reason == ReasonCode::Success)
+                    .then_some(client)
+            },
+        ));
         connects.fetch_add(1, Ordering::Relaxed);
         connection.take_if(|_| is_last && number % 11 < 4);
     }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use dunlin_testkit::binary;
 
-/// The commit of the earlier release that compatibility tests use. `.ci/setup` builds its binary from the history.
+/// The commit of the earlier release that compatibility tests use. `.ci/reference` builds its binary from the history.
 /// After each release, set this to the commit of that release.
 pub const REFERENCE: &str = "65bdddd4";
 
@@ -15,7 +15,7 @@ pub fn reference_binary() -> PathBuf {
     let path = binary.display();
     assert!(
         binary.exists(),
-        "{path}: no such binary; run .ci/setup, which builds it"
+        "{path}: no such binary; run .ci/reference, which builds it"
     );
     binary
 }

@@ -7,7 +7,7 @@ use dunlin_codec::{Connect, Qos, ReasonCode, Version, Will};
 use rustix::process::Signal;
 
 use crate::nodes::{
-    NO_FAILOVER, cluster_command, connect_persistent, three_nodes, three_nodes_with,
+    NO_FAILOVER, SHORT_LEASE, cluster_command, connect_persistent, three_nodes, three_nodes_with,
 };
 
 #[test]
@@ -171,12 +171,12 @@ fn a_minority_disconnects_its_clients_and_recovers() {
 
 #[test]
 fn a_paused_node_disconnects_its_clients_while_the_others_continue() {
-    let nodes = three_nodes_with(NO_FAILOVER);
+    let nodes = three_nodes_with(&format!("{NO_FAILOVER}{SHORT_LEASE}"));
     let mut paused = nodes[0].client("paused");
     let mut subscriber = nodes[1].client("subscriber");
     subscriber.subscribe("t", Qos::AtLeastOnce);
     nodes[0].signal(Signal::STOP);
-    std::thread::sleep(Duration::from_secs(12));
+    std::thread::sleep(Duration::from_secs(5));
     let mut publisher = nodes[2].client("publisher");
     publisher.publish("t", b"1", Qos::AtLeastOnce);
     subscriber.expect_message("t", b"1");

@@ -25,7 +25,9 @@ fn quotas_count_all_nodes_and_sessions_stay_separate_in_a_failover() {
         );
     }
     let is_refused = |reason: &ReasonCode| *reason == ReasonCode::QuotaExceeded;
-    Wait::seconds(30).matching(|| offer(&mut publishers[0], "other", b""), is_refused);
+    Wait::seconds(30)
+        .every_ms(20)
+        .matching(|| offer(&mut publishers[0], "other", b""), is_refused);
     assert!(!is_refused(&offer(&mut publishers[1], "other", b"")));
 
     let second = Device::new("second", users[0]).connect(&nodes[1]);

@@ -6,7 +6,7 @@ use dunlin_codec::{Connect, Qos, ReasonCode, Version, Will};
 use dunlin_testkit::{Client, Daemon};
 
 use crate::networks::{self, Networks};
-use crate::nodes::{NO_FAILOVER, connect_persistent, three_nodes};
+use crate::nodes::{NO_FAILOVER, SHORT_LEASE, connect_persistent, three_nodes};
 
 /// Timeout for events that follow when a node is marked as down, after its lease.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -87,7 +87,7 @@ fn wills_on_an_isolated_node_are_published_once() {
         || {
             let networks = Networks::new();
             // Without a failover, the process that still has the wills continues after the partition.
-            let nodes = networks.three(NO_FAILOVER);
+            let nodes = networks.three(&format!("{NO_FAILOVER}{SHORT_LEASE}"));
             let mut watcher = connect_watcher(&nodes[0]);
             // A persistent subscriber with QoS 1 would also get a second will from the queue of the isolated node.
             watcher.subscribe("status/#", Qos::AtLeastOnce);

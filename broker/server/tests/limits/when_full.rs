@@ -181,7 +181,7 @@ fn a_webhook_has_its_own_behaviour_and_a_forecast_and_can_be_purged() {
     let webhook = || get(&daemon, "bridges")["bridges"][0].clone();
     let (mut publisher, mut next) = (daemon.client("steady"), 300);
     fill(&mut publisher, 0..next);
-    Wait::seconds(20).until("a forecast", || {
+    Wait::seconds(20).every_ms(20).until("a forecast", || {
         fill(&mut publisher, next..next + 1);
         next += 1;
         std::thread::sleep(std::time::Duration::from_millis(100));

@@ -118,13 +118,15 @@ fn only_competing_gateways_are_reported_as_throttled() {
     };
     publish_from(1);
     assert_eq!(daemon.metric("plugin_time_exceeded_total"), 0);
-    Wait::seconds(60).until("an alarm is raised", || {
-        publish_from(2);
-        daemon
-            .http("GET", "/api/v1/alarms", "")
-            .1
-            .contains("client_throttled")
-    });
+    Wait::seconds(60)
+        .every_ms(20)
+        .until("an alarm is raised", || {
+            publish_from(2);
+            daemon
+                .http("GET", "/api/v1/alarms", "")
+                .1
+                .contains("client_throttled")
+        });
     assert!(daemon.metric("plugin_time_exceeded_total") > 0);
     daemon.expect_log("more than 1 ms per second for this client (limits.plugin_time)");
 }

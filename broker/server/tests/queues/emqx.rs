@@ -141,7 +141,7 @@ fn events_have_the_selected_properties_within_a_bound() {
     daemon.start_again();
     let mut watcher = daemon.client("watcher");
     watcher.subscribe("$SYS/clients/pump/state", Qos::AtLeastOnce);
-    let state = Wait::seconds(10).matching(
+    let state = Wait::seconds(10).every_ms(20).matching(
         || receive_json(&mut watcher).1,
         |state| state["reason"] == "node_down",
     );

@@ -70,7 +70,7 @@ fn a_queue_gets_the_disconnects_of_a_crash() {
     worker.subscribe("$queue/events", Qos::AtLeastOnce);
     expect_events(&mut worker, &["connected", "node_down", "connected"]);
     worker.subscribe("$SYS/clients/valve/state", Qos::AtLeastOnce);
-    Wait::seconds(10).matching(
+    Wait::seconds(10).every_ms(20).matching(
         || receive_json(&mut worker).1,
         |it| it["reason"] == "node_down",
     );

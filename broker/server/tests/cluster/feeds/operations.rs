@@ -115,7 +115,7 @@ fn a_queue_serves_the_publishers_and_workers_of_all_nodes_from_their_start() {
     assert_eq!(read_history(&second, 9), 0);
 
     let mut taken = 0;
-    Wait::seconds(20).until("a refusal", || {
+    Wait::seconds(20).every_ms(20).until("a refusal", || {
         let mut publisher = second.client(&format!("publisher-{taken}"));
         let reason = offer(&mut publisher, "small", taken);
         taken += u32::from(reason == ReasonCode::Success);
@@ -158,13 +158,14 @@ fn messages_offsets_and_dead_letters_survive_the_removal_of_their_node_and_a_res
     cluster_command(&nodes[1], &["remove", "n0"]);
     nodes[0].wait();
     let mut end = messages;
-    WAIT.until("the queues and the stream have moved", || {
-        // With QoS 1, a message is sent again if the failover instance is slow to confirm it.
-        publisher.publish("t", &end.to_be_bytes(), Qos::ExactlyOnce);
-        end += 1;
-        let moved = |it: &Daemon| it.metric(r#"cluster_sessions_moved_total{direction="in"}"#);
-        nodes[1..].iter().map(moved).sum::<u64>() == 5
-    });
+    WAIT.every_ms(20)
+        .until("the queues and the stream have moved", || {
+            // With QoS 1, a message is sent again if the failover instance is slow to confirm it.
+            publisher.publish("t", &end.to_be_bytes(), Qos::ExactlyOnce);
+            end += 1;
+            let moved = |it: &Daemon| it.metric(r#"cluster_sessions_moved_total{direction="in"}"#);
+            nodes[1..].iter().map(moved).sum::<u64>() == 5
+        });
     WAIT.until("the failover instance has ended", || {
         nodes[1..].iter().all(|it| instances(it).is_empty())
     });
