@@ -16,8 +16,12 @@ concurrency:
 
 jobs:
   run:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [lint, test, simulator, system]
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 60
     container:
       # .ci/setup needs Debian 12 and root.
       image: rust:1.95-bookworm
@@ -26,14 +30,21 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with:
-          # .ci/setup builds the previous release from the history.
+          # .ci/reference builds the previous release from the history.
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/prepare
-      - run: .ci/run
+      # Keeps compiled dependencies, the previous release and the programs that tests need.
+      - uses: actions/cache@v5
+        with:
+          path: ~/.cache/dunlin-tests
+          key: ${{ matrix.part }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.ci/setup', 'sdk/**', 'broker/server/tests/cluster/reference.rs') }}
+          restore-keys: ${{ matrix.part }}-
+      - run: .ci/run ${{ matrix.part }}
         env:
           DUNLIN_SOURCE_URL: ${{ github.server_url }}/${{ github.repository }}/blob/${{ github.sha }}
       - uses: actions/upload-artifact@v7
+        if: matrix.part == 'system'
         with:
           name: manual
           path: target/book

@@ -214,7 +214,7 @@ fn all_configurations_are_valid() {
 fn the_readme_names_the_scripts_of_this_repository() {
     let commands: Vec<_> = blocks(README).iter().map(|block| block.code).collect();
     assert_eq!(commands.first(), Some(&"cargo start"));
-    assert_eq!(commands.last(), Some(&".ci/test"));
+    assert_eq!(commands.last(), Some(&"cargo test"));
     for script in [".ci/setup", ".ci/test", ".ci/run"] {
         let syntax = Command::new("bash")
             .arg("-n")
