@@ -86,9 +86,12 @@ fn a_node_of_the_earlier_release_answers_for_the_tenant_or_is_missing() {
             "queues",
             "streams",
         ] {
-            let ask = || request(&new, "GET", path);
-            let (_, text) = WAIT.matching(ask, |(_, text)| text.contains(missing));
-            assert!(!text.contains("acme2"), "{path}: {text}");
+            let ask = || {
+                let (_, text) = request(&new, "GET", path);
+                assert!(!text.contains("acme2"), "{path}: {text}");
+                text
+            };
+            WAIT.matching(ask, |text| text.contains(missing));
         }
     };
     expect_lists(r#""missing":[]"#);
