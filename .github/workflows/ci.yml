@@ -68,7 +68,7 @@ jobs:
       - run: cargo clippy --locked --package dunlin --package dunlin-os --lib --bins -- -D warnings
       # The ignored test installs the Windows service. The scale makes 20 kills of each test in `faults`.
       - run: >-
-          cargo test --locked --package dunlin --package dunlin-os --lib --test conformance --test portable --test faults
-          --no-fail-fast -- --include-ignored
+          cargo test --locked --config .cargo/optimized.toml --package dunlin --package dunlin-os --lib --test conformance
+          --test portable --test faults --no-fail-fast -- --include-ignored
         env:
           DUNLIN_TEST_SCALE: 5

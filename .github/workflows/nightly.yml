@@ -25,9 +25,9 @@ jobs:
           first=$((3000000 + GITHUB_RUN_NUMBER * 5000))
           export DUNLIN_SIMULATOR_SEEDS="$first..$((first + 5000))"
           echo "Seeds: $DUNLIN_SIMULATOR_SEEDS" | tee -a "$GITHUB_STEP_SUMMARY"
-          cargo test --locked --config .cargo/optimized.toml -p dunlin-simulator --test seeds delivery -- --nocapture
+          cargo simulate --locked delivery -- --nocapture
       - if: ${{ !cancelled() }}
-        run: cargo test --locked --config .cargo/optimized.toml -p dunlin-simulator --test planted all_bugs_are_detected -- --ignored
+        run: cargo simulate --locked all_bugs_are_detected -- --ignored
 
   fuzz:
     runs-on: ubuntu-24.04

@@ -2,7 +2,7 @@
 //! the bug, but not without it.
 //!
 //! ```text
-//! .ci/test --test planted --run-ignored all --no-capture
+//! cargo simulate all_bugs -- --ignored --nocapture
 //! ```
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 

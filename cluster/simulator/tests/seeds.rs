@@ -1,11 +1,11 @@
 //! Runs the simulator with many seeds, on all cores. The simulation must succeed with every seed.
 //!
 //! ```text
-//! .ci/test --test seeds                                                      fixed seeds, and those of the commit
-//! DUNLIN_TEST_SCALE=100 .ci/test --test seeds                                100 times as many
-//! DUNLIN_SIMULATOR_SEEDS=500..900 .ci/test --test seeds delivery --no-capture   a range, with statistics
-//! DUNLIN_SIMULATOR_SEED=42 .ci/test --test seeds delivery --no-capture          one seed, with all events
-//! DUNLIN_SIMULATOR_COMMIT=HASH .ci/test --test seeds commit                  the seeds of another commit
+//! cargo simulate                                                           fixed seeds, and those of the commit
+//! DUNLIN_TEST_SCALE=100 cargo simulate                                     100 times as many
+//! DUNLIN_SIMULATOR_SEEDS=500..900 cargo simulate delivery -- --nocapture   a range, with statistics
+//! DUNLIN_SIMULATOR_SEED=42 cargo simulate delivery -- --nocapture          one seed, with all events
+//! DUNLIN_SIMULATOR_COMMIT=HASH cargo simulate commit                       the seeds of another commit
 //! ```
 //!
 //! Seeds from 1000000 on add a declared queue and a stream. Those from 2000000 on choose their own features and faults.
@@ -114,7 +114,7 @@ fn delivery_guarantees_hold() {
 #[test]
 fn seeds_of_the_commit_pass() {
     let commit = commit();
-    println!("to repeat: DUNLIN_SIMULATOR_COMMIT={commit} .ci/test --test seeds commit");
+    println!("to repeat: DUNLIN_SIMULATOR_COMMIT={commit} cargo simulate commit");
     let hash = u64::from_str_radix(&commit, 16).expect("the hash of a commit");
     let seeds = KINDS.map(|(all, count)| {
         let count = half_scaled(count);
@@ -194,7 +194,7 @@ impl Summary {
         }
         assert!(
             self.violations.is_empty(),
-            "to print all events of a seed: DUNLIN_SIMULATOR_SEED=N .ci/test --test seeds delivery --no-capture"
+            "to print all events of a seed: DUNLIN_SIMULATOR_SEED=N cargo simulate delivery -- --nocapture"
         );
     }
 }

@@ -10,6 +10,7 @@ use dunlin_testkit::{binary, free_port, installed};
 
 const PAGE: &str = include_str!("../../../docs/guides/write-a-plugin.md");
 const CACHED_CARGO: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/plugins/cached-cargo");
+const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/examples");
 const TEMPLATES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../sdk/templates");
 
 /// Returns the path of a Rust toolchain for WebAssembly: the value of `WASM_RUST`, or else the one that `.ci/setup`
@@ -166,8 +167,8 @@ fn test_example(language: &str, commands: &str) {
     )
     .expect("a file");
     let script = format!(
-        "plugin={:?}\n{commands}\ndunlin plugin test $plugin cases.jsonl --config config.json",
-        installed(language).join("acl.wasm")
+        "plugin='{EXAMPLES}/{language}.wasm'\n{commands}\n\
+         dunlin plugin test $plugin cases.jsonl --config config.json"
     );
     let text = succeeds(&script, directory.path());
     assert!(text.contains("all as expected"), "{text}");
