@@ -421,6 +421,30 @@ fn fill_cluster() -> TempDir {
     directory
 }
 
+/// Makes the unpacked logs below this directory look like the original files after a restart of the machine, as in an
+/// upgrade. A node would otherwise notice that they are copies, and wait for other nodes that may have newer data.
+fn mark_as_original(directory: &Path) {
+    for entry in directory.read_dir().expect("a directory") {
+        let path = entry.expect("an entry").path();
+        if path.is_dir() {
+            mark_as_original(&path);
+        } else if path.ends_with("end") {
+            // `broker/log/src/end_mark.rs` describes the two slots of this file.
+            let identity = dunlin_os::file::identity(&File::open(&path).expect("a file"));
+            let identity = identity.expect("metadata");
+            let mut mark = std::fs::read(&path).expect("a file");
+            for slot in mark.chunks_mut(512) {
+                let unknown_boot = 0u64;
+                slot[26..34].copy_from_slice(&unknown_boot.to_le_bytes());
+                slot[34..42].copy_from_slice(&identity.to_le_bytes());
+                let checksum = crc32fast::hash(&slot[..42]);
+                slot[42..46].copy_from_slice(&checksum.to_le_bytes());
+            }
+            std::fs::write(&path, mark).expect("a file");
+        }
+    }
+}
+
 fn expect_cluster(directory: TempDir, start: impl FnOnce(TempDir, &str) -> Daemon) {
     let settings = format!("cluster.takeover = \"1s\"\n{}", node(PORT, ""));
     let broker = start(directory, &settings);
@@ -446,7 +470,9 @@ fn a_node_continues_with_data_of_an_earlier_release() {
     let lock = archive_lock();
     lock.lock().expect("a lock");
     for release in RELEASES {
-        expect_cluster(unpacked(release, "node"), Daemon::prepared);
+        let directory = unpacked(release, "node");
+        mark_as_original(directory.path());
+        expect_cluster(directory, Daemon::prepared);
     }
 }
 
