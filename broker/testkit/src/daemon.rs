@@ -12,7 +12,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use dunlin_codec::{Connect, ReasonCode, Version};
+use dunlin_codec::{Connect, Packet, ReasonCode, Version};
 use tempfile::TempDir;
 
 use crate::{Client, Wait, binary, plugin_code};
@@ -209,6 +209,19 @@ impl Daemon {
     pub fn ask(&self, connect: &Connect<'_>) -> (Client, ReasonCode) {
         let (client, connack) = Client::request_over(self.dial(), connect);
         (client, connack.connack().reason)
+    }
+
+    /// Connects several clients at once, and returns the reason code of each CONNACK. The broker delays some refusals, and
+    /// these delays overlap.
+    pub fn ask_all(&self, connects: &[Connect<'_>]) -> Vec<ReasonCode> {
+        let mut clients = Vec::new();
+        for connect in connects {
+            let mut client = Client::over(self.dial(), connect.version);
+            client.send(&Packet::Connect(*connect));
+            clients.push(client);
+        }
+        let connacks = clients.iter_mut().map(Client::receive);
+        connacks.map(|connack| connack.connack().reason).collect()
     }
 
     /// Returns the path of a file in the broker's directory.

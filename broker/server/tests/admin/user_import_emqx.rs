@@ -54,14 +54,17 @@ fn users_of_each_hash_format_log_in_with_their_password_only() {
     let second = Daemon::with(settings);
     second.write("all.csv", &users(&first, "export"));
     users(&second, "import all.csv");
-    for (number, hash) in hashes.iter().enumerate() {
-        for (daemon, format) in [(&first, "csv"), (&second, "json")] {
-            let name = format!("{format}-{number}");
-            assert!(is_accepted(daemon, &name, "secret"), "{:?}", hash.algorithm);
+    for (daemon, format) in [(&first, "csv"), (&second, "json")] {
+        let names = Vec::from_iter((0..hashes.len()).map(|number| format!("{format}-{number}")));
+        let mut guesses = Vec::new();
+        for (name, hash) in names.iter().zip(&hashes) {
+            assert!(is_accepted(daemon, name, "secret"), "{:?}", hash.algorithm);
             for wrong in hash.wrong_passwords() {
-                let reason = log_in_with(daemon, &name, wrong).1;
-                assert_eq!(reason, ReasonCode::BadUserNameOrPassword, "{name}");
+                guesses.push(connect(name, wrong));
             }
+        }
+        for (guess, reason) in guesses.iter().zip(daemon.ask_all(&guesses)) {
+            assert_eq!(reason, ReasonCode::BadUserNameOrPassword, "{guess:?}");
         }
     }
 }

@@ -204,9 +204,11 @@ fn check_emqx_hashes(config: &str, store: impl Fn(&str, &str, &str, bool)) {
         assert_eq!(reason, Success, "{:?}", hash.algorithm);
         assert_eq!(outcome(&mut client, "chat") != NotAuthorized, is_superuser);
         assert_eq!(login(&daemon, "renewed", "secret").1, Success);
-        assert_eq!(login(&daemon, "renewed", HASH).1, BadUserNameOrPassword);
+        let mut guesses = vec![connect("guess", "renewed", HASH)];
         for wrong in hash.wrong_passwords() {
-            let reason = login(&daemon, &name, wrong).1;
+            guesses.push(connect("guess", &name, wrong));
+        }
+        for reason in daemon.ask_all(&guesses) {
             assert_eq!(reason, BadUserNameOrPassword, "{:?}", hash.algorithm);
         }
     }
