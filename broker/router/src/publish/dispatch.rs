@@ -385,8 +385,8 @@ impl Dispatch {
     /// Delivers a message from another node to one member of the shared subscription `$share/name/filter`. Returns
     /// `None` if this node has no members, or if none of them accepts the message and other nodes have members.
     pub fn publish_to_group(&mut self, message: &Message, subscription: &str) -> Option<Published> {
-        let group = self.router.subscriptions.groups.find(subscription)?;
-        self.fan_out.route_to_group(&self.router, &group, message)
+        self.fan_out
+            .route_to_group(&self.router, subscription, message)
     }
 
     /// Handles a message for the shared subscription `$share/name/filter` that no member on any node has accepted. If a

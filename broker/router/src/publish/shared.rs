@@ -163,33 +163,41 @@ impl FanOut {
     }
 
     /// Delivers a message from another node to one member of a shared subscription, and returns the result, in which
-    /// the message may count as dropped. Returns `None` if no member on this node accepts the message but other nodes
-    /// have members, so that the caller can try those nodes.
+    /// the message may count as dropped. Returns `None` if this node has no members, or if none of them accepts the
+    /// message but other nodes have members, so that the caller can try those nodes.
     pub fn route_to_group(
         &mut self,
         router: &Router,
-        group: &Arc<Group>,
+        subscription: &str,
         message: &Message,
     ) -> Option<Published> {
-        let mut published = Published::default();
         let is_from_node = self.is_for_peers;
         let location = MessageLocation::Memory;
-        let outcome = self.queue_to_group(
-            router,
-            group,
-            message,
-            is_from_node,
-            location,
-            &mut published,
-        );
-        if outcome != GroupOutcome::Done {
-            return None;
+        // Each repetition needs the end of another member's session.
+        loop {
+            debug_assert!(self.to_reassign.is_empty(), "earlier messages are placed");
+            let group = router.subscriptions.groups.find(subscription)?;
+            let mut published = Published::default();
+            let outcome = self.queue_to_group(
+                router,
+                &group,
+                message,
+                is_from_node,
+                location,
+                &mut published,
+            );
+            if outcome != GroupOutcome::Done {
+                return None;
+            }
+            let retained = RetainedChange::Untouched;
+            let origin = Origin::Untracked;
+            self.store_and_enqueue_deliveries(router, message, retained, origin, &mut published);
+            // The member's session can end or move away on another thread while the store records the delivery. The
+            // message then starts over, because only the caller can pass it on to another node.
+            if self.to_reassign.pop().is_none() {
+                return Some(published);
+            }
         }
-        let retained = RetainedChange::Untouched;
-        let origin = Origin::Untracked;
-        self.store_and_enqueue_deliveries(router, message, retained, origin, &mut published);
-        self.reassign_unqueued_shared_messages(router);
-        Some(published)
     }
 }
 

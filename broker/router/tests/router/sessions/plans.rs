@@ -29,6 +29,8 @@ struct CountingStore {
     has_will: AtomicBool,
     /// Whether a commit was expedited.
     is_expedited: AtomicBool,
+    /// Step that another thread takes during the next record.
+    during_record: Mutex<Option<Box<dyn FnOnce() + Send>>>,
 }
 
 impl Store for CountingStore {
@@ -37,6 +39,10 @@ impl Store for CountingStore {
     }
 
     fn record(&self, changes: &[Change<'_>], _: Urgency) -> Commit {
+        let concurrent = self.during_record.lock().take();
+        if let Some(step) = concurrent {
+            step();
+        }
         let published = changes.iter().filter_map(|change| match change {
             Change::Published {
                 message, queued, ..

@@ -306,3 +306,40 @@ async fn a_new_connection_does_not_overtake_its_will_from_another_node() {
     broker.publish(&broker.dispatch, "state", b"1");
     assert_eq!(queued(&watcher), [b"0", b"1"]);
 }
+
+#[tokio::test]
+async fn a_message_from_another_node_survives_a_member_that_ends_while_it_is_recorded() {
+    for members in [1, 2] {
+        let (broker, store) = Broker::in_cluster(Settings::default(), &OtherNodes::default());
+        let leaving = broker.attach("leaving", true).await.unwrap().session;
+        broker.subscribe(&leaving, GROUP);
+        let staying = broker.attach("staying", true).await.unwrap().session;
+        if members == 2 {
+            // An offline member only gets the message if no connected one does.
+            broker.subscribe(&staying, GROUP);
+            broker.detach(&staying, 60);
+        }
+        let router = broker.router.clone();
+        *store.during_record.lock() = Some(Box::new(move || {
+            let dispatch = RefCell::new(router.dispatch(None, Arc::default()));
+            Broker { router, dispatch }.detach(&leaving, 0);
+        }));
+        let parts = MessageParts {
+            publisher: SessionId::SERVER,
+            qos: Qos::AtLeastOnce,
+            retain: false,
+            expires: None,
+            topic: "t",
+            forwarded: &[],
+            provenance: &[],
+            payload: b"1",
+        };
+        let message = Message::new(parts, &mut Vec::new());
+        let mut from_peers = broker.router.dispatch_for_peers(Arc::default());
+        let published = from_peers.publish_to_group(&message, GROUP);
+        assert!(store.during_record.lock().is_none(), "the member has ended");
+        // Without a result, the caller tries the other nodes.
+        assert_eq!(published.is_some(), members == 2);
+        assert_eq!(staying.queue_usage().0, members - 1);
+    }
+}
