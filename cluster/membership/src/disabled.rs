@@ -92,6 +92,14 @@ impl Cluster {
         Ok(())
     }
 
+    pub async fn wait_for_rest_of_backup(
+        &self,
+        _: &LoadedConfig,
+        _: impl Fn(StartupWaitReason),
+    ) -> Result<(), ClusterError> {
+        Ok(())
+    }
+
     pub fn evict_moved_sessions(&self, _: &Arc<Router>, _: &Rc<RefCell<Dispatch>>) {}
 
     pub fn has_live_peers(&self) -> bool {

@@ -35,6 +35,9 @@ pub struct Settings {
     /// Whether the node stays down until [`Node::announce_node_as_up`](crate::Node::announce_node_as_up), so that it
     /// can check its session store first.
     pub checks_store: bool,
+    /// Whether this node has managed users or rules of its own. If the metadata log has none, the node then admits no
+    /// other nodes until it has imported them, because those would serve clients without them.
+    pub has_access_document: bool,
     /// Ends this process so that it starts again. Called after the node has discarded its metadata log.
     pub restart: fn(),
 }

@@ -52,6 +52,7 @@ fn settings(name: &str, directory: &TempDir, address: SocketAddr) -> Settings {
         software: "0.2.0".into(),
         oldest_version: 1,
         checks_store: false,
+        has_access_document: false,
         restart: || panic!("the metadata log has diverged"),
     }
 }
@@ -490,4 +491,36 @@ async fn a_scrub_writes_damaged_files_again() {
         cluster
     );
     one.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_rules_admits_others_only_after_their_import() {
+    let directory = TempDir::new().unwrap();
+    let token = dunlin_node::bootstrap(directory.path(), 2).unwrap();
+    let restored = Settings {
+        has_access_document: true,
+        ..settings("one", &directory, free_address())
+    };
+    let one = Broker::launch(restored, directory);
+    one.wait_until_ready().await;
+
+    let empty = TempDir::new().unwrap();
+    let early = settings("early", &empty, free_address());
+    let refused = dunlin_node::join(&early, &[one.address.to_string()], &token).await;
+    let error = refused.unwrap_err().to_string();
+    assert!(error.contains("managed users"), "{error}");
+
+    let import = Command::ImportAccess {
+        version: 9,
+        offset: 0,
+        total: 1,
+        entries: [("rule/1".into(), "deny".into())].into(),
+    };
+    one.node
+        .propose(Command::Version { version: 3 })
+        .await
+        .unwrap();
+    one.node.propose(import).await.unwrap();
+    let (two, _) = Broker::start("two", Some((&one, &token))).await;
+    assert_eq!(two.node.access().borrow().version, 9);
 }

@@ -41,7 +41,6 @@ pub async fn serve_clients(
     // Restored sessions need their read permissions before bridges and other nodes publish to them.
     wait_until_access_applied(parts).await;
     wait_for_cluster(&mut listeners, loaded, startup).await?;
-    parts.access.catch_up()?;
     while !loaded.is_failover && parts.access.settings.wanted() != loaded.managed {
         let switched = switch_to_newest_settings(&mut listeners, loaded).await;
         prepared = switched.map_err(|error| Error::StartWithSettings(error.into()))?;
@@ -83,6 +82,11 @@ async fn wait_for_cluster(
             parts.store_threads.set(core.start_store_threads(loaded)?);
         }
         core.cluster.wait_until_ready(loaded, report_wait).await?;
+        // Other nodes can only join when the cluster has this node's users and rules, which this call imports.
+        parts.access.catch_up()?;
+        core.cluster
+            .wait_for_rest_of_backup(loaded, report_wait)
+            .await?;
         startup.set_stage(StartupStage::Configuring);
         Ok::<_, Error>(())
     });

@@ -27,7 +27,9 @@ use tokio::task::spawn_local;
 use tokio::time::Instant;
 
 use super::members::{self, Member};
-use super::{commands, metrics, nodes, peers, problems, removal, replication, start, status};
+use super::{
+    commands, metrics, nodes, peers, problems, removal, replication, restored, start, status,
+};
 use crate::error::{ClusterError, CommandError, NODE_REMOVED};
 use crate::view::{
     ClusterCommand, ClusterNodes, LocalNodeHealth, OtherNodesCapacity, StartupWaitReason,
@@ -136,6 +138,23 @@ impl Cluster {
             Some(node) => start::wait_until_ready(node, loaded, report).await,
             None => Ok(()),
         }
+    }
+
+    /// If this node has restored one of several parts of a backup, waits for the nodes with the other parts.
+    ///
+    /// # Errors
+    /// The data directory cannot be written.
+    pub async fn wait_for_rest_of_backup(
+        &self,
+        loaded: &LoadedConfig,
+        report: impl Fn(StartupWaitReason),
+    ) -> Result<(), ClusterError> {
+        let Some(node) = &self.0 else {
+            return Ok(());
+        };
+        let all_parts =
+            restored::wait_for_nodes_with_rest_of_backup(node, &loaded.config.data_dir, report);
+        all_parts.await.map_err(ClusterError::DataDir)
     }
 
     /// Waits until this node has been removed from the cluster. Returns the error with which the broker should exit.

@@ -32,6 +32,12 @@ pub fn initial_data(config: &Config, router: &Router) -> DataBeforeJoining {
     }
 }
 
+/// Returns whether the data directory has managed users, rules or settings. A damaged file may have had them.
+pub fn has_access_document(config: &Config) -> bool {
+    let document = file::read(&file::path(&config.data_dir));
+    !document.is_ok_and(|document| document.version == 0)
+}
+
 /// If this node has one of several parts of a backup, waits until as many nodes are ready as there are parts.
 ///
 /// # Errors

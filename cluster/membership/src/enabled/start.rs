@@ -72,6 +72,7 @@ pub async fn start(
         software: version::TEXT.into(),
         oldest_version: stored.number(),
         checks_store,
+        has_access_document: restored::has_access_document(config),
         restart: if loaded.is_failover {
             removal::exit_for_restart
         } else {
@@ -161,9 +162,6 @@ pub async fn wait_until_ready(
         never = waiting::report_changes(node, || "catching up with the cluster".into(), &report) => match never {},
     }
     let config = &loaded.config;
-    let all_parts =
-        restored::wait_for_nodes_with_rest_of_backup(node, &config.data_dir, report).await;
-    all_parts.map_err(ClusterError::DataDir)?;
     match &config.cluster.instance {
         Some(instance) => {
             record_instance(&config.data_dir, instance).map_err(ClusterError::DataDir)

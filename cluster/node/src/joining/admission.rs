@@ -30,13 +30,20 @@ const MAX_ATTEMPTS: u16 = MAX_TOKEN_NODES + 1;
 pub(crate) struct NodeCertificateIssuer {
     credentials: Arc<NodeCredentials>,
     metadata: MetadataHandle,
+    /// See [`Settings::has_access_document`](crate::Settings::has_access_document).
+    has_access_document: bool,
 }
 
 impl NodeCertificateIssuer {
-    pub fn new(credentials: Arc<NodeCredentials>, metadata: MetadataHandle) -> Self {
+    pub fn new(
+        credentials: Arc<NodeCredentials>,
+        metadata: MetadataHandle,
+        has_access_document: bool,
+    ) -> Self {
         NodeCertificateIssuer {
             credentials,
             metadata,
+            has_access_document,
         }
     }
 
@@ -53,6 +60,10 @@ impl NodeCertificateIssuer {
                     .await?
             }
             Applicant::New(token) => {
+                if self.has_access_document && view(&self.metadata).await?.state.access().is_none()
+                {
+                    return Err(AdmissionError::ImportingAccess);
+                }
                 let token = TokenHash(token);
                 let now = self
                     .credentials

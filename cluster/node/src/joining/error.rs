@@ -28,6 +28,11 @@ pub(crate) enum AdmissionError {
     Unreadable(#[from] DecodeError),
     #[error("the cluster has no leader: start a majority of its voters first")]
     NoLeader,
+    /// This member has managed users or rules that are not in the metadata log yet.
+    #[error(
+        "this node admits others when it has shared its managed users, rules and settings: if that takes long, see its log"
+    )]
+    ImportingAccess,
     #[error(transparent)]
     Token(#[from] TokenError),
     /// The node was already admitted and has started since. Contains its name.

@@ -68,7 +68,11 @@ impl Node {
             .flatten();
         repair_at_start(&credentials);
         let credentials = Arc::new(credentials);
-        let registrar = NodeCertificateIssuer::new(credentials.clone(), requests.clone());
+        let registrar = NodeCertificateIssuer::new(
+            credentials.clone(),
+            requests.clone(),
+            settings.has_access_document,
+        );
         let quic = QuicTransport::start_with_paths(
             settings.listen,
             identity.clone(),
