@@ -79,6 +79,22 @@ pub fn check_file(file: &File) -> io::Result<()> {
     }
 }
 
+/// Makes an existing directory of this user private. The files in it keep their permissions.
+///
+/// # Errors
+/// It is no directory, or belongs to another user. On Windows, if it isn't private already.
+pub fn restrict_directory(path: &Path) -> io::Result<()> {
+    #[cfg(unix)]
+    {
+        let metadata = path.symlink_metadata()?;
+        if metadata.is_dir() && metadata.uid() == rustix::process::geteuid().as_raw() {
+            let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
+            std::fs::set_permissions(path, private)?;
+        }
+    }
+    check(path)
+}
+
 /// Gives the file `new` the permissions of `old`, and on Unix also its owner and group.
 pub fn copy_permissions(old: &Path, new: &File) -> io::Result<()> {
     cfg_select! {

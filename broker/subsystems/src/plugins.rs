@@ -8,6 +8,7 @@ mod connector;
 mod error;
 mod loaded;
 mod mapper;
+mod passed_cases;
 mod requests;
 mod settings;
 mod shadow;

@@ -49,6 +49,27 @@ pub async fn load_referenced_files(
     listeners: &RefCell<Listeners>,
 ) -> Result<(Plugins, AccessFiles), SetupError> {
     let running = listeners.borrow().plugins().clone();
+    load_with(running, config, listeners).await
+}
+
+/// Like [`load_referenced_files`], but for a change of the managed settings that is not accepted yet. New versions of plugins
+/// must pass their test cases.
+///
+/// # Errors
+/// A file is invalid or cannot be read.
+pub async fn review_referenced_files(
+    config: &Config,
+    listeners: &RefCell<Listeners>,
+) -> Result<(Plugins, AccessFiles), SetupError> {
+    let running = listeners.borrow().plugins().clone();
+    load_with(running.for_review(), config, listeners).await
+}
+
+async fn load_with(
+    running: Plugins,
+    config: &Config,
+    listeners: &RefCell<Listeners>,
+) -> Result<(Plugins, AccessFiles), SetupError> {
     let wanted = config.clone();
     let plugins = in_background(move || running.load(&wanted)).await?;
     let files = listeners.borrow().read_files(config);

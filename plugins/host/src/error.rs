@@ -25,9 +25,6 @@ pub enum HostError {
     /// Wasmtime cannot be initialized. Contains Wasmtime's error message.
     #[error("cannot initialize WebAssembly: {0}; increase the address space limit (ulimit -v)")]
     Engine(String),
-    /// The directory for compiled plugins is unusable. The message contains its path.
-    #[error("{0}")]
-    CodeCache(String),
     #[error("cannot start a thread for plugins: {0}")]
     Thread(io::Error),
 }

@@ -15,8 +15,8 @@ use crate::{
 /// Settings of a [`Host`].
 #[derive(Clone)]
 pub struct HostSettings {
-    /// Directory for compiled code. Created if missing, but its parent must exist. If `None`,
-    /// plugins are compiled each time they are loaded.
+    /// Directory for compiled code. Created if missing, but its parent must exist. If it is `None`
+    /// or unusable, plugins are compiled each time they are loaded.
     pub code_cache: Option<PathBuf>,
     /// Functions of the broker that plugins may call.
     pub broker: Arc<dyn Broker>,
@@ -32,13 +32,18 @@ impl Host {
     /// Creates a plugin host.
     ///
     /// # Errors
-    /// If the code cache cannot be used, or the system doesn't grant enough address space or a
-    /// thread.
+    /// If the system doesn't grant enough address space or a thread.
     pub fn new(settings: HostSettings) -> Result<Self, HostError> {
         let engine = new_engine()?;
-        let cache = match &settings.code_cache {
-            Some(directory) => Some(CodeCache::open(directory).map_err(HostError::CodeCache)?),
-            None => None,
+        let cache = match settings.code_cache.as_deref().map(CodeCache::open) {
+            Some(Err(error)) => {
+                tracing::warn!(
+                    error,
+                    "cannot use the cache of compiled plugins, compiling them at each start"
+                );
+                None
+            }
+            opened => opened.and_then(Result::ok),
         };
         let ticker = Ticker::start(&engine).map_err(HostError::Thread)?;
         let cpus = thread::available_parallelism().map_or(1, usize::from);

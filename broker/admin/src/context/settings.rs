@@ -5,7 +5,7 @@ use dunlin_config::{LoadedConfig, PluginSchemas};
 use dunlin_subsystems::partitions;
 use dunlin_subsystems::plugins::Plugins;
 use dunlin_subsystems::process::blocking::in_background;
-use dunlin_subsystems::referenced_files::{check_loaded_files, load_referenced_files};
+use dunlin_subsystems::referenced_files::{check_loaded_files, review_referenced_files};
 
 use super::broker::Admin;
 use crate::peers::request::BoxError;
@@ -47,7 +47,7 @@ impl Admin {
         let config = &merged.config;
         partitions::check_reload(&self.config.running().current.config, config, &self.router)
             .map_err(|error| error.to_string())?;
-        let loaded = load_referenced_files(config, &self.listeners).await;
+        let loaded = review_referenced_files(config, &self.listeners).await;
         let checked = loaded.and_then(|(plugins, files)| {
             check_loaded_files(config, &plugins, &files).map(|_| plugins)
         });

@@ -8,6 +8,7 @@ mod emqx_logins;
 mod gateways;
 mod hostile;
 mod outbound_proxy;
+mod outdated_cases;
 mod presence;
 mod refusals;
 mod rules;

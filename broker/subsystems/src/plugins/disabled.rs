@@ -63,6 +63,11 @@ impl Plugins {
         Plugins(()).load(config)
     }
 
+    #[must_use]
+    pub fn for_review(self) -> Self {
+        self
+    }
+
     /// Fails if the configuration contains a plugin, because this build can't load plugins.
     pub fn load(&self, config: &Config) -> Result<Self, PluginError> {
         match config.plugins.first() {

@@ -23,11 +23,13 @@ use tokio::task::spawn_local;
 use super::connector::PluginConnector;
 use super::error::PluginError;
 use super::mapper::PluginMapper;
+use super::passed_cases::PassedCases;
 use super::requests::{PluginRequests, execute_requests, request_channel};
 use super::settings::{connector_settings, plugin_settings, with_source_file};
 use super::shadow::Shadow;
 use super::stats::PluginStats;
 use crate::births::SparkplugBirthCache;
+use crate::uploads::Uploads;
 
 /// Loaded plugins, in the order in which they are called.
 #[derive(Clone)]
@@ -36,7 +38,21 @@ pub struct Plugins {
     host: Arc<OnceLock<Host>>,
     host_settings: HostSettings,
     requests: Arc<PluginRequests>,
+    purpose: Purpose,
     loaded: Vec<LoadedPlugin>,
+}
+
+/// Reason for loading plugins, which decides how their test cases count.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// A broker starts or reloads. Deployed plugins have passed their cases when they were reviewed.
+    Serve,
+    /// `dunlin check` predicts a start, and writes no record, because it may run as another user.
+    Check,
+    /// A broker decides whether it accepts a change of the managed settings.
+    Review,
+    /// A failover instance loads the plugins that its node runs, without their cases.
+    Failover,
 }
 
 #[derive(Clone)]
@@ -72,10 +88,12 @@ impl Plugins {
         let (requests, receiver) =
             request_channel(&loaded.config, SparkplugBirthCache::new(router));
         spawn_local(execute_requests(receiver, router.clone(), dispatch.clone()));
-        Ok(Self::empty(
-            code_cache(&loaded.config, loaded.is_failover),
-            requests,
-        ))
+        let purpose = if loaded.is_failover {
+            Purpose::Failover
+        } else {
+            Purpose::Serve
+        };
+        Ok(Self::empty(&loaded.config, purpose, requests))
     }
 
     /// Loads the configured plugins to check them. Their requests to the broker are not executed.
@@ -83,14 +101,20 @@ impl Plugins {
     /// # Errors
     /// A plugin cannot be loaded.
     pub fn check(config: &Config) -> Result<Self, PluginError> {
-        Self::empty(
-            code_cache(config, false),
-            request_channel(config, Arc::default()).0,
-        )
-        .load(config)
+        let (requests, _) = request_channel(config, Arc::default());
+        Self::empty(config, Purpose::Check, requests).load(config)
     }
 
-    fn empty(code_cache: Option<PathBuf>, requests: PluginRequests) -> Self {
+    /// Returns these plugins as the base for checking a change of the managed settings, in which new versions of deployed
+    /// plugins must pass their test cases too.
+    #[must_use]
+    pub fn for_review(mut self) -> Self {
+        self.purpose = Purpose::Review;
+        self
+    }
+
+    fn empty(config: &Config, purpose: Purpose, requests: PluginRequests) -> Self {
+        let code_cache = code_cache(config, purpose == Purpose::Failover);
         let requests = Arc::new(requests);
         Plugins {
             host: Arc::default(),
@@ -99,6 +123,7 @@ impl Plugins {
                 broker: requests.clone(),
             },
             requests,
+            purpose,
             loaded: Vec::new(),
         }
     }
@@ -117,6 +142,7 @@ impl Plugins {
             host: self.host.clone(),
             host_settings: self.host_settings.clone(),
             requests: self.requests.clone(),
+            purpose: self.purpose,
             loaded,
         })
     }
@@ -211,7 +237,7 @@ impl Plugins {
         Ok(LoadedPlugin {
             name: name.to_owned(),
             listeners: Vec::new(),
-            plugin: self.load_new(name, &settings)?,
+            plugin: self.load_new(name, &settings, config)?,
             settings,
             tls_digests,
             connector: None,
@@ -220,7 +246,12 @@ impl Plugins {
         })
     }
 
-    fn load_new(&self, name: &str, settings: &PluginSettings) -> Result<Plugin, PluginError> {
+    fn load_new(
+        &self,
+        name: &str,
+        settings: &PluginSettings,
+        config: &Config,
+    ) -> Result<Plugin, PluginError> {
         let host = match self.host.get() {
             Some(host) => host,
             None => {
@@ -228,7 +259,7 @@ impl Plugins {
                 self.host.get_or_init(|| host)
             }
         };
-        let plugin = host.load(name, settings)?;
+        let plugin = self.load_and_test(host, name, settings, &config.data_dir)?;
         let status = plugin.status();
         tracing::info!(
             plugin = name,
@@ -238,6 +269,41 @@ impl Plugins {
             compiled = status.was_compiled,
             "plugin loaded"
         );
+        Ok(plugin)
+    }
+
+    /// Loads a plugin. A failed test case is only an error for a version that was never accepted.
+    fn load_and_test(
+        &self,
+        host: &Host,
+        name: &str,
+        settings: &PluginSettings,
+        data_dir: &Path,
+    ) -> Result<Plugin, PluginError> {
+        let without_cases = PluginSettings {
+            cases: None,
+            ..settings.clone()
+        };
+        if settings.cases.is_none() || self.purpose == Purpose::Failover {
+            return Ok(host.load(name, &without_cases)?);
+        }
+        let has_data_dir = self.host_settings.code_cache.is_some();
+        let passed = PassedCases::of(settings, data_dir).filter(|_| has_data_dir);
+        let error = match host.load(name, settings) {
+            Ok(plugin) => {
+                if let Some(passed) = passed.filter(|_| self.purpose != Purpose::Check) {
+                    passed.store();
+                }
+                return Ok(plugin);
+            }
+            Err(error) => error,
+        };
+        let was_reviewed = self.purpose != Purpose::Review && is_deployed(settings, data_dir);
+        if !was_reviewed && !passed.is_some_and(|passed| passed.exists()) {
+            return Err(error.into());
+        }
+        let plugin = host.load(name, &without_cases)?;
+        tracing::warn!(%error, "a plugin fails a test case that it has passed before, using it anyway; update the case before the next change of the plugin");
         Ok(plugin)
     }
 
@@ -445,8 +511,17 @@ fn code_cache(config: &Config, is_failover: bool) -> Option<PathBuf> {
     has_data_dir.then(|| data_dir.join("plugins"))
 }
 
+/// Returns whether a plugin and its test cases are built in or uploaded, so that neither can have changed since the cluster
+/// has accepted them.
+fn is_deployed(settings: &PluginSettings, data_dir: &Path) -> bool {
+    let uploads = Uploads::new(data_dir);
+    let is_upload = |path: &Path| path.starts_with(uploads.directory());
+    let has_fixed_code = settings.builtin.is_some() || is_upload(&settings.path);
+    has_fixed_code && settings.cases.as_deref().is_some_and(is_upload)
+}
+
 /// Returns the digest of a file, or `None` if the file can't be read.
-fn file_digest(path: &Path) -> Option<[u8; 32]> {
+pub(super) fn file_digest(path: &Path) -> Option<[u8; 32]> {
     let bytes = fs::read(path).ok()?;
     Some(Sha256::digest(bytes).into())
 }

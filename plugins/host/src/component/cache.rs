@@ -49,8 +49,7 @@ impl CodeCache {
     /// Opens the cache for compiled code, and creates the directory if it doesn't exist.
     ///
     /// # Errors
-    /// If the directory cannot be created, belongs to another user, or is accessible to other
-    /// users.
+    /// If the directory cannot be created, or cannot be made private.
     pub(crate) fn open(directory: &Path) -> Result<Self, String> {
         let path_text = directory.display();
         match private::create_directory(directory) {
@@ -66,7 +65,15 @@ impl CodeCache {
                 "{path_text}: not a directory, but needed as cache for compiled plugins; remove it"
             ));
         }
-        private::check(directory).map_err(|error| {
+        // Kubernetes gives a group access to all files of a volume. Such files are replaced when they are read.
+        let is_private = private::check(directory).or_else(|error| {
+            if has_only_cache_files(directory) {
+                private::restrict_directory(directory)
+            } else {
+                Err(error)
+            }
+        });
+        is_private.map_err(|error| {
             format!("{path_text}: cannot use directory as cache for compiled plugins: {error}; {REPAIR_ADVICE}")
         })?;
         Ok(CodeCache {
@@ -137,6 +144,20 @@ impl CodeCache {
         }
         Ok(())
     }
+}
+
+/// Returns whether a directory is a cache, and not a place where the operator keeps other files.
+fn has_only_cache_files(directory: &Path) -> bool {
+    let is_cache_file = |entry: io::Result<fs::DirEntry>| {
+        let name = entry
+            .ok()
+            .and_then(|entry| entry.file_name().into_string().ok());
+        name.is_some_and(|name| {
+            let mut stem = name.trim_end_matches(".tmp").bytes();
+            stem.len() >= 16 && stem.all(|byte| byte.is_ascii_hexdigit() || byte == b'-')
+        })
+    };
+    fs::read_dir(directory).is_ok_and(|mut entries| entries.all(is_cache_file))
 }
 
 fn log_unusable_code(path: &Path, error: &str) {

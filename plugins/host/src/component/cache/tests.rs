@@ -93,9 +93,21 @@ fn files_accessible_to_other_users_are_replaced() {
 }
 
 #[test]
-fn a_folder_that_others_may_use_is_refused() {
+fn a_cache_that_a_group_may_use_is_made_private_and_not_trusted() {
     let directory = directory();
     code(&directory.path);
+    set_mode(&directory.path, 0o2770);
+    set_mode(&only_file(&directory.path), 0o660);
+    assert_eq!(code(&directory.path), CodeOrigin::Compiled);
+    assert_eq!(code(&directory.path), CodeOrigin::Cache);
+    private::check(&directory.path).expect("private");
+}
+
+#[test]
+fn a_shared_folder_with_other_files_is_refused() {
+    let directory = directory();
+    code(&directory.path);
+    fs::write(directory.path.join("auth.wasm"), "").expect("writable");
     set_mode(&directory.path, 0o755);
     let error = CodeCache::open(&directory.path).expect_err("refused");
     assert!(error.contains("mode 755"), "{error}");

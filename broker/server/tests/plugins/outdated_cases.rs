@@ -1,0 +1,66 @@
+//! Test cases that a plugin has passed once, and fails later. Here, the key of their token is replaced.
+
+use std::fs;
+
+use dunlin_testkit::settings::{expect_error, expect_output};
+use dunlin_testkit::{Daemon, LISTENER};
+use rustix::process::Signal;
+
+const TOKEN: &str = "eyJhbGciOiJFUzI1NiJ9.eyJzdWIiOiJwdW1wIiwiZXhwIjo0MTAyNDQ0ODAwfQ.rBFYTnIdYrUrQ0-v5rWvpWJcnxowrY-GUDNRrMDp4NeWH9-ZWrtBFRunjyxU-H5W7nPxhiI4cAf12xdoBXnomQ";
+const KEYS: &str = r#"{"keys":[{"kty":"EC","x":"4zkOvM919OfmFhjM1ARnHiSZwkULv6JHbQASjYIji9w","y":"leIGbYcLF27EmkIs-f2BSQDucBKdiSOWofQwBnuuhDM","crv":"P-256"}]}"#;
+const NEW_KEYS: &str = r#"{"keys":[{"kty":"EC","x":"XQwnyYTgYEh_K96_8PGbhEb6GyJUBhi1QRfdrE7e17o","y":"8krD6JOV3a4Vn7o4jzKsczCG3DQpw4gNwFWDsqa3qpQ","crv":"P-256"}]}"#;
+const WARNING: &str = "fails a test case that it has passed before";
+
+fn write_case(daemon: &Daemon, name: &str) {
+    let login = format!(r#"{{"client_id": "c", "password": "{TOKEN}"}}"#);
+    let case =
+        format!(r#"{{"name": "{name}", "authenticate": {login}, "expect": {{"granted": {{}}}}}}"#);
+    daemon.write("cases", &case);
+}
+
+#[test]
+fn a_plugin_in_the_file_keeps_starting_but_new_cases_must_pass() {
+    let mut daemon = Daemon::start(LISTENER);
+    daemon.write("keys", KEYS);
+    write_case(&daemon, "old");
+    daemon.configure(&format!(
+        "{LISTENER}[[plugins]]\nname = 'jwt'\npath = 'builtin:auth-jwt'\ncases = 'cases'\ngrants.crypto = true\n\
+         key_sets = [{{ name = 'main', file = 'keys' }}]\nconfig.key_set = 'main'"
+    ));
+    daemon.signal(Signal::HUP);
+    daemon.expect_log("configuration reloaded");
+    daemon.crash();
+    daemon.write("keys", NEW_KEYS);
+    daemon.start_again();
+    daemon.expect_log_since_start(WARNING);
+
+    daemon.crash();
+    write_case(&daemon, "new");
+    daemon.launch_again();
+    let (code, output) = daemon.last_words();
+    assert_eq!(code, Some(1), "{output}");
+    assert!(output.contains("test case new failed"), "{output}");
+}
+
+#[test]
+fn a_deployed_plugin_also_starts_on_a_node_that_has_never_tested_it() {
+    let outside = tempfile::tempdir().expect("a directory");
+    let keys = outside.path().join("keys");
+    fs::write(&keys, KEYS).expect("a file");
+    let mut daemon = Daemon::with(&format!("managed.directories = [{:?}]\n", outside.path()));
+    let deploy = format!(
+        "plugin deploy builtin:auth-jwt --cases cases grants.crypto=true key_sets.main.file={} config.key_set=main",
+        keys.display()
+    );
+    write_case(&daemon, "old");
+    expect_output(&daemon, &deploy, "Saved");
+    daemon.crash();
+    fs::write(&keys, NEW_KEYS).expect("a file");
+    fs::remove_file(daemon.file("dunlin-data/passed-cases")).expect("a record");
+    daemon.start_again();
+    daemon.expect_log_since_start(WARNING);
+
+    expect_output(&daemon, "config set limits.connections=5000", "Saved");
+    write_case(&daemon, "new");
+    expect_error(&daemon, &deploy, "test case new failed");
+}
