@@ -3,13 +3,16 @@
 pub(crate) mod authentication;
 mod certificate_username;
 mod combination;
+mod granted_rules;
 mod logins;
 mod plugin_names;
 mod sources;
 mod tenant_boundary;
 mod tenant_view;
 
-use std::{path::PathBuf, sync::Arc};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use dunlin_topic::{TopicFilter, TopicName};
 
@@ -53,6 +56,8 @@ pub struct AccessPolicy {
     /// Whether topics below `$tenant/` are reserved for the clients of tenants. `false` in the policies for bridges,
     /// other nodes and the admin API.
     guards_tenants: bool,
+    /// Whether the log has named a granted rule that can't work. Shared by the copies of a policy.
+    has_warned_of_granted_rule: Arc<AtomicBool>,
 }
 
 /// Loaded password and ACL files of a policy, and the users and rules that are managed through the admin API. Stored
@@ -106,6 +111,7 @@ impl AccessPolicy {
             sources: Sources::default(),
             tenancy: Arc::default(),
             guards_tenants: false,
+            has_warned_of_granted_rule: Arc::default(),
         }
     }
 

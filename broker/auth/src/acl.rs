@@ -4,6 +4,7 @@ mod line;
 mod rule;
 mod subscriptions;
 mod table;
+mod warnings;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use self::line::{Directive, parse_line};
 pub use self::rule::{AclRule, RuleAccess, RuleClients};
 use self::subscriptions::{SubscribeRule, SubscribeRules};
 pub(crate) use self::table::{RuleTable, RuleTableBuilder};
+use self::warnings::LineWarnings;
 use crate::rules::InvalidFilter;
 use crate::{
     AccessRequest, AccessResponse, Action, Authorizer, Coverage, Decision, Explanation, FileError,
@@ -55,7 +57,8 @@ const MAX_FILE_BYTES: u64 = 16 << 20;
 /// Subscriptions are accepted unless a `subscribe` line refuses them. `read` rules apply when messages are delivered.
 ///
 /// `subscribe` and `topic-pattern` lines and the access types `deny-read` and `deny-write` extend Mosquitto's format, to
-/// express the rights of its dynamic security plugin.
+/// express the rights of its dynamic security plugin. `all` lines are patterns and `subscribe` lines for all clients,
+/// whatever their names.
 ///
 /// Large sets of rules are indexed, so the cost of a check doesn't depend on their number. Clones share the rules.
 #[derive(Clone, Debug, Default)]
@@ -66,6 +69,7 @@ pub struct AclFile {
     digest: [u8; 32],
     table: Arc<RuleTable>,
     subscriptions: Arc<SubscribeRules>,
+    line_warnings: Arc<LineWarnings>,
     /// Rules that are managed through the admin API. They are evaluated like rules at the end of the file.
     managed: Option<Arc<RuleTable>>,
 }
@@ -103,11 +107,14 @@ impl AclFile {
     pub fn parse(file: &Path, text: &str) -> Result<Self, FileError> {
         let mut table = RuleTableBuilder::default();
         let mut subscriptions = SubscribeRules::default();
+        let mut line_warnings = LineWarnings::default();
         let mut user: Option<&str> = None;
         for (number, line) in meaningful_lines(text) {
             let at = |problem| FileError::at_line(file, number, problem);
             let invalid = |error: InvalidFilter| at(error.to_string());
-            match parse_line(line).map_err(at)? {
+            let directive = parse_line(line).map_err(at)?;
+            line_warnings.check(number, &directive, user.is_none());
+            match directive {
                 Directive::User(name) => user = Some(name),
                 Directive::Topic(access, topic) => {
                     let rule = Rule::topic(access, topic).map_err(invalid)?;
@@ -125,6 +132,14 @@ impl AclFile {
                     let rule = SubscribeRule::parse(word, filter, number).map_err(at)?;
                     subscriptions.add(user, rule);
                 }
+                Directive::All(access, topic) => {
+                    let rule = Rule::pattern(access, topic).map_err(invalid)?;
+                    table.add_for_all(rule.with_line(number));
+                }
+                Directive::AllSubscribe(word, filter) => {
+                    let rule = SubscribeRule::parse(word, filter, number).map_err(at)?;
+                    subscriptions.add_for_all(rule);
+                }
             }
         }
         Ok(Self {
@@ -132,6 +147,7 @@ impl AclFile {
             digest: Sha256::digest(text).into(),
             table: Arc::new(table.build()),
             subscriptions: Arc::new(subscriptions),
+            line_warnings: Arc::new(line_warnings),
             managed: None,
         })
     }
@@ -204,11 +220,11 @@ impl AclFile {
         [self.table.own_rules(username), managed]
     }
 
-    /// Returns the rules for all clients, from the file and from the managed rules.
+    /// Returns the rules for all clients: the file's `pattern` lines, its `all` lines, and the managed rules.
     #[inline]
-    fn file_and_managed_pattern_rules(&self) -> [Option<&RuleSet>; 2] {
+    fn file_and_managed_pattern_rules(&self) -> [Option<&RuleSet>; 3] {
         let managed = self.managed.as_deref().map(RuleTable::patterns);
-        [Some(self.table.patterns()), managed]
+        [Some(self.table.patterns()), self.table.all(), managed]
     }
 
     /// Returns the users to whom allow patterns with `%u` don't apply, because a name with `/`, `+` or `#` can't be a
@@ -295,7 +311,7 @@ impl Authorizer for AclFile {
             && let Some(excluded) = patterns.first_match(needed, principal.names(), request.topic)
         {
             let text = "this pattern does not apply, since the user name or client ID contains \"+\" or \"#\": write a \
-                        topic rule for this user";
+                        topic rule for this user, or `all` instead of `pattern`";
             return self.explanation(Some(excluded), text);
         }
         let has_file = self.file.is_some();
@@ -340,7 +356,7 @@ impl Authorizer for AclFile {
             return all;
         }
         // The client ID or user name contains `+` or `#`. The ACL file's `pattern` lines allow nothing to such a
-        // client, but can still deny. So also evaluate only its own rules and the patterns from the admin API
+        // client, but can still deny. So also evaluate only its own rules, the `all` lines and the managed rules
         // (`patterns[1..]`), and require both results to allow a topic.
         match (
             all,

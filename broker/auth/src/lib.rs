@@ -37,6 +37,7 @@
 
 mod access;
 mod acl;
+mod advice;
 mod authenticate;
 mod authorize;
 mod background_drop;
@@ -59,6 +60,7 @@ mod tenancy;
 pub use access::authentication::{AuthExchange, AuthOutcome};
 pub use access::{AccessPolicy, AllowAnonymous, CertificateUsername};
 pub use acl::{AclFile, AclRule, RuleAccess, RuleClients};
+pub use advice::{mount_point_advice, placeholder_advice};
 pub use authenticate::{Authenticator, AuthenticatorOutcome, BoxFuture, Denial, Grant};
 pub use authorize::{AccessResponse, Authorizer, Explanation, Validity};
 pub use connect::{

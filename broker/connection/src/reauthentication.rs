@@ -160,6 +160,12 @@ impl State {
                 ))
             }
             AuthOutcome::Granted(mut grant) => {
+                let mount_point = &client.mqtt.options().mount_point;
+                let access = &client.permissions.access;
+                if let Err(cause) = access.mount_granted_rules(&mut grant, mount_point) {
+                    let message = format!("re-authentication failed: {cause}");
+                    return Err(Failure::new(ReasonCode::NotAuthorized, message));
+                }
                 let now = turn.now.monotonic;
                 self.user_check = Recheck::take(&mut grant).map(|it| UserCheck::new(it, now));
                 self.expires_at = grant.expires_in.map(|expires| now + expires);

@@ -10,8 +10,8 @@ mod quotas;
 mod sockets;
 
 pub(crate) use access::configured_tenants;
-pub use access::has_logins;
 pub(crate) use access::{LoginState, check_listeners, load_access_policy};
+pub use access::{has_logins, listeners_with_acl_file};
 pub use access_files::{AccessFiles, AccessPaths};
 pub use admin_tls::{AdminTlsError, load_admin_tls};
 pub use error::ListenerError;

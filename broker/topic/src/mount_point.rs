@@ -25,6 +25,11 @@ impl MountPoint {
         tenant::split(&self.0).and_then(|(name, rest)| rest.is_empty().then_some(name))
     }
 
+    /// Returns the topic prefix.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use dunlin_api::access::{AccessChanged, Rule, RuleCreated, RuleRecord, Rules};
-use dunlin_auth::AccessPolicy;
+use dunlin_auth::{AccessPolicy, mount_point_advice, placeholder_advice};
 use dunlin_config::AdminRole;
 use dunlin_subsystems::managed_access::document::{Document, rule_record};
 use dunlin_subsystems::managed_access::edit::Edit;
+use dunlin_subsystems::wiring::listeners_with_acl_file;
 use hyper::StatusCode;
 
 use super::change::{self, VERSION};
@@ -98,11 +99,36 @@ async fn create(call: &Call, rule: RuleRecord) -> Answer<RuleCreated> {
             "No such user: {user:?}. The rule has no effect until a client logs in with this name."
         )
     });
+    let mut warnings = Vec::from_iter(short_name.or(warning));
+    warnings.extend(advice_for(call, &base, &rule));
     Ok(RuleCreated {
         change,
         id: base.head.last_rule + 1,
-        warnings: short_name.or(warning).map(|warning| vec![warning]),
+        warnings: (!warnings.is_empty()).then_some(warnings),
     })
+}
+
+/// Returns advice if the topic of a new rule can't work as its author has intended.
+fn advice_for(call: &Call, base: &Document, rule: &RuleRecord) -> Option<String> {
+    let advice = placeholder_advice(&rule.topic, rule.clients == "all");
+    // The clients of a tenant are behind no listener's mount point.
+    if advice.is_some() || call.caller.tenant.is_some() {
+        return advice;
+    }
+    let config = &call.admin.config.running().current.config;
+    let listeners = listeners_with_acl_file(config, config.access.acl_file.as_deref());
+    let mount_points: Vec<_> = listeners
+        .iter()
+        .map(|listener| &*listener.mount_point)
+        .collect();
+    let exists = |topic: &str| {
+        let wanted = RuleRecord {
+            topic: topic.into(),
+            ..rule.clone()
+        };
+        base.rules.values().any(|other| *other == wanted)
+    };
+    mount_point_advice(&rule.topic, rule.access == "deny", &mount_points, exists)
 }
 
 async fn delete(call: &Call) -> Answer<AccessChanged> {

@@ -16,6 +16,10 @@ pub(super) enum Directive<'a> {
     TopicPattern(AccessMode, &'a str),
     /// `subscribe` line for the user of the current section: its first word and the rest, for `SubscribeRule::parse`.
     Subscribe(&'a str, &'a str),
+    /// `all` line: like `pattern`, but also for clients with `+` or `#` in a name.
+    All(AccessMode, &'a str),
+    /// `all subscribe` line: like `subscribe`, but for all clients.
+    AllSubscribe(&'a str, &'a str),
 }
 
 /// Parses a trimmed line that is neither empty nor a comment.
@@ -45,8 +49,22 @@ pub(super) fn parse_line(line: &str) -> Result<Directive<'_>, String> {
             let (word, filter) = split_word(rest);
             Ok(Directive::Subscribe(word, filter))
         }
+        "all" => match split_word(rest) {
+            ("subscribe", rest) => {
+                let (word, filter) = split_word(rest);
+                Ok(Directive::AllSubscribe(word, filter))
+            }
+            _ => {
+                let (access, topic) = parse_rule(rest)?;
+                Ok(Directive::All(access, topic))
+            }
+        },
+        _ if line.starts_with(['{', '%']) => Err(
+            "this is the format of EMQX's acl.conf; translate the rules as the manual's page \"Migrate from EMQX\" shows"
+                .into(),
+        ),
         _ => Err(format!(
-            "{} is unknown; a line must begin with `user`, `topic`, `pattern`, `topic-pattern` or `subscribe`",
+            "{} is unknown; a line must begin with `user`, `topic`, `pattern`, `topic-pattern`, `subscribe` or `all`",
             quote(keyword)
         )),
     }
@@ -112,6 +130,11 @@ mod tests {
             ("topic deny #", Topic(AccessMode::DENY, "#")),
             ("pattern %u/#", Pattern(AccessMode::READ_WRITE, "%u/#")),
             ("pattern deny x/%c", Pattern(AccessMode::DENY, "x/%c")),
+            ("all write /will", All(AccessMode::WRITE, "/will")),
+            (
+                "all subscribe deny-exact #",
+                AllSubscribe("deny-exact", "#"),
+            ),
         ] {
             assert_eq!(parse_line(line), Ok(expected), "{line:?}");
         }
@@ -128,6 +151,9 @@ mod tests {
             ("topic two words", "\"two\" is not an access type"),
             ("Topic a", "\"Topic\" is unknown"),
             ("acl_file x", "\"acl_file\" is unknown"),
+            ("all", "the topic is missing"),
+            ("{allow, all}.", "Migrate from EMQX"),
+            ("%% -type(ipaddr() :: {ipaddr, string()}).", "acl.conf"),
         ] {
             let error = parse_line(line).unwrap_err();
             assert!(error.contains(part), "{line:?}: {error}");

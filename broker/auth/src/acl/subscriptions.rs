@@ -8,11 +8,12 @@ use crate::file::quote;
 use crate::rules::{AccessMode, InvalidFilter, Rule};
 use crate::{Coverage, Principal, RequestedSubscription};
 
-/// `subscribe` lines of each user, in the order in which they were written.
+/// `subscribe` lines of each user and of all clients, in the order in which they were written.
 #[derive(Debug, Default)]
 pub(super) struct SubscribeRules {
     anonymous: Vec<SubscribeRule>,
     users: HashMap<Box<str>, Vec<SubscribeRule>>,
+    all: Vec<SubscribeRule>,
 }
 
 /// One `subscribe` line.
@@ -93,22 +94,28 @@ impl SubscribeRules {
         }
     }
 
-    /// Returns the number of the line that refuses a subscription. The first line that applies decides, and without one
-    /// the subscription is accepted.
+    /// Adds an `all subscribe` line.
+    pub fn add_for_all(&mut self, rule: SubscribeRule) {
+        self.all.push(rule);
+    }
+
+    /// Returns the number of the line that refuses a subscription. The client's own lines precede those for all clients.
+    /// The first line that applies decides, and without one the subscription is accepted.
     pub fn line_number_refusing_subscription(
         &self,
         principal: &Principal,
         subscription: &RequestedSubscription<'_>,
     ) -> Option<u32> {
-        let rules = match principal.username() {
-            None => &self.anonymous,
-            Some(name) => self.users.get(name)?,
+        let own = match principal.username() {
+            None => Some(&self.anonymous),
+            Some(name) => self.users.get(name),
         };
+        let mut rules = own.into_iter().flatten().chain(&self.all);
         let filter = subscription.filter.as_str();
         let shared = subscription.share;
         let shared = shared.map(|group| format!("$share/{group}/{filter}"));
         let filter = shared.as_deref().unwrap_or(filter);
-        let first = rules.iter().find(|rule| rule.applies(principal, filter))?;
+        let first = rules.find(|rule| rule.applies(principal, filter))?;
         (!first.allows).then_some(first.line)
     }
 }

@@ -14,6 +14,8 @@ pub(crate) struct RuleTable {
     anonymous: RuleSet,
     users: ByUser<RuleSet>,
     patterns: RuleSet,
+    /// Rules of the `all` lines of a file. `None` if it has none.
+    all: Option<RuleSet>,
     rule_count: usize,
 }
 
@@ -23,6 +25,7 @@ pub(crate) struct RuleTableBuilder<'a> {
     anonymous: Vec<Rule>,
     users: Vec<(&'a str, Rule)>,
     patterns: Vec<Rule>,
+    all: Vec<Rule>,
 }
 
 impl RuleTable {
@@ -40,11 +43,17 @@ impl RuleTable {
         &self.patterns
     }
 
+    /// Returns the rules of the `all` lines of a file.
+    pub fn all(&self) -> Option<&RuleSet> {
+        self.all.as_ref()
+    }
+
     /// Returns all rule sets, in no particular order.
     pub fn sets(&self) -> impl Iterator<Item = (RuleClients, &RuleSet)> {
         let users = self.users.iter();
         let users = users.map(|(name, rules)| (RuleClients::User(name.to_string()), rules));
-        users.chain([
+        let all = self.all().map(|rules| (RuleClients::All, rules));
+        users.chain(all).chain([
             (RuleClients::Anonymous, &self.anonymous),
             (RuleClients::All, &self.patterns),
         ])
@@ -60,7 +69,7 @@ impl Drop for RuleTable {
         use std::mem::take;
         let (anonymous, patterns) = (take(&mut self.anonymous), take(&mut self.patterns));
         drop_in_background(
-            (anonymous, patterns, take(&mut self.users)),
+            (anonymous, patterns, self.all.take(), take(&mut self.users)),
             self.rule_count,
         );
     }
@@ -80,9 +89,15 @@ impl<'a> RuleTableBuilder<'a> {
         self.patterns.push(rule);
     }
 
+    /// Adds the rule of an `all` line.
+    pub fn add_for_all(&mut self, rule: Rule) {
+        self.all.push(rule);
+    }
+
     /// Groups and indexes the rules.
     pub fn build(mut self) -> RuleTable {
-        let rule_count = self.anonymous.len() + self.users.len() + self.patterns.len();
+        let rule_count =
+            self.anonymous.len() + self.users.len() + self.patterns.len() + self.all.len();
         // The sort is stable, so the rules of a user keep their order.
         self.users.sort_by_key(|(name, _)| *name);
         let sections = self.users.chunk_by(|one, other| one.0 == other.0);
@@ -97,6 +112,7 @@ impl<'a> RuleTableBuilder<'a> {
             anonymous: RuleSet::new(self.anonymous),
             users: users.collect(),
             patterns: RuleSet::new(self.patterns),
+            all: (!self.all.is_empty()).then(|| RuleSet::new(self.all)),
             rule_count,
         }
     }

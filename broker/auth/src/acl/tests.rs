@@ -449,3 +449,29 @@ fn load_error_names_the_file() {
     assert!(acl.allows(&client("c", None), Action::Receive, "a"));
     assert!(!acl.allows(&client("c", None), Action::Publish, "a"));
 }
+
+#[test]
+fn lines_for_all_clients_apply_whatever_their_names() {
+    let file = acl(
+        "all write /will\nall read news/#\npattern deny news/secret\nall up/%c\n\
+                    all subscribe deny-exact #\nuser app\nsubscribe allow-exact #",
+    );
+    let everything = RequestedSubscription {
+        filter: filter("#"),
+        share: None,
+        qos: dunlin_codec::Qos::AtMostOnce,
+        properties: dunlin_codec::Properties::EMPTY,
+    };
+    for (client_id, user) in [("a", None), ("a", Some("ada")), ("sensor#2", Some("a+b"))] {
+        let client = client(client_id, user);
+        assert!(file.allows(&client, Action::Publish, "/will"));
+        assert!(!file.allows(&client, Action::Receive, "/will"));
+        assert!(!file.allows(&client, Action::Receive, "news/secret"));
+        let coverage = file.topic_filter_coverage(&client, filter("news/sport/#"));
+        assert_eq!(coverage, Coverage::All);
+        assert_eq!(file.subscribe(&client, &everything), Decision::Deny);
+    }
+    assert!(!file.allows(&client("+", None), Action::Publish, "up/a"));
+    let app = client("a", Some("app"));
+    assert_eq!(file.subscribe(&app, &everything), Decision::Allow);
+}

@@ -32,6 +32,8 @@ struct GrantedRulesInner {
     sets: Box<[RuleSet]>,
     /// Permissions and topic filters from which `sets` was created.
     originals: Vec<(Permission, Box<str>)>,
+    /// Whether the filters still lack the client's mount point.
+    is_relative: bool,
 }
 
 /// Actions that a granted rule permits on matching topics.
@@ -54,6 +56,23 @@ impl GrantedRules {
     /// Returns an error for the first invalid topic filter.
     pub fn new<'f>(
         rules: impl IntoIterator<Item = (Permission, &'f str)>,
+    ) -> Result<Self, InvalidFilter> {
+        Self::build(rules, false)
+    }
+
+    /// Like [`GrantedRules::new`], but for filters that name topics as the client does, without its mount point.
+    ///
+    /// # Errors
+    /// Returns an error for the first invalid topic filter.
+    pub fn new_relative<'f>(
+        rules: impl IntoIterator<Item = (Permission, &'f str)>,
+    ) -> Result<Self, InvalidFilter> {
+        Self::build(rules, true)
+    }
+
+    fn build<'f>(
+        rules: impl IntoIterator<Item = (Permission, &'f str)>,
+        is_relative: bool,
     ) -> Result<Self, InvalidFilter> {
         let mut sets = Vec::new();
         let mut granted: Vec<Rule> = Vec::new();
@@ -87,6 +106,7 @@ impl GrantedRules {
         Ok(GrantedRules(Arc::new(GrantedRulesInner {
             sets: sets.into(),
             originals,
+            is_relative,
         })))
     }
 
@@ -101,6 +121,35 @@ impl GrantedRules {
         self.iter().next().is_some_and(|(permission, filter)| {
             permission == Permission::Deny && SECTIONS.iter().any(|(marker, _)| *marker == filter)
         })
+    }
+
+    /// Returns whether the filters still lack the client's mount point.
+    pub fn is_relative(&self) -> bool {
+        self.0.is_relative
+    }
+
+    /// Adds a mount point to the filters of relative rules.
+    ///
+    /// # Errors
+    /// If a filter is invalid with this prefix.
+    pub(crate) fn with_mount_point(&self, prefix: &str) -> Result<Self, InvalidFilter> {
+        let mut rules = Vec::new();
+        for (permission, filter) in self.iter() {
+            let denies = permission == Permission::Deny;
+            let is_marker = denies && SECTIONS.iter().any(|(marker, _)| *marker == filter);
+            // EMQX can be told to compare whole topics, so a filter may have the prefix already.
+            let has_prefix = filter.starts_with(prefix);
+            // Markers and the names of queues and streams start with `$`, and have no mount point.
+            if has_prefix || filter.starts_with('$') {
+                rules.push((permission, filter.to_owned()));
+            }
+            // A denial with the prefix holds in both readings.
+            if !is_marker && (denies || !has_prefix) {
+                rules.push((permission, format!("{prefix}{filter}")));
+            }
+        }
+        let rules = rules.iter();
+        Self::new(rules.map(|(permission, filter)| (*permission, filter.as_str())))
     }
 
     /// Decides whether `client` may publish to a topic or receive from it.

@@ -33,6 +33,10 @@ impl AccessMode {
     pub(crate) const DENY_READ: Self = Self::READ.into_deny_rule_access();
     pub(crate) const DENY_WRITE: Self = Self::WRITE.into_deny_rule_access();
 
+    pub(crate) fn denies(self) -> bool {
+        self.denies
+    }
+
     const fn allow(read: bool, write: bool) -> Self {
         Self {
             read,

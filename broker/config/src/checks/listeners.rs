@@ -157,6 +157,14 @@ fn check_mount_point_and_keepalive(
         // existing topics may use it.
         checker.report_warning(&key, &text);
     }
+    if ["${", "%{", "%u", "%c"]
+        .iter()
+        .any(|start| mount.contains(start))
+    {
+        let text = "has no placeholders, so all clients of this listener share this prefix; for a prefix per \
+                    customer, use [[tenants]]";
+        checker.report_warning(&key, text);
+    }
     if mount.contains(['+', '#', '\0']) {
         let text = "is a prefix of topic names and must not contain \"+\" or \"#\"; remove them";
         checker.report_error(&key, text);

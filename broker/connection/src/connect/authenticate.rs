@@ -84,7 +84,7 @@ impl ConnectingClient {
             .pre_authenticated
             .as_ref()
             .map(|relayed| relayed.tenant.clone());
-        let grant = self
+        let mut grant = self
             .log_in(
                 limits,
                 &access,
@@ -102,6 +102,7 @@ impl ConnectingClient {
             check_relayed_tenant(&negotiated, tenant.as_deref())?;
         }
         self.check_grant(limits, &negotiated, &grant)?;
+        mount_granted_rules(&access, &negotiated, &mut grant)?;
 
         self.find_slot(&negotiated).await?;
         let certificate = request.peer.certificate.take();
@@ -438,6 +439,19 @@ fn check_relayed_tenant(negotiated: &Negotiated, relayed: Option<&str>) -> Resul
     let cause = "the nodes of the cluster have different [[tenants]]";
     let failure = Failure::new(ReasonCode::ServerUnavailable, cause);
     Err(Refusal::new(negotiated, failure))
+}
+
+/// Fits the rules of a grant to the client's mount point, or refuses the client.
+fn mount_granted_rules(
+    access: &AccessPolicy,
+    negotiated: &Negotiated,
+    grant: &mut Grant,
+) -> Result<(), Refusal> {
+    let mounted = access.mount_granted_rules(grant, &negotiated.options().mount_point);
+    mounted.map_err(|details| Refusal {
+        details: Some(details),
+        ..Refusal::new(negotiated, denial_failure(&Denial::NotAuthorized))
+    })
 }
 
 /// Replaces the client ID with the user name, so that users can't take over each other's sessions.

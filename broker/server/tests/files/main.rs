@@ -1,4 +1,5 @@
 //! Commands that read configuration files.
 
+mod acl_warnings;
 mod encodings;
 mod mosquitto_conf;

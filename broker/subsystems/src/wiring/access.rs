@@ -2,11 +2,12 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dunlin_auth::{
-    AccessPolicy, AllowAnonymous, CertificateUsername, HashingPool, PasswordAuthenticator, Tenancy,
+    AccessPolicy, AclFile, AllowAnonymous, CertificateUsername, HashingPool, PasswordAuthenticator,
+    Tenancy,
 };
 use dunlin_config::{CertificateIdentity, Config, ListenerConfig};
 
@@ -128,8 +129,10 @@ pub fn load_access_policy(
         let passwords = passwords.with_had_users_before_reload(with_users.contains(file));
         access = access.with_password_file(file.clone(), passwords);
     }
+    let mut acl_file = None;
     if let Some(file) = &settings.acl_file {
         let rules = files.rules(file)?;
+        acl_file = Some(rules.clone());
         let names = users_to_check.iter().flat_map(|users| users.users());
         let lost = rules.users_with_names_invalid_in_patterns(names);
         if let Some(first) = lost.first() {
@@ -163,7 +166,50 @@ pub fn load_access_policy(
         dunlin_config::AnonymousAccess::No => AllowAnonymous::No,
         dunlin_config::AnonymousAccess::Yes => AllowAnonymous::Yes,
     };
+    if let Some(rules) = &acl_file {
+        warn_of_acl_file(config, listener, rules, anonymous);
+    }
     Ok(access.with_anonymous(anonymous))
+}
+
+/// Returns the listeners to which the rules of an ACL file apply. The managed rules extend the file of `[access]`.
+pub fn listeners_with_acl_file<'c>(
+    config: &'c Config,
+    file: Option<&Path>,
+) -> Vec<&'c ListenerConfig> {
+    let has_file = |listener: &&ListenerConfig| {
+        config
+            .access
+            .for_listener(&listener.access)
+            .acl_file
+            .as_deref()
+            == file
+    };
+    config.listeners.iter().filter(has_file).collect()
+}
+
+/// Logs the lines of a listener's ACL file that can't work. Does nothing if an earlier listener has the same file.
+fn warn_of_acl_file(
+    config: &Config,
+    listener: &ListenerConfig,
+    rules: &AclFile,
+    anonymous: AllowAnonymous,
+) {
+    let listeners = listeners_with_acl_file(config, rules.path());
+    if listeners.first().map(|first| first.label()) != Some(listener.label()) {
+        return;
+    }
+    let admits_anonymous = anonymous != AllowAnonymous::No
+        || listeners.iter().any(|other| {
+            matches!(
+                config.access.for_listener(&other.access).allow_anonymous,
+                dunlin_config::AnonymousAccess::Yes | dunlin_config::AnonymousAccess::Loopback
+            )
+        });
+    let mount_points: Vec<_> = listeners.iter().map(|other| &*other.mount_point).collect();
+    for warning in rules.warnings(&mount_points, admits_anonymous) {
+        tracing::warn!("{warning}");
+    }
 }
 
 /// Returns the tenants of a configuration, without the settings of a listener.

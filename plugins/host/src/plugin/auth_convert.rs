@@ -22,6 +22,9 @@ const MAX_STATE_BYTES: usize = 16 << 10;
 /// Maximum length of strings and binary data in MQTT packets (MQTT 5, 1.5.4 and 1.5.6).
 const MAX_FIELD_BYTES: usize = 65_535;
 
+/// Attribute with which a plugin says that its rules name topics as the client does, without the mount point.
+const RELATIVE_RULES: &str = "$relative-rules";
+
 /// Maximum length of a denial reason. Longer reasons are truncated.
 const MAX_REASON_BYTES: usize = 1_024;
 
@@ -124,7 +127,9 @@ fn denial(refusal: auth::Denial) -> Denial {
     }
 }
 
-fn grant(granted: auth::Grant) -> Result<Grant, String> {
+fn grant(mut granted: auth::Grant) -> Result<Grant, String> {
+    let is_marker = |(name, _): &mut (String, String)| name == RELATIVE_RULES;
+    let is_relative = granted.attributes.extract_if(.., is_marker).count() > 0;
     if let Some(username) = &granted.username {
         check_length("user name", username.len())?;
         if username.is_empty() || username.contains('\0') {
@@ -147,21 +152,21 @@ fn grant(granted: auth::Grant) -> Result<Grant, String> {
         rules: granted
             .rules
             .as_deref()
-            .map(convert_granted_rules)
+            .map(|rules| convert_granted_rules(rules, is_relative))
             .transpose()?,
         data: (!granted.data.is_empty()).then(|| granted.data.into()),
         ..Grant::default()
     })
 }
 
-fn convert_granted_rules(rules: &[auth::Rule]) -> Result<GrantedRules, String> {
+fn convert_granted_rules(rules: &[auth::Rule], is_relative: bool) -> Result<GrantedRules, String> {
     if rules.len() > MAX_RULES {
         return Err(format!(
             "{} rules, at most {MAX_RULES} are allowed",
             rules.len()
         ));
     }
-    GrantedRules::new(rules.iter().map(|rule| {
+    let rules = rules.iter().map(|rule| {
         let permission = match rule.permission {
             ContractPermission::Deny => Permission::Deny,
             ContractPermission::Read => Permission::Read,
@@ -169,8 +174,13 @@ fn convert_granted_rules(rules: &[auth::Rule]) -> Result<GrantedRules, String> {
             ContractPermission::ReadWrite => Permission::ReadWrite,
         };
         (permission, &*rule.filter)
-    }))
-    .map_err(|error| error.to_string())
+    });
+    let converted = if is_relative {
+        GrantedRules::new_relative(rules)
+    } else {
+        GrantedRules::new(rules)
+    };
+    converted.map_err(|error| error.to_string())
 }
 
 fn check_length(field: &str, bytes: usize) -> Result<(), String> {
