@@ -7,7 +7,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use dunlin_sdk::{Acl, Action, Answer, Client, Effect, Manifest, Plugin, Question};
+use dunlin_sdk::{Acl, Action, Answer, Client, Effect, Manifest, Plugin, Question, log};
 use serde::Deserialize;
 
 pub mod pattern;
@@ -81,6 +81,12 @@ impl Plugin for AclPattern {
         for rule in &mut self.rules {
             rule.pattern = Pattern::parse(&rule.topic, &lists)
                 .map_err(|error| format!("topic {:?}: {error}", rule.topic))?;
+            if rule.topic.contains("${") {
+                log::warn(format!(
+                    "topic {:?}: `${{` is compared as text: write `%u`, `%c` or `%{{ATTRIBUTE}}`",
+                    rule.topic
+                ));
+            }
         }
         // The patterns have copied the values that they need, so the configured lists can be freed.
         self.lists.clear();

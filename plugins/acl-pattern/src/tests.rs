@@ -109,3 +109,11 @@ fn names_cannot_open_reserved_topics() {
         }
     }
 }
+
+#[test]
+fn placeholders_of_emqx_get_a_warning() {
+    let config = r#"{"rules": [{"topic": "home/${username}/keys", "effect": "deny"}]}"#;
+    cases::configure::<AclPattern>(config).unwrap();
+    let lines = dunlin_sdk::mock::lines();
+    assert!(lines[0].1.contains("write `%u`"), "{lines:?}");
+}

@@ -58,6 +58,9 @@ impl Plugin for AuthHttp {
     fn configure(self) -> Result<Self, String> {
         self.body.check()?;
         template::check_url(&self.url)?;
+        for value in self.headers.values() {
+            template::warn_of_placeholder_in_header(value);
+        }
         Ok(self)
     }
 }
@@ -68,7 +71,8 @@ impl Auth for AuthHttp {
         if request.method.is_some() {
             return Outcome::Next;
         }
-        let Some(service_request) = self.body.request(&self.url, request) else {
+        let missing = self.responses.missing_value();
+        let Some(service_request) = self.body.request(&self.url, request, &missing) else {
             // JSON and forms can't contain a password that is not valid UTF-8.
             return Outcome::Denied(Denial::BadCredentials);
         };

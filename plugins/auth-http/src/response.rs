@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dunlin_emqx_logins::Emqx;
+use dunlin_emqx_logins::{Emqx, add_attribute};
 use dunlin_sdk::{Denial, Grant, Outcome, Request, clock, http::Response, json};
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -42,6 +42,15 @@ struct ServiceResponse {
 }
 
 impl Responses {
+    /// Returns what a JSON request contains for a value that the client hasn't sent.
+    pub fn missing_value(self) -> Value {
+        match self {
+            Self::Auto => Value::Null,
+            // Services for EMQX have only seen strings. One that looks up an unknown user may get null for the password.
+            Self::Emqx => "".into(),
+        }
+    }
+
     /// Decides about the client of `request`.
     ///
     /// # Errors
@@ -116,7 +125,7 @@ fn grant(request: &Request, fields: &Map<String, Value>, emqx: &Emqx) -> Result<
     let details = ServiceResponse::deserialize(fields).map_err(|error| error.to_string())?;
     let mut attributes = Vec::new();
     for (name, value) in &details.attributes {
-        json::attribute(&mut attributes, name, value);
+        add_attribute(&mut attributes, name, value)?;
     }
     let ttl = details.ttl.map(|ttl| ttl.max(1));
     let until_expire_at = emqx.expires_in(fields, clock::wall())?;

@@ -5,7 +5,7 @@ use std::{borrow::Cow, collections::BTreeMap};
 use dunlin_sdk::{
     Request,
     certificate::{self, NameType},
-    http,
+    http, log,
 };
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -16,7 +16,7 @@ use crate::form;
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Body {
-    /// JSON value. A string that consists of a single placeholder becomes `null` if the client didn't provide the
+    /// JSON value. A string that consists of a single placeholder can become `null` if the client didn't provide the
     /// value.
     Json(Value),
     /// Form fields (`application/x-www-form-urlencoded`).
@@ -40,12 +40,12 @@ impl Body {
     }
 
     /// Returns the request to the service, with all placeholders replaced. Returns `None` if a value is not valid
-    /// UTF-8.
-    pub fn request(&self, url: &str, request: &Request) -> Option<http::Request> {
+    /// UTF-8. `missing` replaces a JSON string that is a placeholder without a value.
+    pub fn request(&self, url: &str, request: &Request, missing: &Value) -> Option<http::Request> {
         let url = fill_with(url, request, form::encode)?;
         Some(match self {
             Body::Json(json) => {
-                let body = fill_json(json, request)?.to_string();
+                let body = fill_json(json, request, missing)?.to_string();
                 http::Request::post(url, "application/json", body)
             }
             Body::Form(fields) => {
@@ -69,7 +69,35 @@ pub fn check_url(url: &str) -> Result<(), String> {
     if before_query.contains("%{") {
         return Err("`url` may only have placeholders after `?`".into());
     }
+    warn_of_foreign_placeholder(before_query);
     check(query)
+}
+
+/// Logs a warning if the value of a header field seems to have a placeholder.
+pub fn warn_of_placeholder_in_header(value: &str) {
+    if value.contains("${") || value.contains("%{") {
+        log::warn("a value in `headers` is sent as it is: move its placeholders into `body`");
+    }
+}
+
+/// Logs a warning if a template has a placeholder of EMQX, which the service would get as text.
+fn warn_of_foreign_placeholder(template: &str) {
+    let Some((_, rest)) = template.split_once("${") else {
+        return;
+    };
+    let name = rest.split('}').next().unwrap_or_default();
+    // The template may be a secret, so the warning quotes only known names.
+    let own = match name {
+        "username" | "password" => name,
+        "clientid" => "client_id",
+        "peerhost" => "ip",
+        "cert_common_name" => "common_name",
+        "cert_subject" => "subject",
+        _ => return log::warn("`${` in `body` or `url` is sent as text: write `%{NAME}`"),
+    };
+    log::warn(format!(
+        "`${{{name}}}` is sent as text: write `%{{{own}}}`, in `body` or after the `?` of `url`"
+    ));
 }
 
 fn fill_form(fields: &BTreeMap<String, String>, request: &Request) -> Option<String> {
@@ -95,6 +123,7 @@ fn check_json(json: &Value) -> Result<(), String> {
 }
 
 fn check(template: &str) -> Result<(), String> {
+    warn_of_foreign_placeholder(template);
     let empty_request = Request::default();
     for part in parts(template) {
         if let Part::Placeholder(name) = part
@@ -106,27 +135,29 @@ fn check(template: &str) -> Result<(), String> {
     Ok(())
 }
 
-fn fill_json(json: &Value, request: &Request) -> Option<Value> {
+fn fill_json(json: &Value, request: &Request, missing: &Value) -> Option<Value> {
     Some(match json {
         Value::String(template) => {
             let mut template_parts = parts(template);
             match (template_parts.next(), template_parts.next()) {
                 (Some(Part::Placeholder(name)), None) => match value(name, request)? {
                     PlaceholderValue::Text(text) => Value::String(text.into_owned()),
-                    PlaceholderValue::Missing => Value::Null,
+                    PlaceholderValue::Missing => missing.clone(),
                     PlaceholderValue::NotUtf8 => return None,
                 },
                 _ => Value::String(fill(template, request)?),
             }
         }
         Value::Array(values) => {
-            let values = values.iter().map(|value| fill_json(value, request));
+            let values = values
+                .iter()
+                .map(|value| fill_json(value, request, missing));
             Value::Array(values.collect::<Option<_>>()?)
         }
         Value::Object(fields) => {
             let mut filled = Map::new();
             for (name, value) in fields {
-                filled.insert(name.clone(), fill_json(value, request)?);
+                filled.insert(name.clone(), fill_json(value, request, missing)?);
             }
             Value::Object(filled)
         }
@@ -243,7 +274,7 @@ mod tests {
     fn filled(body: Value, request: &Request) -> Option<String> {
         let body: Body = serde_json::from_value(body).unwrap();
         body.check().unwrap();
-        body.request("https://auth.example/", request)
+        body.request("https://auth.example/", request, &Value::Null)
             .map(|request| String::from_utf8(request.body).unwrap())
     }
 
@@ -300,7 +331,7 @@ mod tests {
             ),
         ] {
             assert_eq!(check_url(url), Ok(()));
-            let filled = body.request(url, &request).unwrap();
+            let filled = body.request(url, &request, &Value::Null).unwrap();
             assert_eq!((&*filled.method, &*filled.url), ("GET", expected));
         }
         for url in [

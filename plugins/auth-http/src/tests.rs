@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use dunlin_emqx_logins::RELATIVE_RULES;
 use dunlin_sdk::{Grant, auth::Certificate, cases, mock};
 
 use super::*;
@@ -151,7 +152,8 @@ fn cache_does_not_pass_values_of_one_client_to_another() {
             common_name: Some(name.into()),
             ..Certificate::default()
         });
-        let expected = Grant::to("alice").rule("write", name);
+        let mut expected = Grant::to("alice").rule("write", name);
+        expected.attributes = vec![(RELATIVE_RULES.into(), String::new())];
         assert_eq!(plugin.authenticate(&request), Outcome::Granted(expected));
     }
     mock::http(|_| Ok(http::Response::new(200, r#"{"clientid_override": "c"}"#)));
@@ -212,4 +214,40 @@ fn responses_can_have_the_meaning_of_emqx() {
             Outcome::Denied(Denial::Unavailable(_))
         ));
     }
+}
+
+#[test]
+fn services_for_emqx_get_empty_strings_for_missing_values() {
+    mock::http(|request| {
+        assert_eq!(request.body, br#"["",""]"#);
+        Ok(http::Response::new(204, ""))
+    });
+    let config = r#"{"url": "https://a/", "responses": "emqx", "body": {"json": ["%{username}", "%{password}"]}}"#;
+    let mut plugin: AuthHttp = cases::configure(config).unwrap();
+    plugin.authenticate(&Request::new("c"));
+    assert_eq!(mock::counter("requests"), 1);
+}
+
+#[test]
+fn placeholders_of_emqx_get_a_warning_with_their_right_form() {
+    let config = r#"{"url": "https://a/?ip=${peerhost}", "headers": {"x-user": "%{username}"},
+                     "body": {"json": ["${clientid}", "hidden${hidden}"]}}"#;
+    cases::configure::<AuthHttp>(config).unwrap();
+    let log = format!("{:?}", mock::lines());
+    for part in ["`%{ip}`", "`%{client_id}`", "`%{NAME}`", "`headers`"] {
+        assert!(log.contains(part), "{log}");
+    }
+    assert!(!log.contains("hidden"), "{log}");
+}
+
+#[test]
+fn an_unusable_tenant_refuses_the_client() {
+    mock::http(|_| {
+        Ok(http::Response::new(
+            200,
+            r#"{"attributes": {"tenant": {}}}"#,
+        ))
+    });
+    let outcome = caching_plugin().authenticate(&Request::new("c").login("alice", "x"));
+    assert!(matches!(outcome, Outcome::Denied(Denial::Unavailable(_))));
 }

@@ -6,11 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use dunlin_emqx_logins::Emqx;
+use dunlin_emqx_logins::{Emqx, add_attribute};
 use dunlin_sdk::{
     Auth, Denial, Grant, Import, Manifest, Outcome, Plugin, Request, clock,
     crypto::{self, TokenError},
-    json, log,
+    log,
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -139,8 +139,10 @@ impl AuthJwt {
         }
         let mut attributes = Vec::new();
         for (attribute, name) in &self.attributes {
-            let value = claim(claims, name).unwrap_or(&Value::Null);
-            json::attribute(&mut attributes, attribute, value);
+            if let Some(value) = claim(claims, name) {
+                let added = add_attribute(&mut attributes, attribute, value);
+                added.map_err(invalid_claims)?;
+            }
         }
         if attributes.len() > MAX_ATTRIBUTES {
             return Err(Denial::Unavailable(
@@ -161,8 +163,7 @@ impl AuthJwt {
         };
         if let Some(fields) = claims.as_object() {
             let applied = self.emqx.apply(fields, request, &mut grant);
-            applied
-                .map_err(|error| Denial::Unavailable(format!("invalid token claims: {error}")))?;
+            applied.map_err(invalid_claims)?;
         }
         self.warn_of_unused_acl(claims);
         Ok(grant)
@@ -234,6 +235,10 @@ impl TokenSource {
         let is_token = text.starts_with("ey") && text.matches('.').count() == 2;
         (is_token && !is_ignored).then_some(text)
     }
+}
+
+fn invalid_claims(error: String) -> Denial {
+    Denial::Unavailable(format!("invalid token claims: {error}"))
 }
 
 fn unavailable(reason: impl Into<String>) -> Outcome {

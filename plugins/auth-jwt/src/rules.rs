@@ -35,6 +35,11 @@ impl Rules {
             if Permission::from_name(permission).is_none() {
                 return Err(format!("{permission:?} is not a permission"));
             }
+            if filter.contains("${") {
+                log::warn(format!(
+                    "`rules.templates`: {filter:?} has `${{`, which is compared as text: write `%u`, `%c` or `%{{CLAIM}}`"
+                ));
+            }
             // A placeholder is a single level, even if the name of the claim contains slashes.
             let mut example = filter.clone();
             while let Some((start, end, _)) = placeholder(&example) {
@@ -126,11 +131,16 @@ impl Template {
                 return Ok(());
             }
         }
-        rules.extend(
-            filters
-                .into_iter()
-                .map(|filter| Rule { permission, filter }),
-        );
+        for filter in filters {
+            let rule = Rule { permission, filter };
+            if is_order_marker(&rule) && rule.filter != self.filter {
+                return Err(format!(
+                    "the claims turn {:?} into `{}`, which Dunlin reserves",
+                    self.filter, rule.filter
+                ));
+            }
+            rules.push(rule);
+        }
         Ok(())
     }
 }
@@ -231,6 +241,20 @@ mod tests {
             let claims = json!({"sub": ["$tenant", "a"]});
             assert_eq!(filters(templates, claims).unwrap(), expected);
         }
+    }
+
+    #[test]
+    fn claim_values_cannot_make_a_marker_of_ordered_rules() {
+        let templates = json!([{"permission": "deny", "filter": "%{site}/read"}]);
+        assert!(filters(templates, json!({"site": "$ordered"})).is_err());
+    }
+
+    #[test]
+    fn placeholders_of_emqx_get_a_warning() {
+        let templates = json!([{"permission": "deny", "filter": "home/${sub}/keys"}]);
+        assert!(filters(templates, json!({})).is_ok());
+        let lines = dunlin_sdk::mock::lines();
+        assert!(lines[0].1.contains("`%{CLAIM}`"), "{lines:?}");
     }
 
     #[test]

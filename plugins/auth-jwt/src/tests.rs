@@ -134,6 +134,8 @@ fn claims_for_emqx_become_rules_and_attributes() {
         r#"{"sub": "a", "client_attrs": {"tns": "t"}, "mqtt": {"pub": ["up/${username}"]}}"#;
     let mut expected = Grant::to("a").rule("write", "up/%u");
     expected.attributes = vec![("tns".into(), "t".into()), ("tenant".into(), "t".into())];
+    let marker = dunlin_emqx_logins::RELATIVE_RULES;
+    expected.attributes.push((marker.into(), String::new()));
     assert_eq!(granted(log_in(&mut plugin, claims)), expected);
     let superuser = r#"{"sub": "a", "is_superuser": true, "mqtt": []}"#;
     assert_eq!(granted(log_in(&mut plugin, superuser)), Grant::to("a"));
@@ -205,4 +207,17 @@ fn ordered_rules_of_a_token_cannot_override_denials_in_templates() {
     );
     let outcome = log_in(&mut denying, claims);
     assert!(matches!(outcome, Outcome::Denied(Denial::Unavailable(_))));
+}
+
+#[test]
+fn an_unusable_tenant_claim_refuses_the_client() {
+    let mut plugin = plugin(r#", "attributes": {"tenant": "org"}"#);
+    assert_eq!(
+        granted(log_in(&mut plugin, r#"{"sub": "a"}"#)),
+        Grant::to("a")
+    );
+    for value in ["null", "[]", r#"{"id": "acme"}"#] {
+        let outcome = log_in(&mut plugin, &format!(r#"{{"sub": "a", "org": {value}}}"#));
+        assert!(matches!(outcome, Outcome::Denied(_)), "{value}");
+    }
 }

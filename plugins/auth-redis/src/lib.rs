@@ -85,10 +85,18 @@ impl Database for Redis {
 
     fn connect(&self, address: &str, deadline: Duration) -> Result<Session, String> {
         let mut session = Session::connect(address, self.tls, deadline)?;
-        match (&self.user, &self.password) {
-            (Some(user), Some(password)) => session.run(["AUTH", user, password])?,
-            (None, Some(password)) => session.run(["AUTH", password])?,
-            (_, None) => {}
+        if let Some(password) = &self.password {
+            let result = match &self.user {
+                Some(user) => session.run(["AUTH", user, password]),
+                None => session.run(["AUTH", password]),
+            };
+            // A server that doesn't know a command quotes its arguments, and shortens long ones.
+            result.map_err(|error| match String::from(error) {
+                error if error.contains("unknown command") => {
+                    "the server has no command AUTH: remove `password`".into()
+                }
+                error => error,
+            })?;
         }
         // Skips `SELECT` for database 0, because servers with a single database may not support the command.
         if self.database != 0 {

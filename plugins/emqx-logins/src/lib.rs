@@ -19,10 +19,14 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use acl::{NoMatch, PlaceholderValues};
+pub use attributes::add_attribute;
 use number::integer;
 
 /// Largest `expire_at` that counts as seconds, in the year 5138. Times in milliseconds exceed it since 1973.
 const MAX_UNIX_SECONDS: u64 = 100_000_000_000;
+
+/// Attribute that makes the broker apply a grant's rules below the client's mount point, as EMQX does.
+pub const RELATIVE_RULES: &str = "$relative-rules";
 
 /// Settings for EMQX's fields: the key `emqx` in a plugin's configuration.
 #[derive(Deserialize)]
@@ -60,8 +64,9 @@ impl Emqx {
             return Ok(());
         }
         check_overrides(fields, request)?;
-        let attributes = attributes::parse(fields)?;
-        attributes::add(&attributes, self.tenant_attribute.as_deref(), grant)?;
+        let tenant_attribute = self.tenant_attribute.as_deref();
+        let attributes = attributes::parse(fields, tenant_attribute)?;
+        attributes::add(&attributes, tenant_attribute, grant)?;
         if grant.rules.is_some() || fields.get("is_superuser").is_some_and(is_true) {
             return Ok(());
         }
@@ -76,6 +81,9 @@ impl Emqx {
         };
         let rules = acl::translate(acl, &values, self.no_match);
         grant.rules = Some(rules.map_err(|error| format!("`{}`: {error}", self.acl_name))?);
+        grant
+            .attributes
+            .push((RELATIVE_RULES.into(), String::new()));
         Ok(())
     }
 

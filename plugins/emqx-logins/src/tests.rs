@@ -48,7 +48,9 @@ fn existing_rules_stay_as_they_are() {
 fn the_fields_can_be_renamed_or_turned_off() {
     let fields = json!({"acl": 7, "mqtt": {"sub": ["a"]}});
     let grant = apply(json!({"acl_name": "mqtt"}), &fields, Grant::to("u"));
-    assert_eq!(grant, Ok(Grant::to("u").rule("read", "a")));
+    let mut expected = Grant::to("u").rule("read", "a");
+    expected.attributes = vec![(RELATIVE_RULES.into(), String::new())];
+    assert_eq!(grant, Ok(expected));
     let grant = apply(json!({"enabled": false}), &fields, Grant::to("u"));
     assert_eq!(grant, Ok(Grant::to("u")));
 }
@@ -73,6 +75,31 @@ fn reserved_attributes_need_a_setting() {
     grant.attributes.push(("role".into(), "guest".into()));
     let with_tenant = attributes(json!({"tenant_attribute": "tns"}), &fields, grant);
     assert_eq!(with_tenant, ["role=guest", "n=1", "tns=b", "tenant=b"]);
+}
+
+#[test]
+fn an_unusable_tenant_is_an_error() {
+    let settings = || json!({"tenant_attribute": "tns"});
+    for value in [json!(null), json!([]), json!([null]), json!({"id": "a"})] {
+        for fields in [
+            json!({"client_attrs": {"tns": value}}),
+            json!({"client_attrs.tns": value}),
+        ] {
+            assert!(
+                apply(settings(), &fields, Grant::to("u")).is_err(),
+                "{fields}"
+            );
+        }
+        assert!(add_attribute(&mut Vec::new(), "tenant", &value).is_err());
+        assert_eq!(add_attribute(&mut Vec::new(), "site", &value), Ok(()));
+    }
+    let list = json!({"client_attrs": {"tns": ["a"]}});
+    assert!(apply(settings(), &list, Grant::to("u")).is_err());
+    let without = json!({"client_attrs": {"site": null}});
+    assert_eq!(
+        apply(settings(), &without, Grant::to("u")),
+        Ok(Grant::to("u"))
+    );
 }
 
 #[test]

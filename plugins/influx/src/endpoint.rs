@@ -17,6 +17,8 @@ pub struct Endpoint {
     ping: Request,
     write: Request,
     additions: PossibleSchemaAdditions,
+    /// The credentials as they are sent, and the password.
+    secrets: Vec<String>,
 }
 
 impl Endpoint {
@@ -45,7 +47,15 @@ impl Endpoint {
             [],
         )
         .timeout(timeout);
+        let mut secrets = Vec::new();
         if let Some(credentials) = authorization(api, config)? {
+            secrets.extend(
+                credentials
+                    .split_once(' ')
+                    .map(|(_, secret)| secret.to_owned()),
+            );
+            secrets.extend(config.password.clone());
+            secrets.retain(|secret| !secret.is_empty());
             ping = ping.header("authorization", &credentials);
             write = write.header("authorization", credentials);
         }
@@ -53,6 +63,7 @@ impl Endpoint {
             ping,
             write,
             additions,
+            secrets,
         })
     }
 
@@ -71,6 +82,7 @@ impl Endpoint {
         interpret(
             &response.map_err(|error| Failure::Unavailable(error.into()))?,
             self.additions,
+            &self.secrets,
         )
     }
 }

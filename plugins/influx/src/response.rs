@@ -87,7 +87,12 @@ pub struct Conflict {
     pub kind: String,
 }
 
-pub fn interpret(response: &Response, additions: PossibleSchemaAdditions) -> Result<(), Failure> {
+/// Returns the result of a write. Reasons never contain `secrets`, which a server or proxy may quote from the request.
+pub fn interpret(
+    response: &Response,
+    additions: PossibleSchemaAdditions,
+    secrets: &[String],
+) -> Result<(), Failure> {
     let status = response.status;
     // A response with status 200 and a body is no success: it comes from something other than a
     // database, such as a login form.
@@ -95,7 +100,11 @@ pub fn interpret(response: &Response, additions: PossibleSchemaAdditions) -> Res
         return Ok(());
     }
     let body = String::from_utf8_lossy(&response.body);
-    let describe = |text: &str| format!("status {status}: {:.400}", text.trim());
+    let describe = |text: &str| {
+        let mask = |text: String, secret: &String| text.replace(secret, "(secret)");
+        let masked = secrets.iter().fold(text.trim().to_owned(), mask);
+        format!("status {status}: {masked:.400}")
+    };
     let reason = describe(&body);
     match status {
         400 | 422 => {}

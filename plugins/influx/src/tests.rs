@@ -314,3 +314,23 @@ fn large_batches_are_divided_and_stop_at_a_failure() {
         "ddrrr"
     );
 }
+
+#[test]
+fn errors_do_not_quote_the_credentials() {
+    mock::http(|request| {
+        let quoted = format!("invalid headers: {:?} for hidden", request.headers);
+        Ok(Response::new(500, quoted))
+    });
+    for config in [
+        json!({"database": "d", "token": "hidden"}),
+        json!({"database": "d", "username": "u", "password": "hidden"}),
+    ] {
+        let outcomes = configure(config).unwrap().deliver(&batch(["1"]));
+        let text = format!("{outcomes:?}");
+        assert!(text.contains("invalid headers"), "{text}");
+        assert!(
+            !text.contains("hidden") && !text.contains("dTpoaWRkZW4"),
+            "{text}"
+        );
+    }
+}

@@ -105,3 +105,19 @@ fn tokens_for_emqx_restrict_their_clients() {
         token(&claims.to_string())
     });
 }
+
+#[test]
+fn rules_for_emqx_apply_below_a_mount_point() {
+    let settings = format!(
+        "grants.crypto = true\nkey_sets = [{{ name = 'main', secret = '{KEY}' }}]\n\
+         config = {{ key_set = 'main', keep_username = true }}"
+    );
+    let plugin = plugin("auth-jwt", &settings);
+    let listener = "[[listeners]]\naddress = '127.0.0.1:0'\nmount_point = 'site/'\n";
+    let mut daemon = Daemon::start(&format!("{listener}{plugin}"));
+    check_access(&mut daemon, |user| {
+        let mut claims = fields(user);
+        claims["exp"] = json!(4_102_444_800_u64);
+        token(&claims.to_string())
+    });
+}

@@ -9,8 +9,9 @@ use crate::number::integer;
 const MAX_RULES: usize = 1024;
 const MAX_RULES_BYTES: usize = 256 << 10;
 
-/// Fields of a rule. Any other field may be a condition, such as `ipaddr` or `clientid_re`.
-const FIELDS: [&str; 6] = ["permission", "action", "topic", "topics", "qos", "retain"];
+/// Conditions of EMQX that a grant can't express, besides the regular expressions, whose names end in `_re`. EMQX ignores
+/// unknown fields, because services return columns such as `id`.
+const CONDITIONS: [&str; 3] = ["ipaddr", "zone", "listener"];
 
 /// One topic of a rule.
 pub(super) struct Entry {
@@ -140,7 +141,8 @@ pub(super) fn check_size<'f>(
 fn parse_rule(rule: &Value) -> Result<(Effect, &[Value]), String> {
     let fields = rule.as_object().ok_or("must be an object")?;
     let mut present = fields.iter().filter(|(_, value)| !value.is_null());
-    if let Some((name, _)) = present.find(|(name, _)| !FIELDS.contains(&name.as_str())) {
+    let is_condition = |name: &str| CONDITIONS.contains(&name) || name.ends_with("_re");
+    if let Some((name, _)) = present.find(|(name, _)| is_condition(name)) {
         return Err(format!(
             "the field `{name:.64}` is not supported: remove it, and send each client only its own rules"
         ));

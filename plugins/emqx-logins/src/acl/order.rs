@@ -68,6 +68,12 @@ fn section(entries: &[Entry], permission: Permission) -> Result<Vec<Rule>, Strin
             }
             check_unconditional(denial, applies)?;
             let filter = extend_to_reserved_topics(&denial.topic.filter, &topic.filter);
+            if [WRITE_SECTION, READ_SECTION].contains(&filter.as_str()) {
+                return Err(format!(
+                    "{} results in `{filter}`, which Dunlin reserves: change the topic or the inserted value",
+                    denial.name
+                ));
+            }
             if denied_filters.insert(filter.clone()) {
                 rules.push(deny(filter));
                 check_size(rules.iter().map(|rule| &rule.filter))?;

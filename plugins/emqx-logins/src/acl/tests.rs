@@ -146,6 +146,18 @@ fn values_cannot_widen_a_rule() {
 }
 
 #[test]
+fn a_denial_never_becomes_a_marker_of_ordered_rules() {
+    for rules in [
+        ["deny pub ${client_attrs.x}/read", "allow pub +/read"],
+        ["deny sub $ordered/write", "allow sub +/write"],
+        ["deny pub +/read", "allow pub ${$}ordered/#"],
+    ] {
+        let error = translated(&list(&rules), "$ordered", NoMatch::Deny).unwrap_err();
+        assert!(error.contains("reserves"), "{error}");
+    }
+}
+
+#[test]
 fn errors_name_the_rule_and_the_fix() {
     for (fields, expected) in [
         (json!({"qos": [0, 1]}), "remove `qos`"),
@@ -154,6 +166,10 @@ fn errors_name_the_rule_and_the_fix() {
         (json!({"qos": 3}), "`qos` must be"),
         (json!({"retain": "no"}), "`retain` must be"),
         (json!({"ipaddr": "10.0.0.0/8"}), "`ipaddr` is not supported"),
+        (
+            json!({"clientid_re": "^a"}),
+            "`clientid_re` is not supported",
+        ),
         (json!({"permission": "read"}), "allow or deny"),
         (json!({"action": null}), "`action` must be"),
         (json!({"topics": ["b"]}), "either `topic`"),
@@ -187,7 +203,7 @@ fn conditions_without_effect_are_accepted() {
     let acl = json!([
         {"permission": "deny", "action": "publish", "topic": "b", "retain": true},
         {"permission": "allow", "action": "subscribe", "topic": "a", "retain": true},
-        {"permission": "allow", "action": "all", "topic": "c", "qos": []},
+        {"permission": "allow", "action": "all", "topic": "c", "qos": [], "id": 7, "username": "u"},
     ]);
     assert_access(&acl, NoMatch::Deny, &[("a", "r"), ("b", ""), ("c", "")]);
 }
