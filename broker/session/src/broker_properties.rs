@@ -70,6 +70,13 @@ impl Message {
         Some((client_id, Some(username).filter(|name| !name.is_empty())))
     }
 
+    /// Returns the User Properties without those that the broker has added for itself and for bridges.
+    pub fn visible_user_properties(&self) -> impl Iterator<Item = (&str, &str)> {
+        let properties = self.properties().user_properties();
+        let properties = properties.skip_while(|(name, _)| *name == SOURCE_PROPERTY);
+        properties.skip_while(|(name, _)| *name == BRIDGE_PROPERTY)
+    }
+
     /// Returns whether the broker has marked the message, in a `dunlin-source` User Property, as published on a
     /// listener without access rules, so that the publisher's permission for the topic was never checked.
     pub fn was_published_without_access_rules(&self) -> bool {
@@ -136,6 +143,7 @@ mod tests {
                 Some(("pump", username))
             );
             assert!(!message.was_published_without_access_rules());
+            assert_eq!(message.visible_user_properties().count(), 0);
         }
     }
 }

@@ -39,6 +39,6 @@ fn describe(caller: &Caller, message: &Message, content: Payload) -> StoredMessa
         bytes: message.payload().len(),
         content,
         content_type: properties.content_type().map(Into::into),
-        user_properties: properties.user_properties().map(property).collect(),
+        user_properties: message.visible_user_properties().map(property).collect(),
     }
 }
