@@ -6,6 +6,7 @@
 //!
 //! ```text
 //!  merge                 adds managed settings to the configuration of a node
+//!  destinations          secrets that a change would send to a new host
 //!  changes  confinement  differences for display · files, variables and hosts that settings may name
 //!  secrets  text  files  masks · TOML · references to files
 //!  rollback              earlier settings without the access that was removed since
@@ -15,6 +16,7 @@
 
 mod changes;
 mod confinement;
+mod destinations;
 pub(crate) mod files;
 mod key;
 mod merge;
@@ -26,6 +28,7 @@ mod settings;
 mod tests;
 mod text;
 
+pub use confinement::is_url_allowed;
 pub use files::{UPLOAD_PREFIX, for_each_file};
 pub use key::SettingKey;
 pub use merge::LocalObject;

@@ -1,8 +1,11 @@
 //! Keeps the accepted tokens in line with the settings and the sign-ins.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use dunlin_config::LoadedConfig;
+use dunlin_subsystems::managed_access::document::Document;
+use tokio::task::spawn_local;
 
 use super::broker::Admin;
 use super::tokens::TokenSources;
@@ -44,11 +47,35 @@ impl Admin {
                 || local.admin.oidc.is_some()
                 || !local.admin.tenants().is_empty(),
         };
+        if let Some(oidc) = sources.oidc.as_ref().filter(|_| !loaded.is_failover) {
+            self.store_shortened_sign_ins(oidc.session_lifetime);
+        }
         let before = self.tokens.update(local, sources);
         let accepted = self.tokens.accepted();
         self.mqtt_endpoint
             .set_tokens(&accepted, &self.audit, &self.router);
         self.mqtt_endpoint
             .disconnect_revoked(&before, &accepted, &self.router);
+    }
+
+    /// Stores the earlier ends that a shorter lifetime gives the sign-ins, so that a longer one can't bring them back.
+    fn store_shortened_sign_ins(&self, lifetime: Duration) {
+        let prepare = move |base: &Document| {
+            let sign_ins = base.sign_ins.shortened(lifetime).ok_or(())?;
+            Ok::<_, ()>(Document {
+                version: base.version + 1,
+                sign_ins,
+                ..base.clone()
+            })
+        };
+        let access = self.access.clone();
+        if !access.is_writable() || access.document().sign_ins.shortened(lifetime).is_none() {
+            return;
+        }
+        spawn_local(async move {
+            if let Ok((_, Err(error))) = access.change(None, prepare).await {
+                tracing::warn!(%error, "cannot store the earlier end of sign-ins, so a longer `session_lifetime` would extend them again; trying again at the next change");
+            }
+        });
     }
 }

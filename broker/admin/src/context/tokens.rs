@@ -119,11 +119,19 @@ impl AdminTokens {
                 .outbound_proxy
                 .resolve()
                 .map_err(|error| error.to_string());
+            let hosts = match local.admin.oidc {
+                Some(_) => vec!["*".into()],
+                None => local.managed.hosts.clone(),
+            };
             let provider = match before.provider() {
-                Some(provider) if *provider.config() == oidc && *provider.proxy() == proxy => {
+                Some(provider)
+                    if *provider.config() == oidc
+                        && *provider.proxy() == proxy
+                        && provider.hosts() == hosts =>
+                {
                     provider.clone()
                 }
-                previous => Arc::new(Provider::new(oidc, proxy, previous.map(Arc::as_ref))),
+                previous => Arc::new(Provider::new(oidc, proxy, hosts, previous.map(Arc::as_ref))),
             };
             credentials.add_people(provider, sources.sign_ins);
         }

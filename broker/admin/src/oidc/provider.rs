@@ -5,6 +5,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use arc_swap::ArcSwapOption;
 use dunlin_config::OidcConfig;
+use dunlin_config::managed::is_url_allowed;
 use dunlin_config::schema::text_file::read_text;
 use dunlin_plugin_services::{KeySetSettings, KeySets, KeySource, OutboundProxy, TokenError};
 use serde::Deserialize;
@@ -24,6 +25,8 @@ const KEY_INTERVAL: Duration = Duration::from_millis(50);
 pub struct Provider {
     config: OidcConfig,
     proxy: ProxyResult,
+    /// Patterns for the hosts that the broker may contact: `managed.hosts` if the provider is a managed setting.
+    hosts: Vec<String>,
     /// Result of the last successful discovery.
     known: ArcSwapOption<Discovery>,
     /// End and result of the last discovery. Held during the next one.
@@ -56,7 +59,12 @@ pub(super) struct Endpoints {
 impl Provider {
     /// Creates a provider. It shares the keys of the `previous` one if they still apply, so that roles can be changed while
     /// the provider is down.
-    pub fn new(config: OidcConfig, proxy: ProxyResult, previous: Option<&Provider>) -> Self {
+    pub fn new(
+        config: OidcConfig,
+        proxy: ProxyResult,
+        hosts: Vec<String>,
+        previous: Option<&Provider>,
+    ) -> Self {
         let has_same_keys = |old: &OidcConfig| {
             old.issuer == config.issuer
                 && old.client_id == config.client_id
@@ -64,11 +72,12 @@ impl Provider {
                 && old.authorities == config.authorities
         };
         let known = previous
-            .filter(|old| has_same_keys(&old.config) && old.proxy == proxy)
+            .filter(|old| has_same_keys(&old.config) && old.proxy == proxy && old.hosts == hosts)
             .and_then(|old| old.known.load_full());
         Provider {
             config,
             proxy,
+            hosts,
             known: known.into(),
             last_attempt: Mutex::default(),
         }
@@ -80,6 +89,10 @@ impl Provider {
 
     pub fn proxy(&self) -> &ProxyResult {
         &self.proxy
+    }
+
+    pub fn hosts(&self) -> &[String] {
+        &self.hosts
     }
 
     /// Verifies a token with the keys that are known now, and returns its claims.
@@ -160,7 +173,8 @@ impl Provider {
         let config = self.config.clone();
         let known = self.known.load_full();
         let proxy = self.proxy.clone();
-        let result = on_thread(move || Discovery::fetch(&config, proxy, known)).await;
+        let hosts = self.hosts.clone();
+        let result = on_thread(move || Discovery::fetch(&config, proxy, &hosts, known)).await;
         match (&result, &*last_attempt) {
             (Ok(discovery), _) => self.known.store(Some(discovery.clone())),
             (Err(error), Some((_, Err(logged)))) if error == logged => {}
@@ -174,7 +188,12 @@ impl Provider {
 }
 
 impl Discovery {
-    fn fetch(config: &OidcConfig, proxy: ProxyResult, known: Option<Arc<Self>>) -> DiscoveryResult {
+    fn fetch(
+        config: &OidcConfig,
+        proxy: ProxyResult,
+        hosts: &[String],
+        known: Option<Arc<Self>>,
+    ) -> DiscoveryResult {
         let roots: Result<Vec<_>, _> = config
             .authorities
             .iter()
@@ -191,6 +210,7 @@ impl Discovery {
         );
         let endpoints: Endpoints = fetch(&url, &network, None, None)?;
         endpoints.check(&config.issuer)?;
+        endpoints.check_hosts(hosts)?;
         if let Some(known) =
             known.filter(|known| known.endpoints == endpoints && known.network == network)
         {
@@ -221,6 +241,18 @@ impl Discovery {
 }
 
 impl Endpoints {
+    /// Checks the endpoints that the broker itself contacts. Browsers open the others.
+    fn check_hosts(&self, patterns: &[String]) -> Result<(), OidcError> {
+        let required = [&self.jwks_uri, &self.token_endpoint];
+        let mut urls = required.into_iter().chain(&self.userinfo_endpoint);
+        match urls.find(|url| !is_url_allowed(url, patterns)) {
+            Some(url) => Err(unavailable(format!(
+                "the host of its endpoint {url:.200} is not in the node's `managed.hosts`; add it there"
+            ))),
+            None => Ok(()),
+        }
+    }
+
     fn check(&self, issuer: &str) -> Result<(), OidcError> {
         if self.issuer != issuer {
             return Err(unavailable(format!(
@@ -257,4 +289,29 @@ pub fn system_time_ms() -> u64 {
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
     elapsed.as_millis().try_into().unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_endpoints_that_the_broker_contacts_need_an_allowed_host() {
+        let allowed = ["id.example".to_owned()];
+        for (name, is_contacted) in [
+            ("jwks_uri", true),
+            ("token_endpoint", true),
+            ("userinfo_endpoint", true),
+            ("authorization_endpoint", false),
+        ] {
+            let url = "https://id.example/";
+            let mut fields = json!({"issuer": url, "jwks_uri": url, "authorization_endpoint": url, "token_endpoint": url});
+            fields[name] = "https://other.example/".into();
+            let endpoints: Endpoints = serde_json::from_value(fields).expect("endpoints");
+            assert_eq!(endpoints.check_hosts(&allowed).is_err(), is_contacted);
+            assert!(endpoints.check_hosts(&["*".into()]).is_ok());
+        }
+    }
 }

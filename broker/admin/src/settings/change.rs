@@ -112,7 +112,7 @@ async fn try_change(
 }
 
 /// Finds the errors that need no files or other nodes. Returns the warnings.
-fn check_values(
+pub(super) fn check_values(
     admin: &Admin,
     stored: &ManagedSettings,
     next: &ManagedSettings,

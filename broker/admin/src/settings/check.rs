@@ -148,6 +148,8 @@ async fn check_on_this_node(
         .current
         .check_ownership(&progress.wanted(), next)
         .map_err(|error| error.to_string())?;
+    let links = running.current.check_links(&progress.wanted(), next);
+    links.map_err(|error| error.to_string())?;
     admin.prune_uploads(next).await;
     let plugins = admin.check_configuration(&running.current, next).await?;
     if !dry_run {

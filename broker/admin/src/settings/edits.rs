@@ -8,20 +8,31 @@ use dunlin_config::Diagnostic;
 use dunlin_config::managed::{ManagedSettings, SettingKey, parse_toml};
 use dunlin_subsystems::managed_access::settings::SettingsHistory;
 
-use super::change::change;
+use super::change::{change, check_values};
 use super::check::refusal;
 use crate::call::Call;
 use crate::http::reply::{self, Answer};
 
+/// Key with its new value, or with `None` to remove it.
+type Edit = (SettingKey, Option<serde_json::Value>);
+
 pub async fn edit(call: &Call, edit: SettingsEdit) -> Answer<SettingsChanged> {
     change(call, |history| {
-        edited(&history.current(), &edit).map_err(refusal)
+        let stored = history.current();
+        let next = edited(&stored, &edit).and_then(|next| next.unmasked(&stored));
+        let next = next.map_err(refusal)?;
+        // A copy has the secrets of its source, which are meant for the hosts of the source.
+        let copies = copies(&stored, &edit).map_err(refusal)?;
+        let before = stored.edited(copies).unwrap_or_else(|_| stored.clone());
+        check_new_hosts(call, &stored, &before, &next, |base| edited(base, &edit))?;
+        Ok(next)
     })
     .await
 }
 
 pub async fn roll_back(call: &Call, rollback: SettingsRollback) -> Answer<SettingsChanged> {
     let has_revoked_tokens = Cell::new(false);
+    let restored_secrets = Cell::new(Vec::new());
     let first_version = Cell::new(None);
     let edit = |history: &SettingsHistory| {
         // A second attempt would undo the change that came first, which the operator has not seen.
@@ -33,25 +44,56 @@ pub async fn roll_back(call: &Call, rollback: SettingsRollback) -> Answer<Settin
                 "the managed settings have just been changed, so nothing was rolled back: check their history",
             ));
         }
-        let earlier = earlier_settings(history, &rollback)?;
-        let next = earlier
-            .without_revoked_access(&history.current())
-            .map_err(refusal)?;
+        let stored = history.current();
+        let edit = [earlier_value(history, &rollback)?];
+        let earlier = stored.edited(edit.clone()).map_err(refusal)?;
+        let next = earlier.without_revoked_access(&stored).map_err(refusal)?;
         has_revoked_tokens.set(next != earlier);
+        check_new_hosts(call, &stored, &stored, &next, |base| base.edited(edit))?;
+        let schemas = call.admin.schemas_for(&stored);
+        restored_secrets.set(next.restored_secrets(&stored, &schemas));
         Ok(next)
     };
     let mut changed = change(call, edit).await?;
     if has_revoked_tokens.get() {
         changed.warnings.push("admin tokens that were removed or replaced stay invalid, and the other changes of `admin.tokens` and `admin.oidc` were not undone, unless that removes access; undo them with `dunlin config set`".into());
     }
+    let restored = restored_secrets.take();
+    if !restored.is_empty() {
+        changed.warnings.push(format!(
+            "earlier secrets are valid again, and with them any logins that their replacement has ended; if they were \
+             leaked, set new ones: {}",
+            restored.join(", ")
+        ));
+    }
     Ok(changed)
 }
 
-fn edited(stored: &ManagedSettings, edit: &SettingsEdit) -> Result<ManagedSettings, Diagnostic> {
-    let mut edits: Vec<(SettingKey, _)> = Vec::new();
-    for key in &edit.unset {
-        edits.push((key.parse()?, None));
-    }
+/// Refuses a change that sends a stored secret to a new host. `before` has the hosts for which the secrets are meant, and
+/// `apply` repeats the change on other settings.
+fn check_new_hosts(
+    call: &Call,
+    stored: &ManagedSettings,
+    before: &ManagedSettings,
+    next: &ManagedSettings,
+    apply: impl FnOnce(&ManagedSettings) -> Result<ManagedSettings, Diagnostic>,
+) -> Answer<()> {
+    let kept = || {
+        let masked = stored.without_secrets(&call.admin.schemas_for(stored));
+        // If the masks hide an entry that the change names, all secrets count as kept.
+        apply(&masked).unwrap_or(masked)
+    };
+    let Err(error) = next.check_new_hosts(before, kept) else {
+        return Ok(());
+    };
+    // Nobody should type a secret again only to learn that the host is not allowed.
+    check_values(&call.admin, stored, next)?;
+    Err(refusal(error))
+}
+
+/// Returns the entries that a request copies, under their new keys.
+fn copies(stored: &ManagedSettings, edit: &SettingsEdit) -> Result<Vec<Edit>, Diagnostic> {
+    let mut edits = Vec::new();
     for (key, source) in &edit.copy {
         let key: SettingKey = key.parse()?;
         let source: SettingKey = source.parse()?;
@@ -66,6 +108,16 @@ fn edited(stored: &ManagedSettings, edit: &SettingsEdit) -> Result<ManagedSettin
         })?;
         edits.push((key, Some(value.clone())));
     }
+    Ok(edits)
+}
+
+/// Applies a request. The result still has the masks that the request contains.
+fn edited(stored: &ManagedSettings, edit: &SettingsEdit) -> Result<ManagedSettings, Diagnostic> {
+    let mut edits: Vec<Edit> = Vec::new();
+    for key in &edit.unset {
+        edits.push((key.parse()?, None));
+    }
+    edits.extend(copies(stored, edit)?);
     if let Some(text) = &edit.toml {
         let given = ManagedSettings::try_from(parse_toml(Path::new("toml"), text)?)?;
         edits.extend(
@@ -83,13 +135,10 @@ fn edited(stored: &ManagedSettings, edit: &SettingsEdit) -> Result<ManagedSettin
     } else {
         stored
     };
-    base.edited(edits)?.unmasked(stored)
+    base.edited(edits)
 }
 
-fn earlier_settings(
-    history: &SettingsHistory,
-    rollback: &SettingsRollback,
-) -> Answer<ManagedSettings> {
+fn earlier_value(history: &SettingsHistory, rollback: &SettingsRollback) -> Answer<Edit> {
     let key: Option<SettingKey> = rollback
         .key
         .as_deref()
@@ -105,5 +154,5 @@ fn earlier_settings(
         reply::not_found("no such earlier version is stored; see `dunlin config history`")
     })?;
     let value = earlier.get(&key).cloned();
-    history.current().edited([(key, value)]).map_err(refusal)
+    Ok((key, value))
 }

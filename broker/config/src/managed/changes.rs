@@ -9,6 +9,7 @@ use super::settings::ManagedSettings;
 use super::text::format_value;
 use crate::broker::PluginSchemas;
 use crate::diff::SettingChange;
+use crate::schema::tree::MASK;
 
 /// Each value with its masked text.
 type Leaves<'j> = BTreeMap<SettingKey, (&'j Json, String)>;
@@ -41,6 +42,23 @@ impl ManagedSettings {
             });
         }
         changes
+    }
+
+    /// Returns the keys of the secrets that these earlier settings would put back in a rollback from `newer`: those that were
+    /// replaced since, and those of removed key sets.
+    pub fn restored_secrets(&self, newer: &Self, schemas: &PluginSchemas) -> Vec<String> {
+        let current = newer.leaves(schemas);
+        let mut keys = Vec::new();
+        for (key, (value, shown)) in self.leaves(schemas) {
+            let is_restored = match current.get(&key) {
+                Some((newer, _)) => *newer != value,
+                None => key.declared() == "plugins[].key_sets[].secret",
+            };
+            if is_restored && shown.contains(MASK) {
+                keys.push(key.to_string());
+            }
+        }
+        keys
     }
 
     fn leaves(&self, schemas: &PluginSchemas) -> Leaves<'_> {

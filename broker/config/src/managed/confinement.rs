@@ -1,11 +1,12 @@
 //! Keeps managed settings away from the files, environment variables and hosts that a node has not allowed.
 
+use std::collections::BTreeSet;
 use std::path::{Component, Path};
 
 use hyper::Uri;
 use serde_json::Value as Json;
 
-use super::files::{for_each_text, is_file_key, is_value_in_file, upload_digest};
+use super::files::{for_each_file, for_each_text, is_file_key, is_value_in_file, upload_digest};
 use super::key::SettingKey;
 use crate::plugin_path::BUILTIN_PREFIX;
 use crate::schema::diagnostic::Diagnostic;
@@ -36,10 +37,7 @@ pub fn confine(
         let checked = if is_file_key(declared) {
             resolve_file(declared, text, allowed, uploads)
         } else if HOST_KEYS.contains(&declared) {
-            let is_url = [".url", ".http", ".issuer"]
-                .iter()
-                .any(|name| declared.ends_with(name));
-            check_host(host_of(text, is_url), &allowed.hosts)
+            check_host(host_of(text, is_url_key(declared)), &allowed.hosts)
         } else if declared.ends_with(".from_env") && !allowed.variables.contains(text) {
             Err("names a variable that is not in the node's `managed.variables`; set the value itself".into())
         } else {
@@ -53,6 +51,60 @@ pub fn confine(
         }
     });
     errors
+}
+
+/// Returns whether the host of a URL matches one of the `patterns` of `managed.hosts`.
+pub fn is_url_allowed(url: &str, patterns: &[String]) -> bool {
+    check_host(host_of(url, true), patterns).is_ok()
+}
+
+/// Returns the hosts to which the object `key` lets the broker connect.
+pub(super) fn hosts_of(key: &SettingKey, object: &Json) -> BTreeSet<String> {
+    let mut hosts = BTreeSet::new();
+    for_each_text(
+        &key.declared(),
+        &mut object.clone(),
+        &mut |declared, text| {
+            if HOST_KEYS.contains(&declared) {
+                hosts.extend(host_of(text, is_url_key(declared)));
+            }
+        },
+    );
+    hosts
+}
+
+/// Checks that no path of the object `key` leaves the allowed directories through a symbolic link. Reads the file system.
+pub(super) fn check_links(
+    key: &SettingKey,
+    object: &Json,
+    allowed: &ManagedConfig,
+) -> Result<(), Diagnostic> {
+    let mut result = Ok(());
+    for_each_file(&key.declared(), &mut object.clone(), |_, text| {
+        let path = Path::new(text);
+        let directories = || allowed.directories.iter();
+        if !directories().any(|directory| path.starts_with(directory)) {
+            return;
+        }
+        // A directory that the broker is going to create is as far outside as its nearest existing parent.
+        let resolve = |path: &Path| path.ancestors().find_map(|part| part.canonicalize().ok());
+        let mut resolved = directories().filter_map(|directory| resolve(directory));
+        if let Some(target) = resolve(path)
+            && !resolved.any(|directory| target.starts_with(directory))
+        {
+            let text = format!(
+                "names {text}, which is a link to a place outside the node's `managed.directories`; add the directory of its target there"
+            );
+            result = Err(Diagnostic::managed(key, text));
+        }
+    });
+    result
+}
+
+fn is_url_key(declared: &str) -> bool {
+    [".url", ".http", ".issuer"]
+        .iter()
+        .any(|name| declared.ends_with(name))
 }
 
 fn resolve_file(

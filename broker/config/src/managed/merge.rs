@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde_json::Value as Json;
 
-use super::confinement::confine;
+use super::confinement::{check_links, confine};
 use super::key::SettingKey;
 use super::scope::{NAMED_LISTS, SECTIONS, WHOLE_VALUES};
 use super::settings::ManagedSettings;
@@ -128,6 +128,27 @@ impl LoadedConfig {
                     key,
                     format!("is read-only, because {origin} defines it; change or remove it there"),
                 ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the objects that change from `stored` to `next` reach no files outside `managed.directories` through
+    /// symbolic links. A start doesn't check this, so that accepted settings keep working.
+    ///
+    /// # Errors
+    /// Names the first such link.
+    pub fn check_links(
+        &self,
+        stored: &ManagedSettings,
+        next: &ManagedSettings,
+    ) -> Result<(), Diagnostic> {
+        if self.config.managed.directories.is_empty() {
+            return Ok(());
+        }
+        for (key, object) in next.objects() {
+            if stored.get(&key) != Some(object) {
+                check_links(&key, object, &self.config.managed)?;
             }
         }
         Ok(())

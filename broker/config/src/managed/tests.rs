@@ -213,3 +213,77 @@ fn a_mask_never_gets_the_secret_of_another_entry() {
         ))
     );
 }
+
+#[test]
+fn a_new_host_gets_only_secrets_that_are_set_again() {
+    let referenced = "[[plugins]]\nname = 'r'\npath = 'builtin:auth-http'\ngrants.http = ['https://h']\n\
+                      key_sets = [{ name = 'k', secret = 'hidden' }]\nconfig.key = { from_env = 'KEY' }";
+    let stored = settings(&format!("{SECRETS}{referenced}"));
+    let check = |changes: &[(&str, &str)]| {
+        let apply = |base: ManagedSettings| {
+            let change = |base, (name, text): &(&str, &str)| set(&base, name, text).expect(name);
+            changes.iter().fold(base, change)
+        };
+        let kept = apply(stored.without_secrets(&PluginSchemas::new()));
+        let checked = apply(stored.clone()).check_new_hosts(&stored, || kept);
+        checked.map_err(|error| error.to_string())
+    };
+    for (host, secret) in [
+        (
+            ("webhooks.w.url", "https://other/"),
+            "webhooks.w.headers.Key",
+        ),
+        (
+            ("bridges.\"a.b\".addresses", "h, other:1883"),
+            "bridges.\"a.b\".remote_password",
+        ),
+        (
+            ("plugins.r.grants.http", "https://other"),
+            "plugins.r.config.key.from_env",
+        ),
+    ] {
+        let error = check(&[host]).expect_err(secret);
+        assert!(
+            error.contains("host other") && error.ends_with(secret),
+            "{error}"
+        );
+        assert_eq!(check(&[host, (secret, "again")]), Ok(()));
+    }
+    assert_eq!(check(&[("webhooks.w.url", "https://H:8443/new")]), Ok(()));
+    assert_eq!(check(&[("connectors.c.grants.tcp", "first:9092")]), Ok(()));
+}
+
+#[test]
+fn a_rollback_names_the_secrets_that_return() {
+    let earlier = settings(SECRETS);
+    let newer = set(&earlier, "plugins.p.key_sets.new.secret", "rotated").expect("a key");
+    let removals = ["plugins.p.key_sets.old", "webhooks.w"].map(|name| (key(name), None));
+    let newer = newer.edited(removals).expect("existing keys");
+    assert_eq!(
+        earlier.restored_secrets(&newer, &PluginSchemas::new()),
+        [
+            "plugins.p.key_sets.new.secret",
+            "plugins.p.key_sets.old.secret"
+        ]
+    );
+}
+
+#[cfg(unix)]
+#[test]
+fn a_change_cannot_leave_the_directories_through_a_link() {
+    let root = tempfile::tempdir().expect("a directory");
+    let allowed = root.path().join("allowed");
+    std::fs::create_dir_all(allowed.join("..data")).expect("a directory");
+    std::os::unix::fs::symlink("..data", allowed.join("inside")).expect("a link");
+    std::os::unix::fs::symlink(root.path(), allowed.join("outside")).expect("a link");
+    let local = from_toml(&format!("managed.directories = [{allowed:?}]")).expect("a valid file");
+    let with = |name| settings(&format!("backup.directory = {:?}", allowed.join(name)));
+    let empty = ManagedSettings::default();
+    assert!(local.check_links(&empty, &with("inside/new")).is_ok());
+    assert!(local.check_links(&empty, &with("outside/new")).is_err());
+    assert!(
+        local
+            .check_links(&with("outside"), &with("outside"))
+            .is_ok()
+    );
+}

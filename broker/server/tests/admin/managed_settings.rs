@@ -207,3 +207,23 @@ fn a_restored_backup_has_the_deployed_plugin_and_never_starts_without_it() {
     let (_, error) = Daemon::refused(Command::new(binary()), damaged, LISTENER);
     assert!(error.contains("missing or damaged"), "{error}");
 }
+
+#[test]
+fn a_secret_neither_follows_a_host_nor_returns_unnoticed() {
+    let daemon = Daemon::with("");
+    let webhook = "webhooks.w.url=http://127.0.0.1:1 webhooks.w.topics=t";
+    let secret = "webhooks.w.headers.Key";
+    expect_output(
+        &daemon,
+        &format!("config set {webhook} {secret}=one"),
+        "Saved",
+    );
+    let moved = "config set webhooks.w.url=http://127.0.0.2:1";
+    expect_error(&daemon, moved, secret);
+    expect_error(&daemon, &format!("{moved} {secret}=(secret)"), secret);
+    expect_output(&daemon, &format!("{moved} {secret}=two"), "Saved");
+    expect_error(&daemon, "config rollback --key webhooks.w.url", secret);
+    let (status, body) = daemon.http("POST", "/api/v1/settings/rollback", "{}");
+    assert_eq!(status, 200, "{body}");
+    assert!(body.contains("earlier secrets are valid again"), "{body}");
+}

@@ -166,6 +166,12 @@ fn a_sign_in_expires_with_its_open_streams() {
         &format!("status --admin-token {token}"),
         "has expired",
     );
+    expect_output(
+        &daemon,
+        "config set admin.oidc.session_lifetime=8h",
+        "Saved",
+    );
+    assert_eq!(me(&daemon, &token).0, 401);
 }
 
 #[test]

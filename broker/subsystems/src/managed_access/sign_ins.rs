@@ -1,6 +1,7 @@
 //! People who are signed in through OpenID Connect.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -56,6 +57,17 @@ impl SignIns {
             .map(|(digest, _)| digest.clone());
         self.0.insert(digest, added);
         self.0.remove(&oldest?)
+    }
+
+    /// Returns the sign-ins with no end later than `lifetime` after their start, or `None` if that changes nothing.
+    pub fn shortened(&self, lifetime: Duration) -> Option<SignIns> {
+        let lifetime_ms = u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX);
+        let mut shortened = self.clone();
+        for sign_in in shortened.0.values_mut() {
+            let end = sign_in.at.saturating_add(lifetime_ms);
+            sign_in.expires_at = sign_in.expires_at.min(end);
+        }
+        (shortened != *self).then_some(shortened)
     }
 
     fn largest_group(&self) -> Vec<(&String, &SignIn)> {
@@ -115,5 +127,15 @@ mod tests {
         assert!(all.0.contains_key("first"));
         assert_eq!(all.add("late".into(), sign_in("one", "acme", 9_000)), None);
         assert_eq!(all.0.len(), 1);
+    }
+
+    #[test]
+    fn a_lifetime_only_shortens_sign_ins() {
+        let mut all = SignIns::default();
+        all.add("first".into(), sign_in("one", "ops", 100));
+        assert_eq!(all.shortened(Duration::from_secs(5)), None);
+        let shortened = all.shortened(Duration::from_secs(1)).expect("a change");
+        assert_eq!(shortened.0["first"].expires_at, 1_100);
+        assert_eq!(shortened.shortened(Duration::from_secs(60)), None);
     }
 }
