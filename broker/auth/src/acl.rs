@@ -170,6 +170,19 @@ impl AclFile {
         })
     }
 
+    /// Returns the lines that can't work on the listeners that use this file. `mount_points` has an entry for each
+    /// listener, and `admits_anonymous` says whether any of them accepts clients without a user name.
+    pub fn warnings(&self, mount_points: &[&str], admits_anonymous: bool) -> Vec<FileError> {
+        let Some(file) = &self.file else {
+            return Vec::new();
+        };
+        let warnings =
+            self.line_warnings
+                .for_listeners(&self.table, mount_points, admits_anonymous);
+        let located = |(line, advice)| FileError::at_line(file, line, advice);
+        warnings.into_iter().map(located).collect()
+    }
+
     /// Explains which `subscribe` line refuses a subscription. Returns `None` if none does.
     pub fn explain_refusal(
         &self,

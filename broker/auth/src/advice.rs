@@ -65,7 +65,7 @@ fn foreign_placeholder(filter: &str) -> Option<(&str, String)> {
 }
 
 /// Returns whether a filter can match something for a client behind a mount point.
-fn can_match(filter: &str, mount_point: &str) -> bool {
+pub(crate) fn can_match(filter: &str, mount_point: &str) -> bool {
     // The names of queues and streams have no mount point.
     if filter.starts_with('$') {
         return true;

@@ -117,6 +117,7 @@ mod tests {
 
     #[test]
     fn rules_that_have_the_prefix_already_keep_working() {
+        assert_eq!(allowed(&[(Deny, "+/cmd/#"), (Write, "#")]), ["site/up/c"]);
         assert_eq!(allowed(&[(Write, "site/up/%c")]), ["site/up/c"]);
         assert_eq!(
             allowed(&[(Deny, "site/cmd/#"), (Write, "#")]),
@@ -133,9 +134,15 @@ mod tests {
 
     #[test]
     fn a_mount_point_that_would_change_a_rule_refuses_the_client() {
-        for prefix in ["site", "%u/"] {
-            assert!(mounted(&[(Deny, "#")], &MountPoint::new(prefix)).is_err());
-        }
+        assert!(mounted(&[(Deny, "#")], &MountPoint::new("%u/")).is_err());
+    }
+
+    #[test]
+    fn a_mount_point_without_a_slash_joins_the_first_level() {
+        let rules = [(Write, "up"), (Write, "+/x"), (Read, "#")];
+        let grant = mounted(&rules, &MountPoint::new("a/b")).expect("valid rules");
+        let expected = [(Write, "a/bup"), (Write, "a/+/x"), (Read, "a/#")];
+        assert_eq!(Vec::from_iter(grant.rules.expect("rules").iter()), expected);
     }
 
     #[test]

@@ -3,9 +3,9 @@
 use std::collections::HashSet;
 
 use super::line::Directive;
-use super::{AclFile, RuleTable};
+use super::table::RuleTable;
 use crate::rules::Rule;
-use crate::{FileError, mount_point_advice, placeholder_advice};
+use crate::{mount_point_advice, placeholder_advice};
 
 /// Maximum number of warnings of one kind. A generated file may repeat a mistake for each device.
 const MAX_WARNINGS: usize = 10;
@@ -19,29 +19,28 @@ pub(super) struct LineWarnings {
     anonymous_denial: Option<usize>,
 }
 
-impl AclFile {
-    /// Returns the lines that can't work on the listeners that use this file. `mount_points` has an entry for each
-    /// listener, and `admits_anonymous` says whether any of them accepts clients without a user name.
-    pub fn warnings(&self, mount_points: &[&str], admits_anonymous: bool) -> Vec<FileError> {
-        let Some(file) = &self.file else {
-            return Vec::new();
-        };
-        let mut warnings = self.line_warnings.lines.clone();
-        if !admits_anonymous && let Some(line) = self.line_warnings.anonymous_denial {
+impl LineWarnings {
+    /// Returns all warnings with their line numbers, including those that depend on the listeners. `table` has the rules
+    /// of the file.
+    pub fn for_listeners(
+        &self,
+        table: &RuleTable,
+        mount_points: &[&str],
+        admits_anonymous: bool,
+    ) -> Vec<(usize, String)> {
+        let mut warnings = self.lines.clone();
+        if !admits_anonymous && let Some(line) = self.anonymous_denial {
             let advice = "lines before the first `user` only apply to clients without a user name: for all clients, \
                           write `all deny FILTER` or `all subscribe deny FILTER`";
             warnings.push((line, advice.into()));
         }
         if mount_points.iter().any(|prefix| !prefix.is_empty()) {
-            warnings.extend(mount_point_warnings(&self.table, mount_points));
+            warnings.extend(mount_point_warnings(table, mount_points));
         }
         warnings.sort();
-        let located = |(line, advice)| FileError::at_line(file, line, advice);
-        warnings.into_iter().map(located).collect()
+        warnings
     }
-}
 
-impl LineWarnings {
     /// Checks a line. `is_anonymous` says whether it precedes the first `user`.
     pub fn check(&mut self, line: usize, directive: &Directive<'_>, is_anonymous: bool) {
         let denies_in_section = match *directive {
@@ -103,6 +102,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
+    use crate::AclFile;
 
     fn warnings(text: &str, mount_points: &[&str], admits_anonymous: bool) -> Vec<String> {
         let file = AclFile::parse(Path::new("acl"), text).expect("a valid file");

@@ -7,6 +7,7 @@ use dunlin_topic::TopicFilter;
 use super::kind::RuleKind;
 use super::rule::{AccessMode, InvalidFilter, Rule};
 use super::rule_set::{RuleSet, decision, matching_rule, read_access_coverage_of_filter};
+use crate::advice::can_match;
 use crate::client_names::ClientNames;
 use crate::{AccessRequest, Coverage, Decision};
 
@@ -139,14 +140,21 @@ impl GrantedRules {
             let is_marker = denies && SECTIONS.iter().any(|(marker, _)| *marker == filter);
             // EMQX can be told to compare whole topics, so a filter may have the prefix already.
             let has_prefix = filter.starts_with(prefix);
-            // Markers and the names of queues and streams start with `$`, and have no mount point.
-            if has_prefix || filter.starts_with('$') {
+            // Markers and the names of queues and streams start with `$`, and have no mount point. A denial holds in both
+            // readings.
+            if has_prefix || filter.starts_with('$') || denies && can_match(filter, prefix) {
                 rules.push((permission, filter.to_owned()));
             }
-            // A denial with the prefix holds in both readings.
-            if !is_marker && (denies || !has_prefix) {
-                rules.push((permission, format!("{prefix}{filter}")));
+            if is_marker || has_prefix && !denies {
+                continue;
             }
+            // A mount point without a final `/` becomes part of the first level, which a wildcard matches as a whole.
+            let before = if filter.starts_with(['+', '#']) {
+                prefix.trim_end_matches(|character| character != '/')
+            } else {
+                prefix
+            };
+            rules.push((permission, format!("{before}{filter}")));
         }
         let rules = rules.iter();
         Self::new(rules.map(|(permission, filter)| (*permission, filter.as_str())))
