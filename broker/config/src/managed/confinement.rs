@@ -1,7 +1,7 @@
 //! Keeps managed settings away from the files, environment variables and hosts that a node has not allowed.
 
 use std::collections::BTreeSet;
-use std::path::{Component, Path};
+use std::path::{Component, Path, PathBuf};
 
 use hyper::Uri;
 use serde_json::Value as Json;
@@ -58,7 +58,8 @@ pub fn is_url_allowed(url: &str, patterns: &[String]) -> bool {
     check_host(host_of(url, true), patterns).is_ok()
 }
 
-/// Returns the hosts to which the object `key` lets the broker connect.
+/// Returns the hosts to which the object `key` lets the broker connect. A host with unencrypted HTTP also counts as a second
+/// one, because others can read what it gets.
 pub(super) fn hosts_of(key: &SettingKey, object: &Json) -> BTreeSet<String> {
     let mut hosts = BTreeSet::new();
     for_each_text(
@@ -66,7 +67,14 @@ pub(super) fn hosts_of(key: &SettingKey, object: &Json) -> BTreeSet<String> {
         &mut object.clone(),
         &mut |declared, text| {
             if HOST_KEYS.contains(&declared) {
-                hosts.extend(host_of(text, is_url_key(declared)));
+                let host = host_of(text, is_url_key(declared));
+                let is_plain = text.trim_start_matches("private:").starts_with("http:");
+                hosts.extend(
+                    host.iter()
+                        .filter(|_| is_plain)
+                        .map(|host| format!("{host} without TLS")),
+                );
+                hosts.extend(host);
             }
         },
     );
@@ -86,10 +94,8 @@ pub(super) fn check_links(
         if !directories().any(|directory| path.starts_with(directory)) {
             return;
         }
-        // A directory that the broker is going to create is as far outside as its nearest existing parent.
-        let resolve = |path: &Path| path.ancestors().find_map(|part| part.canonicalize().ok());
-        let mut resolved = directories().filter_map(|directory| resolve(directory));
-        if let Some(target) = resolve(path)
+        let mut resolved = directories().filter_map(|directory| without_links(directory));
+        if let Some(target) = without_links(path)
             && !resolved.any(|directory| target.starts_with(directory))
         {
             let text = format!(
@@ -99,6 +105,15 @@ pub(super) fn check_links(
         }
     });
     result
+}
+
+/// Resolves the links in the part of a path that exists. The broker may be going to create the rest.
+fn without_links(path: &Path) -> Option<PathBuf> {
+    let path = std::path::absolute(path).ok()?;
+    path.ancestors().find_map(|part| {
+        let rest = path.strip_prefix(part).ok()?;
+        Some(part.canonicalize().ok()?.join(rest))
+    })
 }
 
 fn is_url_key(declared: &str) -> bool {

@@ -250,6 +250,7 @@ fn a_new_host_gets_only_secrets_that_are_set_again() {
         assert_eq!(check(&[host, (secret, "again")]), Ok(()));
     }
     assert_eq!(check(&[("webhooks.w.url", "https://H:8443/new")]), Ok(()));
+    assert!(check(&[("webhooks.w.url", "http://h/")]).is_err());
     assert_eq!(check(&[("connectors.c.grants.tcp", "first:9092")]), Ok(()));
 }
 
@@ -276,7 +277,8 @@ fn a_change_cannot_leave_the_directories_through_a_link() {
     std::fs::create_dir_all(allowed.join("..data")).expect("a directory");
     std::os::unix::fs::symlink("..data", allowed.join("inside")).expect("a link");
     std::os::unix::fs::symlink(root.path(), allowed.join("outside")).expect("a link");
-    let local = from_toml(&format!("managed.directories = [{allowed:?}]")).expect("a valid file");
+    let local = from_toml(&format!("managed.directories = ['/missing', {allowed:?}]"))
+        .expect("a valid file");
     let with = |name| settings(&format!("backup.directory = {:?}", allowed.join(name)));
     let empty = ManagedSettings::default();
     assert!(local.check_links(&empty, &with("inside/new")).is_ok());
