@@ -5,6 +5,7 @@
 
 mod builtin;
 mod connector;
+mod digest;
 mod error;
 mod loaded;
 mod mapper;

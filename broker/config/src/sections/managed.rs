@@ -11,8 +11,8 @@ section! {
         /// plugins that restrict access, and refuses changes. Managed users, access rules, queues
         /// and streams are not affected.
         pub enabled: bool = true,
-        /// Hosts that managed bridges, webhooks, connectors and plugins may reach: names, IP
-        /// addresses, `*.suffix`, or `*` for all.
+        /// Hosts that managed bridges, webhooks, connectors, plugins and sign-ins may reach: names,
+        /// IP addresses, `*.suffix`, or `*` for all.
         pub hosts: Vec<String> = vec!["*".into()],
         /// Directories whose files managed settings may name, such as mounted secrets. Every
         /// token with the role `admin` can get their contents.

@@ -45,7 +45,7 @@ section! {
         /// for a plugin that checks it is always refused.
         pub on_failure: OnFailure = OnFailure::Auto,
         /// File with test cases, as for `dunlin plugin test`. The broker only loads versions of the
-        /// plugin that pass them.
+        /// plugin that pass them, or have passed them before.
         pub cases: Option<PathBuf> = None,
         /// Resource limits of the plugin.
         pub limits: PluginLimits = PluginLimits::default(),

@@ -1,7 +1,6 @@
 //! The loaded plugins.
 
 use std::cell::RefCell;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,10 +16,10 @@ use dunlin_plugins::{
     PluginSettings,
 };
 use dunlin_router::{Dispatch, Router};
-use sha2::{Digest, Sha256};
 use tokio::task::spawn_local;
 
 use super::connector::PluginConnector;
+use super::digest::{file_digest, hex};
 use super::error::PluginError;
 use super::mapper::PluginMapper;
 use super::passed_cases::PassedCases;
@@ -289,21 +288,19 @@ impl Plugins {
         }
         let has_data_dir = self.host_settings.code_cache.is_some();
         let passed = PassedCases::of(settings, data_dir).filter(|_| has_data_dir);
-        let error = match host.load(name, settings) {
-            Ok(plugin) => {
-                if let Some(passed) = passed.filter(|_| self.purpose != Purpose::Check) {
-                    passed.store();
-                }
-                return Ok(plugin);
+        let is_accepted = self.purpose != Purpose::Review && is_deployed(settings, data_dir)
+            || passed.as_ref().is_some_and(PassedCases::exists);
+        let plugin = match host.load(name, settings) {
+            Err(error) if is_accepted => {
+                let plugin = host.load(name, &without_cases)?;
+                tracing::warn!(%error, "a plugin fails a test case that it has passed before, using it anyway; update the case before the next change of the plugin");
+                plugin
             }
-            Err(error) => error,
+            loaded => loaded?,
         };
-        let was_reviewed = self.purpose != Purpose::Review && is_deployed(settings, data_dir);
-        if !was_reviewed && !passed.is_some_and(|passed| passed.exists()) {
-            return Err(error.into());
+        if let Some(passed) = passed.filter(|_| self.purpose != Purpose::Check) {
+            passed.store();
         }
-        let plugin = host.load(name, &without_cases)?;
-        tracing::warn!(%error, "a plugin fails a test case that it has passed before, using it anyway; update the case before the next change of the plugin");
         Ok(plugin)
     }
 
@@ -518,15 +515,4 @@ fn is_deployed(settings: &PluginSettings, data_dir: &Path) -> bool {
     let is_upload = |path: &Path| path.starts_with(uploads.directory());
     let has_fixed_code = settings.builtin.is_some() || is_upload(&settings.path);
     has_fixed_code && settings.cases.as_deref().is_some_and(is_upload)
-}
-
-/// Returns the digest of a file, or `None` if the file can't be read.
-pub(super) fn file_digest(path: &Path) -> Option<[u8; 32]> {
-    let bytes = fs::read(path).ok()?;
-    Some(Sha256::digest(bytes).into())
-}
-
-/// Formats a digest in hexadecimal.
-pub fn hex(digest: &[u8]) -> String {
-    digest.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use super::loaded::{file_digest, hex};
+use super::digest::{file_digest, hex};
 
 /// Name of the file in the data directory. It has one fingerprint per line, the newest last.
 const FILE: &str = "passed-cases";
@@ -29,7 +29,7 @@ pub(super) struct PassedCases {
 }
 
 impl PassedCases {
-    /// Returns the entry for a plugin with its configuration and cases, or `None` if it has no readable cases.
+    /// Returns the entry for a plugin with its settings and cases, or `None` if it has no readable cases.
     pub fn of(settings: &PluginSettings, data_dir: &Path) -> Option<Self> {
         let cases = file_digest(settings.cases.as_ref()?)?;
         // A built-in plugin counts as the same version in the next release.
@@ -45,7 +45,19 @@ impl PassedCases {
             };
             json!([set.name, source, set.issuers, set.audiences, set.algorithms])
         });
-        let version = json!([code, cases, settings.config, Value::from_iter(key_sets)]);
+        let grants = &settings.grants;
+        let limits = &settings.limits;
+        let version = json!({
+            "code": code,
+            "cases": cases,
+            "config": settings.config,
+            "key_sets": Value::from_iter(key_sets),
+            "grants": [grants.random, grants.crypto, grants.broker, grants.http, grants.tcp],
+            "memory_bytes": limits.memory_bytes,
+            "deadline_seconds": limits.deadline.map(|deadline| deadline.as_secs_f64()),
+            "on_failure": settings.on_failure as u8,
+            "is_mapper": settings.is_mapper,
+        });
         Some(PassedCases {
             path: data_dir.join(FILE),
             fingerprint: hex(&Sha256::digest(version.to_string())),

@@ -12,8 +12,8 @@ use dunlin_plugins::{
 };
 
 use super::builtin;
+use super::digest::hex;
 use super::error::PluginError;
-use super::loaded::hex;
 use super::settings::{connector_settings, plugin_settings};
 use crate::logging::log_warnings_to_stderr;
 

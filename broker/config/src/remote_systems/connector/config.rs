@@ -82,7 +82,7 @@ section! {
         /// fails. Without one, these messages are dropped. They are logged in either case.
         pub dead_letter_topic: Option<String> = None,
         /// File with test cases, as for `dunlin plugin test`. The broker only loads versions of the
-        /// plugin that pass them.
+        /// plugin that pass them, or have passed them before.
         pub cases: Option<PathBuf> = None,
         /// Resource limits of the plugin.
         pub limits: ConnectorLimits = ConnectorLimits::default(),
