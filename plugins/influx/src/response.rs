@@ -34,6 +34,9 @@ const LIMITS: [(&str, Limit); 6] = [
 /// Number of refused lines in a response from which the server may have truncated the list.
 const REFUSED_LINE_LIST_TRUNCATION_THRESHOLD: usize = 100;
 
+/// Length from which a secret doesn't occur in ordinary words by chance.
+const MIN_DISTINCT_SECRET_BYTES: usize = 8;
+
 #[derive(Clone, Copy)]
 enum Limit {
     Databases,
@@ -101,7 +104,7 @@ pub fn interpret(
     }
     let body = String::from_utf8_lossy(&response.body);
     let describe = |text: &str| {
-        let mask = |text: String, secret: &String| text.replace(secret, "(secret)");
+        let mask = |text: String, secret: &String| without_secret(&text, secret);
         let masked = secrets.iter().fold(text.trim().to_owned(), mask);
         format!("status {status}: {masked:.400}")
     };
@@ -153,6 +156,23 @@ pub fn interpret(
         _ => RefusedPoints::Unknown,
     };
     Err(Failure::Refused(reason, culprits))
+}
+
+/// Replaces a secret in a text. A short one stays where it is only a part of a word.
+fn without_secret(text: &str, secret: &str) -> String {
+    let mut masked = String::new();
+    let mut copied = 0;
+    for (start, _) in text.match_indices(secret) {
+        let end = start + secret.len();
+        let is_in_word = text[..start].ends_with(char::is_alphanumeric)
+            || text[end..].starts_with(char::is_alphanumeric);
+        if secret.len() >= MIN_DISTINCT_SECRET_BYTES || !is_in_word {
+            masked.push_str(&text[copied..start]);
+            masked.push_str("(secret)");
+            copied = end;
+        }
+    }
+    masked + &text[copied..]
 }
 
 /// Returns the positions and errors of the lines that InfluxDB 3 names.

@@ -334,3 +334,11 @@ fn errors_do_not_quote_the_credentials() {
         );
     }
 }
+
+#[test]
+fn a_short_token_leaves_other_words_of_an_error_intact() {
+    serve(|_| (500, "too late for Token t"));
+    let mut influx = configure(json!({"database": "d", "token": "t"})).unwrap();
+    let text = format!("{:?}", influx.deliver(&batch(["1"])));
+    assert!(text.contains("too late for Token (secret)"), "{text}");
+}
