@@ -5,6 +5,7 @@ mod late_disconnects;
 pub mod limits;
 pub mod merge;
 pub mod scan;
+mod stamp_floor;
 pub mod storage;
 pub mod store;
 pub mod values;

@@ -56,6 +56,9 @@ pub struct TenantAccount {
     /// nodes, because a node with an older message for the topic would otherwise bring that one back.
     pub(crate) expired_messages: UsageCounter,
     pub(crate) expired_bytes: UsageCounter,
+    /// Number and size of the empty messages that mark the tenant's cleared retained topics until all nodes have them.
+    pub(crate) tombstones: UsageCounter,
+    pub(crate) tombstone_bytes: UsageCounter,
     pub received: UsageCounter,
     pub received_bytes: UsageCounter,
     pub sent: UsageCounter,
@@ -268,6 +271,7 @@ impl TenantAccount {
     fn is_empty(&self) -> bool {
         let figures = [
             &self.expired_messages,
+            &self.tombstones,
             &self.retained_messages,
             &self.queued_bytes,
             &self.stream_bytes,

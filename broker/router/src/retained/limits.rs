@@ -11,6 +11,10 @@ pub enum RetainedLimit {
     Bytes,
     /// Memory is short. A message is retained only if it replaces the retained message of its topic.
     Memory,
+    /// There is no room for more marks of cleared topics.
+    Tombstones,
+    /// The marks of the tenant's cleared topics are as large as its quota.
+    TenantTombstones,
 }
 
 impl RetainedLimit {
@@ -21,6 +25,14 @@ impl RetainedLimit {
             RetainedLimit::Bytes => "limits.retained_bytes is reached",
             RetainedLimit::Memory => {
                 "memory is short (limits.memory): no retained messages on new topics"
+            }
+            RetainedLimit::Tombstones => {
+                "too many retained topics were cleared recently (limits.retained_messages, limits.retained_bytes): \
+                 they count until all nodes have been up for two minutes"
+            }
+            RetainedLimit::TenantTombstones => {
+                "the tenant has cleared too many retained topics recently (max_stored_bytes): they count until all \
+                 nodes have been up for two minutes"
             }
         }
     }

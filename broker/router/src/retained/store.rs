@@ -11,6 +11,7 @@ use foldhash::fast::FixedState;
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::limits::RetainedLimit;
+use super::stamp_floor;
 use super::values::RetainedMessages;
 use crate::memory::MemoryPressure;
 use crate::ports::Urgency;
@@ -72,8 +73,7 @@ impl Retained {
         self.messages.lock()
     }
 
-    /// Checks the limits for a message that should be retained. Empty messages, which clear the retained message of
-    /// their topic, are always allowed.
+    /// Checks the limits for a message that should be retained, or that clears its topic.
     ///
     /// # Errors
     /// Returns the limit that is reached.
@@ -94,6 +94,11 @@ impl Retained {
         let cleared = |topic: &str| expired_topics.push(topic.to_owned());
         let swept = retained.sweep(now.wall, from.as_ref(), cleared);
         self.record_cleared(&expired_topics);
+        if let Some(floor) = stamp_floor::next_record(&mut retained)
+            && self.store.is_durable()
+        {
+            self.store.record(&[floor], Urgency::Now);
+        }
         if swept.has_released {
             // This node won't record tombstones for these topics, so a power failure must not bring their records back.
             self.store.expedite(self.store.last_recorded_log_position());
@@ -115,6 +120,10 @@ impl Retained {
     /// Restores a stored retained message. The limits for retained messages don't apply, because the message was
     /// accepted before the restart.
     pub fn restore(&self, message: &Message) {
+        if message.topic() == stamp_floor::TOPIC {
+            stamp_floor::restore(&mut self.lock(), message);
+            return;
+        }
         match TopicName::new_bounded(message.topic(), usize::MAX) {
             Ok(topic) => drop(self.lock().set(topic, message, None)),
             Err(error) => {

@@ -46,9 +46,15 @@ pub(crate) struct RetainedMessages {
     system_count: usize,
     /// Topics whose retained message was cleared but may still exist on other nodes. Sorted by stamp.
     tombstones: BTreeSet<(u64, Box<str>)>,
+    /// Part of `bytes` that the tombstones use.
+    tombstone_bytes: usize,
     /// Greatest stamp of a retained message that this node has seen. A stamp is a time-based version number, by which
     /// nodes decide which of two retained messages is newer.
     newest: u64,
+    /// Stamp that all new messages exceed, because a store that is missing since the start may have stamps up to it.
+    pub(super) stamp_floor: u64,
+    /// Value of `stamp_floor` for the next start, as recorded in the store.
+    pub(super) recorded_floor: u64,
     /// All nodes have the same retained messages up to this stamp. `None` outside a cluster.
     synchronized_until: Option<u64>,
     /// Number of synchronization rounds, in each of which all nodes were up to date for a minute. Wraps around.
@@ -85,7 +91,10 @@ impl RetainedMessages {
             own_count: 0,
             system_count: 0,
             tombstones: BTreeSet::new(),
+            tombstone_bytes: 0,
             newest: 0,
+            stamp_floor: 0,
+            recorded_floor: 0,
             synchronized_until: None,
             round: 0,
             remote_stores: Vec::new(),
@@ -131,9 +140,14 @@ impl RetainedMessages {
     /// Returns a stamp for a retained message published on this node. The stamp is greater than all that this node has
     /// seen, and usually greater than those of other nodes' messages that haven't arrived yet.
     fn next_stamp(&self) -> u64 {
+        let known = self.newest.max(self.stamp_floor);
+        self.stamp_of_clock().max(known + 1)
+    }
+
+    /// Returns the stamp of the current time.
+    pub(super) fn stamp_of_clock(&self) -> u64 {
         // Uses the system clock, because [`Clock`] lags behind it if the system time was corrected after the start.
-        let time = self.clock.read().system_ms * RETAINED_VERSION_STAMPS_PER_MILLISECOND;
-        time.max(self.newest + 1)
+        self.clock.system_ms() * RETAINED_VERSION_STAMPS_PER_MILLISECOND
     }
 
     /// Sets the retained message of a topic. In a cluster, an existing message that is newer is kept. An empty payload
@@ -174,12 +188,17 @@ impl RetainedMessages {
         }
         self.newest = self.newest.max(message.stamp());
         let is_tombstone = message.payload().is_empty();
-        if is_tombstone && (message.stamp() == 0 || self.tombstones.len() >= self.limits.messages) {
+        if is_tombstone && message.stamp() == 0 {
             self.values.remove(topic);
             return Some(RetainedChange::Cleared);
         }
         if is_tombstone {
             self.tombstones.insert(tombstone_entry(message));
+            self.tombstone_bytes += message.memory_bytes();
+            if let Some(account) = self.tenants.owner_of(topic.as_str()) {
+                account.tombstones.add(1);
+                account.tombstone_bytes.add(message.memory_bytes() as u64);
+            }
         } else if topic.as_str().starts_with('$') {
             self.system_count += 1;
             self.own_count += usize::from(is_local_sys_message(&message.parts()));
@@ -245,6 +264,13 @@ impl RetainedMessages {
         self.bytes -= message.memory_bytes();
         if message.payload().is_empty() {
             self.tombstones.remove(&tombstone_entry(message));
+            self.tombstone_bytes -= message.memory_bytes();
+            if let Some(account) = self.tenants.owner_of(topic.as_str()) {
+                account.tombstones.subtract(1);
+                account
+                    .tombstone_bytes
+                    .subtract(message.memory_bytes() as u64);
+            }
         } else if topic.as_str().starts_with('$') {
             self.system_count -= 1;
             self.own_count -= usize::from(is_local_sys_message(&message.parts()));

@@ -49,8 +49,7 @@ impl Router {
         self.retained.lock().get(topic)
     }
 
-    /// Checks the limits for a message that should be retained. Empty messages, which clear the retained message of
-    /// their topic, are always allowed.
+    /// Checks the limits for a message that should be retained, or that clears its topic.
     ///
     /// # Errors
     /// Returns the limit that is reached.

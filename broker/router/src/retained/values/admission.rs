@@ -9,6 +9,11 @@ use crate::retained::limits::RetainedLimit;
 use crate::settings::RetainedLimits;
 use crate::tenants::TenantAccount;
 
+/// Number of tombstones for which there is room even if `limits.retained_messages` is lower.
+const MIN_TOMBSTONES: usize = 100_000;
+/// Size of the properties and provenance with which a message may always clear an existing topic.
+const SMALL_TOMBSTONE_BYTES: usize = 512;
+
 impl RetainedMessages {
     /// Checks the limits for a retained message published on this node. The retained message of a topic may always be
     /// replaced by one that isn't larger.
@@ -17,8 +22,11 @@ impl RetainedMessages {
         message: &MessageParts<'_>,
         accepts_new_topics: bool,
     ) -> Result<(), RetainedLimit> {
-        if message.payload.is_empty() || is_local_sys_message(message) {
+        if is_local_sys_message(message) {
             return Ok(());
+        }
+        if message.payload.is_empty() {
+            return self.check_tombstone(message, accepts_new_topics);
         }
         let count = self.states.count;
         let used_bytes = self.states.bytes;
@@ -35,17 +43,28 @@ impl RetainedMessages {
                 _ => Ok(()),
             };
         }
-        let count = self.len() - self.own_count - count;
+        // An accepted topic can always be cleared, so only refusing new topics bounds the tombstones.
+        let excess_tombstones = self
+            .tombstones
+            .len()
+            .saturating_sub(self.room_for_tombstones());
+        let count = self.len() - self.own_count - count + excess_tombstones;
         let used_bytes = self.bytes - used_bytes;
         let totals = (count, used_bytes + message.memory_bytes());
         let limits = self.limits_for(message.topic, totals, |account| {
             (
-                account.retained_messages.get() + account.expired_messages.get(),
-                account.retained_bytes.get() + account.expired_bytes.get(),
+                account.retained_messages.get()
+                    + account.expired_messages.get()
+                    + account.tombstones.get(),
+                account.retained_bytes.get()
+                    + account.expired_bytes.get()
+                    + account.tombstone_bytes.get(),
             )
         });
+        let has_cleared_too_much = self.tombstones_fill_quota(message.topic);
         // Below the limits, the message fits even if it replaces nothing, so the lookup of the old message is skipped.
         if accepts_new_topics
+            && !has_cleared_too_much
             && count < limits.messages
             && used_bytes + message.memory_bytes() <= limits.bytes
         {
@@ -54,8 +73,14 @@ impl RetainedMessages {
         let topic = TopicName::new_bounded(message.topic, usize::MAX).ok();
         let earlier = topic.and_then(|topic| self.find(topic));
         let is_new = earlier.is_none_or(|earlier| earlier.payload().is_empty());
-        if is_new && count >= limits.messages {
+        if is_new && count - excess_tombstones >= limits.messages {
             return Err(RetainedLimit::Messages);
+        }
+        if earlier.is_none() && count >= limits.messages {
+            return Err(RetainedLimit::Tombstones);
+        }
+        if earlier.is_none() && has_cleared_too_much {
+            return Err(RetainedLimit::TenantTombstones);
         }
         let replaced_bytes = earlier.map_or(0, Message::memory_bytes);
         let bytes = used_bytes - replaced_bytes + message.memory_bytes();
@@ -66,6 +91,53 @@ impl RetainedMessages {
             return Err(RetainedLimit::Memory);
         }
         Ok(())
+    }
+
+    /// Checks the limits for a message that clears its topic. In a cluster, it stays as a tombstone even if the topic had
+    /// no value on this node, because another node or a missing store may have one.
+    fn check_tombstone(
+        &self,
+        message: &MessageParts<'_>,
+        accepts_new_topics: bool,
+    ) -> Result<(), RetainedLimit> {
+        if self.synchronized_until.is_none() {
+            return Ok(());
+        }
+        let is_small = message.forwarded.len() + message.provenance.len() <= SMALL_TOMBSTONE_BYTES;
+        let topic = TopicName::new_bounded(message.topic, usize::MAX).ok();
+        if let Some(earlier) = topic.and_then(|topic| self.find(topic))
+            && (is_small || message.memory_bytes() <= earlier.memory_bytes())
+        {
+            return Ok(());
+        }
+        if self.tombstones_fill_quota(message.topic) {
+            return Err(RetainedLimit::TenantTombstones);
+        }
+        // Three quarters of the bytes remain for messages with a payload.
+        if self.tombstones.len() >= self.room_for_tombstones()
+            || self.tombstone_bytes >= self.limits.bytes / 4
+        {
+            return Err(RetainedLimit::Tombstones);
+        }
+        if !accepts_new_topics {
+            return Err(RetainedLimit::Memory);
+        }
+        Ok(())
+    }
+
+    /// Returns the number of tombstones that don't count towards the maximum number of retained messages.
+    fn room_for_tombstones(&self) -> usize {
+        self.limits.messages.max(MIN_TOMBSTONES)
+    }
+
+    /// Returns whether the topic belongs to a tenant whose tombstones are as large as its quota. They have this much room
+    /// beside the quota, so that clearing messages frees it at once.
+    fn tombstones_fill_quota(&self, topic: &str) -> bool {
+        self.tenants.owner_of(topic).is_some_and(|account| {
+            account
+                .quota()
+                .is_some_and(|quota| account.tombstone_bytes.get() >= quota)
+        })
     }
 
     /// Returns the limits for retained messages that apply to a new message on `topic`. `count` and `bytes` are the

@@ -7,7 +7,8 @@ use dunlin_session::{MessageParts, SessionId};
 use dunlin_time::ManualClock;
 
 use super::*;
-use crate::RetainedCopy;
+use crate::retained::stamp_floor;
+use crate::{RetainedCopy, RetainedLimit};
 
 static CLOCK: LazyLock<ManualClock> = LazyLock::new(ManualClock::default);
 
@@ -120,6 +121,101 @@ fn a_topic_has_at_most_one_tombstone() {
     assert_eq!(retained.bytes(), message("a", "", 1).memory_bytes());
     retained.purge_tombstones(999, |_| ());
     assert_eq!((retained.values.len(), retained.bytes()), (0, 0));
+}
+
+/// Sets a message if the limits allow it.
+fn publish(
+    retained: &mut RetainedMessages,
+    topic: &str,
+    payload: &str,
+) -> Result<(), RetainedLimit> {
+    let message = message(topic, payload, 0);
+    retained.check(&message.parts(), true)?;
+    set(retained, &message);
+    Ok(())
+}
+
+#[test]
+fn an_accepted_clear_holds_and_new_topics_wait_for_the_purge() {
+    let mut retained = retained();
+    retained.limits.bytes = usize::MAX;
+    set(&mut retained, &message("old", "1", 2));
+    let mut cleared = 0;
+    let limit = loop {
+        let topic = format!("short-lived/{cleared}");
+        if let Err(limit) = publish(&mut retained, &topic, "1") {
+            break limit;
+        }
+        publish(&mut retained, &topic, "").unwrap();
+        cleared += 1;
+    };
+    assert_eq!((limit, cleared), (RetainedLimit::Tombstones, 100_009));
+    assert_eq!(
+        publish(&mut retained, "unknown", ""),
+        Err(RetainedLimit::Tombstones)
+    );
+    publish(&mut retained, "old", "").unwrap();
+    set(&mut retained, &message("old", "1", 2));
+    assert_eq!(retained.len(), 0);
+    while retained.purge_tombstones(u64::MAX, |_| ()) {}
+    publish(&mut retained, "new", "1").unwrap();
+}
+
+#[test]
+fn tombstones_leave_room_for_values_and_stay_within_the_quota_of_their_tenant() {
+    let mut retained = retained();
+    retained
+        .tenants
+        .set_configured_tenants([("acme", Some(1000))].into_iter());
+    let mut flood = |prefix| {
+        let mut results =
+            (0..1000).map(|number| publish(&mut retained, &format!("{prefix}/{number}"), ""));
+        (results.find_map(Result::err), retained.bytes() / 500)
+    };
+    assert_eq!(
+        flood("$tenant/acme"),
+        (Some(RetainedLimit::TenantTombstones), 2)
+    );
+    assert_eq!(flood("outside"), (Some(RetainedLimit::Tombstones), 5));
+    assert_eq!(
+        publish(&mut retained, "$tenant/acme/a", "1"),
+        Err(RetainedLimit::TenantTombstones)
+    );
+    publish(&mut retained, "a", "1").unwrap();
+
+    let clear = message("a", "", 0);
+    let large = MessageParts {
+        forwarded: &[0; 1000],
+        ..clear.parts()
+    };
+    assert_eq!(retained.check(&large, true), Err(RetainedLimit::Tombstones));
+    assert_eq!(retained.check(&clear.parts(), false), Ok(()));
+
+    retained.purge_tombstones(u64::MAX, |_| ());
+    publish(&mut retained, "$tenant/acme/a", "1").unwrap();
+}
+
+#[test]
+fn stamps_from_the_future_stay_ascending_after_a_restart_without_their_store() {
+    let mut before = retained();
+    set(&mut before, &message("a", "1", 0));
+    assert!(stamp_floor::next_record(&mut before).is_none());
+    set(&mut before, &message("a", "from a wrong clock", 1 << 60));
+    let Some(dunlin_journal::Change::Published {
+        message: record, ..
+    }) = stamp_floor::next_record(&mut before)
+    else {
+        panic!("no floor is recorded");
+    };
+    let unrecorded = message("b", "old", 0);
+    set(&mut before, &unrecorded);
+    assert!(stamp_floor::next_record(&mut before).is_none());
+
+    let mut after = retained();
+    stamp_floor::restore(&mut after, &record);
+    set(&mut after, &message("b", "new", 0));
+    set(&mut after, &unrecorded);
+    assert_eq!(values(&after), ["new"]);
 }
 
 #[test]
