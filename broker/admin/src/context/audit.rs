@@ -3,6 +3,7 @@
 //! ```text
 //!  entry, notes   content of an entry
 //!  budget         parts of the trail that don't displace each other
+//!  fairness       entries that stay when the tenants have filled a part
 //!  repeats        counts repeated and excess requests
 //!  backlog        entries that wait for the disk
 //!  store          files of each budget; `segment` is one file, `format` its content
@@ -12,6 +13,7 @@
 mod backlog;
 pub mod budget;
 pub mod entry;
+mod fairness;
 mod format;
 pub mod notes;
 mod repeats;

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::budget::Budget;
 use super::entry::parse_id;
+use super::fairness::Usage;
 use super::format::{self, Record};
 
 /// Size at which a file is complete at the latest.
@@ -39,6 +40,9 @@ pub struct Segment {
     pub oldest_at: u64,
     pub newest_at: u64,
     pub sequences: Sequences,
+    /// Entries that were moved here from a deleted file, and so are older than those of earlier files.
+    pub moved: Sequences,
+    pub usage: Usage,
     /// Number of damaged records that were reported.
     damaged: Arc<AtomicU64>,
     disk: Arc<dyn Disk>,
@@ -71,7 +75,7 @@ impl Sequences {
         }
     }
 
-    fn last(&self, origin: &str) -> u64 {
+    pub fn last(&self, origin: &str) -> u64 {
         self.0.get(origin).copied().unwrap_or(0)
     }
 }
@@ -91,14 +95,21 @@ impl Segment {
             oldest_at: u64::MAX,
             newest_at: 0,
             sequences: Sequences::default(),
+            moved: Sequences::default(),
+            usage: Usage::default(),
             damaged: Arc::default(),
             disk: disk.clone(),
             counters: counters.clone(),
         }
     }
 
-    /// Adds an entry of the file to the summary.
-    pub fn add(&mut self, entry: &AuditEntry) {
+    /// Adds an entry of the file to the summary, and to the `known` entries of its budget.
+    pub fn add(&mut self, entry: &AuditEntry, known: &mut Sequences) {
+        if !known.lack(entry) {
+            self.moved.add(entry);
+        }
+        known.add(entry);
+        self.usage.add(entry);
         self.entry_count += 1;
         self.oldest_at = self.oldest_at.min(entry.at);
         self.newest_at = self.newest_at.max(entry.at);

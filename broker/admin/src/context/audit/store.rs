@@ -10,6 +10,7 @@ use dunlin_log::{Disk, SyncPoint};
 use serde::{Deserialize, Serialize};
 
 use super::budget::Budget;
+use super::fairness::Usage;
 use super::format::{self, Record};
 use super::segment::{self, Counters, Segment, Sequences};
 
@@ -17,6 +18,8 @@ use super::segment::{self, Counters, Segment, Sequences};
 const MIN_FILES: u64 = 8;
 /// Number of origins with only deleted entries that a budget remembers after a restart.
 const MAX_DELETED_ORIGINS: usize = 128;
+/// Maximum number of entries in a [`Batch`].
+const MAX_BATCH_ENTRIES: usize = 1000;
 /// Free space below which nothing is written. A write to a full disk would use up the reserve of the message store.
 const MIN_FREE_BYTES: u64 = 1 << 20;
 
@@ -46,7 +49,7 @@ struct Part {
     last_number: u64,
     /// One item for each start of a node that has led to entries.
     known: Sequences,
-    /// Origins whose entries were all deleted. Each file begins with them, so that they aren't fetched again.
+    /// Origins whose newest entry was deleted. Each file begins with them, so that they aren't fetched again.
     deleted: Vec<(String, u64)>,
 }
 
@@ -89,19 +92,16 @@ impl Store {
         let max_bytes = budget.share(total_bytes);
         let file_bytes = (max_bytes / MIN_FILES).min(segment::MAX_BYTES);
         let known = &self.parts[budget as usize].known;
-        let entries = Vec::from_iter(entries.iter().filter(|entry| known.lack(entry)));
+        let entries = Vec::from_iter(entries.iter().filter(|entry| known.lack(entry)).cloned());
         let mut done = 0;
         while done < entries.len() {
             if self.disk.free_bytes()? < MIN_FREE_BYTES {
                 return Err(ErrorKind::StorageFull.into());
             }
-            let newest = self.parts[budget as usize].segments.back();
-            if newest.is_none_or(|newest| newest.bytes >= file_bytes) {
-                self.shrink(budget, max_bytes - file_bytes)?;
-                let part = &mut self.parts[budget as usize];
-                part.last_number += 1;
-                let segment = Segment::new(&self.disk, &self.counters, budget, part.last_number);
-                part.segments.push_back(segment);
+            if self.parts[budget as usize].needs_file(file_bytes) {
+                while self.parts[budget as usize].bytes() > max_bytes - file_bytes {
+                    self.delete_oldest(budget, file_bytes)?;
+                }
             }
             done += self.fill_newest(budget, &entries[done..], file_bytes)?;
         }
@@ -114,16 +114,12 @@ impl Store {
             .into()
     }
 
-    /// Returns the entries of the first file that has news for a node with this progress.
+    /// Returns the oldest entries that a node with this progress lacks.
     pub fn next_batch(&self, progress: &Progress) -> io::Result<Option<Batch>> {
         for (&budget, known) in progress {
-            let segments = self.parts[budget as usize].segments.iter();
-            for segment in segments.filter(|segment| known.are_behind(&segment.sequences)) {
-                let mut entries = segment.entries()?;
-                entries.retain(|entry| known.lack(entry));
-                if !entries.is_empty() {
-                    return Ok(Some(Batch { budget, entries }));
-                }
+            let entries = self.parts[budget as usize].oldest_news(known)?;
+            if !entries.is_empty() {
+                return Ok(Some(Batch { budget, entries }));
             }
         }
         Ok(None)
@@ -144,10 +140,7 @@ impl Store {
         segment.bytes = self.disk.open(&segment.name)?.len()?;
         for record in segment.records()? {
             match record {
-                Record::Entry(entry) => {
-                    segment.add(&entry);
-                    part.known.add(&entry);
-                }
+                Record::Entry(entry) => segment.add(&entry, &mut part.known),
                 Record::Deleted(origins) => {
                     for (origin, sequence) in &origins {
                         part.known.raise(origin, *sequence);
@@ -160,21 +153,26 @@ impl Store {
         Ok(())
     }
 
-    /// Writes entries to the newest file until it has `file_bytes`. Returns their number, which is at least 1.
+    /// Writes entries to the newest file, or a new one, until it has `file_bytes`. Returns their number, which is at least 1.
     fn fill_newest(
         &mut self,
         budget: Budget,
-        entries: &[&AuditEntry],
+        entries: &[AuditEntry],
         file_bytes: u64,
     ) -> io::Result<usize> {
         let part = &mut self.parts[budget as usize];
-        let segment = part.segments.back_mut().expect("`append` has added a file");
+        if part.needs_file(file_bytes) {
+            part.last_number += 1;
+            let segment = Segment::new(&self.disk, &self.counters, budget, part.last_number);
+            part.segments.push_back(segment);
+        }
+        let segment = part.segments.back_mut().expect("there is a file now");
         let mut bytes = Vec::new();
         if segment.bytes == 0 && !part.deleted.is_empty() {
             format::encode(&Record::Deleted(part.deleted.clone()), &mut bytes)?;
         }
         let mut count = 0;
-        for &entry in entries {
+        for entry in entries {
             format::encode(&Record::Entry(Box::new(entry.clone())), &mut bytes)?;
             count += 1;
             if segment.bytes + bytes.len() as u64 >= file_bytes {
@@ -198,48 +196,100 @@ impl Store {
         }
         segment.bytes += bytes.len() as u64;
         for entry in &entries[..count] {
-            segment.add(entry);
-            part.known.add(entry);
+            segment.add(entry, &mut part.known);
         }
         Ok(count)
     }
 
-    /// Deletes the oldest files of a budget until at most `max_bytes` are left.
-    fn shrink(&mut self, budget: Budget, max_bytes: u64) -> io::Result<()> {
+    /// Deletes the oldest file of a budget. The entries of tenants with few entries move to the newest file.
+    fn delete_oldest(&mut self, budget: Budget, file_bytes: u64) -> io::Result<()> {
         let part = &mut self.parts[budget as usize];
-        while part
-            .segments
-            .iter()
-            .map(|segment| segment.bytes)
-            .sum::<u64>()
-            > max_bytes
-        {
-            match self.disk.remove(&part.segments[0].name) {
-                Err(error) if error.kind() == ErrorKind::NotFound => {}
-                removed => removed?,
+        part.remember_origins_of_oldest();
+        let spared = part.spared_entries();
+        let mut done = 0;
+        while done < spared.len() {
+            done += self.fill_newest(budget, &spared[done..], file_bytes)?;
+        }
+        let part = &mut self.parts[budget as usize];
+        match self.disk.remove(&part.segments[0].name) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            removed => removed?,
+        }
+        let oldest = part.segments.pop_front().expect("files take up the space");
+        let deleted = oldest.entry_count.saturating_sub(spared.len() as u64);
+        self.counters.deleted_entries.fetch_add(deleted, Relaxed);
+        tracing::info!(
+            file = oldest.name,
+            entries = deleted,
+            "a part of the audit trail has reached its share of `audit.size`, deleting its oldest entries"
+        );
+        Ok(())
+    }
+}
+
+impl Part {
+    fn bytes(&self) -> u64 {
+        self.segments.iter().map(|segment| segment.bytes).sum()
+    }
+
+    fn needs_file(&self, file_bytes: u64) -> bool {
+        self.segments
+            .back()
+            .is_none_or(|newest| newest.bytes >= file_bytes)
+    }
+
+    /// Returns the entries of the first file with news, and older ones that were moved to later files. A node that has
+    /// got an entry never asks for an older one.
+    fn oldest_news(&self, known: &Sequences) -> io::Result<Vec<AuditEntry>> {
+        let mut news = BTreeMap::new();
+        for first in &self.segments {
+            if !known.are_behind(&first.sequences) {
+                continue;
             }
-            let oldest = part.segments.pop_front().expect("files take up the space");
-            self.counters
-                .deleted_entries
-                .fetch_add(oldest.entry_count, Relaxed);
-            tracing::info!(
-                file = oldest.name,
-                entries = oldest.entry_count,
-                "a part of the audit trail has reached its share of `audit.size`, deleting its oldest entries"
-            );
-            for (origin, sequence) in oldest.sequences.0 {
-                if !part
-                    .segments
-                    .iter()
-                    .any(|segment| segment.sequences.0.contains_key(&origin))
-                {
-                    part.deleted.push((origin, sequence));
+            let others = self
+                .segments
+                .iter()
+                .filter(|other| other.name != first.name && known.are_behind(&other.moved));
+            for segment in others.chain([first]) {
+                let mut entries = segment.entries()?;
+                entries.retain(|entry| known.lack(entry) && !first.sequences.lack(entry));
+                news.extend(entries.into_iter().map(|entry| (entry.id.clone(), entry)));
+                while news.len() > MAX_BATCH_ENTRIES {
+                    news.pop_last();
                 }
             }
-            let surplus = part.deleted.len().saturating_sub(MAX_DELETED_ORIGINS);
-            part.deleted.drain(..surplus);
+            if !news.is_empty() {
+                break;
+            }
         }
-        Ok(())
+        Ok(news.into_values().collect())
+    }
+
+    /// Returns the entries of the oldest file that must outlive it.
+    fn spared_entries(&self) -> Vec<AuditEntry> {
+        let mut usage = Usage::default();
+        for segment in &self.segments {
+            usage.add_all(&segment.usage);
+        }
+        if !usage.is_shared() {
+            return Vec::new();
+        }
+        // An unreadable file must not stop the trail. Its entries are counted as deleted.
+        usage.spare(self.segments[0].entries().unwrap_or_default())
+    }
+
+    /// Adds the origins whose newest entry is in the oldest file to `deleted`.
+    fn remember_origins_of_oldest(&mut self) {
+        for (origin, &sequence) in &self.segments[0].sequences.0 {
+            let mut later = self.segments.iter().skip(1);
+            if later.all(|segment| segment.sequences.last(origin) < sequence)
+                && self.known.last(origin) == sequence
+            {
+                self.deleted.push((origin.clone(), sequence));
+            }
+        }
+        let surplus = self.deleted.len().saturating_sub(MAX_DELETED_ORIGINS);
+        self.deleted.drain(..surplus);
     }
 }
 

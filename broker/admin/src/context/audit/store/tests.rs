@@ -54,6 +54,29 @@ fn a_flood_stays_within_its_budget() {
 }
 
 #[test]
+fn the_tenant_with_the_most_entries_loses_first_also_on_a_node_that_catches_up() {
+    let disk = MemoryDisk::default();
+    let mut store = open(disk.clone());
+    let mut all = entries(1, 1000);
+    for (index, entry) in all.iter_mut().enumerate() {
+        let tenant = if index % 200 == 0 { "zenith" } else { "acme" };
+        entry.tenant = Some(tenant.into());
+    }
+    store.append(Budget::Tenants, &all, SIZE).unwrap();
+    assert!(store.parts[Budget::Tenants as usize].bytes() <= Budget::Tenants.share(SIZE) + 200);
+    let mut late = open(MemoryDisk::default());
+    copy(&open(disk), &mut late);
+    for store in [&store, &late] {
+        let kept = content(store);
+        let of_zenith = kept
+            .iter()
+            .filter(|entry| entry.tenant.as_deref() == Some("zenith"));
+        assert_eq!(of_zenith.count(), 5);
+        assert!(kept.contains(&all[999]) && !kept.contains(&all[1]));
+    }
+}
+
+#[test]
 fn entries_are_copied_once_even_if_they_were_deleted_before_a_restart() {
     let mut large = open(MemoryDisk::default());
     let disk = MemoryDisk::default();
