@@ -220,6 +220,10 @@ responses! {
         /// Number of messages and dead letters that remained from an earlier definition with this name; null if their
         /// node is unavailable.
         pub kept: Option<Option<u64>>,
+        /// Share of `max_bytes` that each partition has, if there are partitions and a limit.
+        pub partition_bytes: Option<u64>,
+        /// Reason why the settings probably don't work as intended.
+        pub warning: Option<String>,
     }
 
     /// Setting of a queue or stream that gets another value.

@@ -179,6 +179,19 @@ impl Definition {
             .map(|partition| self.id.with_partition(partition))
     }
 
+    /// Returns a warning if the key puts all messages into one partition.
+    pub fn key_warning(&self) -> Option<String> {
+        let key = self
+            .partitioning
+            .key()
+            .filter(|_| self.partitioning.is_partitioned())?;
+        let value = key.only_value(self.topics.iter().map(SubscriptionBuf::as_str))?;
+        Some(format!(
+            "with the key `{key}`, all messages have the key {value:?} and go to one partition; use a key that differs \
+             between messages, such as a level with a wildcard"
+        ))
+    }
+
     /// Returns the settings of each partition, which has an equal share of `max_bytes`.
     pub(crate) fn partition_settings(&self) -> Settings {
         let divide = |bytes| self.partitioning.divide(bytes);

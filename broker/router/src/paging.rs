@@ -214,7 +214,13 @@ impl Paging {
         let mut excess = session.queued_bytes().saturating_sub(retention.max_bytes);
         let now = self.router.now().wall;
         let mut is_outdated = true;
+        let (mut left, _) = session.queue_usage();
         let outdated = session.take_matching(|delivery| {
+            // The newest message stays, even if it is larger than the limit.
+            if left <= 1 {
+                excess = 0;
+            }
+            left = left.saturating_sub(1);
             let is_expired = delivery.message.expires().is_some_and(|at| at <= now);
             // A stream only drops messages from its front, so once one message stays, all later ones stay too.
             if excess == 0 && !is_expired && !limit.is_too_old(&delivery.message) {
@@ -224,6 +230,16 @@ impl Paging {
             is_outdated
         });
         self.capacity().record_removed(session, &outdated);
+    }
+
+    /// Logs that a partition deletes messages for its size, although its stream may be far below `max_bytes`.
+    pub fn report_partition_at_share(&self, session: &Session, share_bytes: usize) {
+        tracing::warn!(
+            partition = &*session.client_id,
+            share_bytes,
+            "a partition has reached its share of the stream's `max_bytes`, deleting its oldest messages even if others \
+             have room: raise `max_bytes`, or use a `key` that spreads the messages"
+        );
     }
 
     /// Returns the next backlog of an ended session whose messages must go to other members of its shared

@@ -1,9 +1,12 @@
 //! Drops the oldest messages of streams that have expired, or exceed their age or size.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_journal::{AgeLimit, Backlog, Page, PageEntry, StoreState};
-use dunlin_router::{Paging, Retention, Router, Session};
+use dunlin_router::{Paging, Partition, Retention, Router, Session};
+use dunlin_session::SessionId;
 use dunlin_time::{Monotonic, WallTime};
 
 use crate::DiskStore;
@@ -23,6 +26,8 @@ const MAX_PAGES_DROPPED_PER_INTERVAL: usize = 256;
 pub(crate) struct Trimmer {
     next_at: Monotonic,
     next_read_at: Monotonic,
+    /// Partitions whose deletions far below the size of their stream were logged.
+    reported: BTreeSet<SessionId>,
 }
 
 /// Result of checking whether the oldest messages in a stream's backlog have exceeded the stream's retention limits.
@@ -51,11 +56,43 @@ impl Trimmer {
         if may_read {
             self.next_read_at = now + READ_INTERVAL;
         }
-        for (session, retention) in paging.retentions() {
-            paging.trim_in_memory(&session, retention);
-            trim_backlog(store, router, paging, &session, retention, may_read);
+        let streams = paging.retentions();
+        if may_read {
+            self.reported
+                .retain(|id| streams.iter().any(|(session, _)| session.id == *id));
+        }
+        for (session, retention) in &streams {
+            let messages = session.queue_usage().0;
+            let is_full = session.queued_bytes() > retention.max_bytes;
+            paging.trim_in_memory(session, *retention);
+            trim_backlog(store, router, paging, session, *retention, may_read);
+            if is_full
+                && session.queue_usage().0 < messages
+                && !self.reported.contains(&session.id)
+                && !are_siblings_filled(session, &streams)
+            {
+                self.reported.insert(session.id);
+                paging.report_partition_at_share(session, retention.max_bytes);
+            }
         }
     }
+}
+
+/// Returns `false` for a partition, unless the others of its stream on this node have used half of their shares.
+fn are_siblings_filled(session: &Session, streams: &[(Arc<Session>, Retention)]) -> bool {
+    let stream = Partition::strip_from(&session.client_id);
+    if stream == &*session.client_id {
+        return true;
+    }
+    let mut used = 0;
+    let mut shares: usize = 0;
+    for (other, retention) in streams {
+        if other.id != session.id && Partition::strip_from(&other.client_id) == stream {
+            used += other.queued_bytes();
+            shares = shares.saturating_add(retention.max_bytes);
+        }
+    }
+    used > shares / 2
 }
 
 fn trim_backlog(
@@ -82,10 +119,12 @@ fn trim_backlog(
         let limit = arrivals
             .clone()
             .into_age_limit(retention.max_age, router.read_clock());
-        let oldest = match record.and_then(|record| record.backlog.as_deref()) {
-            Some(_) if excess > 0 => RetentionVerdict::Outdated(excess),
-            Some(backlog) => oldest(state, backlog, &limit, router.now().wall),
-            None => return,
+        let Some(backlog) = record.and_then(|record| record.backlog.as_deref()) else {
+            return;
+        };
+        let oldest = match droppable_bytes(state, backlog, excess) {
+            0 => oldest(state, backlog, &limit, router.now().wall),
+            bytes => RetentionVerdict::Outdated(bytes),
         };
         drop(journal);
         let tail_bytes = match oldest {
@@ -101,6 +140,19 @@ fn trim_backlog(
             Some(dropped) => paging.load(session, dropped, Vec::new()),
             None => return,
         }
+    }
+}
+
+/// Returns how much of `excess` a backlog can drop while it keeps its newest message, or the page with that message.
+fn droppable_bytes(state: &StoreState, backlog: &Backlog, excess: usize) -> usize {
+    match (backlog.pages.len(), backlog.tail.len()) {
+        _ if excess == 0 => 0,
+        (1, 0) => 0,
+        (0, tail) => {
+            let older = state.tail(backlog).take(tail.saturating_sub(1));
+            excess.min(older.map(|entry| entry.memory_bytes()).sum())
+        }
+        _ => excess,
     }
 }
 

@@ -38,7 +38,7 @@ const KEEP_ALL: Retention = Retention {
 /// Definitions of a queue or stream before and after an edit.
 pub struct Transition {
     old: Option<Definition>,
-    new: Definition,
+    pub new: Definition,
 }
 
 impl Transition {

@@ -17,8 +17,8 @@ use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
 use super::changes::{CONFIRM, Transition};
-use super::ownership;
 use super::request::{refuse_configured, stored_messages};
+use super::{describe, ownership};
 use crate::access::change;
 use crate::call::Call;
 use crate::http::parameter::{Parameter, ParameterType};
@@ -131,6 +131,8 @@ async fn apply(call: &Call, id: &FeedId, edit: &Edit) -> Answer<Declared> {
         missing: changed.missing,
         changes: was_declared.then(|| transition.changes()),
         kept: (!was_declared && has_messages).then_some(stored),
+        partition_bytes: describe::partition_bytes(&transition.new),
+        warning: transition.new.key_warning(),
     })
 }
 

@@ -159,6 +159,11 @@ fn topics(definition: &Definition) -> Vec<String> {
     topics.map(|it| it.as_str().into()).collect()
 }
 
+/// Returns the share of `max_bytes` that each partition has, if there are partitions and a limit.
+pub fn partition_bytes(definition: &Definition) -> Option<u64> {
+    Some(limit_bytes(definition)?.div_ceil(partition_count(definition)?.into()))
+}
+
 fn limit_bytes(definition: &Definition) -> Option<u64> {
     let limit = match &definition.settings {
         Settings::Queue(settings) => settings.max_bytes?,

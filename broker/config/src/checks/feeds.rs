@@ -23,7 +23,11 @@ pub fn check(config: &Config, checker: &mut Checker<'_>) {
                     "is used twice; choose another name",
                 );
             }
-            Ok(_) => {}
+            Ok(definition) => {
+                if let Some(warning) = definition.key_warning() {
+                    checker.report_warning(&format!("{path}.partitions"), &warning);
+                }
+            }
         }
     }
 }

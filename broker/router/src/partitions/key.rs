@@ -47,6 +47,17 @@ impl Key {
         }
     }
 
+    /// Returns the key of all messages that match `filters`, if it is the same for all of them.
+    pub fn only_value<'f>(&self, filters: impl IntoIterator<Item = &'f str>) -> Option<&'f str> {
+        let mut values = filters.into_iter().map(|filter| match self {
+            Key::Topic => Some(filter),
+            Key::Level(level) => filter.split('/').nth(usize::from(level.get()) - 1),
+            Key::ClientId | Key::Property(_) => None,
+        });
+        let first = values.next()?.filter(|value| !value.contains(['+', '#']))?;
+        values.all(|value| value == Some(first)).then_some(first)
+    }
+
     /// Returns the hash of a message's key, for use in this process. Equal keys of different tenants have different hashes.
     pub fn hash_of(&self, message: &Message) -> Option<u64> {
         let parts = message.parts();

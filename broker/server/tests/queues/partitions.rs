@@ -261,3 +261,22 @@ fn an_operator_reads_large_messages_of_more_partitions_than_fit_into_the_memory_
         2 * TOPICS
     );
 }
+
+#[test]
+fn a_partition_keeps_its_newest_message_and_says_when_it_deletes_for_its_share() {
+    let mut daemon = Daemon::with("");
+    let settings =
+        json!({"topics": ["camera/#"], "partitions": 8, "key": "level:1", "max_bytes": "1 MiB"});
+    let declared = succeed(&daemon, "PUT", "streams/camera", &settings);
+    assert_eq!(declared["partition_bytes"], 128 << 10);
+    assert!(
+        declared["warning"].to_string().contains("one partition"),
+        "{declared}"
+    );
+    let mut publisher = daemon.client("publisher");
+    for _ in 0..3 {
+        publisher.publish("camera/door", &vec![0; 500_000], Qos::AtLeastOnce);
+    }
+    daemon.expect_log("a partition has reached its share");
+    assert_ne!(get(&daemon, "streams/camera")["messages"], 0);
+}

@@ -112,6 +112,10 @@ pub fn details(
     if let Some(partitions) = &summary.partitions {
         out += "\n";
         out += &partition_table(partitions);
+        if let Some(limit) = summary.limit_bytes.filter(|_| !partitions.is_empty()) {
+            let share = format_bytes(limit.div_ceil(partitions.len() as u64));
+            out += &format!("Each partition has a share of {share} of max_bytes.\n");
+        }
     }
     out
 }

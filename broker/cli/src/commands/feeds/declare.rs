@@ -1,7 +1,7 @@
 //! `add` and `set` of `dunlin queues` and `dunlin streams`. `kind` is `queue` or `stream`.
 
 use dunlin_api::feeds::{ChangedSetting, Declared, Patch, Unconfirmed};
-use dunlin_text::display::capitalize;
+use dunlin_text::display::{capitalize, format_bytes};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
@@ -135,6 +135,15 @@ fn describe_declaration(kind: &str, declared: Declared) -> String {
         |change: &ChangedSetting| change.name == "topics" && !change.new.contains(&change.old);
     if kind == "queue" && changes.iter().any(may_lose_topics) {
         out += "Workers need $queue/ instead of $share/ to get the stored messages of removed topics.\n";
+    }
+    if let Some(bytes) = declared.partition_bytes {
+        out += &format!(
+            "Each partition has a share of {} of max_bytes.\n",
+            format_bytes(bytes)
+        );
+    }
+    if let Some(warning) = declared.warning {
+        out += &format!("Warning: {}.\n", cell(warning));
     }
     if !declared.missing.is_empty() {
         out += &format!("Not yet in effect on {}.\n", node_names(&declared.missing));
