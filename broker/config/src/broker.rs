@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::remote_systems::RemoteSystems;
 use crate::schema::declare::{choices, section};
 use crate::schema::scalar::{Scalar, setting_from_scalar};
+use crate::schema::tree::MASK;
 use crate::schema::tree::Value;
 use crate::sections::access::AccessConfig;
 use crate::sections::admin::AdminConfig;
@@ -129,13 +130,22 @@ impl Config {
         masked
     }
 
-    /// Returns a copy for display, in which plugin settings, HTTP headers and the secrets of remote
-    /// systems are masked.
+    /// Returns a copy for display, in which plugin settings, HTTP headers, the queries of key sets
+    /// and the secrets of remote systems are masked.
     #[must_use]
     pub fn masked(&self) -> Config {
         let mut config = self.clone();
         for plugin in &mut config.plugins {
             plugin.config = plugin.config.masked();
+            for url in plugin
+                .key_sets
+                .iter_mut()
+                .filter_map(|set| set.url.as_mut())
+            {
+                if let Some((address, _)) = url.split_once('?') {
+                    *url = format!("{address}?{MASK}");
+                }
+            }
         }
         config.opentelemetry.headers = config.opentelemetry.headers.masked();
         config.remote_systems.mask();

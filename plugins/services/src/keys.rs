@@ -239,7 +239,7 @@ fn remote_keys(
 ) -> Result<RemoteKeys, String> {
     if url.starts_with("http://") {
         tracing::warn!(
-            url,
+            url = fetch::without_query(url),
             "key set URL without TLS: an attacker who changes the response can forge tokens"
         );
     }

@@ -45,12 +45,8 @@ impl ManagedSettings {
             }
             let known = before.get(&key).map(|object| hosts_of(&key, object));
             let known = known.unwrap_or_default();
-            // Secrets that had no destination so far were meant for the first one.
-            let Some(host) = hosts
-                .difference(&known)
-                .next()
-                .filter(|_| !known.is_empty())
-            else {
+            // The first host counts too, because an earlier change may have removed the others.
+            let Some(host) = hosts.difference(&known).next() else {
                 continue;
             };
             let mut secrets = BTreeSet::new();

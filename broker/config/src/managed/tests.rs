@@ -251,7 +251,17 @@ fn a_new_host_gets_only_secrets_that_are_set_again() {
     }
     assert_eq!(check(&[("webhooks.w.url", "https://H:8443/new")]), Ok(()));
     assert!(check(&[("webhooks.w.url", "http://h/")]).is_err());
-    assert_eq!(check(&[("connectors.c.grants.tcp", "first:9092")]), Ok(()));
+    assert!(check(&[("connectors.c.grants.tcp", "first:9092")]).is_err());
+}
+
+#[test]
+fn the_query_of_a_key_set_is_masked() {
+    let stored = settings(
+        "[[plugins]]\nname = 'p'\npath = 'builtin:auth-jwt'\nkey_sets = [{ name = 'k', url = 'https://h/keys?key=hidden' }]",
+    );
+    let text = format_toml(stored.masked(&PluginSchemas::new()).values());
+    assert!(text.contains("https://h/keys?(secret)"), "{text}");
+    assert_eq!(settings(&text).unmasked(&stored), Ok(stored));
 }
 
 #[test]

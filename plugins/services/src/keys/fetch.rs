@@ -80,7 +80,7 @@ impl RemoteKeys {
         timing: FetchTiming,
     ) -> Result<Self, String> {
         let state = FetchState {
-            keys: Err(format!("{url}: not fetched yet")),
+            keys: Err(format!("{}: not fetched yet", without_query(&url))),
             fetches: 0,
             is_fetching: true,
             last_request: None,
@@ -168,7 +168,7 @@ impl SharedState {
                 Ok(_) => timing.refresh_interval,
                 Err(_) => timing.retry_interval,
             };
-            self.store(url, fetched);
+            self.store(without_query(url), fetched);
             if !self.wait(Instant::now() + interval) {
                 return;
             }
@@ -218,6 +218,11 @@ impl SharedState {
         }
         !state.is_dropped
     }
+}
+
+/// Returns a URL for messages. Its query may contain a secret.
+pub(super) fn without_query(url: &str) -> &str {
+    url.split_once('?').map_or(url, |(address, _)| address)
 }
 
 fn fetch(http: &HttpClient, url: &str, timeout: Duration) -> Result<Vec<Key>, String> {
