@@ -55,8 +55,12 @@ fn filter(json: &Value) -> Result<String, String> {
 /// Adds an attribute for each value in `json`.
 ///
 /// Arrays add one attribute per element. Strings, numbers and booleans add one attribute. Other
-/// values are ignored.
+/// values are ignored, except for `tenant`: it gets an empty value, for which the broker refuses the
+/// client. Without the attribute, the client would get the topics outside the tenants.
 pub fn attribute(attributes: &mut Vec<Property>, name: &str, json: &Value) {
+    if name == "tenant" && texts(json).next().is_none() {
+        attributes.push((name.to_owned(), String::new()));
+    }
     attributes.extend(texts(json).map(|value| (name.to_owned(), value)));
 }
 
@@ -117,7 +121,14 @@ mod tests {
         attribute(&mut attributes, "a", &json!(["x", 1, true, null, {}]));
         attribute(&mut attributes, "b", &json!("y"));
         attribute(&mut attributes, "c", &Value::Null);
-        let expected = [("a", "x"), ("a", "1"), ("a", "true"), ("b", "y")];
+        attribute(&mut attributes, "tenant", &Value::Null);
+        let expected = [
+            ("a", "x"),
+            ("a", "1"),
+            ("a", "true"),
+            ("b", "y"),
+            ("tenant", ""),
+        ];
         assert_eq!(
             attributes,
             expected.map(|(a, b)| (a.to_owned(), b.to_owned()))

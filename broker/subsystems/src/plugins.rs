@@ -10,6 +10,7 @@ mod error;
 mod loaded;
 mod mapper;
 mod passed_cases;
+mod pattern_rules;
 mod requests;
 mod settings;
 mod shadow;

@@ -113,6 +113,9 @@ impl AclPattern {
             if rule.effect == RuleEffect::Allow && allowed.is_some() {
                 continue;
             }
+            if rule.effect == RuleEffect::Deny && rule.pattern.matches_with_slashes(client, topic) {
+                return Answer::deny();
+            }
             let Some(scope) = rule.pattern.expanded_filter_if_matching(client, topic) else {
                 continue;
             };
@@ -157,7 +160,7 @@ impl AclPattern {
         self.rules.iter().any(|rule| {
             rule.effect == RuleEffect::Deny
                 && rule.access.covers(action)
-                && rule.pattern.overlaps(client, scope)
+                && (rule.pattern.overlaps(client, scope) || rule.pattern.inserts_slashes(client))
         })
     }
 

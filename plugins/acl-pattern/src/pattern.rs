@@ -1,7 +1,7 @@
 //! Topic filters with placeholders.
 //!
-//! A placeholder replaces exactly one topic level. Names that contain `/`, `+` or `#` never match, because they could
-//! give access to topics of other clients.
+//! A placeholder replaces exactly one topic level. Names that contain `/`, `+` or `#` match no allow rule, because they
+//! could give access to topics of other clients. In a deny rule, a name with `/` stands for several levels.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -179,6 +179,42 @@ impl Pattern {
         let fits =
             names.next().is_none() && self.choices.iter().all(|choice| choice.contains(name));
         fits.then_some(scope)
+    }
+
+    /// Returns whether a placeholder stands for a name or attribute with `/`.
+    pub fn inserts_slashes(&self, client: &Client) -> bool {
+        let mut values = self
+            .levels
+            .iter()
+            .flat_map(|level| level.client_values(client));
+        values.any(|value| value.contains('/'))
+    }
+
+    /// Returns whether a topic may match if the client's values with `/` stand for several levels. Lists and tables match
+    /// any level here.
+    pub fn matches_with_slashes(&self, client: &Client, name: &str) -> bool {
+        if !self.inserts_slashes(client) || self.is_disjoint(name) {
+            return false;
+        }
+        let name = format!("{name}/");
+        // What is left of the name for each way to match the levels so far.
+        let mut rests = BTreeSet::from([name.as_str()]);
+        for level in &self.levels {
+            if matches!(level, Level::Rest) {
+                return !rests.is_empty();
+            }
+            let mut next = BTreeSet::new();
+            for rest in rests {
+                let single = rest
+                    .split_once('/')
+                    .filter(|(first, _)| level.matches(client, first));
+                next.extend(single.map(|(_, after)| after));
+                let values = level.client_values(client);
+                next.extend(values.filter_map(|value| rest.strip_prefix(value)?.strip_prefix('/')));
+            }
+            rests = next;
+        }
+        rests.contains("")
     }
 
     /// Returns whether the pattern matches all topics of `filter` for this client. Returns `false` if this is

@@ -117,3 +117,19 @@ fn placeholders_of_emqx_get_a_warning() {
     let lines = dunlin_sdk::mock::lines();
     assert!(lines[0].1.contains("write `%u`"), "{lines:?}");
 }
+
+#[test]
+fn a_name_with_a_slash_does_not_escape_a_denial() {
+    let config = r##"{"rules": [{"topic": "#"}, {"topic": "home/%u/keys", "effect": "deny"}]}"##;
+    let mut plugin: AclPattern = cases::configure(config).unwrap();
+    let client = Client::new("pump").username("a/b");
+    for (topic, effect) in [
+        ("home/a/b/keys", Effect::Deny),
+        ("home/a/b", Effect::Allow),
+        ("home/a/keys", Effect::Allow),
+        ("home/a/b/keys/c", Effect::Allow),
+    ] {
+        let answer = plugin.authorize(&client, &Question::new(Action::Publish, topic));
+        assert_eq!((answer.effect, answer.scope), (effect, None), "{topic}");
+    }
+}

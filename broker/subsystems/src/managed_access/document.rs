@@ -6,6 +6,7 @@ use std::sync::Arc;
 pub use dunlin_api::access::RuleRecord;
 use dunlin_auth::{
     AclRule, HashingPool, ManagedAccess, RecordedTenants, RuleAccess, RuleClients, UserGeneration,
+    placeholder_advice,
 };
 use dunlin_connection::tenants_of_feeds;
 use dunlin_queues::FeedId;
@@ -222,6 +223,18 @@ impl Document {
         let rules = self.rules.iter();
         let own = rules.filter(|(_, rule)| rule.user.as_deref() == Some(user));
         own.map(|(id, _)| *id).collect()
+    }
+
+    /// Logs the first rule with a placeholder that is compared as text, except for those of `before`.
+    pub(crate) fn warn_of_placeholders_since(&self, before: &Document) {
+        for (id, rule) in &self.rules {
+            if !before.rules.contains_key(id)
+                && let Some(advice) = placeholder_advice(&rule.topic, rule.clients == "all")
+            {
+                tracing::warn!(rule = id, advice, "a managed rule cannot work as written");
+                return;
+            }
+        }
     }
 
     /// Returns `Some` if an operator has deleted this queue or stream, but its messages may still be stored. The value

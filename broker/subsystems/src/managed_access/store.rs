@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_auth::{EmqxScheme, HashingPool, ManagedAccess, Tenancy, placeholder_advice};
+use dunlin_auth::{EmqxScheme, HashingPool, ManagedAccess, Tenancy};
 use dunlin_config::{Config, LoadedConfig, StoreKind};
 use dunlin_queues::Catalog;
 use tokio::sync::{Mutex, Notify, watch};
@@ -424,7 +424,7 @@ impl AccessStore {
         let before = self.document.replace(document.clone());
         let have_rules_changed = before.rules != document.rules;
         if have_rules_changed {
-            warn_of_placeholders(&before, &document);
+            document.warn_of_placeholders_since(&before);
         }
         for observer in self.observers.borrow().iter() {
             observer(&compiled, have_rules_changed);
@@ -589,18 +589,6 @@ async fn ensure_cluster_supports(
         log.ensure_cluster_supports_settings().await?;
     }
     Ok(())
-}
-
-/// Logs the first new rule with a placeholder that is compared as text.
-fn warn_of_placeholders(before: &Document, document: &Document) {
-    for (id, rule) in &document.rules {
-        if !before.rules.contains_key(id)
-            && let Some(advice) = placeholder_advice(&rule.topic, rule.clients == "all")
-        {
-            tracing::warn!(rule = id, advice, "a managed rule cannot work as written");
-            return;
-        }
-    }
 }
 
 fn has_emqx_hashes(document: &Document) -> bool {

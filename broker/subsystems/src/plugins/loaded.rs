@@ -23,6 +23,7 @@ use super::digest::{file_digest, hex};
 use super::error::PluginError;
 use super::mapper::PluginMapper;
 use super::passed_cases::PassedCases;
+use super::pattern_rules::mount_point_warning;
 use super::requests::{PluginRequests, execute_requests, request_channel};
 use super::settings::{connector_settings, plugin_settings, with_source_file};
 use super::shadow::Shadow;
@@ -166,6 +167,16 @@ impl Plugins {
             return Err(invalid(PluginError::IsConnector));
         }
         loaded.listeners.clone_from(&wanted.listeners);
+        if loaded.plugin.manifest().name == "acl-pattern"
+            && let Some(advice) =
+                mount_point_warning(&loaded.settings.config, &wanted.listeners, config)
+        {
+            tracing::warn!(
+                plugin = wanted.name,
+                advice,
+                "a rule of a plugin cannot work as written"
+            );
+        }
         Ok(loaded)
     }
 
