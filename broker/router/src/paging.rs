@@ -237,8 +237,8 @@ impl Paging {
         tracing::warn!(
             partition = &*session.client_id,
             share_bytes,
-            "a partition has reached its share of the stream's `max_bytes`, deleting its oldest messages even if others \
-             have room: raise `max_bytes`, or use a `key` that spreads the messages"
+            "a partition has reached its share of the stream's `max_bytes`, deleting its oldest messages: if the \
+             stream is far below `max_bytes`, use a `key` that spreads the messages"
         );
     }
 
