@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use dunlin_codec::Qos;
-use dunlin_journal::{Change, RetainedChange};
+use dunlin_journal::{Change, QueuedDelivery, RetainedChange};
 use dunlin_metrics::WorkerCounters;
 use dunlin_session::{Arrival, Delivery, Message, SessionId};
 
@@ -13,7 +13,7 @@ use crate::ports::{Forwarder, OfflineDestination, PluginTime, Urgency};
 use crate::publication::{Origin, Published};
 use crate::publish::commit_pace::PublisherActivity;
 use crate::queues::outbox::Outbox;
-use crate::retained::values::is_retained_durably;
+use crate::retained::values::{is_retained_durably, kept_part};
 use crate::router::Router;
 use crate::sessions::access;
 use crate::sessions::session::Session;
@@ -211,6 +211,9 @@ impl FanOut {
             (RetainedChange::Cleared, []) => Some(Change::RetainedCleared {
                 topic: topic.into(),
             }),
+            (RetainedChange::Set, _) if message.payload().is_empty() => {
+                Some(record_tombstone(router, message, queued))
+            }
             _ => Some(Change::Published {
                 message: Cow::Borrowed(message),
                 retained,
@@ -256,5 +259,29 @@ impl FanOut {
         let returned = &mut self.to_reassign;
         self.outbox
             .enqueue_stored_deliveries(&router.queues, returned);
+    }
+}
+
+/// Returns the last change for a message that leaves a tombstone. The queues get the whole message in a second change, so
+/// that the store keeps its properties only as long as they do.
+#[cold]
+fn record_tombstone<'c>(
+    router: &Router,
+    message: &'c Message,
+    queued: &'c [QueuedDelivery],
+) -> Change<'c> {
+    let tombstone = Change::Published {
+        message: kept_part(message),
+        retained: RetainedChange::Set,
+        queued: Cow::Borrowed(&[]),
+    };
+    if queued.is_empty() {
+        return tombstone;
+    }
+    router.store.record(&[tombstone], Urgency::Later);
+    Change::Published {
+        message: Cow::Borrowed(message),
+        retained: RetainedChange::Untouched,
+        queued: queued.into(),
     }
 }

@@ -9,7 +9,7 @@ use dunlin_topic::TopicName;
 
 use super::storage::RetainedCopy;
 use super::store::Retained;
-use super::values::{is_retained_durably, order_key};
+use super::values::{is_retained_durably, kept_part, order_key};
 use crate::ports::Urgency;
 use crate::presence::topics;
 
@@ -86,7 +86,7 @@ impl Retained {
                 RetainedChange::Cleared => changes.push(Change::RetainedCleared {
                     topic: message.topic().into(),
                 }),
-                RetainedChange::Set => changes.push(record_of(message.clone())),
+                RetainedChange::Set => changes.push(record_of(kept_part(message).into_owned())),
             }
         }
         // The changes are recorded while the lock is held, because the store must get them in the right order.

@@ -10,6 +10,7 @@ mod remote;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::num::NonZeroU16;
 use std::sync::Arc;
@@ -166,6 +167,7 @@ impl RetainedMessages {
         if is_clustered && message.stamp() == 0 {
             message.set_stamp(self.next_stamp());
         }
+        let message = &*kept_part(message);
         let stored_in = self.usable_store(message, stored_in);
         let mut storage = None;
         let earlier = self.values.update(topic, |earlier| {
@@ -462,6 +464,21 @@ pub(crate) fn is_retained_durably(message: &Message) -> bool {
     message.retain() && !is_local_sys_message(&message.parts())
 }
 
+/// Returns what is retained of a message. A tombstone needs only its topic and stamp, so that clearing never takes space.
+pub(crate) fn kept_part(message: &Message) -> Cow<'_, Message> {
+    if !message.payload().is_empty() || message.stamp() == 0 {
+        return Cow::Borrowed(message);
+    }
+    let parts = MessageParts {
+        forwarded: &[],
+        provenance: &[],
+        ..message.parts()
+    };
+    let tombstone = Message::new(parts, &mut Vec::new());
+    tombstone.set_stamp(message.stamp());
+    Cow::Owned(tombstone)
+}
+
 /// Returns the messages in a page of scan results for which `is_wanted` returns `true`, without tombstones.
 fn messages_of(
     page: ScanPage<RetainedEntry>,
@@ -484,9 +501,11 @@ fn tombstone_entry(message: &Message) -> (u64, Box<str>) {
 /// Returns the key by which retained messages of a topic are compared: the greatest one is the newest. Payload and
 /// properties decide between equal stamps of two nodes, so that all nodes choose the same message.
 pub(crate) fn order_key(message: &Message) -> (u64, &[u8], &[u8]) {
-    (
-        message.stamp(),
-        message.payload(),
-        message.encoded_forwarded_properties(),
-    )
+    // The tombstones of release 0.4.0 still have their properties.
+    let properties = if message.payload().is_empty() {
+        &[]
+    } else {
+        message.encoded_forwarded_properties()
+    };
+    (message.stamp(), message.payload(), properties)
 }

@@ -11,8 +11,6 @@ use crate::tenants::TenantAccount;
 
 /// Number of tombstones for which there is room even if `limits.retained_messages` is lower.
 const MIN_TOMBSTONES: usize = 100_000;
-/// Size of the properties and provenance with which a message may always clear an existing topic.
-const SMALL_TOMBSTONE_BYTES: usize = 512;
 
 impl RetainedMessages {
     /// Checks the limits for a retained message published on this node. The retained message of a topic may always be
@@ -26,7 +24,7 @@ impl RetainedMessages {
             return Ok(());
         }
         if message.payload.is_empty() {
-            return self.check_tombstone(message, accepts_new_topics);
+            return self.check_tombstone(message.topic);
         }
         let count = self.states.count;
         let used_bytes = self.states.bytes;
@@ -34,9 +32,10 @@ impl RetainedMessages {
             // Retained presence messages (a client is online or offline) are counted separately. Only "offline"
             // messages, which have an expiry, can be refused: the number of "online" messages is already bounded by the
             // number of connections.
-            let limits = self.limits_for(message.topic, (count, used_bytes), |account| {
-                (account.states.get(), account.state_bytes.get())
-            });
+            let limits =
+                self.limits_for(message.topic, self.limits, (count, used_bytes), |account| {
+                    (account.states.get(), account.state_bytes.get())
+                });
             return match message.expires {
                 Some(_) if count > limits.messages => Err(RetainedLimit::Messages),
                 Some(_) if used_bytes > limits.bytes => Err(RetainedLimit::Bytes),
@@ -51,7 +50,7 @@ impl RetainedMessages {
         let count = self.len() - self.own_count - count + excess_tombstones;
         let used_bytes = self.bytes - used_bytes;
         let totals = (count, used_bytes + message.memory_bytes());
-        let limits = self.limits_for(message.topic, totals, |account| {
+        let limits = self.limits_for(message.topic, self.limits, totals, |account| {
             (
                 account.retained_messages.get()
                     + account.expired_messages.get()
@@ -95,32 +94,24 @@ impl RetainedMessages {
 
     /// Checks the limits for a message that clears its topic. In a cluster, it stays as a tombstone even if the topic had
     /// no value on this node, because another node or a missing store may have one.
-    fn check_tombstone(
-        &self,
-        message: &MessageParts<'_>,
-        accepts_new_topics: bool,
-    ) -> Result<(), RetainedLimit> {
-        if self.synchronized_until.is_none() {
+    fn check_tombstone(&self, topic: &str) -> Result<(), RetainedLimit> {
+        let name = TopicName::new_bounded(topic, usize::MAX).ok();
+        if self.synchronized_until.is_none() || name.is_some_and(|name| self.find(name).is_some()) {
             return Ok(());
         }
-        let is_small = message.forwarded.len() + message.provenance.len() <= SMALL_TOMBSTONE_BYTES;
-        let topic = TopicName::new_bounded(message.topic, usize::MAX).ok();
-        if let Some(earlier) = topic.and_then(|topic| self.find(topic))
-            && (is_small || message.memory_bytes() <= earlier.memory_bytes())
-        {
-            return Ok(());
-        }
-        if self.tombstones_fill_quota(message.topic) {
+        if self.tombstones_fill_quota(topic) {
             return Err(RetainedLimit::TenantTombstones);
         }
-        // Three quarters of the bytes remain for messages with a payload.
-        if self.tombstones.len() >= self.room_for_tombstones()
-            || self.tombstone_bytes >= self.limits.bytes / 4
-        {
+        let room = RetainedLimits {
+            messages: self.room_for_tombstones(),
+            bytes: self.limits.bytes / 4,
+        };
+        let totals = (self.tombstones.len(), self.tombstone_bytes);
+        let room = self.limits_for(topic, room, totals, |account| {
+            (account.tombstones.get(), account.tombstone_bytes.get())
+        });
+        if self.tombstones.len() >= room.messages || self.tombstone_bytes >= room.bytes {
             return Err(RetainedLimit::Tombstones);
-        }
-        if !accepts_new_topics {
-            return Err(RetainedLimit::Memory);
         }
         Ok(())
     }
@@ -140,22 +131,23 @@ impl RetainedMessages {
         })
     }
 
-    /// Returns the limits for retained messages that apply to a new message on `topic`. `count` and `bytes` are the
+    /// Returns the part of `limits` that applies to a new message on `topic`. `count` and `bytes` are the
     /// node's totals, and `usage` returns those of one tenant. If the topic's tenant uses more than a limit divided by
     /// the number of tenants plus one, that limit is lowered by a tenth, which leaves room for the others.
     fn limits_for(
         &self,
         topic: &str,
+        limits: RetainedLimits,
         (count, bytes): (usize, usize),
         usage: impl Fn(&TenantAccount) -> (u64, u64),
     ) -> RetainedLimits {
         let lowered = |limit: usize| limit - limit / 10;
-        let is_near = count >= lowered(self.limits.messages) || bytes >= lowered(self.limits.bytes);
+        let is_near = count >= lowered(limits.messages) || bytes >= lowered(limits.bytes);
         if !is_near {
-            return self.limits;
+            return limits;
         }
         let Some(account) = self.tenants.owner_of(topic) else {
-            return self.limits;
+            return limits;
         };
         // One share is added for the clients that belong to no tenant.
         let owners = self.tenants.configured_count() + 1;
@@ -168,8 +160,8 @@ impl RetainedMessages {
         };
         let (own_count, own_bytes) = usage(&account);
         RetainedLimits {
-            messages: limit_with(own_count, self.limits.messages),
-            bytes: limit_with(own_bytes, self.limits.bytes),
+            messages: limit_with(own_count, limits.messages),
+            bytes: limit_with(own_bytes, limits.bytes),
         }
     }
 }

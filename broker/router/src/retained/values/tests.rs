@@ -188,8 +188,10 @@ fn tombstones_leave_room_for_values_and_stay_within_the_quota_of_their_tenant() 
         forwarded: &[0; 1000],
         ..clear.parts()
     };
-    assert_eq!(retained.check(&large, true), Err(RetainedLimit::Tombstones));
-    assert_eq!(retained.check(&clear.parts(), false), Ok(()));
+    let before = retained.bytes();
+    assert_eq!(retained.check(&large, false), Ok(()));
+    set(&mut retained, &Message::new(large, &mut Vec::new()));
+    assert!(retained.bytes() < before);
 
     retained.purge_tombstones(u64::MAX, |_| ());
     publish(&mut retained, "$tenant/acme/a", "1").unwrap();
