@@ -66,6 +66,12 @@ pub fn parse_id(id: &str) -> Option<(&str, u64)> {
     Some((origin, sequence.parse().ok()?))
 }
 
+/// Returns the tenant that an entry's request has deleted.
+pub fn deleted_tenant(entry: &AuditEntry) -> Option<&str> {
+    let tenant = entry.request.strip_prefix("DELETE tenants/");
+    tenant.filter(|_| entry.status == 200)
+}
+
 /// Escapes control characters, and replaces everything after `max_bytes` with `...`.
 pub fn shorten(text: &str, max_bytes: usize) -> String {
     let start = &text[..text.floor_char_boundary(max_bytes)];

@@ -10,6 +10,7 @@ use dunlin_log::{Disk, SyncPoint};
 use serde::{Deserialize, Serialize};
 
 use super::budget::Budget;
+use super::entry::deleted_tenant;
 use super::fairness::Usage;
 use super::format::{self, Record};
 use super::segment::{self, Counters, Segment, Sequences};
@@ -99,9 +100,7 @@ impl Store {
                 return Err(ErrorKind::StorageFull.into());
             }
             if self.parts[budget as usize].needs_file(file_bytes) {
-                while self.parts[budget as usize].bytes() > max_bytes - file_bytes {
-                    self.delete_oldest(budget, file_bytes)?;
-                }
+                self.shrink(budget, max_bytes - file_bytes, file_bytes)?;
             }
             done += self.fill_newest(budget, &entries[done..], file_bytes)?;
         }
@@ -188,9 +187,11 @@ impl Store {
             file.set_len(segment.bytes)?;
         }
         file.write_at(segment.bytes, &bytes)?;
-        if budget.is_synced() {
+        // Moved entries must be on disk before their old file is deleted.
+        let is_move = !part.known.lack(&entries[0]);
+        if budget.is_synced() || is_move {
             file.sync(SyncPoint::Batch)?;
-            if segment.bytes == 0 {
+            if segment.bytes == 0 || is_move {
                 self.disk.sync_names(SyncPoint::Created)?;
             }
         }
@@ -201,11 +202,44 @@ impl Store {
         Ok(count)
     }
 
-    /// Deletes the oldest file of a budget. The entries of tenants with few entries move to the newest file.
-    fn delete_oldest(&mut self, budget: Budget, file_bytes: u64) -> io::Result<()> {
-        let part = &mut self.parts[budget as usize];
-        part.remember_origins_of_oldest();
-        let spared = part.spared_entries();
+    /// Deletes the oldest files of a budget until at most `max_bytes` are left.
+    fn shrink(&mut self, budget: Budget, max_bytes: u64, file_bytes: u64) -> io::Result<()> {
+        // Deletions of tenants move only once, so that the loop ends even if they fill the budget.
+        let mut unvisited = self.parts[budget as usize].segments.len();
+        while self.parts[budget as usize].bytes() > max_bytes {
+            let spared = if budget == Budget::Changes && unvisited > 0 {
+                self.needed_deletions()
+            } else {
+                self.parts[budget as usize].spared_entries()
+            };
+            self.delete_oldest(budget, &spared, file_bytes)?;
+            unvisited = unvisited.saturating_sub(1);
+        }
+        Ok(())
+    }
+
+    /// Returns the deletions of tenants in the oldest file of changes that hide entries from a new tenant of the same name.
+    fn needed_deletions(&self) -> Vec<AuditEntry> {
+        let oldest = &self.parts[Budget::Changes as usize].segments[0];
+        let mut entries = oldest.entries().unwrap_or_default();
+        entries.retain(|entry| {
+            let mut segments = self.parts.iter().flat_map(|part| &part.segments);
+            deleted_tenant(entry).is_some_and(|tenant| {
+                segments
+                    .any(|segment| segment.oldest_at <= entry.at && segment.usage.contains(tenant))
+            })
+        });
+        entries
+    }
+
+    /// Deletes the oldest file of a budget, after moving its `spared` entries to the newest file.
+    fn delete_oldest(
+        &mut self,
+        budget: Budget,
+        spared: &[AuditEntry],
+        file_bytes: u64,
+    ) -> io::Result<()> {
+        self.parts[budget as usize].remember_origins_of_oldest();
         let mut done = 0;
         while done < spared.len() {
             done += self.fill_newest(budget, &spared[done..], file_bytes)?;

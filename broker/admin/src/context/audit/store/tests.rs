@@ -77,6 +77,22 @@ fn the_tenant_with_the_most_entries_loses_first_also_on_a_node_that_catches_up()
 }
 
 #[test]
+fn the_deletion_of_a_tenant_stays_as_long_as_its_entries() {
+    let mut store = open(MemoryDisk::default());
+    let mut of_tenant = entries(1, 1);
+    of_tenant[0].tenant = Some("acme".into());
+    store.append(Budget::Tenants, &of_tenant, SIZE).unwrap();
+    let mut changes = entries(2, 1000);
+    for (entry, tenant) in changes.iter_mut().zip(["acme", "zenith"]) {
+        entry.request = format!("DELETE tenants/{tenant}");
+        entry.status = 200;
+    }
+    store.append(Budget::Changes, &changes, SIZE).unwrap();
+    let kept = content(&store);
+    assert!(kept.contains(&changes[0]) && !kept.contains(&changes[1]));
+}
+
+#[test]
 fn entries_are_copied_once_even_if_they_were_deleted_before_a_restart() {
     let mut large = open(MemoryDisk::default());
     let disk = MemoryDisk::default();
