@@ -237,14 +237,15 @@ fn remote_keys(
     proxy: Option<&OutboundProxy>,
     timing: FetchTiming,
 ) -> Result<RemoteKeys, String> {
-    if url.starts_with("http://") {
+    let address = fetch::without_query(url);
+    if url.to_ascii_lowercase().starts_with("http://") {
         tracing::warn!(
-            url = fetch::without_query(url),
+            url = address,
             "key set URL without TLS: an attacker who changes the response can forge tokens"
         );
     }
     let http =
-        HttpClient::for_configured_url(url, roots, proxy).map_err(|error| error.to_string())?;
+        HttpClient::for_configured_url(address, roots, proxy).map_err(|error| error.to_string())?;
     RemoteKeys::start(http, url.to_owned(), timing)
 }
 

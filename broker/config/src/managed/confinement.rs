@@ -68,7 +68,10 @@ pub(super) fn hosts_of(key: &SettingKey, object: &Json) -> BTreeSet<String> {
         &mut |declared, text| {
             if HOST_KEYS.contains(&declared) {
                 let host = host_of(text, is_url_key(declared));
-                let is_plain = text.trim_start_matches("private:").starts_with("http:");
+                let is_plain = text
+                    .to_ascii_lowercase()
+                    .trim_start_matches("private:")
+                    .starts_with("http:");
                 hosts.extend(
                     host.iter()
                         .filter(|_| is_plain)

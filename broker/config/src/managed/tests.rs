@@ -251,6 +251,7 @@ fn a_new_host_gets_only_secrets_that_are_set_again() {
     }
     assert_eq!(check(&[("webhooks.w.url", "https://H:8443/new")]), Ok(()));
     assert!(check(&[("webhooks.w.url", "http://h/")]).is_err());
+    assert!(check(&[("webhooks.w.url", "HTTP://h/")]).is_err());
     assert!(check(&[("connectors.c.grants.tcp", "first:9092")]).is_err());
 }
 
