@@ -2,7 +2,7 @@
 
 use serde_json::Value as Json;
 
-use super::key::SettingKey;
+use super::key::{SettingKey, step_to_entry};
 use super::settings::ManagedSettings;
 use crate::broker::{Config, PluginSchemas};
 use crate::schema::diagnostic::Diagnostic;
@@ -91,7 +91,7 @@ fn unmask(
                 let at = find_earlier(entry, earlier, has_same_length.then_some(index))
                     .unwrap_or(earlier.len());
                 unmask(
-                    &key.child(index.to_string()),
+                    &key.child(step_to_entry(&key.declared(), index, entry)),
                     entry,
                     &stored[at],
                     &shown[at],

@@ -262,6 +262,8 @@ fn the_query_of_a_key_set_is_masked() {
     );
     let text = format_toml(stored.masked(&PluginSchemas::new()).values());
     assert!(text.contains("https://h/keys?(secret)"), "{text}");
+    let moved = settings(&text.replace("/keys?", "/other?")).unmasked(&stored);
+    assert!(moved.is_err_and(|error| error.to_string().contains("key_sets.k.url")));
     assert_eq!(settings(&text).unmasked(&stored), Ok(stored));
 }
 
