@@ -411,8 +411,13 @@ fn check_retained(
     if is_bridge || !client.mqtt.version().has_reason_codes() {
         return Ok(());
     }
-    let checked = turn.worker.router.check_retained(&publication.parts());
-    checked.map_err(PublishRefusal::NotRetained)
+    let router = &turn.worker.router;
+    router
+        .check_retained(&publication.parts())
+        .map_err(|limit| {
+            router.count_refusal_for_tenant(publication.topic.as_str(), limit);
+            PublishRefusal::NotRetained(limit)
+        })
 }
 
 /// Builds the [`Origin`] that tells the router whether a client or another node has sent a message. For QoS 2 from a

@@ -225,6 +225,13 @@ impl TenantAccount {
             .is_some_and(|quota| self.stored_bytes() >= quota)
     }
 
+    /// Returns whether the marks of the tenant's cleared retained topics are as large as its quota. They have this much
+    /// room beside the quota, so that clearing messages frees it at once.
+    pub fn is_full_of_tombstones(&self) -> bool {
+        self.quota()
+            .is_some_and(|quota| self.tombstone_bytes.get() >= quota)
+    }
+
     /// Returns the usage on this node.
     pub fn local(&self) -> TenantUsage {
         TenantUsage {

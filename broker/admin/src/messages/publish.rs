@@ -113,6 +113,9 @@ async fn send(call: &Call, message: Publication<'_>) -> Answer<Published> {
     if message.retain
         && let Err(limit) = call.admin.router.check_retained(&message.parts())
     {
+        call.admin
+            .router
+            .count_refusal_for_tenant(message.topic.as_str(), limit);
         let cause = limit.as_str();
         return Ok(quota_exceeded(call, Counter::RetainedRefused, cause));
     }

@@ -49,6 +49,9 @@ fn check(admin: &Admin, tenant: &TenantConfig) -> Option<Problem> {
         details = describe_largest_quota_use(admin, name, &account).unwrap_or_default();
         "max_stored_bytes, so its retained messages and those above QoS 0 are refused. Connect its clients or workers, purge long \
          queues, delete retained messages, or raise the quota."
+    } else if account.is_full_of_tombstones() {
+        "max_stored_bytes with cleared retained topics, so retained messages on new topics are refused. Wait until all nodes have \
+         been up for two minutes, or raise the quota."
     } else if refuses(
         local.connections + remote.connections,
         tenant.max_connections,

@@ -209,6 +209,7 @@ impl FanOut {
     pub fn clear_retained_if_limit_reached(&mut self, router: &Router, plan: &Plan<'_>) {
         if let RetainedPlan::Refused(limit) = plan.retained {
             report_not_retained(plan.message.topic, limit, &self.outbox.counters);
+            router.count_refusal_for_tenant(plan.message.topic, limit);
             if router.retained_message(plan.topic).is_some() {
                 self.clear_retained(router, plan.message.topic);
             }

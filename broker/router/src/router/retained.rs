@@ -57,6 +57,15 @@ impl Router {
         self.retained.check(message, self.memory_pressure())
     }
 
+    /// Counts a message that `limit` keeps from being retained, if the limit is the quota of the topic's tenant.
+    pub fn count_refusal_for_tenant(&self, topic: &str, limit: RetainedLimit) {
+        if limit == RetainedLimit::TenantTombstones
+            && let Some(account) = self.tenants().owner_of(topic)
+        {
+            account.refused_messages.add(1);
+        }
+    }
+
     /// Hides the current retained messages for which `check` returns true from new subscribers, and shows all others.
     /// Applies until the next call, or until the topic gets a new message. Takes constant time.
     pub fn withhold_retained(&self, check: Option<WithholdCheck>) {

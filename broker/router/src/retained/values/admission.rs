@@ -121,14 +121,9 @@ impl RetainedMessages {
         self.limits.messages.max(MIN_TOMBSTONES)
     }
 
-    /// Returns whether the topic belongs to a tenant whose tombstones are as large as its quota. They have this much room
-    /// beside the quota, so that clearing messages frees it at once.
     fn tombstones_fill_quota(&self, topic: &str) -> bool {
-        self.tenants.owner_of(topic).is_some_and(|account| {
-            account
-                .quota()
-                .is_some_and(|quota| account.tombstone_bytes.get() >= quota)
-        })
+        let account = self.tenants.owner_of(topic);
+        account.is_some_and(|account| account.is_full_of_tombstones())
     }
 
     /// Returns the part of `limits` that applies to a new message on `topic`. `count` and `bytes` are the
