@@ -5,9 +5,7 @@
 //!
 //! # Adding a command
 //!
-//! 1. Raise `newest` of [`Versions::SUPPORTED`], and `FormatVersion::NEWEST` of `dunlin-journal` with it.
-//!    Both count releases that changed a format. If the current release has already raised them,
-//!    use the same number.
+//! 1. Raise `newest` of [`Versions::SUPPORTED`], unless the current release has already raised it.
 //! 2. Declare the variant below, with `since` and that number. Until
 //!    [`ClusterState::version`](crate::ClusterState::version) reaches it, nodes refuse to propose the command with
 //!    [`Refusal::RequiresNewerVersion`](crate::Refusal), so callers need to work without it.

@@ -10,8 +10,8 @@ use super::kind;
 ///
 /// # Adding a kind of change
 ///
-/// 1. Raise [`FormatVersion::NEWEST`], and `Versions::SUPPORTED` of `dunlin-meta` with it. Both count the releases that
-///    changed a format. If the current release has already raised them, use the same number.
+/// 1. Raise `Versions::SUPPORTED` of `dunlin-meta`, unless the current release has already raised it. Set
+///    [`FormatVersion::NEWEST`] to the same number.
 /// 2. Declare the kind in `bytes/kind.rs`, in a `since` block with that number.
 /// 3. In `write.rs`, write the kind only if `format` has at least that number. Otherwise write older kinds with the
 ///    same meaning, or as much of it as they can express.

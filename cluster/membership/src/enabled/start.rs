@@ -25,8 +25,8 @@ use crate::view::StartupWaitReason;
 const PORT_RETRIES: usize = 3;
 
 const _: () = assert!(
-    FormatVersion::NEWEST.number() == Versions::SUPPORTED.newest,
-    "a release that changes a format raises both numbers"
+    FormatVersion::NEWEST.number() <= Versions::SUPPORTED.newest,
+    "a new format of the store needs a new cluster version"
 );
 
 /// Joins the configured cluster, or reconnects to the one that the data directory belongs to. Returns `None` without

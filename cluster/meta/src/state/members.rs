@@ -34,7 +34,7 @@ impl Versions {
     /// Cluster versions that this build supports.
     pub const SUPPORTED: Versions = Versions {
         oldest: 1,
-        newest: 5,
+        newest: 6,
     };
 
     /// Returns whether the cluster version `version` is supported.
