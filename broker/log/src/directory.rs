@@ -75,15 +75,13 @@ impl Directory {
         &self.path
     }
 
-    fn file(&self, name: &str, create: bool) -> io::Result<Box<dyn DiskFile>> {
+    fn file(
+        &self,
+        name: &str,
+        open: fn(&Path) -> io::Result<File>,
+    ) -> io::Result<Box<dyn DiskFile>> {
         let path = self.path.join(name);
-        let file = retry_freeing_disk_reserve(&path, || {
-            if create {
-                private::create_new(&path)
-            } else {
-                File::options().read(true).write(true).open(&path)
-            }
-        })?;
+        let file = retry_freeing_disk_reserve(&path, || open(&path))?;
         // Each read of a changed file would write its access time to the disk.
         file::skip_access_times(&file);
         Ok(Box::new(OpenFile {
@@ -120,11 +118,22 @@ impl Disk for Directory {
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
-        self.file(name, true)
+        self.file(name, private::create_new)
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
-        self.file(name, false)
+        self.file(name, |path| {
+            File::options().read(true).write(true).open(path)
+        })
+    }
+
+    fn open_to_read(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
+        self.file(name, |path| File::open(path))
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        let to = self.path.join(to);
+        retry_freeing_disk_reserve(&to, || fs::rename(self.path.join(from), &to))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
@@ -264,6 +273,13 @@ impl DirectoryError {
             Cause::Create(error) | Cause::Open(error) | Cause::Lock(error) => Some(error),
             Cause::InUse => None,
         }
+    }
+}
+
+impl From<DirectoryError> for io::Error {
+    fn from(error: DirectoryError) -> Self {
+        let kind = error.io().map_or(io::ErrorKind::Other, io::Error::kind);
+        io::Error::new(kind, error)
     }
 }
 

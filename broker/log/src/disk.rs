@@ -20,10 +20,21 @@ pub trait Disk: Send + Sync + 'static {
     /// Opens a file for reading and writing. Fails with [`io::ErrorKind::NotFound`] if the file doesn't exist.
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>>;
 
+    /// Like [`Disk::open`], but needs no permission to write.
+    fn open_to_read(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
+        self.open(name)
+    }
+
+    /// Renames a file, and atomically replaces any file with the new name. Only a
+    /// [`ProtectedFile`](crate::ProtectedFile) needs this, so a disk that only holds a log can do without.
+    fn rename(&self, _from: &str, _to: &str) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
 
-    /// Makes the creation and removal of files durable.
+    /// Makes the creation, renaming and removal of files durable.
     fn sync_names(&self, point: SyncPoint) -> io::Result<()>;
 
     /// Returns the free disk space in bytes.
@@ -211,6 +222,17 @@ pub(crate) fn rewrite(file: &dyn DiskFile, from: u64, to: u64) -> io::Result<()>
         at += piece.len() as u64;
     }
     Ok(())
+}
+
+/// Treats the removal or renaming of a missing file as a success.
+///
+/// # Errors
+/// `result` has another error.
+pub fn ignore_not_found(result: io::Result<()>) -> io::Result<()> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
 }
 
 /// Ignores the error of a write that the log can do without on a full disk.

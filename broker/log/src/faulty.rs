@@ -173,6 +173,18 @@ impl Disk for FaultyDisk {
         }
     }
 
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        let mut state = self.state.lock();
+        let step = state.step();
+        if !state.takes_effect(&step) {
+            return Err(io::Error::other(SimulatedCrash));
+        }
+        let file = *state.names.get(from).ok_or(io::ErrorKind::NotFound)?;
+        state.change_name(to, Some(file));
+        state.change_name(from, None);
+        step
+    }
+
     fn remove(&self, name: &str) -> io::Result<()> {
         let mut state = self.state.lock();
         let step = state.step();

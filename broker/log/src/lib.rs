@@ -26,6 +26,9 @@
 //! committed until it confirms the replication. [`LogReplica`] writes the replica, which can be opened as a [`Log`].
 //! [`LogCursor`] reads a replica while it grows, so that little remains to be read when it is opened.
 //!
+//! Files outside the log have two formats: a [`ProtectedFile`] is replaced as a whole and repaired from its copy, and
+//! [`Records`] are appended and survive damage to their neighbours.
+//!
 //! All I/O goes through [`Disk`]: [`Directory`] uses the file system, [`MemoryDisk`] and [`FaultyDisk`] are for tests.
 //! Only [`Log::run`] and [`Directory`], which times its operations for the [`StallDetector`], read a clock.
 //!
@@ -54,7 +57,9 @@ mod merge;
 mod options;
 mod outdated;
 mod patch;
+mod protected;
 mod queue;
+mod records;
 mod recovery;
 mod repairs;
 mod replace;
@@ -70,6 +75,7 @@ mod segments;
 mod space;
 mod stall;
 mod stats;
+mod stream;
 mod trim;
 mod watermark;
 mod window;
@@ -79,7 +85,9 @@ mod writer;
 pub use attachment::Attachment;
 pub use cursor::LogCursor;
 pub use directory::{Directory, DirectoryError, create_private_directory};
-pub use disk::{Disk, DiskFile, SyncPoint, is_unreadable, read_zeroing_unreadable_sectors};
+pub use disk::{
+    Disk, DiskFile, SyncPoint, ignore_not_found, is_unreadable, read_zeroing_unreadable_sectors,
+};
 pub use end::{EndState, LogEnd};
 pub use end_mark::END_MARK;
 pub use error::{CommitError, OpenError};
@@ -95,7 +103,9 @@ pub use memory::MemoryDisk;
 pub use options::{CommitStage, Durability, MAX_SEGMENT_BYTES, Options};
 pub use outdated::OutdatedMark;
 pub use patch::LogPatcher;
+pub use protected::{Edits, FileState, Fingerprint, ProtectedFile, Verified};
 pub use queue::{Appended, Position, Urgency};
+pub use records::{Record, Records, write_record};
 pub use recovery::{RecoveryProgress, RecoveryReport, ReplayFn, TornWrite, inspect};
 pub use repairs::{RepairState, Repairs};
 pub use replace::replace_file;
@@ -108,5 +118,6 @@ pub use scrub::{
 };
 pub use stall::{DiskSample, DiskState, StallDetector};
 pub use stats::LogStats;
+pub use stream::{FileRange, FileReader};
 pub use trim::trim_replica;
 pub use watermark::Watermark;

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use dunlin_os::{directory, private};
 
+use crate::disk::ignore_not_found;
 use crate::reserve::retry_freeing_disk_reserve;
 
 /// Creates or replaces a file atomically, with mode 0600.
@@ -24,10 +25,7 @@ pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     // A temporary file left by a crash is removed first, because it might have other permissions.
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
+    ignore_not_found(fs::remove_file(path))?;
     let mut file = private::create_new(path)?;
     file.write_all(bytes)?;
     file.sync_all()

@@ -20,7 +20,7 @@
 //!  births                                       birth certificates of Sparkplug B
 //!  local_nodes  local_token                     files through which commands find the brokers of this machine
 //!  uploads                                      plugins and other files that managed settings name
-//!  protected_file                               small files with a second copy
+//!  json_syntax                                  tells an edited JSON file from a damaged one
 //!  version
 //! ```
 //!
@@ -38,6 +38,7 @@ pub mod documents;
 pub mod feeds;
 pub mod housekeeping;
 pub mod internal_connections;
+mod json_syntax;
 pub mod listeners;
 pub mod local_nodes;
 pub mod local_token;
@@ -57,7 +58,6 @@ pub mod plugins;
 pub mod plugins;
 pub mod ports;
 pub mod process;
-pub mod protected_file;
 pub mod referenced_files;
 #[cfg(not(feature = "plugins"))]
 #[path = "rule_preview/disabled.rs"]

@@ -63,7 +63,6 @@ mod frames;
 mod joining;
 mod messages;
 mod metadata;
-mod mirrored_file;
 mod moving;
 mod names;
 mod node;
@@ -90,6 +89,7 @@ pub use feeds::{
 pub use frames::control::{NodeCondition, NodeMemory};
 pub use joining::authority::{AuthorityError, NodeCredentials};
 pub use joining::bootstrap::{DataBeforeJoining, join_or_bootstrap};
+pub use joining::join::PORT_FILE;
 pub use joining::join::{bootstrap, is_member, join};
 pub use joining::recover::saved_state;
 pub use joining::retired::{
@@ -102,7 +102,6 @@ pub use metadata::failover_record::FailoverRecord;
 pub use metadata::handle::ProposeError;
 pub use metadata::saved_log::SavedLog;
 pub use metadata::view::ClusterView;
-pub use mirrored_file::{MirroredFile, PORT_FILE};
 pub use moving::planning::{BRIDGE_DELAY, expedite_session_moves, move_sessions_here};
 pub use moving::requests::{MOVE_LISTENER, serve_move};
 pub use names::{add_names_to_node_ids, name_of_node};

@@ -110,15 +110,10 @@ fn save_directory(data: &Path, output: &mut dyn Write) -> Result<Manifest> {
     }
     let mut contents = Vec::new();
     for file in documents::files(data) {
-        if let Some(mut content) = file.verify().context(file.path.display())?.content {
-            let name = file
-                .path
-                .file_name()
-                .unwrap_or_default()
-                .display()
-                .to_string();
+        if let Some(mut content) = file.read_bytes().context(file.path().display())? {
+            let name = file.name().to_owned();
             if name == ACCESS_ENTRY {
-                let document = access_file::decode(&content).context(file.path.display())?;
+                let document = access_file::decode(&content).context(file.path().display())?;
                 content = access_file::encode_for_backup(&document);
             }
             let bytes = content.len() as u64;

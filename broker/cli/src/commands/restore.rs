@@ -9,10 +9,9 @@ use std::time::SystemTime;
 
 use dunlin_backup::{ACCESS_ENTRY, Archive, BANS_ENTRY, BackupPart, Merge, PART_FILE, Staging};
 use dunlin_config::StoreKind;
-use dunlin_log::{Directory, Disk, replace_file};
+use dunlin_log::{Directory, Disk, ProtectedFile, replace_file};
 use dunlin_os::file::is_regular;
 use dunlin_subsystems::managed_access::file as access_file;
-use dunlin_subsystems::protected_file;
 use dunlin_subsystems::uploads::{Uploads, backup_entry_name};
 use dunlin_text::printable::printable;
 use dunlin_text::timestamps::{format_utc, unix_millis};
@@ -159,7 +158,9 @@ fn unpack(
             (BANS_ENTRY, bans.unwrap_or_else(|| b"[]".into())),
         ];
         for (name, content) in documents {
-            protected_file::write(&target.join(name), &content).context(target.display())?;
+            ProtectedFile::at(target.join(name))
+                .write_bytes(&content)
+                .context(target.display())?;
         }
         if part != BackupPart::WHOLE {
             replace_file(&target.join(PART_FILE), format!("{part}\n").as_bytes())

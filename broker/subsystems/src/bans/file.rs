@@ -12,13 +12,14 @@ use std::sync::Arc;
 
 use dunlin_api::bans::Ban as BanRecord;
 use dunlin_connection::{Ban, BanList, BanTarget};
+use dunlin_log::{Edits, FileReader, ProtectedFile, ignore_not_found};
 use dunlin_time::WallTime;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
 use super::record::{from_record, to_record};
+use crate::json_syntax::is_json;
 use crate::managed_access::stored_bans::StoredBans;
-use crate::protected_file::{ProtectedFile, ignore_not_found};
 
 /// Content of a file without entries.
 const EMPTY: &[u8] = b"[]";
@@ -37,14 +38,14 @@ pub fn path(data_dir: &Path) -> PathBuf {
 
 /// Returns a handle for the ban file at `path` and its redundant copy.
 pub fn file_with_redundant_copy(path: &Path) -> ProtectedFile {
-    ProtectedFile {
-        path: path.to_owned(),
-        validate: |bytes| decode(bytes).map(drop),
+    ProtectedFile::at(path).editable(Edits {
+        is_well_formed: is_json,
+        validate: |file| decode(file).map(drop),
         is_older: |file, copy| match (decode(file), decode(copy)) {
             (Ok(file), Ok(copy)) => latest_version(&file) < latest_version(&copy),
             _ => false,
         },
-    }
+    })
 }
 
 /// Returns the content of the file for a table that mirrors `stored`.
@@ -101,7 +102,7 @@ impl BanFile {
             if content == EMPTY {
                 file.remove()
             } else {
-                file.replace(&content)
+                file.write_bytes(&content)
             }
         };
         spawn_blocking(write).await?
@@ -119,14 +120,10 @@ fn latest_version(bans: &[BanRecord]) -> Option<u64> {
 }
 
 fn read(path: &Path) -> io::Result<Vec<BanRecord>> {
-    decode(
-        file_with_redundant_copy(path)
-            .load()?
-            .as_deref()
-            .unwrap_or(EMPTY),
-    )
+    let content = file_with_redundant_copy(path).load()?;
+    content.map_or(Ok(Vec::new()), |content| decode(content.reader()))
 }
 
-fn decode(bytes: &[u8]) -> io::Result<Vec<BanRecord>> {
-    serde_json::from_slice(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+fn decode(file: FileReader) -> io::Result<Vec<BanRecord>> {
+    serde_json::from_reader(file).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }

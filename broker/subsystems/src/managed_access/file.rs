@@ -1,15 +1,16 @@
 //! `access.json`, the file with the managed users, rules, queues and streams in the data directory.
 
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use dunlin_auth::ManagedAccess;
 use dunlin_config::{Config, InvalidConfig, LoadedConfig};
+use dunlin_log::{Edits, FileReader, ProtectedFile, Verified};
 use serde::{Deserialize, Serialize};
 
 use super::document::Document;
 use super::error::AccessError;
-use crate::protected_file::{self, ProtectedFile};
+use crate::json_syntax::is_json;
 use crate::uploads::Uploads;
 
 /// Version of the file format.
@@ -30,16 +31,16 @@ pub fn path(data_dir: &Path) -> PathBuf {
 
 /// Returns a handle for the `access.json` at `path` and its redundant copy.
 pub fn file_with_redundant_copy(path: &Path) -> ProtectedFile {
-    ProtectedFile {
-        path: path.to_owned(),
-        validate: |bytes| decode(bytes).map(drop),
-        is_older: |file, copy| match (decode(file), decode(copy)) {
+    ProtectedFile::at(path).editable(Edits {
+        is_well_formed: is_json,
+        validate: |file| decode_from(file).map(drop),
+        is_older: |file, copy| match (decode_from(file), decode_from(copy)) {
             (Ok(file), Ok(copy)) => {
                 file.head.origin == copy.head.origin && file.version < copy.version
             }
             _ => false,
         },
-    }
+    })
 }
 
 /// Reads the file or its copy, and changes neither. Returns an empty document if neither exists.
@@ -47,7 +48,7 @@ pub fn file_with_redundant_copy(path: &Path) -> ProtectedFile {
 /// # Errors
 /// The file cannot be read or is invalid.
 pub fn read(path: &Path) -> io::Result<Document> {
-    decode_if_present(file_with_redundant_copy(path).verify()?.content)
+    decode_if_present(file_with_redundant_copy(path).verify()?)
 }
 
 /// Reads `access.json` like [`read`], and also repairs the file or its copy if one is damaged.
@@ -55,8 +56,17 @@ pub(super) fn load(path: &Path) -> io::Result<Document> {
     decode_if_present(file_with_redundant_copy(path).load()?)
 }
 
-fn decode_if_present(content: Option<Vec<u8>>) -> io::Result<Document> {
-    content.map_or_else(|| Ok(Document::default()), |bytes| decode(&bytes))
+fn decode_if_present(content: Option<Verified>) -> io::Result<Document> {
+    content.map_or_else(
+        || Ok(Document::default()),
+        |content| decode_from(content.reader()),
+    )
+}
+
+fn decode_from(mut file: FileReader) -> io::Result<Document> {
+    let mut bytes = Vec::new();
+    file.read_to_end(&mut bytes)?;
+    decode(&bytes)
 }
 
 /// Parses the content of the file.
@@ -113,7 +123,9 @@ pub fn with_stored_settings(loaded: &LoadedConfig) -> Result<LoadedConfig, Inval
 /// # Errors
 /// The file cannot be written.
 pub fn write(path: &Path, document: &Document) -> io::Result<()> {
-    protected_file::write(path, &encode(document))
+    ProtectedFile::at(path)
+        .write(|out| out.write_all(&encode(document)))
+        .map(drop)
 }
 
 /// Returns the content of the file for a document.

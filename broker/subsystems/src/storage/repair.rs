@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf, absolute};
 use std::time::SystemTime;
 
 use dunlin_log::{
-    Directory, Disk, EndState, LogEnd, OpenError, RepairedLogRank, replace_file, segment_name,
+    Directory, Disk, EndState, LogEnd, OpenError, RepairedLogRank, ignore_not_found, replace_file,
+    segment_name,
 };
 use dunlin_store::{Salvage, inspect};
 use dunlin_text::display::format_bytes;
 use dunlin_text::timestamps::unix_millis;
 
 use super::{damaged, session_file, version};
-use crate::protected_file::ignore_not_found;
 
 /// Size in bytes of the files (segments) that make up the store's log. Disk space is reclaimed in whole segments.
 pub(super) const SEGMENT_BYTES: u64 = 16 * 1024 * 1024;

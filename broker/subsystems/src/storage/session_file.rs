@@ -1,9 +1,6 @@
 //! `sessions.copy`, from which a repair takes the sessions whose records are lost.
 //!
-//! ```text
-//! file  = block*                           the version of Dunlin, then the records of a `SessionCopy`
-//! block = length:u32 crc:u32 bytes         little endian
-//! ```
+//! The file consists of checksummed [`Records`]: the version of Dunlin, and then those of a [`SessionCopy`].
 
 use std::fs;
 use std::io::{self, BufWriter, ErrorKind, Write};
@@ -12,7 +9,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
 use dunlin_backup::SESSIONS_FILE;
-use dunlin_log::is_unreadable;
+use dunlin_log::{Records, is_unreadable, write_record};
 use dunlin_store::{DiskStore, SessionCopy};
 
 use super::version::last_writer;
@@ -83,20 +80,20 @@ pub fn remove(data_dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Returns the sessions in the intact blocks of the file.
+/// Returns the sessions in the intact records of the file.
 pub fn read(data_dir: &Path) -> io::Result<SessionCopy> {
     let bytes = match fs::read(data_dir.join(SESSIONS_FILE)) {
         Err(error) if error.kind() == ErrorKind::NotFound || is_unreadable(&error) => Vec::new(),
         bytes => bytes?,
     };
     let mut copy = SessionCopy::default();
-    let mut blocks = blocks(&bytes);
-    let writer = blocks.next().flatten();
+    let mut records = decode(&bytes)?.into_iter();
+    let writer = records.next().flatten();
     // Ignore the file if another version has used the store since. An older release doesn't remove the file when it starts,
     // so the file may be outdated.
-    if last_writer(data_dir).is_none_or(|last| Some(last.as_bytes()) == writer) {
-        for record in blocks.flatten() {
-            copy.read(record).map_err(io::Error::other)?;
+    if last_writer(data_dir).is_none_or(|last| Some(last.as_bytes()) == writer.as_deref()) {
+        for record in records.flatten() {
+            copy.read(&record).map_err(io::Error::other)?;
         }
     }
     Ok(copy)
@@ -120,17 +117,25 @@ fn write(data_dir: &Path, records: impl Iterator<Item = Vec<u8>>) -> io::Result<
     let file = dunlin_os::private::open_or_create(&new)?;
     file.set_len(0)?;
     let mut file = BufWriter::new(file);
-    for block in std::iter::once(version::TEXT.as_bytes().to_vec()).chain(records) {
-        let length = u32::try_from(block.len()).map_err(io::Error::other)?;
-        file.write_all(&length.to_le_bytes())?;
-        file.write_all(&crc32fast::hash(&block).to_le_bytes())?;
-        file.write_all(&block)?;
+    write_record(&mut file, version::TEXT.as_bytes())?;
+    for record in records {
+        write_record(&mut file, &record)?;
     }
     file.flush()?;
     fs::rename(new, data_dir.join(SESSIONS_FILE))
 }
 
-/// Returns the content of each block, or `None` if it is damaged.
+/// Returns the content of each record, or `None` if it is damaged.
+fn decode(bytes: &[u8]) -> io::Result<Vec<Option<Vec<u8>>>> {
+    // Blocks are tried first, because one may contain a client ID that looks like a record. Zeros look like empty blocks.
+    if blocks(bytes).flatten().any(|block| !block.is_empty()) {
+        return Ok(blocks(bytes).map(|block| block.map(Vec::from)).collect());
+    }
+    let records = Records::new(bytes, bytes.len());
+    records.map(|record| Ok(record?.content)).collect()
+}
+
+/// Reads the format of release 0.4.0, in which each record follows its length and its CRC-32, both in little endian.
 fn blocks(mut bytes: &[u8]) -> impl Iterator<Item = Option<&[u8]>> {
     std::iter::from_fn(move || {
         let (length, rest) = bytes.split_first_chunk()?;
@@ -146,12 +151,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blocks_have_fixed_bytes_and_their_own_checksums() {
+    fn records_have_fixed_bytes_and_their_own_checksums() {
         let directory = tempfile::tempdir().unwrap();
         write(directory.path(), [b"a".to_vec()].into_iter()).unwrap();
         let mut bytes = fs::read(directory.path().join(SESSIONS_FILE)).unwrap();
-        assert!(bytes.ends_with(b"\x01\0\0\0\x43\xbe\xb7\xe8a"));
-        bytes[8] ^= 1;
-        assert_eq!(Vec::from_iter(blocks(&bytes)), [None, Some(&b"a"[..])]);
+        assert!(bytes.ends_with(b"\n\te8b7be43 a\n"));
+        bytes[10] ^= 1;
+        assert_eq!(decode(&bytes).unwrap(), [None, Some(b"a".to_vec())]);
+    }
+
+    #[test]
+    fn the_blocks_of_release_0_4_are_read() {
+        let bytes = b"\x01\0\0\0\x43\xbe\xb7\xe8b\x01\0\0\0\x43\xbe\xb7\xe8a";
+        assert_eq!(decode(bytes).unwrap(), [None, Some(b"a".to_vec())]);
     }
 }

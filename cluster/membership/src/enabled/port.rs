@@ -4,6 +4,7 @@ use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 
+use dunlin_log::ProtectedFile;
 use dunlin_node::PORT_FILE;
 
 /// Keeps a UDP port reserved while this node joins its cluster.
@@ -35,15 +36,20 @@ impl ReservedPort {
 /// The directory cannot be written.
 pub fn save_port_unless_default(directory: &Path, default_port: u16, port: u16) -> io::Result<()> {
     if default_port != 0 && port != default_port {
-        PORT_FILE.write(directory, format!("{port}\n").as_bytes())
+        ProtectedFile::at(directory.join(PORT_FILE)).write_bytes(format!("{port}\n").as_bytes())
     } else {
-        PORT_FILE.remove(directory)
+        ProtectedFile::at(directory.join(PORT_FILE)).remove()
     }
 }
 
 /// Returns the port that [`save_port_unless_default`] has recorded.
 pub fn load_saved_port(directory: &Path) -> Option<u16> {
-    let text = String::from_utf8(PORT_FILE.read(directory).ok()??).ok()?;
+    let text = String::from_utf8(
+        ProtectedFile::at(directory.join(PORT_FILE))
+            .read_bytes()
+            .ok()??,
+    )
+    .ok()?;
     text.trim().parse().ok()
 }
 

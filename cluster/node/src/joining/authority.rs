@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use dunlin_log::Disk;
+use dunlin_log::{Disk, FileRange};
 use dunlin_meta::TokenHash;
 use dunlin_peer::{
     Authority, ClusterClock, Identity, JoinToken, TrustBundle, derive_authority, valid_until,
@@ -19,7 +19,6 @@ use tokio::sync::Notify;
 
 use crate::joining::token_ages::CreatedTokens;
 use crate::metadata::handle::ProposeError;
-use crate::mirrored_file::has_content;
 
 /// Certificate and trusted certificate authorities of this node, and the key of the cluster's
 /// authority if the node has it.
@@ -182,7 +181,7 @@ impl NodeCredentials {
         let mut repaired = Vec::new();
         for (names, pem) in expected {
             for name in names {
-                if !has_content(disk, name, pem.as_bytes()) {
+                if !has_content(disk, name, &pem) {
                     write_private(&self.directory, name, &pem)?;
                     repaired.push(name.to_owned());
                 }
@@ -276,6 +275,15 @@ impl NodeCredentials {
         self.changes.notify_one();
         Ok(())
     }
+}
+
+/// Returns whether a file has this content on the device, and not only in the page cache.
+fn has_content(disk: &dyn Disk, name: &str, content: &str) -> bool {
+    let found = disk.open(name).and_then(|file| {
+        file.evict();
+        io::read_to_string(FileRange::new(file.into(), 0..content.len() as u64 + 1))
+    });
+    found.is_ok_and(|found| found == content)
 }
 
 #[cfg(test)]

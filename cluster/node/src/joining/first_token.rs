@@ -4,12 +4,12 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use dunlin_log::ProtectedFile;
 use dunlin_peer::JoinToken;
 
 use crate::joining::administration::activate_token;
 use crate::joining::authority::NodeCredentials;
 use crate::metadata::handle::MetadataHandle;
-use crate::mirrored_file::MirroredFile;
 
 /// Join token printed by `dunlin cluster init`. Kept in the data directory until the first node has
 /// started and added it to the metadata log.
@@ -20,17 +20,19 @@ pub(crate) struct FirstToken {
 }
 
 impl FirstToken {
-    pub const FILES: [MirroredFile; 2] = [Self::TOKEN_FILE, Self::NODE_COUNT_FILE];
-    const TOKEN_FILE: MirroredFile = MirroredFile("token");
+    pub const FILES: [&str; 2] = [Self::TOKEN_FILE, Self::NODE_COUNT_FILE];
+    const TOKEN_FILE: &str = "token";
     /// File with the number of nodes that the token admits. Missing if version 0.1.0 created the
     /// token.
-    const NODE_COUNT_FILE: MirroredFile = MirroredFile("token-nodes");
+    const NODE_COUNT_FILE: &str = "token-nodes";
 
     /// Reads the cluster's first join token from the directory. Returns `None` if there is none,
     /// for example because it is already in the metadata log.
     pub fn load(directory: &Path) -> io::Result<Option<Self>> {
-        let read = |file: MirroredFile| {
-            let text = file.read(directory)?.map(String::from_utf8);
+        let read = |file: &str| {
+            let text = ProtectedFile::at(directory.join(file))
+                .read_bytes()?
+                .map(String::from_utf8);
             text.transpose().map_err(io::Error::other)
         };
         let Some(token) = read(Self::TOKEN_FILE)? else {
@@ -44,8 +46,10 @@ impl FirstToken {
     }
 
     pub fn save(&self, directory: &Path) -> io::Result<()> {
-        Self::NODE_COUNT_FILE.write(directory, self.nodes.to_string().as_bytes())?;
-        Self::TOKEN_FILE.write(directory, self.token.to_string().as_bytes())
+        ProtectedFile::at(directory.join(Self::NODE_COUNT_FILE))
+            .write_bytes(self.nodes.to_string().as_bytes())?;
+        ProtectedFile::at(directory.join(Self::TOKEN_FILE))
+            .write_bytes(self.token.to_string().as_bytes())
     }
 
     /// Adds the cluster's first join token to the metadata log and deletes its files. If the files
@@ -59,8 +63,8 @@ impl FirstToken {
         }
         let directory = credentials.directory();
         for file in Self::FILES {
-            if let Err(error) = file.remove(directory) {
-                let file = directory.join(file.0);
+            if let Err(error) = ProtectedFile::at(directory.join(file)).remove() {
+                let file = directory.join(file);
                 let file = file.display();
                 tracing::warn!(path = %file, %error, "cannot delete a file with the join token that `dunlin cluster init` printed, delete it by hand: each start of this node activates the token in the file, which may make it valid for another day");
             }

@@ -5,19 +5,20 @@ use std::num::NonZeroU64;
 use std::path::Path;
 use std::time::SystemTime;
 
-use dunlin_log::create_private_directory;
+use dunlin_log::{ProtectedFile, create_private_directory};
 use dunlin_meta::wire::Wire;
 use dunlin_meta::{NodeId, NodeInfo};
 use dunlin_peer::{Authority, ClusterClock, ClusterId, Identity, JoinToken, write_private};
 
 use crate::joining::first_token::FirstToken;
 use crate::metadata::roster::ROSTER_FILE;
-use crate::mirrored_file::MirroredFile;
 use crate::settings::Settings;
 
 /// File with the cluster's members at the time when the node joined. Used until the node has
 /// received the metadata log.
-pub(crate) const MEMBERS_FILE: MirroredFile = MirroredFile("members");
+pub(crate) const MEMBERS_FILE: &str = "members";
+/// File with the port of a node that couldn't use the default port when it joined.
+pub const PORT_FILE: &str = "port";
 /// File with the temporary ID of a joining node, until it is a member.
 const TEMPORARY_ID_FILE: &str = "applicant";
 
@@ -25,12 +26,12 @@ const TEMPORARY_ID_FILE: &str = "applicant";
 pub(crate) fn save_members(directory: &Path, members: &Vec<NodeInfo>) -> io::Result<()> {
     let mut bytes = Vec::new();
     members.put(&mut bytes);
-    MEMBERS_FILE.write(directory, &bytes)
+    ProtectedFile::at(directory.join(MEMBERS_FILE)).write_bytes(&bytes)
 }
 
 /// Returns whether the node in this directory belongs to a cluster, even if its identity is damaged.
 pub fn is_member(directory: &Path) -> io::Result<bool> {
-    for name in Identity::FILES.into_iter().chain([ROSTER_FILE.0]) {
+    for name in Identity::FILES.into_iter().chain([ROSTER_FILE]) {
         let path = directory.join(name);
         let named = |error| io::Error::other(format!("cannot read {}: {error}", path.display()));
         if path.try_exists().map_err(named)? {
@@ -124,7 +125,7 @@ pub(crate) async fn request_join(
     node.put(&mut details);
     let (identity, members) = dunlin_peer::join(seed, token, details.into()).await?;
     create_private_directory(directory)?;
-    MEMBERS_FILE.write(directory, &members)?;
+    ProtectedFile::at(directory.join(MEMBERS_FILE)).write_bytes(&members)?;
     // The identity must be saved after the list of members, because its file marks the directory as
     // complete.
     identity.save(directory)?;

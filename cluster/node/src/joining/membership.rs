@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 use std::time::SystemTime;
 
+use dunlin_log::ProtectedFile;
 use dunlin_meta::NodeInfo;
 use dunlin_meta::wire::Reader;
 use dunlin_peer::{Authority, ClusterId, Identity, derive_authority};
@@ -68,7 +69,7 @@ impl Membership {
 }
 
 fn load_members(directory: &Path) -> io::Result<Vec<NodeInfo>> {
-    match MEMBERS_FILE.read(directory)? {
+    match ProtectedFile::at(directory.join(MEMBERS_FILE)).read_bytes()? {
         Some(bytes) => Reader(&bytes).read().map_err(io::Error::other),
         None => Ok(Vec::new()),
     }

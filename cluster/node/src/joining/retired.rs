@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-use crate::mirrored_file::MirroredFile;
+use dunlin_log::ProtectedFile;
 
 /// Subdirectory of the data directory for the data of a node that was removed from the cluster.
 const REMOVED_DIRECTORY: &str = "removed";
@@ -22,20 +22,20 @@ const KEPT_ENTRIES: [&str; 5] = [
 ];
 /// File in the node's directory with the value that `cluster.instance` had when the node was last a
 /// member of the cluster.
-pub(crate) const INSTANCE_FILE: MirroredFile = MirroredFile("instance");
+pub(crate) const INSTANCE_FILE: &str = "instance";
 
 /// Records the value of `cluster.instance` for a node that is a member of the cluster.
 ///
 /// # Errors
 /// Returns an error if the directory cannot be written.
 pub fn record_instance(data: &Path, instance: &str) -> io::Result<()> {
-    INSTANCE_FILE.write(&data.join("cluster"), instance.as_bytes())
+    ProtectedFile::at(data.join("cluster").join(INSTANCE_FILE)).write_bytes(instance.as_bytes())
 }
 
 /// Returns whether `cluster.instance` has changed since the node was last a member of the cluster.
 #[must_use]
 pub fn has_instance_setting_changed(data: &Path, instance: &str) -> bool {
-    let recorded = INSTANCE_FILE.read(&data.join("cluster"));
+    let recorded = ProtectedFile::at(data.join("cluster").join(INSTANCE_FILE)).read_bytes();
     matches!(recorded, Ok(Some(recorded)) if recorded != instance.as_bytes())
 }
 

@@ -3,14 +3,14 @@
 use std::io;
 use std::path::Path;
 
+use dunlin_log::ProtectedFile;
 use dunlin_meta::wire::{Reader, Wire};
 use dunlin_meta::{ClusterState, Incarnation, NodeId, StoreId, wire_struct};
 
 use crate::metadata::error::REJOIN_ADVICE;
-use crate::mirrored_file::MirroredFile;
 
 /// File in a node's directory that exists while another node serves its session store.
-pub(crate) const FAILOVER_FILE: MirroredFile = MirroredFile("displaced");
+pub(crate) const FAILOVER_FILE: &str = "displaced";
 
 /// Marker that another node has taken over this node's session store in a failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,11 +41,11 @@ impl FailoverRecord {
         Self::load_file(directory, FAILOVER_FILE)
     }
 
-    pub(crate) fn load_file(directory: &Path, file: MirroredFile) -> io::Result<Option<Self>> {
-        let Some(bytes) = file.read(directory)? else {
+    pub(crate) fn load_file(directory: &Path, file: &str) -> io::Result<Option<Self>> {
+        let Some(bytes) = ProtectedFile::at(directory.join(file)).read_bytes()? else {
             return Ok(None);
         };
-        let path = directory.join(file.0);
+        let path = directory.join(file);
         let damaged =
             |_| io::Error::other(format!("{} is damaged: {REJOIN_ADVICE}", path.display()));
         Reader(&bytes).read().map(Some).map_err(damaged)
@@ -58,6 +58,6 @@ impl FailoverRecord {
     pub fn save(&self, directory: &Path) -> io::Result<()> {
         let mut bytes = Vec::new();
         self.put(&mut bytes);
-        FAILOVER_FILE.write(directory, &bytes)
+        ProtectedFile::at(directory.join(FAILOVER_FILE)).write_bytes(&bytes)
     }
 }

@@ -2,13 +2,11 @@
 
 use std::sync::Arc;
 
-use dunlin_log::Disk;
+use dunlin_log::{Disk, ProtectedFile};
 use dunlin_meta::wire::{Reader, Wire};
 use dunlin_meta::{ClusterState, NodeId, NodeInfo, wire_struct};
 
-use crate::mirrored_file::MirroredFile;
-
-pub(crate) const ROSTER_FILE: MirroredFile = MirroredFile("roster");
+pub(crate) const ROSTER_FILE: &str = "roster";
 
 /// Cluster and ID of a node, with the members of that cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,7 +25,7 @@ wire_struct! {
 
 /// Keeps the [`Roster`] on a disk up to date.
 pub(crate) struct RosterFile {
-    disk: Arc<dyn Disk>,
+    file: ProtectedFile,
     roster: Option<Roster>,
     /// Index of the last applied log entry at the time when `roster` was last compared with the cluster state.
     compared_at: u64,
@@ -35,13 +33,14 @@ pub(crate) struct RosterFile {
 
 impl RosterFile {
     pub fn open(disk: Arc<dyn Disk>) -> Self {
-        let bytes = ROSTER_FILE.read_from(&*disk).unwrap_or_else(|error| {
+        let file = ProtectedFile::on(disk, ROSTER_FILE);
+        let bytes = file.read_bytes().unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot read the file that lists the cluster's nodes, recreating it from the metadata log once this node has caught up; no action is needed");
             None
         });
         RosterFile {
             roster: bytes.and_then(|bytes| Reader(&bytes).read().ok()),
-            disk,
+            file,
             compared_at: 0,
         }
     }
@@ -80,7 +79,7 @@ impl RosterFile {
             members: members().cloned().collect(),
         });
         if let Some(bytes) = self.encode()
-            && let Err(error) = ROSTER_FILE.write_to(&*self.disk, &bytes)
+            && let Err(error) = self.file.write_bytes(&bytes)
         {
             tracing::warn!(%error, "cannot save the file that lists the cluster's nodes, which this node needs to find them if its metadata log is lost; retrying at the next periodic check of the data directory (scrub)");
         }
@@ -89,7 +88,7 @@ impl RosterFile {
     /// Rewrites the files that differ from the roster in memory, and returns their names.
     pub fn repair(&self) -> std::io::Result<Vec<String>> {
         match self.encode() {
-            Some(bytes) => ROSTER_FILE.write_to(&*self.disk, &bytes),
+            Some(bytes) => self.file.restore(&bytes),
             None => Ok(Vec::new()),
         }
     }

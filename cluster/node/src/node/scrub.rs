@@ -4,15 +4,14 @@ use std::fs;
 use std::io;
 use std::sync::{Arc, mpsc};
 
-use dunlin_log::{Disk, END_MARK, LogEnd, Scrub};
+use dunlin_log::{Directory, Disk, END_MARK, LogEnd, ProtectedFile, Scrub};
 
 use crate::joining::authority::NodeCredentials;
 use crate::joining::first_token::FirstToken;
-use crate::joining::join::MEMBERS_FILE;
+use crate::joining::join::{MEMBERS_FILE, PORT_FILE};
 use crate::joining::retired::INSTANCE_FILE;
 use crate::metadata::failover_record::FAILOVER_FILE;
 use crate::metadata::handle::{MetadataEvent, MetadataHandle};
-use crate::mirrored_file::{PORT_FILE, open_directory};
 
 /// Result of [`MetadataScrubber::scrub_all`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,7 +42,7 @@ impl MetadataScrubber<'_> {
     /// Returns an error if a file cannot be written, or the node is stopping.
     pub fn scrub_all(&self) -> io::Result<MetadataScrub> {
         let directory = self.credentials.directory();
-        let log = open_directory(&directory.join("log"))?;
+        let log = Directory::open_unlocked(directory.join("log"))?;
         let (mut scrub, result) = self.scrub_log(Arc::new(log))?;
         let stopping = |_| io::Error::new(io::ErrorKind::Interrupted, "the node is stopping");
         scrub.repaired.extend(result.recv().map_err(stopping)??);
@@ -112,11 +111,12 @@ pub(super) fn repair_at_start(credentials: &NodeCredentials) {
 }
 
 fn repair_files(credentials: &NodeCredentials) -> io::Result<Vec<String>> {
-    let disk = open_directory(credentials.directory())?;
+    let disk = Directory::open_unlocked(credentials.directory())?;
     let mut repaired = credentials.repair_files(&disk)?;
     let files = [MEMBERS_FILE, FAILOVER_FILE, INSTANCE_FILE, PORT_FILE];
-    for file in files.into_iter().chain(FirstToken::FILES) {
-        repaired.extend(file.repair(&disk)?);
+    for name in files.into_iter().chain(FirstToken::FILES) {
+        let file = ProtectedFile::at(disk.path().join(name));
+        repaired.extend(file.heal()?.and_then(|found| file.outdated_name(&found)));
     }
     Ok(repaired)
 }

@@ -26,7 +26,6 @@ use crate::metadata::failover_record::FailoverRecord;
 use crate::metadata::handle::MetadataHandle;
 use crate::metadata::roster::RosterFile;
 use crate::metadata::saved_log::SavedLog;
-use crate::mirrored_file::open_directory;
 use crate::node::builder::{NodeBuilder, NodeParts};
 use crate::node::inbox::{TransportInbox, process_id_from_exit_secret};
 use crate::node::scrub::repair_at_start;
@@ -44,7 +43,9 @@ impl Node {
     /// Returns an error with the path or address if the disk or the network fails.
     pub fn start(settings: Settings, router: &Arc<Router>, clock: Clock) -> io::Result<Arc<Self>> {
         let directory = &settings.directory;
-        let roster = RosterFile::open(Arc::new(open_directory(directory)?));
+        let roster = RosterFile::open(Arc::new(
+            Directory::open_unlocked(directory).map_err(io::Error::from)?,
+        ));
         let membership = Membership::load(directory, roster.get(), settings.secret.as_deref())?;
         let mut process_secret = ExitSecret::default();
         getrandom::fill(&mut process_secret).map_err(io::Error::other)?;

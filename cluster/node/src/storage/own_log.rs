@@ -10,15 +10,14 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use dunlin_log::{Directory, is_segment, trim_replica};
+use dunlin_log::{Directory, ProtectedFile, is_segment, trim_replica};
 
 use super::directories::{list_entry_names, replica_directory};
 use crate::metadata::failover_record::{FAILOVER_FILE, FailoverRecord};
-use crate::mirrored_file::MirroredFile;
 
 /// Marker file that exists during the last step of a failback, while the up-to-date segments of the node's session
 /// store are moved from the replica directory into the data directory.
-const FAILBACK_FILE: MirroredFile = MirroredFile("returning");
+const FAILBACK_FILE: &str = "returning";
 
 impl FailoverRecord {
     /// Returns the directory in which the node receives the log of its session store. `data` is the data directory.
@@ -72,20 +71,22 @@ pub fn complete_failback(data: &Path, has_store_returned: bool) -> io::Result<()
         && let Some(FailoverRecord { store, .. }) = FailoverRecord::load(&directory)?
     {
         if segments(&replica_directory(data, store))?.is_empty() {
-            return FAILOVER_FILE.remove(&directory);
+            return ProtectedFile::at(directory.join(FAILOVER_FILE)).remove();
         }
         segments(data)?.iter().try_for_each(fs::remove_file)?;
         File::open(data)?.sync_all()?;
         // `FAILBACK_FILE` records that the segments from before the failover are deleted. After a crash, any segments
         // in the data directory are then known to come from the replica, and are kept.
-        let record = FAILOVER_FILE.read(&directory)?.unwrap_or_default();
-        FAILBACK_FILE.write(&directory, &record)?;
+        let record = ProtectedFile::at(directory.join(FAILOVER_FILE))
+            .read_bytes()?
+            .unwrap_or_default();
+        ProtectedFile::at(directory.join(FAILBACK_FILE)).write_bytes(&record)?;
     }
     let Some(FailoverRecord { store, .. }) = FailoverRecord::load_file(&directory, FAILBACK_FILE)?
     else {
         return Ok(());
     };
-    FAILOVER_FILE.remove(&directory)?;
+    ProtectedFile::at(directory.join(FAILOVER_FILE)).remove()?;
     let replica = replica_directory(data, store);
     if replica.exists() {
         for segment in segments(&replica)? {
@@ -95,7 +96,7 @@ pub fn complete_failback(data: &Path, has_store_returned: bool) -> io::Result<()
         File::open(data)?.sync_all()?;
         fs::remove_dir_all(&replica)?;
     }
-    FAILBACK_FILE.remove(&directory)
+    ProtectedFile::at(directory.join(FAILBACK_FILE)).remove()
 }
 
 fn segments(directory: &Path) -> io::Result<Vec<PathBuf>> {
@@ -133,7 +134,7 @@ mod tests {
             fs::write(data.join("notes.log"), "").expect("a file");
             fs::write(replica.join(new), "copy").expect("a file");
             if was_interrupted {
-                fs::rename(cluster.join(FAILOVER_FILE.0), cluster.join(FAILBACK_FILE.0))
+                fs::rename(cluster.join(FAILOVER_FILE), cluster.join(FAILBACK_FILE))
                     .expect("renamed");
                 fs::write(data.join(old), "copy").expect("a file");
             } else {

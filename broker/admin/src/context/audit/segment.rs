@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use dunlin_api::audit::AuditEntry;
-use dunlin_log::{Disk, read_zeroing_unreadable_sectors};
+use dunlin_log::{Disk, FileRange};
 use serde::{Deserialize, Serialize};
 
 use super::budget::Budget;
@@ -124,9 +124,8 @@ impl Segment {
             file => file?,
         };
         // Only the last record of an intact file extends beyond `MAX_BYTES`.
-        let mut bytes = vec![0; self.bytes.min(2 * MAX_BYTES) as usize];
-        read_zeroing_unreadable_sectors(&*file, 0, &mut bytes)?;
-        let records = Vec::from_iter(format::decode(&bytes));
+        let content = FileRange::new(file.into(), 0..self.bytes.min(2 * MAX_BYTES));
+        let records = format::decode(content.zeroing_unreadable_sectors().reader())?;
         let damaged = records.iter().filter(|record| record.is_none()).count() as u64;
         let reported = self.damaged.fetch_max(damaged, Relaxed);
         if damaged > reported {

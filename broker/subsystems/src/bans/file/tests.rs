@@ -3,7 +3,6 @@
 use std::fs;
 
 use super::*;
-use crate::protected_file;
 
 /// Example of `bans.json` in the current format. Files written by the first releases have no `since_at`.
 const FILE: &str = r#"[
@@ -42,7 +41,7 @@ const FILE: &str = r#"[
 ]"#;
 
 fn write(path: &Path, records: &[BanRecord]) -> io::Result<()> {
-    file_with_redundant_copy(path).replace(&to_json(records))
+    file_with_redundant_copy(path).write_bytes(&to_json(records))
 }
 
 fn bans() -> Vec<(BanTarget, Ban)> {
@@ -114,29 +113,9 @@ fn records_of_earlier_and_later_releases_are_read() {
 fn an_older_file_lifts_no_ban() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("bans.json");
-    protected_file::write(&path, FILE.as_bytes()).expect("it is written");
+    ProtectedFile::at(&path)
+        .write_bytes(FILE.as_bytes())
+        .expect("it is written");
     fs::write(&path, "[]").expect("it is written");
     assert_eq!(read(&path).expect("a copy").len(), bans().len());
-}
-
-#[test]
-fn an_interrupted_write_that_drops_the_newest_ban_is_no_damage() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let path = directory.path().join("bans.json");
-    protected_file::write(&path, FILE.as_bytes()).expect("it is written");
-    let obstacle = path.with_extension("json.new");
-    fs::create_dir(&obstacle).expect("it is created");
-    assert!(write(&path, &[]).is_err());
-    let copy = fs::read(path.with_extension("json.copy")).expect("a copy");
-    assert!(copy.ends_with(b"[]"), "the copy is written first");
-    assert_eq!(
-        file_with_redundant_copy(&path)
-            .heal()
-            .expect("a list")
-            .damaged,
-        None
-    );
-    fs::remove_dir(obstacle).expect("it is removed");
-    write(&path, &[]).expect("it is written");
-    assert!(read(&path).expect("a list").is_empty());
 }

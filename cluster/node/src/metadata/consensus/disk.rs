@@ -17,7 +17,6 @@ use super::entries::Entries;
 use super::message::{
     put_entries, put_hard_state, put_metadata, read_entries, read_hard_state, read_metadata,
 };
-use crate::mirrored_file::remove_file;
 
 /// End of the names of segments that were set aside.
 const DAMAGED_SUFFIX: &str = ".damaged";
@@ -166,7 +165,7 @@ fn remove_log(disk: &dyn Disk) -> io::Result<()> {
     for segment in segment_numbers(disk)? {
         disk.remove(&segment_name(segment))?;
     }
-    remove_file(disk, END_MARK)?;
+    dunlin_log::ignore_not_found(disk.remove(END_MARK))?;
     disk.sync_names(SyncPoint::Created)
 }
 
