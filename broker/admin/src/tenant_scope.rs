@@ -25,8 +25,7 @@ impl OwnUsers {
         let tenant = call.caller.tenant.clone();
         let mut listed = BTreeMap::new();
         if tenant.is_some() {
-            let recorded = &call.admin.access.document().tenants.users;
-            listed.clone_from(recorded);
+            listed = call.admin.catalog.current().tenants().users;
             // The record protects the users of tenants that this node lacks. Only the configuration grants a name.
             listed.retain(|_, owner| Some(&*owner) != tenant.as_ref());
             for entry in &call.admin.config.running().current.config.tenants {

@@ -17,6 +17,7 @@ use std::sync::atomic::AtomicBool;
 
 use dunlin_topic::{TopicFilter, TopicName};
 
+use crate::password::ManagedUsers;
 use crate::tenancy::Tenancy;
 use crate::{
     AccessRequest, AccessResponse, AclFile, Action, Authenticator, Authorizer, Coverage, Decision,
@@ -73,7 +74,7 @@ struct Sources {
     /// rules.
     combined_rules: Option<Arc<AclFile>>,
     /// Password hashes of the users that are managed through the admin API, if the policy uses any.
-    managed_users: Option<Arc<PasswordAuthenticator>>,
+    managed_users: Option<Arc<PasswordAuthenticator<ManagedUsers>>>,
     uses_managed_users: bool,
     uses_managed_rules: bool,
     /// Whether anonymous access is turned off automatically once users are managed through the admin API.

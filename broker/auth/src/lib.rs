@@ -75,11 +75,11 @@ pub use file::FileError;
 pub use filter::{DerivedMessage, FilterOutcome, PublishFilter, PublishedMessage, Replacement};
 pub use invisible::{describe_invisible, find_invisible, is_invisible};
 pub use login::{Login, LoginStatus, UserGeneration};
-pub use managed::{ManagedAccess, ManagedError};
+pub use managed::ManagedAccess;
 pub use password::{
     EmqxScheme, GeneratedPassword, HashError, HashFunction, HashingBacklog, HashingPool,
     InvalidHash, PasswordAuthenticator, PasswordFile, PasswordFileChange, PasswordHash,
-    SaltPosition, delete_user, generate_password, hash_password, set_password,
+    SaltPosition, UserList, delete_user, generate_password, hash_password, set_password,
 };
 pub use principal::{Principal, PrincipalDetails, SUPERUSER_ATTRIBUTE};
 pub use recheck::Recheck;

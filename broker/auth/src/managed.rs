@@ -2,22 +2,14 @@
 
 use std::sync::Arc;
 
-use crate::acl::{RuleTable, RuleTableBuilder};
-use crate::{
-    AclFile, AclRule, HashError, HashingPool, InvalidFilter, InvalidHash, PasswordAuthenticator,
-    PasswordFile, PasswordHash, RecordedTenants, RuleClients, UserGeneration,
-};
+use foldhash::quality::RandomState;
 
-/// Reason why managed users or rules cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub enum ManagedError {
-    #[error("user {0:?}: {1}")]
-    User(String, InvalidHash),
-    #[error("rule {0}: {1}")]
-    Rule(u32, InvalidFilter),
-    #[error(transparent)]
-    Hash(#[from] HashError),
-}
+use crate::acl::{RuleTable, RuleTableBuilder};
+use crate::password::{Hashing, ManagedUsers, Passwords};
+use crate::{
+    AclFile, AclRule, HashError, HashingPool, InvalidFilter, PasswordAuthenticator,
+    RecordedTenants, RuleClients, UserList,
+};
 
 /// Users and rules that operators edit through the admin API.
 /// [`AccessPolicy::with_managed`](crate::AccessPolicy::with_managed) adds them to those of the configured files. Cheap
@@ -25,41 +17,53 @@ pub enum ManagedError {
 #[derive(Clone, Default)]
 pub struct ManagedAccess {
     pub(crate) revision: u64,
-    pub(crate) users: Option<Arc<PasswordAuthenticator>>,
+    pub(crate) users: Option<Arc<PasswordAuthenticator<ManagedUsers>>>,
+    /// What the users of all revisions have in common. `None` in the default value, which never gets users.
+    logins: Option<(Hashing, RandomState)>,
     rules: Arc<RuleTable>,
     pub(crate) tenants: Arc<RecordedTenants>,
 }
 
 impl ManagedAccess {
-    /// Creates a set without users and rules. `revision` must be higher than that of all earlier sets, because it
-    /// invalidates cached decisions.
-    pub fn new(revision: u64) -> Self {
-        Self {
-            revision,
+    /// Creates a set without users and rules. The logins of later revisions compute their hashes in `pool`.
+    ///
+    /// # Errors
+    /// The operating system provides no random bytes.
+    pub fn new(pool: Arc<HashingPool>) -> Result<Self, HashError> {
+        Ok(Self {
+            logins: Some((Hashing::new(pool)?, RandomState::default())),
             ..Self::default()
+        })
+    }
+
+    /// Returns a copy with the next revision, which invalidates cached decisions.
+    #[must_use]
+    pub fn next_revision(&self) -> Self {
+        Self {
+            revision: self.revision + 1,
+            ..self.clone()
         }
     }
 
-    /// Sets the users, each with name, password hash and generation. Even if `users` is empty, a policy that uses the
-    /// result no longer accepts unverified user names.
+    /// Sets the users. Even if `list` is empty, a policy that uses the result no longer accepts unverified user names.
     ///
-    /// # Errors
-    /// A hash is invalid, or the operating system provides no random bytes.
-    pub fn with_users<'a>(
-        self,
-        users: impl Iterator<Item = (&'a str, &'a str, UserGeneration)>,
-        pool: Arc<HashingPool>,
-    ) -> Result<Self, ManagedError> {
-        let parse = |(name, hash, generation)| match PasswordHash::parse(hash) {
-            Ok(hash) => Ok((name, hash, generation)),
-            Err(problem) => Err(ManagedError::User(String::from(name), problem)),
-        };
-        let users = PasswordFile::from_hashes(users.map(parse).collect::<Result<_, _>>()?);
-        let users = PasswordAuthenticator::new(users, pool)?;
-        Ok(Self {
-            users: Some(Arc::new(users.into_managed())),
-            ..self
-        })
+    /// # Panics
+    /// This set doesn't stem from [`new`](Self::new).
+    #[must_use]
+    pub fn with_users(mut self, list: Arc<dyn UserList>) -> Self {
+        let (hashing, hasher) = self.logins.clone().expect("`new` has set the pool");
+        let users = ManagedUsers { list, hasher };
+        self.users = Some(Arc::new(PasswordAuthenticator::with_hashing(
+            users, &hashing,
+        )));
+        self
+    }
+
+    /// Undoes [`with_users`](Self::with_users).
+    #[must_use]
+    pub fn without_users(mut self) -> Self {
+        self.users = None;
+        self
     }
 
     /// Sets the rules, each with its ID.
@@ -69,12 +73,10 @@ impl ManagedAccess {
     pub fn with_rules<'a>(
         self,
         rules: impl Iterator<Item = (u32, &'a AclRule)>,
-    ) -> Result<Self, ManagedError> {
+    ) -> Result<Self, InvalidFilter> {
         let mut table = RuleTableBuilder::default();
         for (id, rule) in rules {
-            let compiled = rule.compile();
-            let compiled = compiled.map_err(|problem| ManagedError::Rule(id, problem))?;
-            let compiled = compiled.into_managed().with_line(id as usize);
+            let compiled = rule.compile()?.into_managed().with_line(id as usize);
             match &rule.clients {
                 RuleClients::All => table.add_pattern(compiled),
                 RuleClients::Anonymous => table.add_own(None, compiled),
@@ -97,7 +99,7 @@ impl ManagedAccess {
     /// Returns whether there is any managed user.
     pub fn has_users(&self) -> bool {
         let users = self.users.as_ref();
-        users.is_some_and(|users| users.file().users().next().is_some())
+        users.is_some_and(|users| users.file().has_users())
     }
 
     /// Returns the rules of `file` followed by the managed rules, or `None` if there are no managed rules.

@@ -11,7 +11,9 @@ mod file;
 mod generated;
 mod hash;
 mod pool;
+mod users;
 
+pub(crate) use authenticator::Hashing;
 pub use authenticator::PasswordAuthenticator;
 pub(crate) use combined::CombinedPasswords;
 pub use edit::{PasswordFileChange, delete_user, set_password};
@@ -21,3 +23,5 @@ pub use file::PasswordFile;
 pub use generated::{GeneratedPassword, generate_password};
 pub use hash::{HashError, PasswordHash, hash_password};
 pub use pool::{HashingBacklog, HashingPool};
+pub use users::UserList;
+pub(crate) use users::{ManagedUsers, Passwords};

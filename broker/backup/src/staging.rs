@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use dunlin_log::{Directory, create_private_directory, is_segment};
 
 use crate::error::StagingError;
+use crate::file::manifest::ACCESS_ENTRY;
 use crate::part::PART_FILE;
 
 /// File in which a broker keeps a copy of the sessions in its log.
@@ -30,6 +31,8 @@ const OLD_DIRECTORY: &str = "restore.old";
 const LOCK: &str = "lock";
 /// Entries of a data directory that belong to its previous cluster, and are replaced even if there are no new ones.
 const CLUSTER_ENTRIES: [&str; 4] = ["cluster", "copies", "stand-ins", PART_FILE];
+/// Files with the changes since `access.json`, which must not be applied to a restored one.
+const CATALOG_LOG_FILES: [&str; 2] = ["access.log", "access.log.copy"];
 
 /// A locked data directory, with a subdirectory for its new content. Dropping it leaves the old content in place.
 pub struct Staging(Directory);
@@ -113,10 +116,16 @@ fn finish_commit(data: &Path) -> io::Result<Option<PathBuf>> {
         let new = names(&ready)?;
         let is_log = |name: &OsStr| name.to_str().is_some_and(is_segment);
         let has_log = new.iter().any(|name| is_log(name));
+        let has_catalog = new.iter().any(|name| name == ACCESS_ENTRY);
         for name in names(data)? {
             let is_of_log = is_log(&name) || name == SESSIONS_FILE;
             let is_of_cluster = CLUSTER_ENTRIES.iter().any(|it| name == *it);
-            if is_of_cluster || has_log && is_of_log || new.contains(&name) && name != LOCK {
+            let is_of_catalog = has_catalog && CATALOG_LOG_FILES.iter().any(|it| name == *it);
+            if is_of_cluster
+                || is_of_catalog
+                || has_log && is_of_log
+                || new.contains(&name) && name != LOCK
+            {
                 create_private_directory(&old)?;
                 fs::rename(data.join(&name), old.join(&name))?;
             }

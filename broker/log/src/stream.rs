@@ -65,7 +65,7 @@ impl Read for FileRange {
     }
 }
 
-/// Writes a new file from its start. Flushing syncs it.
+/// Writes a file sequentially. Flushing syncs it.
 pub(crate) struct FileWriter {
     file: Box<dyn DiskFile>,
     written: u64,
@@ -74,11 +74,20 @@ pub(crate) struct FileWriter {
 
 impl FileWriter {
     pub fn new(file: Box<dyn DiskFile>) -> Self {
+        Self::at(file, 0)
+    }
+
+    /// Creates a writer that continues a file whose first `offset` bytes are durable.
+    pub fn at(file: Box<dyn DiskFile>, offset: u64) -> Self {
         FileWriter {
             file,
-            written: 0,
-            synced: 0,
+            written: offset,
+            synced: offset,
         }
+    }
+
+    pub fn position(&self) -> u64 {
+        self.written
     }
 }
 

@@ -3,8 +3,8 @@
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 
+use dunlin_catalog::CatalogWaiter;
 use dunlin_connection::{LocateError, Relays, SessionLocation, SessionLocator, SessionRequest};
-use dunlin_subsystems::managed_access::waiter::AccessUpdateWaiter;
 
 /// [`SessionLocator`] that refuses clients until the node has started, and then passes them to the wrapped locator.
 pub struct ClientGate {
@@ -12,7 +12,7 @@ pub struct ClientGate {
     /// Makes a connecting client wait until this node has applied the latest users and access rules. Unset until the
     /// node has finished starting, and all clients are refused until then, because the listeners may be open before the
     /// bridges have subscribed.
-    access_update_waiter: OnceLock<AccessUpdateWaiter>,
+    access_update_waiter: OnceLock<CatalogWaiter>,
 }
 
 impl ClientGate {
@@ -25,7 +25,7 @@ impl ClientGate {
     }
 
     /// Admits clients from now on.
-    pub fn open(&self, access_update_waiter: AccessUpdateWaiter) {
+    pub fn open(&self, access_update_waiter: CatalogWaiter) {
         self.access_update_waiter
             .get_or_init(|| access_update_waiter);
     }

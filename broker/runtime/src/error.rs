@@ -8,8 +8,8 @@ use dunlin_config::{FallbackError, InvalidConfig};
 use dunlin_membership::ClusterError;
 use dunlin_subsystems::bans::file::BansError;
 use dunlin_subsystems::bridges::BridgeError;
+use dunlin_subsystems::catalog::file::CatalogError;
 use dunlin_subsystems::logging::LogError;
-use dunlin_subsystems::managed_access::error::AccessError;
 use dunlin_subsystems::partitions::PartitioningChange;
 use dunlin_subsystems::plugins::PluginError;
 use dunlin_subsystems::referenced_files::SetupError;
@@ -57,7 +57,7 @@ pub enum Error {
     #[error(transparent)]
     Cluster(#[from] ClusterError),
     #[error(transparent)]
-    Access(#[from] AccessError),
+    Access(#[from] CatalogError),
     #[error(transparent)]
     Bans(#[from] BansError),
     #[error(transparent)]

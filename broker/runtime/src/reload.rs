@@ -3,10 +3,10 @@
 use dunlin_admin::{Admin, ReloadError, ReloadRequest, Reloaded};
 use dunlin_config::managed::ManagedSettings;
 use dunlin_config::{AcceptedConfig, LoadedConfig};
+use dunlin_subsystems::catalog::leftovers;
 use dunlin_subsystems::feeds::wait_for_feeds;
 use dunlin_subsystems::listeners::ReviewCompletion;
 use dunlin_subsystems::logging::LogHandle;
-use dunlin_subsystems::managed_access::leftovers;
 use dunlin_subsystems::referenced_files::load_referenced_files;
 use dunlin_subsystems::wiring::{configure_tenants, load_admin_tls};
 use dunlin_subsystems::{bridges, partitions};
@@ -83,9 +83,9 @@ pub async fn reload(
 /// Applies the newest managed settings together with the last accepted configuration, so that an error in the
 /// configuration file doesn't block them.
 pub async fn apply_managed_settings(broker: &mut Broker) {
-    let progress = broker.admin.access.settings.clone();
+    let progress = broker.admin.catalog.settings.clone();
     let wanted = progress.wanted();
-    let version = broker.admin.access.document().settings.version();
+    let version = broker.admin.catalog.current().settings().version();
     let local = broker.loaded.local().clone();
     match switch_to(broker, &local, &wanted).await {
         Ok(_) => tracing::info!(version, "managed settings applied"),
@@ -125,7 +125,7 @@ async fn switch_to(
     if let Some(log) = &broker.log {
         log.set_level(loaded.config.logging.level);
     }
-    admin.access.settings.set_running(loaded.managed.clone());
+    admin.catalog.settings.set_running(loaded.managed.clone());
     admin.cluster.publish_file_digests(&loaded);
     // Log repeated incidents again, so that operators see whether the change fixed them.
     admin.dispatch.borrow().counters().incidents().reset();
@@ -224,7 +224,7 @@ async fn apply(
         if !deleted.is_empty() && !loaded.is_failover {
             // A cluster without a majority must not delay the reload.
             spawn_local(leftovers::clean_up(
-                admin.access.clone(),
+                admin.catalog.clone(),
                 listeners.policies(),
                 deleted,
             ));

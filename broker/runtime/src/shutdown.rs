@@ -17,6 +17,8 @@ const SHUTDOWN_REASON: &str = "the server is shutting down";
 
 /// Minimum time that the last write to disk gets at shutdown.
 const FINAL_COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum time for moving the latest changes of the catalog into `access.json`.
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum time for all connections to release their sessions before these move to another process.
 const DETACH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Minimum time that clients get to close their connections after their sessions have moved.
@@ -82,6 +84,8 @@ pub async fn shut_down(mut broker: Broker, signals: &mut Signals) {
     }
     close_audit_trail(&admin).await;
     admin.cluster.stop().await;
+    // The log has all changes, also if this takes too long.
+    let _ = timeout(CATALOG_TIMEOUT, admin.catalog.close()).await;
     admin.dispatch.borrow().counters().incidents().summarize();
     let remaining = admin.admissions.connections();
     tracing::info!(

@@ -67,7 +67,7 @@ pub async fn start(
     let preload = data.preload.unwrap_or(preload);
 
     let (core, workers) = Core::start(&loaded, &startup, preload, data.is_unchecked).await?;
-    let mut parts = Parts::start(&loaded, core, workers, inherited)?;
+    let mut parts = Parts::start(&loaded, core, workers, inherited).await?;
     let pid_file = serve_clients(&parts, &mut loaded, &startup).await?;
     let config = &loaded.config;
     serve_nodes(&parts, &loaded, &startup);
@@ -117,10 +117,10 @@ fn is_admin_exposed(config: &Config) -> bool {
     address.is_some_and(|address| !address.ip().is_loopback())
 }
 
-/// Applies the admin tokens, now and after each change of the managed document: the first user makes a token necessary.
+/// Applies the admin tokens, now and after each change of the catalog: the first user makes a token necessary.
 fn keep_admin_tokens_updated(admin: &Rc<Admin>) {
     let weak = Rc::downgrade(admin);
-    admin.access.observe_document(move || {
+    admin.catalog.observe(move |_| {
         let Some(admin) = weak.upgrade() else { return };
         let loaded = &admin.config.running().current;
         admin.update_tokens(loaded);

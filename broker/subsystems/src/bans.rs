@@ -1,9 +1,9 @@
-//! Connects the ban table, which workers check, with the managed document. Decision 089 explains the design.
+//! Connects the ban table, which workers check, with the catalog. Decision 089 explains the design.
 //!
 //! ```text
-//!  store    mirrors the document into the table, and stores the changes of the table in the document
+//!  store    mirrors the catalog into the table, and stores the changes of the table in the catalog
 //!  limits   number of bans that operators and tenants may set
-//!  file     `bans.json`, with the entries of the table that the document cannot restore
+//!  file     `bans.json`, with the entries of the table that the catalog cannot restore
 //!  record   form of a ban in the API and in `bans.json`
 //! ```
 

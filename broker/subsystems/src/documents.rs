@@ -1,41 +1,57 @@
-//! Checks the files with the managed users and the bans.
+//! Checks the files with the catalog and the bans.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use dunlin_api::scrub::ScrubPass;
-use dunlin_log::ProtectedFile;
+use dunlin_catalog::files::{FILE, LOG};
+use dunlin_log::{MirroredRecords, ProtectedFile};
 
 use crate::bans::file as bans;
-use crate::managed_access::file;
+use crate::catalog::file as catalog;
 
-/// Returns the files with the managed users and the bans in a data directory. The files may not exist.
-pub fn files(data_dir: &Path) -> [ProtectedFile; 2] {
-    [
-        file::file_with_redundant_copy(&file::path(data_dir)),
-        bans::file_with_redundant_copy(&bans::path(data_dir)),
-    ]
+/// Size of a file that exists, and the name of it or its copy if one is damaged.
+type Checked = io::Result<Option<(u64, Option<String>)>>;
+
+/// Verifies the files with the catalog and the bans. The result lists a damaged file as repaired if its copy can repair
+/// it, but the repair only happens if `heals` is set. Blocks on the disk.
+pub fn verify_access_and_ban_files(data_dir: &Path, heals: bool) -> ScrubPass {
+    let mut pass = ScrubPass::default();
+    let mut add = |name: &str, checked: Checked| match checked {
+        Ok(None) => {}
+        Ok(Some((bytes, damaged))) => {
+            pass.files += 1;
+            pass.bytes += bytes;
+            pass.repaired.extend(damaged);
+        }
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        Err(error) if error.kind() == ErrorKind::InvalidData => {
+            let fix = match name {
+                LOG => format!("delete both, and restore {FILE} from a backup"),
+                _ => format!("delete {name}.copy, and restore {name} from a backup"),
+            };
+            pass.errors.push(format!("{name}: {error}; {fix}"));
+        }
+        Err(error) => pass.errors.push(format!("{name}: {error}")),
+    };
+    match catalog::files(data_dir) {
+        Ok(files) => {
+            add(FILE, check_file(&files.file(), heals));
+            add(LOG, check_log(&files.log(), heals));
+        }
+        Err(error) => add(FILE, Err(error)),
+    }
+    let bans = bans::file_with_redundant_copy(&bans::path(data_dir));
+    add(bans.name(), check_file(&bans, heals));
+    pass
 }
 
-/// Verifies the files with the managed users and the bans. The result lists a damaged file as repaired if its copy can
-/// repair it, but the repair only happens if `heals` is set. Blocks on the disk.
-pub fn verify_access_and_ban_files(data_dir: &Path, heals: bool) -> ScrubPass {
-    let mut checked = ScrubPass::default();
-    for file in files(data_dir) {
-        let verified = if heals { file.heal() } else { file.verify() };
-        let name = file.name();
-        match verified {
-            Ok(None) => {}
-            Ok(Some(verified)) => {
-                checked.files += 1;
-                checked.bytes += verified.fingerprint.bytes;
-                checked.repaired.extend(file.damaged_name(&verified));
-            }
-            Err(error) if error.kind() == ErrorKind::InvalidData => checked.errors.push(format!(
-                "{name}: {error}; delete {name}.copy, and restore {name} from a backup"
-            )),
-            Err(error) => checked.errors.push(format!("{name}: {error}")),
-        }
-    }
-    checked
+fn check_file(file: &ProtectedFile, heals: bool) -> Checked {
+    let found = if heals { file.heal()? } else { file.verify()? };
+    Ok(found.map(|found| (found.fingerprint.bytes, file.damaged_name(&found))))
+}
+
+fn check_log(log: &MirroredRecords, heals: bool) -> Checked {
+    let found = if heals { log.heal()? } else { log.verify()? };
+    Ok(found.map(|found| (found.bytes, found.outdated)))
 }

@@ -7,8 +7,8 @@
 //!  backup                                       collects the stores of all nodes
 //!  scrub                                        finds damaged files, and has them repaired
 //!  feeds                                        definitions of queues and streams, and their thread
-//!  bans                                         connects the ban table with the managed document
-//!  managed_access                               users, rules, queues and streams that operators edit while the broker runs
+//!  bans                                         connects the ban table with the catalog
+//!  catalog                                      opens the users, rules, queues and settings that operators manage
 //!  housekeeping  bridges  listeners
 //!  clients  storage  internal_connections  telemetry
 //!  wiring                                       converts the configuration into the settings of other crates
@@ -20,7 +20,6 @@
 //!  births                                       birth certificates of Sparkplug B
 //!  local_nodes  local_token                     files through which commands find the brokers of this machine
 //!  uploads                                      plugins and other files that managed settings name
-//!  json_syntax                                  tells an edited JSON file from a damaged one
 //!  version
 //! ```
 //!
@@ -32,18 +31,17 @@ pub mod backup;
 pub mod bans;
 pub mod births;
 pub mod bridges;
+pub mod catalog;
 pub mod clients;
 pub mod disk_watch;
 pub mod documents;
 pub mod feeds;
 pub mod housekeeping;
 pub mod internal_connections;
-mod json_syntax;
 pub mod listeners;
 pub mod local_nodes;
 pub mod local_token;
 pub mod logging;
-pub mod managed_access;
 pub mod message_limits;
 #[cfg(not(all(feature = "cluster", target_os = "linux")))]
 #[path = "node_identity/disabled.rs"]

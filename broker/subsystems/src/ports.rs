@@ -1,20 +1,14 @@
 //! Services that parts of the broker need from the cluster. `dunlin-membership` implements them, also for a broker that
 //! belongs to no cluster.
 
-mod commit_error;
-
-use std::collections::BTreeMap;
 use std::error::Error;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
-use std::sync::Arc;
 
 use dunlin_api::scrub::ScrubPass;
 use dunlin_connection::PreAuthenticated;
 use dunlin_net::ByteStream;
-
-pub use commit_error::CommitError;
 
 /// Future that stays on the thread that has created it.
 pub type LocalFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
@@ -121,101 +115,4 @@ pub struct ServedStore {
     pub other_node: Option<String>,
     /// Number that changes when another process serves the store.
     pub incarnation: u64,
-}
-
-/// Managed users, rules, queues and streams, encoded as keys and values.
-pub type Entries = BTreeMap<String, String>;
-
-/// Reads and changes the managed users and rules in the metadata log of a cluster.
-pub trait ManagedAccessLog: Send + Sync {
-    /// Returns the latest version that this node knows, or 0 if the cluster never had managed users or rules.
-    fn version(&self) -> u64;
-
-    /// Returns the latest version that this node knows, and its entries.
-    fn version_and_entries(&self) -> (u64, Arc<Entries>);
-
-    /// Waits for another version. Returns `false` if the node has stopped.
-    fn wait_for_next_version(&mut self) -> LocalFuture<'_, bool>;
-
-    /// Sets entries and deletes those with an empty value, if the cluster still has this version.
-    ///
-    /// # Errors
-    /// Another change came first, or the cluster is unavailable.
-    fn edit(&self, version: u64, entries: Entries) -> LocalFuture<'_, Result<(), CommitError>>;
-
-    /// Checks that [`edit`](Self::edit) is possible now, without changing anything.
-    ///
-    /// # Errors
-    /// A node has an older release, or the cluster is unavailable.
-    fn check_edit<'a>(&'a self, entries: &'a Entries) -> LocalFuture<'a, Result<(), CommitError>>;
-
-    /// Stores the managed users and rules of this node in a metadata log that has none yet. `all` contains them as keys
-    /// and values, and `version` becomes their version number in the log.
-    ///
-    /// # Errors
-    /// The cluster has entries already, or is unavailable.
-    fn import(&self, version: u64, all: Entries) -> LocalFuture<'_, Result<(), CommitError>>;
-
-    /// Returns whether all nodes are new enough to store user generations in the metadata log. A generation is a number
-    /// that distinguishes a user from a deleted user of the same name.
-    fn supports_user_generations(&self) -> LocalFuture<'_, bool>;
-
-    /// Returns whether all nodes are new enough to store in the metadata log which tenants the managed users belong to.
-    fn supports_user_tenants(&self) -> LocalFuture<'_, bool>;
-
-    /// Returns whether entries may contain pending deletions of queues and streams.
-    fn supports_pending_feed_deletions(&self) -> LocalFuture<'_, bool>;
-
-    /// Checks that all nodes are new enough to store definitions of queues and streams in the metadata log.
-    ///
-    /// # Errors
-    /// A node has an older release, or the cluster is unavailable.
-    fn ensure_cluster_supports_queues(&self) -> LocalFuture<'_, Result<(), CommitError>>;
-
-    /// Checks that all nodes are new enough to read password hashes from EMQX, without changing the cluster version.
-    ///
-    /// # Errors
-    /// A node has an older release, or the cluster is unavailable.
-    fn check_support_of_emqx_hashes(&self) -> LocalFuture<'_, Result<(), CommitError>>;
-
-    /// Checks that all nodes are new enough to read password hashes from EMQX, and keeps older ones from joining.
-    ///
-    /// # Errors
-    /// A node has an older release, or the cluster is unavailable.
-    fn ensure_cluster_supports_emqx_hashes(&self) -> LocalFuture<'_, Result<(), CommitError>>;
-
-    /// Checks that all nodes are new enough to read definitions with partitions.
-    ///
-    /// # Errors
-    /// A node has an older release, or the cluster is unavailable.
-    fn ensure_cluster_supports_partitions(&self) -> LocalFuture<'_, Result<(), CommitError>>;
-
-    /// Checks that all nodes are new enough to store in the metadata log which tenants the managed users belong to.
-    ///
-    /// # Errors
-    /// A node has an older release, or the cluster is unavailable.
-    fn ensure_cluster_supports_tenants(&self) -> LocalFuture<'_, Result<(), CommitError>>;
-
-    /// Checks that all nodes are new enough to store pending deletions in the metadata log. A pending deletion marks a
-    /// deleted queue or stream whose messages still have to be removed.
-    ///
-    /// # Errors
-    /// A node has an older release, or the cluster is unavailable.
-    fn ensure_cluster_supports_pending_deletions(&self)
-    -> LocalFuture<'_, Result<(), CommitError>>;
-
-    /// Checks that all nodes are new enough to apply managed settings.
-    ///
-    /// # Errors
-    /// A node has an older release, or the cluster is unavailable.
-    fn ensure_cluster_supports_settings(&self) -> LocalFuture<'_, Result<(), CommitError>>;
-
-    /// Returns another handle of the log, for which [`wait_for_next_version`](Self::wait_for_next_version) waits independently.
-    fn boxed_clone(&self) -> Box<dyn ManagedAccessLog>;
-}
-
-impl Clone for Box<dyn ManagedAccessLog> {
-    fn clone(&self) -> Self {
-        self.boxed_clone()
-    }
 }

@@ -9,7 +9,7 @@ mod options;
 mod quotas;
 mod sockets;
 
-pub(crate) use access::configured_tenants;
+pub use access::configured_tenants;
 pub(crate) use access::{LoginState, check_listeners, load_access_policy};
 pub use access::{has_logins, listeners_with_acl_file};
 pub use access_files::{AccessFiles, AccessPaths};

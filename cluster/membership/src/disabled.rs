@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use dunlin_api::cluster::Cluster as ClusterStatus;
 use dunlin_api::scrub::ScrubPass;
+use dunlin_catalog::SharedLog;
 use dunlin_config::managed::ManagedSettings;
 use dunlin_config::{Config, LoadedConfig};
 use dunlin_connection::{PreAuthenticated, SessionLocator};
@@ -20,8 +21,8 @@ use dunlin_router::{Dispatch, Router};
 use dunlin_subsystems::internal_connections::ConnectorFactory;
 use dunlin_subsystems::listeners::{AcceptError, InheritedSockets};
 use dunlin_subsystems::ports::{
-    BridgePlacement, ClusterFiles, ClusterStores, LocalFuture, LocalReplica, ManagedAccessLog,
-    RepairedAndRemaining, ServedStore,
+    BridgePlacement, ClusterFiles, ClusterStores, LocalFuture, LocalReplica, RepairedAndRemaining,
+    ServedStore,
 };
 use dunlin_subsystems::storage::Storage;
 use dunlin_subsystems::uploads::{UploadError, Uploads};
@@ -328,7 +329,7 @@ impl Member {
 }
 
 impl Cluster {
-    pub fn access_log(&self) -> Option<Box<dyn ManagedAccessLog>> {
+    pub fn catalog_log(&self) -> Option<Arc<dyn SharedLog>> {
         None
     }
 

@@ -18,12 +18,10 @@
 //!  failover                        `Failover`, the interface for moving sessions between machines
 //!    instances   instance          child processes that serve the sessions of other nodes
 //!  recover   remains               new cluster from the stores and replicas on a surviving node
-//!  access_log                      managed users and rules in the metadata log
 //!  returning   copier              take the sessions of this node back before it starts
 //!    readiness                     checks first that the node could serve them
 //! ```
 
-mod access_log;
 mod addresses;
 mod bootstrap;
 mod bridges;

@@ -22,7 +22,7 @@
 //! - the store that has a client's persistent session: [`ClusterState::session`]. If two nodes create a session for the
 //!   same client, the first one in the log wins.
 //! - the owner and the followers of each session store, the cluster version, and hashes of join tokens
-//! - the users and access rules that operators manage through the API: [`ClusterState::access`]
+//! - the catalog of users, rules, bans, queues and settings: [`ClusterState::access`]
 //!
 //! The log never contains messages, retained messages, queues, connections or clean sessions. Each entry costs a disk
 //! sync on a majority of the voters, and work and memory on all nodes. Data that comes with each CONNECT or PUBLISH is
@@ -136,7 +136,7 @@ pub use proposal::{Command, MAX_BATCH_BYTES, Proposal, next_batch};
 pub use refusal::Refusal;
 pub use route_name::RouteName;
 pub use snapshot::SnapshotDecoder;
-pub use state::access::AccessDocument;
+pub use state::access::max_catalog_entries;
 pub use state::members::{Member, MemberStatus, NodeInfo, RaftRole, Versions};
 pub use state::routes::{Interest, Routes};
 pub use state::sessions::PersistentSession;

@@ -332,7 +332,7 @@ pub enum Command {
     /// Changes the managed users and access rules, and increments their version. Of two commands with the same version,
     /// the second one is refused with [`Refusal::AccessChanged`](crate::Refusal).
     EditAccess {
-        /// Version of the [`AccessDocument`](crate::AccessDocument) on which the change is based.
+        /// Version of the catalog on which the change is based.
         version: u64,
         /// New values by key. An empty value deletes the entry.
         entries: BTreeMap<String, String>,
@@ -340,7 +340,7 @@ pub enum Command {
     /// Adds a part of an [`EditAccess`](Self::EditAccess) that is too large for one proposal. The change takes effect
     /// with its last part. Any other change discards the earlier parts.
     EditAccessPart {
-        /// Version of the [`AccessDocument`](crate::AccessDocument) on which the change is based.
+        /// Version of the catalog on which the change is based.
         version: u64,
         /// Number of entries in the earlier parts of this change of users and rules. 0 starts a new change, and
         /// discards the parts of an unfinished one, whichever node proposed them.
@@ -353,7 +353,7 @@ pub enum Command {
     /// Adds a part of the managed users and access rules that a node had before it belonged to this cluster. They take
     /// effect with the last part. Refused if the cluster already has managed users or rules.
     ImportAccess {
-        /// Version of the imported [`AccessDocument`](crate::AccessDocument).
+        /// Version of the imported catalog.
         version: u64,
         /// Number of entries in the earlier parts of this import of users and rules. 0 starts a new import, and
         /// discards the parts of an unfinished one, whose node may have failed.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::ids::{ClientHash, ClusterIdentity, Incarnation, NodeId, StoreId, TokenHash, UnixTime};
 use crate::route_name::RouteName;
 use crate::state::ClusterState;
-use crate::state::access::{Access, StagedEdit};
+use crate::state::access::StagedEdit;
 use crate::state::invariants;
 use crate::state::members::{Member, MemberStatus};
 use crate::state::routes::Interest;
@@ -20,7 +20,10 @@ const FORMAT: u8 = 1;
 /// Size in bytes at which a chunk of a snapshot is complete.
 const CHUNK_BYTES: usize = 64 * 1024;
 
-/// Item of a snapshot. Items are written in the order in which `ClusterState::items` returns them.
+/// Number of entries of the catalog that are encoded together. They have at most 256 KiB.
+const ITEMS_PER_RUN: usize = 64;
+
+/// Item of a snapshot. [`ClusterState::snapshot`] defines their order.
 enum Item {
     Head {
         index: u64,
@@ -157,27 +160,35 @@ wire_struct! {
 }
 
 impl ClusterState {
-    /// Encodes the state as chunks of about 64 KiB, always below 1 MiB, for [`SnapshotDecoder`].
-    /// Chunks are created on demand. To send a snapshot while entries are applied, take it from a
-    /// clone of the state.
+    /// Encodes the state as chunks of about 64 KiB, always below 1 MiB, for [`SnapshotDecoder`]. The catalog, which can
+    /// be much larger than the rest, is only encoded when its chunks are taken.
     ///
     /// Before the first log entry is applied, the state has no chunks.
-    pub fn snapshot(&self) -> impl Iterator<Item = Vec<u8>> {
-        let mut items = self.items().peekable();
+    pub fn snapshot(&self) -> impl Iterator<Item = Vec<u8>> + Send + use<> {
+        let entries = self.access.document.entries.clone();
+        let starts = (0..entries.len()).step_by(ITEMS_PER_RUN);
+        let catalog = starts.map(move |start| {
+            let rows = entries.range(start..start + ITEMS_PER_RUN);
+            encode_run(rows.map(|(key, value)| Item::AccessEntry {
+                key: key.into(),
+                value: value.into(),
+            }))
+        });
+        let before = encode_runs(self.items_before_catalog());
+        let after = encode_runs(self.items_after_catalog());
+        let mut runs = before.into_iter().chain(catalog).chain(after).peekable();
         (0u64..).map_while(move |number| {
-            items.peek()?;
+            runs.peek()?;
             let mut chunk = vec![FORMAT];
             number.put(&mut chunk);
-            while chunk.len() < CHUNK_BYTES
-                && let Some(item) = items.next()
-            {
-                item.put(&mut chunk);
+            while let Some(run) = runs.next_if(|_| chunk.len() < CHUNK_BYTES) {
+                chunk.extend(run);
             }
             Some(chunk)
         })
     }
 
-    fn items(&self) -> impl Iterator<Item = Item> {
+    fn items_before_catalog(&self) -> impl Iterator<Item = Item> {
         let head = self.cluster.map(|cluster| Item::Head {
             index: self.last_applied,
             cluster,
@@ -193,7 +204,9 @@ impl ClusterState {
         let stores = self.stores();
         let ended = self.sessions.ended.iter().map(|(key, ())| *key);
         let copies = self.sessions.copies.iter().map(|(key, ())| *key);
-        let end = head.as_ref().map(|_| Item::End);
+        let version = self.access.document.version;
+        let importer = self.access.importer;
+        let has_catalog = version > 0 || importer.is_some();
         head.into_iter()
             .chain(self.has_explicit_voters.then_some(Item::ExplicitVoters))
             .chain(members.map(|member| Item::Member { member }))
@@ -212,27 +225,11 @@ impl ClusterState {
             )
             .chain(ended.map(|(store, client)| Item::Ended { store, client }))
             .chain(copies.map(|(store, client)| Item::Copy { store, client }))
-            .chain(self.access.items())
-            .chain(
-                self.stream_names
-                    .iter()
-                    .map(|&name| Item::StreamName { name }),
-            )
-            .chain(end)
+            .chain(has_catalog.then_some(Item::Access { version, importer }))
     }
-}
 
-impl Access {
-    fn items(&self) -> impl Iterator<Item = Item> {
-        let (version, importer) = (self.document.version, self.importer);
-        let is_used = version > 0 || importer.is_some();
-        let entries = self.document.entries.iter();
-        let entries = entries.map(|(key, value)| Item::AccessEntry {
-            key: key.clone(),
-            value: value.clone(),
-        });
-        let head = is_used.then_some(Item::Access { version, importer });
-        let staged = self.staged.iter().flat_map(|staged| {
+    fn items_after_catalog(&self) -> impl Iterator<Item = Item> {
+        let staged = self.access.staged.iter().flat_map(|staged| {
             let entries = staged.entries.iter();
             entries.map(|(key, value)| Item::StagedAccessEntry {
                 node: staged.node,
@@ -240,8 +237,31 @@ impl Access {
                 value: value.clone(),
             })
         });
-        head.into_iter().chain(entries).chain(staged)
+        let names = self
+            .stream_names
+            .iter()
+            .map(|&name| Item::StreamName { name });
+        staged.chain(names).chain(self.cluster.map(|_| Item::End))
     }
+}
+
+fn encode_runs(items: impl Iterator<Item = Item>) -> Vec<Vec<u8>> {
+    let mut runs = Vec::<Vec<u8>>::new();
+    for item in items {
+        match runs.last_mut().filter(|run| run.len() < CHUNK_BYTES) {
+            Some(run) => item.put(run),
+            None => runs.push(encode_run([item])),
+        }
+    }
+    runs
+}
+
+fn encode_run(items: impl IntoIterator<Item = Item>) -> Vec<u8> {
+    let mut run = Vec::new();
+    for item in items {
+        item.put(&mut run);
+    }
+    run
 }
 
 impl SessionStore {
@@ -296,6 +316,8 @@ impl SessionStore {
 #[derive(Debug, Default)]
 pub struct SnapshotDecoder {
     state: ClusterState,
+    /// Entries of the catalog in the current chunk, which are faster to add together.
+    access_entries: Vec<(String, String)>,
     chunks: u64,
     complete: bool,
 }
@@ -324,6 +346,8 @@ impl SnapshotDecoder {
             }
             self.add_item(input.read()?)?;
         }
+        let entries = &mut self.state.access.document.entries;
+        entries.extend(self.access_entries.drain(..));
         Ok(())
     }
 
@@ -453,9 +477,7 @@ impl SnapshotDecoder {
                 state.access.document.version = version;
                 state.access.importer = importer;
             }
-            Item::AccessEntry { key, value } => {
-                Arc::make_mut(&mut state.access.document.entries).insert(key, value);
-            }
+            Item::AccessEntry { key, value } => self.access_entries.push((key, value)),
             Item::StagedAccessEntry { node, key, value } => {
                 let staged = &mut state.access.staged;
                 let staged = staged.get_or_insert_with(|| StagedEdit::new(node));

@@ -14,9 +14,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_entries::Versioned;
+
 use crate::ids::{ClientHash, ClusterIdentity, Epoch, NodeId, StoreId, TokenHash, UnixTime};
 use crate::refusal::Refusal;
-use crate::state::access::{Access, AccessDocument};
+use crate::state::access::Access;
 use crate::state::members::{Member, MemberStatus, Members};
 use crate::state::sessions::{PersistentSession, Sessions};
 use crate::state::stores::{SessionStore, Stores};
@@ -205,8 +207,8 @@ impl ClusterState {
         self.tokens.0.get(&token).copied()
     }
 
-    /// Returns the managed users and access rules, or `None` if the cluster never had any.
-    pub fn access(&self) -> Option<&AccessDocument> {
+    /// Returns the entries of the catalog, or `None` if the cluster never had any.
+    pub fn access(&self) -> Option<&Versioned> {
         Some(&self.access.document).filter(|document| document.version > 0)
     }
 

@@ -79,9 +79,7 @@ pub use clients::placement::{PlacementError, SessionPlacement};
 pub use clients::requests::ClaimError;
 pub use control::event_loop::Metadata;
 pub use control::service::ReadyError;
-pub use dunlin_meta::{
-    AccessDocument, ClusterState, Command, MemberStatus, NodeId, Refusal, StoreId, Versions,
-};
+pub use dunlin_meta::{ClusterState, Command, MemberStatus, NodeId, Refusal, StoreId, Versions};
 pub use dunlin_peer::{JoinToken, TokenError, exit_notice};
 pub use feeds::{
     ClusterPlacement, is_permanent_owner_of_local_sessions, wait_until_session_moved_away,

@@ -1,6 +1,7 @@
 //! Public interface of a node.
 
 pub(crate) mod builder;
+mod catalog_log;
 mod disk;
 pub(crate) mod enrolment;
 pub(crate) mod inbox;
@@ -18,8 +19,9 @@ use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
 
 use dunlin_connection::SessionRequest;
+use dunlin_entries::Versioned;
 use dunlin_log::DiskState;
-use dunlin_meta::{AccessDocument, Command, Incarnation, NodeId, StoreId, UnixTime};
+use dunlin_meta::{Command, Incarnation, NodeId, StoreId, UnixTime};
 use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_peer::{JoinToken, LinkStream, PeerStatus, Transport};
 use dunlin_replication::ReplicaStreams;
@@ -58,7 +60,7 @@ pub struct Node {
     node_state: watch::Receiver<NodeState>,
     /// Start of this node's lease, in milliseconds of [`Monotonic`].
     lease_confirmed_at: Arc<AtomicU64>,
-    access: watch::Receiver<AccessDocument>,
+    access: watch::Receiver<Versioned>,
     credentials: Arc<NodeCredentials>,
     routing: Arc<RoutingTable>,
     interests: Arc<InterestTable>,
@@ -449,11 +451,6 @@ impl Node {
     /// Returns an error if the command was refused or the node is stopping.
     pub async fn propose(&self, command: Command) -> Result<(), ProposeError> {
         self.metadata.propose(command).await
-    }
-
-    /// Returns the managed users and access rules of the cluster, and their later versions.
-    pub fn access(&self) -> watch::Receiver<AccessDocument> {
-        self.access.clone()
     }
 
     /// Makes another voter the leader of the metadata log. The current leader chooses it.

@@ -2,14 +2,13 @@
 //! the audit log.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use dunlin_api::access::{Access, AccessChanged, RuleRecord};
+use dunlin_catalog::Catalog;
+use dunlin_catalog::CommitError;
+use dunlin_catalog::edit::{Edit, EditError};
 use dunlin_queues::FeedId;
-use dunlin_subsystems::managed_access::document::Document;
-use dunlin_subsystems::managed_access::edit::{Edit, EditError};
-use dunlin_subsystems::managed_access::leftovers;
-use dunlin_subsystems::ports::CommitError;
+use dunlin_subsystems::catalog::leftovers;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
@@ -30,39 +29,36 @@ pub const VERSION: Parameter = Parameter::new(
     "Fail with 409 unless users and rules have this version; without it, the change applies to the newest version",
 );
 
-/// Returns the current document of managed users, rules, queues and streams, for checks before a change is committed.
+/// Returns the current catalog of managed users, rules, queues and streams, for checks before a change is committed.
 ///
 /// # Errors
 /// An error response, if `obstacle` gives a reason why no change is possible, or the request names another version.
-pub async fn access_document_to_change(
-    call: &Call,
-    obstacle: Option<&str>,
-) -> Result<Arc<Document>, Reply> {
+pub async fn catalog_to_change(call: &Call, obstacle: Option<&str>) -> Result<Catalog, Reply> {
     if let Some(obstacle) = obstacle {
         return Err(reply::error(StatusCode::FORBIDDEN, obstacle));
     }
-    let store = &call.admin.access;
+    let store = &call.admin.catalog;
     let Some(version) = requested_version(call) else {
-        return Ok(store.document());
+        return Ok(store.current());
     };
     // The caller may have got the version from a node that is ahead of this one.
     store.wait_for(version).await;
-    let document = store.document();
-    if document.has_access_of_version(version) {
-        return Ok(document);
+    let catalog = store.current();
+    if catalog.has_access_of_version(version) {
+        return Ok(catalog);
     }
     let what = format!(
         "users and rules have version {}, not {version}, so the change was not applied: check them and try again",
-        document.version
+        catalog.version
     );
     Err(reply::conflict(&what))
 }
 
-/// Returns the document that results from applying `edit` to `base`, without committing it.
+/// Returns the catalog that results from applying `edit` to `base`, without committing it.
 ///
 /// # Errors
 /// An error response, if the change is invalid or not possible.
-pub fn prepare(base: &Document, edit: &Edit) -> Result<Document, Reply> {
+pub fn prepare(base: &Catalog, edit: &Edit) -> Result<Catalog, Reply> {
     edit.apply(base).map_err(|error| match error {
         EditError::Invalid(what) => reply::bad_request(&what),
         EditError::NotFound(what) => reply::not_found(&what),
@@ -70,18 +66,18 @@ pub fn prepare(base: &Document, edit: &Edit) -> Result<Document, Reply> {
     })
 }
 
-/// Commits `edit` if `check` accepts the current document, and waits until the change is in effect on all reachable
-/// nodes. Returns the document from before the change, and the body of the response.
+/// Commits `edit` if `check` accepts the current catalog, and waits until the change is in effect on all reachable
+/// nodes. Returns the catalog from before the change, and the body of the response.
 ///
 /// # Errors
 /// An error response, if the change is not possible or cannot be stored.
 pub async fn commit(
     call: &Call,
     edit: &Edit,
-    check: impl Fn(&Document) -> Result<(), Reply>,
-) -> Result<(Arc<Document>, AccessChanged), Reply> {
-    let checked = |base: &Document| prepare(base, edit).and_then(|next| check(base).map(|()| next));
-    let store = &call.admin.access;
+    check: impl Fn(&Catalog) -> Result<(), Reply>,
+) -> Result<(Catalog, AccessChanged), Reply> {
+    let checked = |base: &Catalog| prepare(base, edit).and_then(|next| check(base).map(|()| next));
+    let store = &call.admin.catalog;
     let (base, outcome) = store.change(requested_version(call), checked).await?;
     let version = base.version + 1;
     if matches!(outcome, Ok(()) | Err(CommitError::Unconfirmed)) {
@@ -94,7 +90,7 @@ pub async fn commit(
     Ok((base, AccessChanged { version, missing }))
 }
 
-/// Waits until the other nodes have applied a version of the managed document. Returns those that have not confirmed it.
+/// Waits until the other nodes have applied a version of the catalog. Returns those that have not confirmed it.
 pub async fn wait_for_other_nodes(admin: &Admin, version: u64) -> Vec<String> {
     let request = NodeRequest::from_this_node(&format!("/api/v1/access?version={version}"));
     let (replies, mut missing) = request.send_to_all(&admin.cluster).await;
@@ -121,22 +117,30 @@ pub fn requested_version(call: &Call) -> Option<u64> {
 }
 
 /// Writes the audit log entry for applying `edit` to `base`. The entry never contains a password or its hash.
-fn audit(call: &Call, base: &Document, edit: &Edit, is_confirmed: bool) {
+fn audit(call: &Call, base: &Catalog, edit: &Edit, is_confirmed: bool) {
+    let deleted_rule;
     let (change, user, rule) = match edit {
         Edit::CreateUser { name, .. } => ("create user", Some(name), None),
         Edit::SetPassword { name, .. } => ("set password", Some(name), None),
         Edit::DeleteUser { name, .. } => ("delete user", Some(name), None),
         Edit::DeleteTenant { .. } => ("delete tenant", None, None),
         Edit::ImportUsers { .. } => ("import users", None, None),
-        Edit::CreateRule(rule) => ("create rule", None, Some((base.head.last_rule + 1, rule))),
-        Edit::DeleteRule(id) => ("delete rule", None, base.rules.get(id).map(|it| (*id, it))),
+        Edit::CreateRule(rule) => ("create rule", None, Some((base.head().last_rule + 1, rule))),
+        Edit::DeleteRule(id) => {
+            deleted_rule = base.rule(*id);
+            (
+                "delete rule",
+                None,
+                deleted_rule.as_ref().map(|rule| (*id, rule)),
+            )
+        }
         Edit::SetFeed { id, settings, .. } => {
             return audit_feed(call, id, "declare", Some(json!(settings)), is_confirmed);
         }
         Edit::PatchFeed { id, patch } => {
             return audit_feed(call, id, "change", Some(json!(patch)), is_confirmed);
         }
-        Edit::DeleteFeed { id, .. } => return audit_feed(call, id, "delete", None, is_confirmed),
+        Edit::DeleteFeed(id) => return audit_feed(call, id, "delete", None, is_confirmed),
     };
     notes::add(match (user, rule) {
         (Some(user), _) => format!("{change} {user}"),
@@ -188,12 +192,11 @@ fn audit(call: &Call, base: &Document, edit: &Edit, is_confirmed: bool) {
 }
 
 /// Writes the names of the users that an import creates or changes to the audit log.
-fn audit_imported(base: &Document, users: &BTreeMap<String, String>) {
+fn audit_imported(base: &Catalog, users: &BTreeMap<String, String>) {
     let changed = users
         .keys()
-        .filter(|name| base.users.get(*name) != users.get(*name));
-    let (replaced, created): (Vec<_>, Vec<_>) =
-        changed.partition(|name| base.users.contains_key(*name));
+        .filter(|name| base.password_hash(name) != Some(&users[*name]));
+    let (replaced, created): (Vec<_>, Vec<_>) = changed.partition(|name| base.has_user(name));
     let version = base.version + 1;
     for (change, names) in [("create user", created), ("set password", replaced)] {
         note_users(change, &names);
@@ -204,7 +207,7 @@ fn audit_imported(base: &Document, users: &BTreeMap<String, String>) {
 }
 
 /// Writes the names of the users that get `rules` for all topics to the audit log.
-fn audit_superusers(base: &Document, rules: &[RuleRecord]) {
+fn audit_superusers(base: &Catalog, rules: &[RuleRecord]) {
     let mut names = Vec::from_iter(rules.iter().flat_map(|rule| &rule.user));
     names.dedup();
     let change = "allow all topics";

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dunlin_api::access::AccessPage;
 use dunlin_auth::AccessPolicy;
-use dunlin_subsystems::managed_access::document::Document;
+use dunlin_catalog::Catalog;
 use hyper::StatusCode;
 use tokio::task::spawn_blocking;
 
@@ -29,21 +29,21 @@ pub const PARAMETERS: &[Parameter] = &[
 
 /// Request for a page, and the users and rules to list.
 pub struct Listing {
-    pub document: Arc<Document>,
+    pub catalog: Catalog,
     pub caller: Caller,
     pub own_users: OwnUsers,
     policies: Vec<(String, Arc<AccessPolicy>)>,
     /// Search text in lower case.
     search: String,
-    after: String,
-    limit: usize,
+    pub after: String,
+    pub limit: usize,
 }
 
 impl Listing {
     /// Responds with the result of `list`, which runs on another thread because files can have many entries.
     pub async fn respond<T: Send + 'static>(call: &Call, list: fn(&Listing) -> T) -> Answer<T> {
         let listing = Listing {
-            document: call.admin.access.document(),
+            catalog: call.admin.catalog.current(),
             caller: call.caller.clone(),
             own_users: OwnUsers::of(call),
             policies: call.admin.listeners.borrow().policies(),
@@ -64,6 +64,11 @@ impl Listing {
         visible.map(|(_, policy)| &**policy)
     }
 
+    /// Returns whether the search or the caller's tenant leave out entries.
+    pub fn is_filtered(&self) -> bool {
+        !self.search.is_empty() || self.own_users.is_limited()
+    }
+
     /// Returns whether a text contains the search text.
     pub fn matches(&self, text: &str) -> bool {
         self.search.is_empty() || text.to_lowercase().contains(&self.search)
@@ -72,7 +77,7 @@ impl Listing {
     /// Returns the entries on the requested page. Each entry has a unique key, which orders the list and serves as
     /// cursor.
     pub fn page<T>(&self, mut entries: Vec<(String, T)>) -> (impl Iterator<Item = T>, AccessPage) {
-        let (version, total) = (self.document.version, entries.len());
+        let (version, total) = (self.catalog.version, entries.len());
         entries.retain(|(key, _)| *key > self.after);
         let (entries, next) = sort_and_take_page(entries, self.limit, false);
         (

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use dunlin_api::access::{AccessChanged, Rule, RuleCreated, RuleRecord, Rules};
 use dunlin_auth::{AccessPolicy, looks_like_all_users, mount_point_advice, placeholder_advice};
+use dunlin_catalog::Catalog;
+use dunlin_catalog::edit::Edit;
+use dunlin_catalog::rules::rule_record;
 use dunlin_config::AdminRole;
-use dunlin_subsystems::managed_access::document::{Document, rule_record};
-use dunlin_subsystems::managed_access::edit::Edit;
 use dunlin_subsystems::wiring::listeners_with_acl_file;
 use hyper::StatusCode;
 
@@ -51,11 +52,9 @@ fn list(listing: &Listing) -> Rules {
         let rules = file.rules();
         rules.map(move |(line, rule)| (Some(path.as_str()), line, rule_record(rule)))
     });
-    let managed =
-        listing.document.rules.iter().filter(|(_, rule)| {
-            tenant_checks::owns_rule(&listing.caller, &listing.own_users, rule)
-        });
-    let managed = managed.map(|(id, rule)| (None, *id, rule.clone()));
+    let mut managed = listing.catalog.rules();
+    managed.retain(|_, rule| tenant_checks::owns_rule(&listing.caller, &listing.own_users, rule));
+    let managed = managed.into_iter().map(|(id, rule)| (None, id, rule));
     let found = managed.chain(configured).filter(|(_, _, rule)| {
         listing.matches(&rule.topic) || rule.user.as_ref().is_some_and(|it| listing.matches(it))
     });
@@ -83,8 +82,8 @@ async fn create(call: &Call, rule: RuleRecord) -> Answer<RuleCreated> {
     let user = rule.user.clone();
     let edit = Edit::CreateRule(rule.clone());
     let scope = Scope::for_caller(call);
-    change::access_document_to_change(call, scope.reason_rules_cannot_be_created()).await?;
-    let check = |base: &Document| {
+    change::catalog_to_change(call, scope.reason_rules_cannot_be_created()).await?;
+    let check = |base: &Catalog| {
         tenant_checks::check_new_rule(call, base, &rule)?;
         require_confirmation(call, scope.effect_of_creating_first_rule(base))
     };
@@ -93,13 +92,13 @@ async fn create(call: &Call, rule: RuleRecord) -> Answer<RuleCreated> {
         .as_deref()
         .filter(|_| call.caller.tenant.is_none())
         .and_then(|user| call.admin.short_name_warning(user));
-    let unmanaged = user.filter(|user| !base.users.contains_key(user));
+    let unmanaged = user.filter(|user| !base.has_user(user));
     let warning = unmanaged.and_then(|user| advice_for_unmanaged_user(&scope, &user));
     let mut warnings = Vec::from_iter(short_name.or(warning));
     warnings.extend(advice_for(call, &base, &rule));
     Ok(RuleCreated {
         change,
-        id: base.head.last_rule + 1,
+        id: base.head().last_rule + 1,
         warnings: (!warnings.is_empty()).then_some(warnings),
     })
 }
@@ -118,7 +117,7 @@ fn advice_for_unmanaged_user(scope: &Scope, user: &str) -> Option<String> {
 }
 
 /// Returns advice if the topic of a new rule can't work as its author has intended.
-fn advice_for(call: &Call, base: &Document, rule: &RuleRecord) -> Option<String> {
+fn advice_for(call: &Call, base: &Catalog, rule: &RuleRecord) -> Option<String> {
     let advice = placeholder_advice(&rule.topic, rule.clients == "all");
     // The clients of a tenant are behind no listener's mount point.
     if advice.is_some() || call.caller.tenant.is_some() {
@@ -135,26 +134,26 @@ fn advice_for(call: &Call, base: &Document, rule: &RuleRecord) -> Option<String>
             topic: topic.into(),
             ..rule.clone()
         };
-        base.rules.values().any(|other| *other == wanted)
+        base.rules().values().any(|other| *other == wanted)
     };
     mount_point_advice(&rule.topic, rule.access == "deny", &mount_points, exists)
 }
 
 async fn delete(call: &Call) -> Answer<AccessChanged> {
     let scope = Scope::for_caller(call);
-    let base = change::access_document_to_change(call, scope.reason_access_is_read_only()).await?;
+    let base = change::catalog_to_change(call, scope.reason_access_is_read_only()).await?;
     let id: Option<u32> = call.text("rule").and_then(|id| id.parse().ok());
     let id = id.unwrap_or_default();
     // Rules never change, and their IDs are not reused, so this check stays true until the commit.
-    let is_own = |rule| tenant_checks::owns_rule(&call.caller, &OwnUsers::of(call), rule);
-    if call.caller.tenant.is_some() && !base.rules.get(&id).is_some_and(is_own) {
+    let is_own = |rule| tenant_checks::owns_rule(&call.caller, &OwnUsers::of(call), &rule);
+    if call.caller.tenant.is_some() && !base.rule(id).is_some_and(is_own) {
         return Err(reply::not_found(&format!(
             "no managed rule of the tenant has the ID {id}"
         )));
     }
     let edit = Edit::DeleteRule(id);
     let check =
-        |base: &Document| require_confirmation(call, scope.effect_of_deleting_last_rule(base));
+        |base: &Catalog| require_confirmation(call, scope.effect_of_deleting_last_rule(base));
     Ok(change::commit(call, &edit, check).await?.1)
 }
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use dunlin_api::access::Access;
 use dunlin_auth::{AccessPolicy, AllowAnonymous};
-use dunlin_subsystems::managed_access::document::Document;
-use dunlin_subsystems::managed_access::leftovers;
+use dunlin_catalog::Catalog;
+use dunlin_subsystems::catalog::leftovers;
 
 use super::tenant_checks;
 use crate::call::Call;
@@ -41,40 +41,40 @@ const FIRST_RULE: &str =
 async fn status(call: &Call) -> Answer<Access> {
     let admin = &call.admin;
     if let Some(version) = call.text("version").and_then(|text| text.parse().ok()) {
-        admin.access.wait_for(version).await;
+        admin.catalog.wait_for(version).await;
     }
-    let document = admin.access.document();
+    let catalog = admin.catalog.current();
     let scope = Scope::for_caller(call);
     if scope.is_for_tenant {
-        return Ok(tenant_status(call, &scope, &document));
+        return Ok(tenant_status(call, &scope, &catalog));
     }
     Ok(Access {
-        version: document.version,
-        users: document.users.len(),
-        rules: document.rules.len(),
+        version: catalog.version,
+        users: catalog.user_count(),
+        rules: catalog.rule_count(),
         user_listeners: scope.listeners(AccessPolicy::uses_managed_users),
         rule_listeners: scope.listeners(AccessPolicy::uses_managed_rules),
         cannot_create_users: scope.reason_users_cannot_be_created().map(Into::into),
         cannot_create_rules: scope.reason_rules_cannot_be_created().map(Into::into),
         first_user_effects: scope.effects_of_creating_first_user(),
-        first_rule_effect: scope.effect_of_creating_first_rule(&document),
-        last_rule_effect: scope.effect_of_deleting_last_rule(&document),
+        first_rule_effect: scope.effect_of_creating_first_rule(&catalog),
+        last_rule_effect: scope.effect_of_deleting_last_rule(&catalog),
         role: call.caller.role.as_str().into(),
     })
 }
 
-fn tenant_status(call: &Call, scope: &Scope, document: &Document) -> Access {
+fn tenant_status(call: &Call, scope: &Scope, catalog: &Catalog) -> Access {
     let own = OwnUsers::of(call);
-    let users = document.users.keys().filter(|name| own.contains(name));
-    let rules = document
-        .rules
-        .values()
+    let users = catalog.user_names().filter(|name| own.contains(name));
+    let rules = catalog
+        .rules()
+        .into_values()
         .filter(|rule| tenant_checks::owns_rule(&call.caller, &own, rule));
     let first_rule = scope
-        .effect_of_creating_first_rule(document)
+        .effect_of_creating_first_rule(catalog)
         .map(|_| FIRST_RULE);
     Access {
-        version: document.version,
+        version: catalog.version,
         users: users.count(),
         rules: rules.count(),
         cannot_create_users: scope.reason_users_cannot_be_created().map(Into::into),
@@ -100,7 +100,7 @@ impl Scope {
     pub fn of(admin: &Admin) -> Self {
         Scope {
             policies: admin.listeners.borrow().policies(),
-            is_writable: admin.access.is_writable(),
+            is_writable: admin.catalog.is_writable(),
             needs_admin_token: !admin.tokens.accepted().is_empty(),
             is_for_tenant: false,
         }
@@ -197,9 +197,9 @@ impl Scope {
     }
 
     /// Describes how creating the first managed rule would change the access to topics that the rule doesn't match.
-    pub fn effect_of_creating_first_rule(&self, document: &Document) -> Option<String> {
+    pub fn effect_of_creating_first_rule(&self, catalog: &Catalog) -> Option<String> {
         let listeners = self.listener_names_without_acl_file()?;
-        document.rules.is_empty().then(|| {
+        (catalog.rule_count() == 0).then(|| {
             format!("With the first rule, clients on {listeners} may only use topics that a rule allows.")
         })
     }
@@ -210,9 +210,9 @@ impl Scope {
     }
 
     /// Describes what the deletion of the only rule would change.
-    pub fn effect_of_deleting_last_rule(&self, document: &Document) -> Option<String> {
+    pub fn effect_of_deleting_last_rule(&self, catalog: &Catalog) -> Option<String> {
         let listeners = self.listener_names_without_acl_file()?;
-        (document.rules.len() == 1).then(|| {
+        (catalog.rule_count() == 1).then(|| {
             format!(
                 "Without the last rule, clients on {listeners} may use all topics, unless a plugin restricts them."
             )

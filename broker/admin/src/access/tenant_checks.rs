@@ -2,8 +2,9 @@
 
 use dunlin_api::access::RuleRecord;
 use dunlin_auth::PasswordHash;
-use dunlin_subsystems::managed_access::document::{Document, rule_record};
-use dunlin_subsystems::managed_access::edit::{MAX_RULES, MAX_USERS};
+use dunlin_catalog::Catalog;
+use dunlin_catalog::edit::{MAX_RULES, MAX_USERS};
+use dunlin_catalog::rules::rule_record;
 use dunlin_topic::{TopicFilter, tenant};
 
 use crate::call::Call;
@@ -22,20 +23,23 @@ pub fn check_hash_cost(caller: &Caller, hash: &str) -> Result<(), String> {
 }
 
 /// Checks whether the caller may add this number of users.
-pub fn check_user_count(call: &Call, base: &Document, added: usize) -> Result<(), String> {
+pub fn check_user_count(call: &Call, base: &Catalog, added: usize) -> Result<(), String> {
     let users = OwnUsers::of(call);
     if !users.is_limited() || added == 0 {
         return Ok(());
     }
-    let own = base
-        .users
-        .keys()
-        .filter(|name| users.contains(name))
-        .count();
+    // Counting the tenant's users reads all names, and is needless while all of them together fit into its share.
+    let own = if base.user_count() + added <= MAX_USERS / 10 {
+        0
+    } else {
+        base.user_names()
+            .filter(|name| users.contains(name))
+            .count()
+    };
     shares::check_objects(
         "managed users",
         own + added,
-        base.users.len() + added,
+        base.user_count() + added,
         MAX_USERS,
     )
 }
@@ -74,7 +78,7 @@ pub fn check_rule_names(call: &Call, rule: &RuleRecord) -> Answer<()> {
 }
 
 /// Checks whether the caller may add a rule to the existing ones.
-pub fn check_new_rule(call: &Call, base: &Document, rule: &RuleRecord) -> Answer<()> {
+pub fn check_new_rule(call: &Call, base: &Catalog, rule: &RuleRecord) -> Answer<()> {
     let Some(tenant) = &call.caller.tenant else {
         return Ok(());
     };
@@ -86,20 +90,20 @@ pub fn check_new_rule(call: &Call, base: &Document, rule: &RuleRecord) -> Answer
     let configured = files
         .flat_map(|file| file.rules())
         .map(|(_, rule)| rule_record(rule));
-    let mut existing = base.rules.values().cloned().chain(configured);
+    let mut existing = base.rules().into_values().chain(configured);
     if existing.any(|other| overrides(rule, &other)) {
         let what = "the broker's operator denies some of these topics to all clients, so choose a narrower filter";
         return Err(tenant_scope::refusal(tenant, what));
     }
     let users = OwnUsers::of(call);
     let own = base
-        .rules
-        .values()
+        .rules()
+        .into_values()
         .filter(|rule| owns_rule(&call.caller, &users, rule));
     shares::check_objects(
         "managed rules",
         own.count() + 1,
-        base.rules.len() + 1,
+        base.rule_count() + 1,
         MAX_RULES,
     )
     .map_err(|what| reply::conflict(&what))

@@ -7,13 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_api::access::{User, UserCreated};
 use dunlin_api::user_transfer::{ImportCounts, ImportPlan, UserRecord, UserRecords, UsersImported};
+use dunlin_catalog::Catalog;
+use dunlin_catalog::edit::{Edit, MAX_USERS_PER_IMPORT, check_hash, check_user_name};
+use dunlin_catalog::superusers::Superusers;
 use dunlin_config::AdminRole;
-use dunlin_subsystems::managed_access::document::Document;
-use dunlin_subsystems::managed_access::edit::{
-    Edit, EditError, MAX_USERS, check_hash, check_user_name,
-};
-use dunlin_subsystems::managed_access::leftovers;
-use dunlin_subsystems::managed_access::superusers::Superusers;
+use dunlin_subsystems::catalog::leftovers;
 use dunlin_topic::tenant;
 
 use super::change::{self, VERSION};
@@ -69,8 +67,8 @@ const REPLACE: Parameter = Parameter::new(
 /// users still get the error that names their limit.
 const BODY_LIMITS: BodyLimits = BodyLimits {
     bytes: 32 << 20,
-    values: 2 * MAX_USERS * 4,
-    objects: 2 * MAX_USERS,
+    values: 2 * MAX_USERS_PER_IMPORT * 4,
+    objects: 2 * MAX_USERS_PER_IMPORT,
     ..BodyLimits::SMALL
 };
 
@@ -79,7 +77,7 @@ type Hashes = BTreeMap<String, String>;
 
 async fn import(call: &Call, records: UserRecords) -> Answer<UsersImported> {
     let scope = Scope::for_caller(call);
-    change::access_document_to_change(call, scope.reason_users_cannot_be_created()).await?;
+    change::catalog_to_change(call, scope.reason_users_cannot_be_created()).await?;
     let superusers = superusers(call, &scope, &records)?;
     let users = validate(call, records)?;
     let edit = Edit::ImportUsers {
@@ -87,7 +85,7 @@ async fn import(call: &Call, records: UserRecords) -> Answer<UsersImported> {
         may_replace: call.flag(REPLACE.name) == Some(true),
         superusers: superusers.clone(),
     };
-    let check = |base: &Document| {
+    let check = |base: &Catalog| {
         let plan = plan(&scope, base, &users);
         let checked = match plan.in_files.first() {
             Some(User {
@@ -117,8 +115,7 @@ async fn import(call: &Call, records: UserRecords) -> Answer<UsersImported> {
 
 async fn check(call: &Call, records: UserRecords) -> Answer<ImportPlan> {
     let scope = Scope::for_caller(call);
-    let base =
-        change::access_document_to_change(call, scope.reason_users_cannot_be_created()).await?;
+    let base = change::catalog_to_change(call, scope.reason_users_cannot_be_created()).await?;
     let superusers = superusers(call, &scope, &records)?;
     let users = validate(call, records)?;
     let mut plan = plan(&scope, &base, &users);
@@ -137,32 +134,32 @@ async fn check(call: &Call, records: UserRecords) -> Answer<ImportPlan> {
         return Ok(plan);
     }
     let obstacle = match edit.apply(&base) {
-        Ok(next) => {
-            let checked = call.admin.access.check(&base, next).await;
-            checked.err().map(|error| error.to_string())
-        }
-        Err(EditError::Invalid(what) | EditError::NotFound(what) | EditError::Conflict(what)) => {
-            Some(what)
-        }
+        Ok(next) => call
+            .admin
+            .catalog
+            .check(&next)
+            .err()
+            .map(|error| error.to_string()),
+        Err(error) => Some(error.to_string()),
     };
     Ok(ImportPlan { obstacle, ..plan })
 }
 
 async fn export(call: &Call) -> Answer<UserRecords> {
-    let document = call.admin.access.document();
+    let catalog = call.admin.catalog.current();
     let own = OwnUsers::of(call);
-    let users = document.users.iter().filter(|(name, _)| own.contains(name));
+    let users = catalog.users().filter(|(name, _)| own.contains(name));
     tracing::info!(
         target: "audit",
         caller = call.caller.name,
         address = call.caller.address.map(tracing::field::display),
         users = users.clone().count(),
-        version = document.version,
+        version = catalog.version,
         "password hashes exported"
     );
     let users = users.map(|(name, hash)| UserRecord {
-        name: name.clone(),
-        password_hash: hash.clone(),
+        name: name.into(),
+        password_hash: hash.into(),
         is_superuser: false,
     });
     let users = users.collect();
@@ -212,7 +209,7 @@ fn superusers(call: &Call, scope: &Scope, records: &UserRecords) -> Answer<Super
 }
 
 /// Adds the rules of the superusers to a plan, or a warning if they get none.
-fn plan_superusers(plan: &mut ImportPlan, base: &Document, superusers: &Superusers) {
+fn plan_superusers(plan: &mut ImportPlan, base: &Catalog, superusers: &Superusers) {
     let Some(first) = superusers.names.first() else {
         return;
     };
@@ -237,12 +234,12 @@ fn plan_superusers(plan: &mut ImportPlan, base: &Document, superusers: &Superuse
 /// because they look like rules that an operator has added, and exports don't mark superusers.
 fn warn_of_former_superusers(
     plan: &mut ImportPlan,
-    base: &Document,
+    base: &Catalog,
     users: &Hashes,
     superusers: &Superusers,
 ) {
     for (name, [first, second]) in superusers.others_with_rules(base) {
-        if users.contains_key(name) {
+        if users.contains_key(&name) {
             plan.warnings.push(format!(
                 "User {name:?} is not a superuser in this import, but keeps the rules `readwrite #` and `read $SYS/#`. \
                  To remove them, run `dunlin acl delete {first}` and `dunlin acl delete {second}`."
@@ -283,13 +280,13 @@ fn tenants_that_list(call: &Call, users: &Hashes) -> Option<BTreeMap<String, Str
 }
 
 /// Compares the users of an import with the existing ones.
-fn plan(scope: &Scope, base: &Document, users: &Hashes) -> ImportPlan {
+fn plan(scope: &Scope, base: &Catalog, users: &Hashes) -> ImportPlan {
     let mut plan = ImportPlan::default();
     let mut new = Vec::new();
     for (name, hash) in users {
         let policies = scope.policies.iter().map(|(_, policy)| &**policy);
         match (
-            base.users.get(name),
+            base.password_hash(name),
             password_file_overriding_user(policies, name),
         ) {
             (Some(stored), _) if stored == hash => plan.counts.unchanged += 1,
@@ -310,9 +307,13 @@ fn plan(scope: &Scope, base: &Document, users: &Hashes) -> ImportPlan {
     if !new.is_empty() {
         plan.effects = scope.effects_of_creating_first_user();
     }
-    let with_rules: BTreeSet<_> = base.rules.values().flat_map(|rule| &rule.user).collect();
+    let with_rules: BTreeSet<_> = base
+        .rules()
+        .into_values()
+        .flat_map(|rule| rule.user)
+        .collect();
     new.retain(|name| {
-        with_rules.contains(name) || !leftovers::files_with_rules(&scope.policies, name).is_empty()
+        with_rules.contains(*name) || !leftovers::files_with_rules(&scope.policies, name).is_empty()
     });
     if let Some(first) = new.first() {
         plan.warnings.push(format!(

@@ -3,15 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_api::access::{
-    AccessChanged, NewPassword, NewUser, User, UserCreated, UserDeleted, Users,
+    AccessChanged, AccessPage, NewPassword, NewUser, User, UserCreated, UserDeleted, Users,
 };
 use dunlin_auth::{AccessPolicy, hash_password};
+use dunlin_catalog::Catalog;
+use dunlin_catalog::edit::{Edit, MAX_HASH_BYTES, MAX_PASSWORD_BYTES, check_hash};
+use dunlin_catalog::rules::DEFAULT_DENY_TOPIC;
 use dunlin_config::AdminRole;
-use dunlin_subsystems::managed_access::document::Document;
-use dunlin_subsystems::managed_access::edit::{
-    DEFAULT_DENY_TOPIC, Edit, MAX_HASH_BYTES, MAX_PASSWORD_BYTES, check_hash,
-};
-use dunlin_subsystems::managed_access::leftovers;
+use dunlin_subsystems::catalog::leftovers;
 use dunlin_topic::tenant;
 use hyper::StatusCode;
 use serde_json::Value;
@@ -72,17 +71,16 @@ fn list(listing: &Listing) -> Users {
         let names = users.file().users();
         names.map(move |name| (name, Some(path.as_str())))
     });
-    let managed = listing
-        .document
-        .users
-        .keys()
-        .filter(|name| listing.own_users.contains(name));
-    let all = managed.map(|name| (name.as_str(), None)).chain(configured);
-    // The space sorts a name before longer names that start with it.
-    let key = |name, file: Option<&str>| format!("{name} :{}", file.unwrap_or_default());
-    let found = all.filter(|(name, _)| listing.matches(name));
-    let found = found.map(|(name, file)| (key(name, file), (name, file)));
+    let (managed, managed_count) = managed_users_for_page(listing);
+    let configured = Vec::from_iter(configured.filter(|(name, _)| listing.matches(name)));
+    let total = managed_count + configured.len();
+    let found = managed
+        .into_iter()
+        .map(|name| (name, None))
+        .chain(configured);
+    let found = found.map(|(name, file)| (cursor(name, file), (name, file)));
     let (users, page) = listing.page(found.collect());
+    let page = AccessPage { total, ..page };
     let users = users.map(|(name, file)| User {
         name: name.into(),
         managed: file.is_none(),
@@ -94,11 +92,46 @@ fn list(listing: &Listing) -> Users {
     Users { users, page }
 }
 
+/// Returns the key that orders the list. The space sorts a name before longer names that start with it.
+fn cursor(name: &str, file: Option<&str>) -> String {
+    format!("{name} :{}", file.unwrap_or_default())
+}
+
+/// Returns the managed users that can be on the requested page, and the number of those on all pages.
+fn managed_users_for_page(listing: &Listing) -> (Vec<&str>, usize) {
+    // Names and cursors only have another order among names with the same first word.
+    fn first_word(name: &str) -> &str {
+        name.split(' ').next().unwrap_or_default()
+    }
+    let catalog = &listing.catalog;
+    let is_listed = |name: &&str| listing.own_users.contains(name) && listing.matches(name);
+    let names = catalog
+        .users_from(first_word(&listing.after))
+        .map(|(name, _)| name);
+    let mut found = Vec::new();
+    for name in names.filter(is_listed) {
+        if found.len() > listing.limit
+            && found.last().copied().map(first_word) != Some(first_word(name))
+        {
+            break;
+        }
+        if cursor(name, None) > listing.after {
+            found.push(name);
+        }
+    }
+    let count = if listing.is_filtered() {
+        catalog.user_names().filter(is_listed).count()
+    } else {
+        catalog.user_count()
+    };
+    (found, count)
+}
+
 async fn create(call: &Call, user: NewUser) -> Answer<UserCreated> {
     let name = user.name;
     OwnUsers::of(call).check(&name)?;
     let scope = Scope::for_caller(call);
-    change::access_document_to_change(call, scope.reason_users_cannot_be_created()).await?;
+    change::catalog_to_change(call, scope.reason_users_cannot_be_created()).await?;
     let policies = scope.policies.iter().map(|(_, policy)| &**policy);
     if let Some(file) = password_file_overriding_user(policies, &name) {
         let file = scope.file_label(file);
@@ -110,7 +143,7 @@ async fn create(call: &Call, user: NewUser) -> Answer<UserCreated> {
         name: name.clone(),
         hash,
     };
-    let check = |base: &Document| {
+    let check = |base: &Catalog| {
         tenant_checks::check_user_count(call, base, 1).map_err(|what| reply::conflict(&what))
     };
     let (base, change) = change::commit(call, &edit, check).await?;
@@ -163,10 +196,10 @@ pub fn unknown_tenants<'a>(
 
 async fn set_password(call: &Call, user: NewPassword) -> Answer<AccessChanged> {
     let scope = Scope::for_caller(call);
-    let base = change::access_document_to_change(call, scope.reason_access_is_read_only()).await?;
+    let base = change::catalog_to_change(call, scope.reason_access_is_read_only()).await?;
     let name = call.text("name").unwrap_or_default().to_owned();
     OwnUsers::of(call).check(&name)?;
-    if !base.users.contains_key(&name) {
+    if !base.has_user(&name) {
         refuse_user_from_password_file(&scope, &name)?;
     }
     let hash = new_hash(call, user.password, user.password_hash).await?;
@@ -176,10 +209,10 @@ async fn set_password(call: &Call, user: NewPassword) -> Answer<AccessChanged> {
 
 async fn delete(call: &Call) -> Answer<UserDeleted> {
     let scope = Scope::for_caller(call);
-    let base = change::access_document_to_change(call, scope.reason_access_is_read_only()).await?;
+    let base = change::catalog_to_change(call, scope.reason_access_is_read_only()).await?;
     let name = call.text("name").unwrap_or_default().to_owned();
     OwnUsers::of(call).check(&name)?;
-    if !base.users.contains_key(&name) {
+    if !base.has_user(&name) {
         refuse_user_from_password_file(&scope, &name)?;
     }
     let rules = leftovers::plan_rule_removal(&scope.policies, [name.clone()].into());
@@ -195,9 +228,12 @@ async fn delete(call: &Call) -> Answer<UserDeleted> {
     let in_files = files.map(|file| {
         format!("{file} still has rules for this name. Remove them, or they apply to the next user of this name.")
     });
-    let were_last = needs_a_rule && !deleted.is_empty() && deleted.len() == base.rules.len();
+    let were_last = needs_a_rule && !deleted.is_empty() && deleted.len() == base.rule_count();
     let own = OwnUsers::of(call);
-    deleted.retain(|id| tenant_checks::owns_rule(&call.caller, &own, &base.rules[id]));
+    deleted.retain(|id| {
+        base.rule(*id)
+            .is_some_and(|rule| tenant_checks::owns_rule(&call.caller, &own, &rule))
+    });
     let replaced = (were_last && call.caller.tenant.is_none()).then(|| {
         format!(
             "The user had the last rules. The new rule `deny {DEFAULT_DENY_TOPIC}` keeps all topics denied that no \

@@ -8,9 +8,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use dunlin_api::bans::{BanSet, Bans, Request, Told};
+use dunlin_catalog::CommitError;
 use dunlin_connection::{Ban, BanTarget};
 use dunlin_subsystems::bans::record::to_record;
-use dunlin_subsystems::ports::CommitError;
 use dunlin_text::percent::encode;
 use dunlin_time::ClockReading;
 use hyper::StatusCode;
@@ -40,9 +40,9 @@ const AUTOMATIC: Parameter = Parameter::new(
     ParameterType::Flag,
     "Lift the ban only if it is automatic",
 );
-/// Interval at which pending changes are stored in the managed document, and expired bans are removed from it.
+/// Interval at which pending changes are stored in the catalog, and expired bans are removed from it.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(2);
-/// Time for which a request waits until its change is in the managed document.
+/// Time for which a request waits until its change is in the catalog.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub fn routes() -> Vec<Route> {
@@ -61,10 +61,10 @@ pub fn routes() -> Vec<Route> {
     ]
 }
 
-/// Disconnects the clients that other nodes have banned, and keeps the managed document up to date. Never returns.
+/// Disconnects the clients that other nodes have banned, and keeps the catalog up to date. Never returns.
 pub async fn run(admin: Rc<Admin>) {
     spawn_local(disconnect::follow_other_nodes(admin.clone()));
-    fallback::poll_until_cluster_is_updated(&admin).await;
+    fallback::fetch_from_nodes(&admin).await;
     let mut has_failed = false;
     loop {
         if admin.bans.has_pending() {
@@ -92,7 +92,7 @@ async fn list(call: &Call) -> Answer<Bans> {
         table.list(clock.wall)
     };
     let users = OwnUsers::of(call);
-    let document = call.admin.access.document();
+    let catalog = call.admin.catalog.current();
     // A node that fetches the bans computes their remaining times from the dates and `now_at`.
     let needs_own_dates = wants_all && call.caller.is_node;
     let mut bans = Vec::new();
@@ -101,7 +101,7 @@ async fn list(call: &Call) -> Answer<Bans> {
             continue;
         }
         let mut record = describe(&target, &ban, clock);
-        if let Some(stored) = document.bans.get(&target)
+        if let Some(stored) = catalog.ban(&target)
             && stored.version == ban.version
             && !needs_own_dates
         {
@@ -172,7 +172,7 @@ async fn add(call: &Call, request: Request) -> Answer<BanSet> {
     added.map_err(|limit| reply::conflict(&limit.to_string()))?;
     disconnect(admin, &HashSet::from([target])).await;
     let missing = if store(call, &mut warnings).await {
-        wait_for_other_nodes(admin, admin.access.document().version).await
+        wait_for_other_nodes(admin, admin.catalog.current().version).await
     } else {
         forward(call, &forwarded).await.1
     };
@@ -196,7 +196,7 @@ async fn lift(call: &Call) -> Answer<Told> {
     let was_banned = !is_spared && admin.bans.lift(&target);
     let is_stored = was_banned && store(call, &mut warnings).await;
     if is_stored {
-        wait_for_other_nodes(admin, admin.access.document().version).await;
+        wait_for_other_nodes(admin, admin.catalog.current().version).await;
     }
     // Every node gets the request, because each has its own automatic bans. After a stored change, a manual ban on
     // another node is a newer one.
@@ -239,26 +239,19 @@ async fn check_change(call: &Call, target: &BanTarget) -> Answer<()> {
         return Ok(());
     };
     check_target(call, &OwnUsers::of(call), target)?;
-    // Without the current document, this node may not know that the operator has banned the target.
-    if call
-        .admin
-        .access
-        .ensure_cluster_supports_tenants()
-        .await
-        .is_err()
-    {
-        let what = "bans of tenants need a majority of the cluster, and release 0.4.0 on all nodes; nothing was changed";
+    // Without the current catalog, this node may not know that the operator has banned the target.
+    if call.admin.catalog.check_available().is_err() {
+        let what = "bans of tenants need a majority of the cluster; nothing was changed";
         return Err(reply::error(StatusCode::SERVICE_UNAVAILABLE, what));
     }
     let known = call.admin.admissions.bans().manual(target);
     let now = call.admin.router.now().wall;
     let is_foreign =
         known.is_some_and(|ban| !ban.is_expired(now) && ban.tenant != call.caller.tenant);
-    let document = call.admin.access.document();
+    let catalog = call.admin.catalog.current();
     if is_foreign
-        || document
-            .bans
-            .get(target)
+        || catalog
+            .ban(target)
             .is_some_and(|ban| ban.tenant != call.caller.tenant)
     {
         return Err(tenant_scope::refusal(
@@ -269,10 +262,10 @@ async fn check_change(call: &Call, target: &BanTarget) -> Answer<()> {
     Ok(())
 }
 
-/// Makes a change of the ban table durable. Returns whether it is in the managed document.
+/// Makes a change of the ban table durable. Returns whether it is in the catalog.
 async fn store(call: &Call, warnings: &mut Vec<String>) -> bool {
     let admin = &call.admin;
-    // Another node only forwards changes that it could not store in the document.
+    // Another node only forwards changes that it could not store in the catalog.
     if !call.caller.is_node {
         let bans = admin.bans.clone();
         // Use a separate task, because the timeout must not interrupt a commit.
@@ -282,9 +275,7 @@ async fn store(call: &Call, warnings: &mut Vec<String>) -> bool {
             Ok(Ok(Err(CommitError::Unavailable(cause) | CommitError::Storage(cause)))) => cause,
             _ => "the disk or a majority of the cluster has not confirmed it in time".into(),
         };
-        if admin.bans.is_document_supported() {
-            warnings.push(format!("The change applies on the reachable nodes, which store it as soon as possible: {cause}."));
-        }
+        warnings.push(format!("The change applies on the reachable nodes, which store it as soon as possible: {cause}."));
     }
     warnings.extend(fallback::save_on_this_node(admin).await.err());
     false

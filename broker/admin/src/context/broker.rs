@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use dunlin_catalog::CatalogStore;
 use dunlin_config::LoadedConfig;
 use dunlin_connection::{Admissions, Traces, stored_tenants};
 use dunlin_membership::{Cluster, OtherNodesCapacity};
@@ -16,13 +17,13 @@ use dunlin_subsystems::bridges::Bridges;
 use dunlin_subsystems::disk_watch::DiskWatch;
 use dunlin_subsystems::feeds::Declarations;
 use dunlin_subsystems::listeners::Listeners;
-use dunlin_subsystems::managed_access::store::AccessStore;
 use dunlin_subsystems::process::usage::CpuUsage;
 use dunlin_subsystems::scrub::Scrubber;
 use dunlin_subsystems::storage::Storage;
 use dunlin_subsystems::storage::damaged::LossNotice;
 use dunlin_subsystems::topic_history::TopicHistory;
 use dunlin_subsystems::uploads::Uploads;
+use dunlin_subsystems::wiring::configured_tenants;
 
 use super::{ActiveConfig, AdminTls, AdminTokens, AuditTrail, LiveStats, MqttEndpoint};
 
@@ -68,7 +69,7 @@ pub struct Admin {
     /// Bridges to other brokers, and webhooks.
     pub bridges: Rc<RefCell<Bridges>>,
     /// Managed users and access rules.
-    pub access: Rc<AccessStore>,
+    pub catalog: Rc<CatalogStore>,
     /// The cluster that this node belongs to.
     pub cluster: Cluster,
     /// Running traces of MQTT packets, which operators have started.
@@ -124,11 +125,11 @@ impl Admin {
         self.update_tenants();
     }
 
-    /// Stores the configured tenants in the managed access data. Logs tenants that have users or data but are not
+    /// Stores the configured tenants in the catalog. Logs tenants that have users or data but are not
     /// configured.
     pub fn update_tenants(&self) {
-        self.access
-            .set_tenants(&self.config.running().current.config);
+        self.catalog
+            .set_tenants(configured_tenants(&self.config.running().current.config));
         self.warn_of_user_names_without_tenant();
         let tenants = self.unconfigured_tenants();
         if !tenants.is_empty() {
@@ -160,9 +161,9 @@ impl Admin {
     /// Returns a warning for a new rule or ban if `user` doesn't exist, but `USER@TENANT` does.
     pub fn short_name_warning(&self, user: &str) -> Option<String> {
         let policies = self.listeners.borrow().policies();
-        let document = self.access.document();
+        let catalog = self.catalog.current();
         let exists = |name: &str| {
-            document.users.contains_key(name)
+            catalog.has_user(name)
                 || policies
                     .iter()
                     .any(|(_, policy)| policy.has_file_user(name))
@@ -182,7 +183,7 @@ impl Admin {
     /// Returns the tenants that have users or data, but are missing from the configuration.
     pub fn unconfigured_tenants(&self) -> BTreeSet<String> {
         let mut names = stored_tenants(&self.router, &self.feeds.feeds);
-        names.extend(self.access.document().tenants.names.iter().cloned());
+        names.extend(self.catalog.current().tenants().names);
         for tenant in &self.config.running().current.config.tenants {
             names.remove(&tenant.name);
         }
@@ -212,7 +213,7 @@ impl Admin {
             Some("stopping")
         } else if self.listeners.borrow().is_draining() {
             Some("drained by an operator")
-        } else if self.access.settings.is_outdated() && !self.config.running().at_start.is_failover
+        } else if self.catalog.settings.is_outdated() && !self.config.running().at_start.is_failover
         {
             Some("the newest managed settings are not applied yet")
         } else if is_short_of_memory {

@@ -66,7 +66,7 @@ impl Admin {
 
     /// Deletes uploaded files that are no longer needed. Keeps those of the `candidate` for the next settings.
     pub(crate) async fn prune_uploads(&self, candidate: &ManagedSettings) {
-        let history = &self.access.document().settings;
+        let history = &self.catalog.current().settings();
         let in_use = [
             candidate,
             &history.current(),

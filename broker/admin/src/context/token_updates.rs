@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use dunlin_catalog::Catalog;
 use dunlin_config::LoadedConfig;
-use dunlin_subsystems::managed_access::document::Document;
 use tokio::task::spawn_local;
 
 use super::broker::Admin;
@@ -14,7 +14,7 @@ impl Admin {
     /// Applies the tokens and the provider of a configuration and of the newest managed settings, and disconnects MQTT
     /// clients whose token is no longer valid.
     pub fn update_tokens(&self, loaded: &LoadedConfig) {
-        let managed = self.access.settings.wanted();
+        let managed = self.catalog.settings.wanted();
         let local = &loaded.local().config;
         // A revocation must not wait for the other managed settings, which may be slow or fail to apply. An invalid part
         // is left out here, and reported with these settings.
@@ -36,11 +36,11 @@ impl Admin {
                     .map(|(key, _)| key.name().to_owned()),
             );
         }
-        let document = self.access.document();
+        let sign_ins = self.catalog.current().sign_ins();
         let sources = TokenSources {
             tokens: with_part("admin.tokens").all_tokens(),
             oidc: with_part("admin.oidc").oidc,
-            sign_ins: &document.sign_ins,
+            sign_ins: &sign_ins,
             tenants,
             needs_local_token: self.listeners.borrow().has_logins()
                 || !managed.within("admin").is_empty()
@@ -60,16 +60,14 @@ impl Admin {
 
     /// Stores the earlier ends that a shorter lifetime gives the sign-ins, so that a longer one can't bring them back.
     fn store_shortened_sign_ins(&self, lifetime: Duration) {
-        let prepare = move |base: &Document| {
-            let sign_ins = base.sign_ins.shortened(lifetime).ok_or(())?;
-            Ok::<_, ()>(Document {
-                version: base.version + 1,
-                sign_ins,
-                ..base.clone()
-            })
+        let prepare = move |base: &Catalog| {
+            let sign_ins = base.sign_ins().shortened(lifetime).ok_or(())?;
+            let mut next = base.next();
+            next.set_sign_ins(&sign_ins);
+            Ok::<_, ()>(next)
         };
-        let access = self.access.clone();
-        if !access.is_writable() || access.document().sign_ins.shortened(lifetime).is_none() {
+        let access = self.catalog.clone();
+        if !access.is_writable() || access.current().sign_ins().shortened(lifetime).is_none() {
             return;
         }
         spawn_local(async move {

@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_catalog::sign_ins::SignIns;
 use dunlin_config::{AdminRole, AdminToken, Config, OidcConfig, Secret, StoreKind};
 use dunlin_subsystems::local_token::LocalToken;
-use dunlin_subsystems::managed_access::sign_ins::SignIns;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 

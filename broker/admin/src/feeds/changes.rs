@@ -5,11 +5,11 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use dunlin_api::feeds::{ChangedSetting, Unconfirmed};
-use dunlin_config::parse_feed;
+
+use dunlin_catalog::Catalog;
+use dunlin_catalog::edit::Edit;
 use dunlin_queues::{Definition, FeedId, ManageError, Settings};
 use dunlin_router::{Retention, WhenFull};
-use dunlin_subsystems::managed_access::document::Document;
-use dunlin_subsystems::managed_access::edit::Edit;
 use dunlin_subsystems::partitions;
 use hyper::StatusCode;
 use serde_json::Value;
@@ -43,13 +43,13 @@ pub struct Transition {
 
 impl Transition {
     /// Returns the effect of an edit on `base`, or an error response if the edit is not possible.
-    pub fn new(base: &Document, id: &FeedId, edit: &Edit) -> Answer<Self> {
-        // Documents contain only valid settings.
-        let definition = |document: &Document| parse_feed(id, document.feeds.get(id)?).ok();
+    pub fn new(base: &Catalog, id: &FeedId, edit: &Edit) -> Answer<Self> {
         let next = change::prepare(base, edit)?;
         Ok(Transition {
-            old: definition(base),
-            new: definition(&next).ok_or_else(|| failure(id, ManageError::NotFound))?,
+            old: base.feed(id),
+            new: next
+                .feed(id)
+                .ok_or_else(|| failure(id, ManageError::NotFound))?,
         })
     }
 

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use dunlin_api::feeds::{Declared, Patch, QueueDefinition, StreamDefinition, Unconfirmed};
+use dunlin_catalog::Catalog;
+use dunlin_catalog::edit::Edit;
+use dunlin_catalog::feeds::FeedSettings;
 use dunlin_config::AdminRole;
 use dunlin_queues::FeedKind::{self, Queue, Stream};
 use dunlin_queues::{FeedId, TOPIC_REMOVAL_DELAY};
-use dunlin_subsystems::managed_access::deletions;
-use dunlin_subsystems::managed_access::document::Document;
-use dunlin_subsystems::managed_access::edit::Edit;
-use dunlin_subsystems::managed_access::feeds::FeedSettings;
+use dunlin_subsystems::catalog::deletions;
 use dunlin_subsystems::storage::Storage;
 use hyper::StatusCode;
 use schemars::schema_for;
@@ -87,9 +87,9 @@ async fn declare(call: &Call, kind: FeedKind) -> Answer<Declared> {
         settings: body(call)?,
         may_replace: call.flag(REPLACE.name) != Some(false),
     };
-    if admin.access.document().pending_deletion(&id).is_some() {
+    if admin.catalog.current().pending_deletion(&id).is_some() {
         // Ignore a failure: the deletion then stays pending, and `apply` refuses the edit.
-        let _ = deletions::finish(&admin.access, &admin.feeds, &id).await;
+        let _ = deletions::finish(&admin.catalog, &admin.feeds, &id).await;
     }
     apply(call, &id, &edit).await
 }
@@ -110,8 +110,8 @@ async fn apply(call: &Call, id: &FeedId, edit: &Edit) -> Answer<Declared> {
     let admin = &call.admin;
     let stored = stored_messages(call, id).await;
     // `commit` tries the edit before its check, and the errors of an edit quote the old settings.
-    ownership::check_change(&call.caller, &admin.access.document(), id, edit, stored)?;
-    let check = |base: &Document| {
+    ownership::check_change(&call.caller, &admin.catalog.current(), id, edit, stored)?;
+    let check = |base: &Catalog| {
         ownership::check_change(&call.caller, base, id, edit, stored)?;
         let transition = Transition::new(base, id, edit)?;
         transition.check_partitions(call)?;
@@ -119,7 +119,7 @@ async fn apply(call: &Call, id: &FeedId, edit: &Edit) -> Answer<Declared> {
     };
     let (base, changed) = change::commit(call, edit, check).await?;
     let opened = async {
-        while !admin.access.wait_for(changed.version).await {}
+        while !admin.catalog.wait_for(changed.version).await {}
         admin.feeds.feeds.wait_until_open(|other| other == id).await;
     };
     if timeout(OPEN_TIMEOUT, opened).await.is_err() {

@@ -2,17 +2,16 @@
 
 use dunlin_api::clients::Purged;
 use dunlin_api::feeds::Deleted;
+use dunlin_catalog::edit::Edit;
 use dunlin_config::AdminRole;
 use dunlin_queues::FeedKind::{self, Queue, Stream};
 use dunlin_queues::ManageError;
-use dunlin_subsystems::managed_access::deletions;
-use dunlin_subsystems::managed_access::edit::Edit;
-use hyper::StatusCode;
+use dunlin_subsystems::catalog::deletions;
 
 use super::request::{failure, feed_id_from_path, refuse_configured, stored_messages};
 use crate::access::change;
 use crate::call::Call;
-use crate::http::reply::{self, Answer};
+use crate::http::reply::Answer;
 use crate::route::Route;
 
 pub fn routes() -> Vec<Route> {
@@ -44,33 +43,21 @@ async fn delete(call: &Call, kind: FeedKind) -> Answer<Deleted> {
     let admin = &call.admin;
     let id = feed_id_from_path(call, kind)?;
     refuse_configured(call, &id, "remove it there")?;
-    let document = admin.access.document();
-    let is_managed = document.feeds.contains(&id);
-    let mut is_recorded = document.pending_deletion(&id).is_some();
+    let catalog = admin.catalog.current();
+    let is_managed = catalog.has_feed(&id);
+    let is_recorded = is_managed || catalog.pending_deletion(&id).is_some();
     let mut stored = None;
     if is_managed {
         stored = stored_messages(call, &id).await;
-        is_recorded = admin.access.supports_pending_feed_deletions().await;
-        if stored.is_none() && !is_recorded {
-            // The messages are unreachable and the deletion can't be recorded for later, so keep the definition.
-            return Err(failure(&id, ManageError::Unavailable));
-        }
-        let id = id.clone();
-        change::commit(call, &Edit::DeleteFeed { id, is_recorded }, |_| Ok(())).await?;
+        change::commit(call, &Edit::DeleteFeed(id.clone()), |_| Ok(())).await?;
     }
-    let (deleted, pending) = match deletions::finish(&admin.access, &admin.feeds, &id).await {
+    let (deleted, pending) = match deletions::finish(&admin.catalog, &admin.feeds, &id).await {
         // Each node finishes recorded deletions, so others may have deleted some partitions already.
         Ok(deleted) => (deleted.max(stored.unwrap_or(0)), None),
         // Not an error: an empty queue or stream disappears with its definition, and another node may already have
         // finished a recorded deletion.
-        Err(ManageError::NotFound) if is_managed || is_recorded => (stored.unwrap_or(0), None),
+        Err(ManageError::NotFound) if is_recorded => (stored.unwrap_or(0), None),
         Err(ManageError::Unavailable) if is_recorded => (0, Some(true)),
-        Err(error @ ManageError::Unavailable) if is_managed => {
-            let what = format!(
-                "{id} is no longer declared, but still has its messages: {error}; delete it again later"
-            );
-            return Err(reply::error(StatusCode::SERVICE_UNAVAILABLE, &what));
-        }
         Err(error) => return Err(failure(&id, error)),
     };
     let kind = kind.as_str();

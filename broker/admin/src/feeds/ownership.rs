@@ -3,10 +3,9 @@
 //! The topics alone don't decide, because the operator may collect a tenant's messages for its own purposes. The name
 //! alone doesn't, because it may be older than the tenant.
 
-use dunlin_config::parse_feed;
+use dunlin_catalog::Catalog;
+use dunlin_catalog::edit::{Edit, MAX_FEEDS};
 use dunlin_queues::{Definition, FeedId};
-use dunlin_subsystems::managed_access::document::Document;
-use dunlin_subsystems::managed_access::edit::{Edit, MAX_FEEDS};
 use serde_json::json;
 
 use crate::access::change;
@@ -40,7 +39,7 @@ pub fn is_visible(call: &Call, id: &FeedId) -> bool {
 /// messages, if it is known.
 pub fn check_change(
     caller: &Caller,
-    base: &Document,
+    base: &Catalog,
     id: &FeedId,
     edit: &Edit,
     stored: Option<u64>,
@@ -48,9 +47,7 @@ pub fn check_change(
     let Some(tenant) = &caller.tenant else {
         return Ok(());
     };
-    // Documents contain only valid settings.
-    let definition = |document: &Document| parse_feed(id, document.feeds.get(id)?).ok();
-    let old = definition(base);
+    let old = base.feed(id);
     // This comes first, because the errors of an edit quote the old settings.
     if !old
         .as_ref()
@@ -61,7 +58,7 @@ pub fn check_change(
         )));
     }
     let next = change::prepare(base, edit)?;
-    let new = definition(&next);
+    let new = next.feed(id);
     for topic in new.iter().flat_map(|new| &new.topics) {
         tenant_scope::check_name(caller, topic.as_str())?;
     }
@@ -72,7 +69,7 @@ pub fn check_change(
             "only the broker's operator can add partitions",
         ));
     }
-    if json!(next.feeds.get(id)).to_string().len() > MAX_SETTINGS_BYTES {
+    if json!(next.feed_settings(id)).to_string().len() > MAX_SETTINGS_BYTES {
         let what = format!(
             "the settings exceed {MAX_SETTINGS_BYTES} bytes: combine topics with wildcards"
         );
@@ -84,13 +81,12 @@ pub fn check_change(
     Ok(())
 }
 
-fn check_count(caller: &Caller, next: &Document) -> Result<(), String> {
-    let keys = next.feeds.keys().chain(next.deleted_feeds.keys());
-    let names = Vec::from_iter(keys.filter_map(|key| Some(key.split_once('/')?.1)));
-    let own = names
+fn check_count(caller: &Caller, next: &Catalog) -> Result<(), String> {
+    let ids = Vec::from_iter(next.feed_ids().chain(next.pending_deletions().into_keys()));
+    let own = ids
         .iter()
-        .filter(|name| tenant_scope::owns_feed_name(caller, name));
-    shares::check_objects("queues and streams", own.count(), names.len(), MAX_FEEDS)
+        .filter(|id| tenant_scope::owns_feed_name(caller, id.name()));
+    shares::check_objects("queues and streams", own.count(), ids.len(), MAX_FEEDS)
 }
 
 fn owns(caller: &Caller, feed: &Definition) -> bool {

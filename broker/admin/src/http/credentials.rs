@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_catalog::sign_ins::SignIns;
 use dunlin_config::{AdminRole, AdminToken};
-use dunlin_subsystems::managed_access::sign_ins::SignIns;
 
 use crate::oidc::error::OidcError;
 use crate::oidc::person::{Person, roles_by_digest};

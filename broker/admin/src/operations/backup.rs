@@ -1,10 +1,10 @@
 //! `backup`: streams a backup of the broker or of its whole cluster.
 
-use std::sync::Arc;
-
+use dunlin_backup::{ACCESS_ENTRY, BANS_ENTRY};
+use dunlin_catalog::Catalog;
+use dunlin_catalog::json::encode_for_backup;
 use dunlin_config::AdminRole;
 use dunlin_subsystems::backup::{Backup, LocalStore};
-use dunlin_subsystems::managed_access::document::Document;
 use dunlin_subsystems::process::blocking::in_background;
 
 use crate::call::Call;
@@ -22,9 +22,9 @@ pub fn routes() -> Vec<Route> {
     ]
 }
 
-/// Managed document and its uploaded files, as a backup saves them.
+/// Catalog and its uploaded files, as a backup saves them.
 pub struct ManagedState {
-    document: Arc<Document>,
+    catalog: Catalog,
     files: Vec<(String, Vec<u8>)>,
     /// Reason why `files` is incomplete.
     pub lost_upload: Option<String>,
@@ -33,12 +33,12 @@ pub struct ManagedState {
 impl ManagedState {
     /// Reads the current state. Fetches uploaded files that this node has lost from the other nodes.
     pub async fn read(admin: &Admin) -> Self {
-        let document = admin.access.document();
-        let settings = document.settings.current();
+        let catalog = admin.catalog.current();
+        let settings = catalog.settings().current();
         let uploads = admin.uploads();
         let fetched = admin.cluster.fetch_uploads(&uploads, &settings).await;
         let mut state = ManagedState {
-            document,
+            catalog,
             files: Vec::new(),
             lost_upload: fetched.err().map(|error| error.to_string()),
         };
@@ -73,13 +73,10 @@ pub async fn begin(admin: &Admin, managed: ManagedState) -> Result<Backup, Strin
         storage: admin.storage.clone(),
         router: admin.router.clone(),
     };
-    let backup = Backup::begin(
-        &admin.name,
-        &admin.cluster,
-        &local,
-        &managed.document,
-        managed.files,
-        &admin.admissions,
-    );
+    let bans = admin.bans.encode_file(&managed.catalog);
+    let access = in_background(move || encode_for_backup(&managed.catalog)).await;
+    let mut files = vec![(ACCESS_ENTRY.into(), access), (BANS_ENTRY.into(), bans)];
+    files.extend(managed.files);
+    let backup = Backup::begin(&admin.name, &admin.cluster, &local, files);
     backup.await.map_err(|error| error.to_string())
 }

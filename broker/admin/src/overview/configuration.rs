@@ -15,7 +15,7 @@ pub fn find(admin: &Admin) -> Vec<Problem> {
         );
         report("configuration_rejected", "Configuration rejected", text);
     }
-    if let Some(error) = admin.access.settings.error() {
+    if let Some(error) = admin.catalog.settings.error() {
         let error = error.lines().next().unwrap_or_default();
         let text = format!(
             "{error}. The broker keeps trying, and a node of a cluster refuses new clients meanwhile. Correct the error, or run `dunlin config rollback`."

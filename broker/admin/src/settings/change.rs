@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use dunlin_api::settings::SettingsChanged;
+use dunlin_catalog::Catalog;
+use dunlin_catalog::CommitError;
+use dunlin_catalog::settings::{Revision, SettingsHistory};
 use dunlin_config::managed::ManagedSettings;
 use dunlin_config::schema::tree::Origin;
-use dunlin_subsystems::managed_access::document::Document;
-use dunlin_subsystems::managed_access::settings::{Revision, SettingsHistory};
-use dunlin_subsystems::ports::CommitError;
 use dunlin_text::timestamps::unix_millis;
 use tokio::time::Instant;
 
@@ -52,19 +52,15 @@ pub async fn change(
     let deadline = Instant::now() + CONFLICT_TIMEOUT;
     let _turn = admin.config.changing.lock().await;
     while Instant::now() < deadline {
-        admin
-            .access
-            .ensure_cluster_supports_settings()
-            .await
-            .map_err(commit_failure)?;
-        let base = admin.access.document();
-        let version = base.settings.version();
+        admin.catalog.check_available().map_err(commit_failure)?;
+        let base = admin.catalog.current().settings();
+        let version = base.version();
         if let Some(expected) = requested_version(call).filter(|expected| *expected != version) {
             return Err(reply::conflict(&format!(
                 "the managed settings have version {version}, not {expected}, so nothing was changed: check them and try again"
             )));
         }
-        if let Some(changed) = try_change(call, &base.settings, edit(&base.settings)?).await? {
+        if let Some(changed) = try_change(call, &base, edit(&base)?).await? {
             return Ok(changed);
         }
     }
@@ -156,23 +152,25 @@ async fn commit(call: &Call, base: &SettingsHistory, revision: Revision) -> Answ
     let roles = roles_after_change(&call.admin, &base.current(), &revision.settings)?;
     let mut settings = base.clone();
     settings.push(revision);
-    let prepare = |document: &Document| {
-        if document.settings != *base {
+    let prepare = |catalog: &Catalog| {
+        if catalog.settings() != *base {
             return Err(CommitError::Conflict);
         }
-        let mut next = document.clone();
-        next.version += 1;
-        next.settings = settings.clone();
+        let mut next = catalog.next();
+        next.set_settings(&settings);
         if let Some(roles) = &roles {
             // Otherwise these sign-ins would be valid again if their role returned.
-            let sign_ins = &mut next.sign_ins.0;
-            sign_ins.retain(|_, sign_in| roles.contains(&sign_in.claims));
+            let mut sign_ins = next.sign_ins();
+            sign_ins
+                .0
+                .retain(|_, sign_in| roles.contains(&sign_in.claims));
+            next.set_sign_ins(&sign_ins);
         }
         Ok(next)
     };
     let outcome = call
         .admin
-        .access
+        .catalog
         .change(None, prepare)
         .await
         .and_then(|(_, outcome)| outcome);

@@ -28,7 +28,7 @@ pub struct Checked {
 
 /// Returns why the managed settings cannot be changed through this node.
 pub fn reason_settings_are_read_only(admin: &Admin) -> Option<&'static str> {
-    if !admin.access.is_writable() {
+    if !admin.catalog.is_writable() {
         Some(
             "managed settings are stored in data_dir, which this broker does not use because of store = \"memory\"",
         )
@@ -74,7 +74,7 @@ pub async fn check_on_all_nodes(
     if reachable.len() * 2 <= nodes.len()
         && !next
             .uploads()
-            .is_subset(&admin.access.settings.wanted().uploads())
+            .is_subset(&admin.catalog.settings.wanted().uploads())
     {
         let what = format!(
             "new files need a majority of the nodes, but only these respond: {}",
@@ -143,7 +143,7 @@ async fn check_on_this_node(
     dry_run: bool,
 ) -> Result<PluginSchemas, String> {
     let running = admin.config.running();
-    let progress = &admin.access.settings;
+    let progress = &admin.catalog.settings;
     running
         .current
         .check_ownership(&progress.wanted(), next)

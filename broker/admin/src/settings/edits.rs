@@ -3,9 +3,9 @@
 use std::cell::Cell;
 
 use dunlin_api::settings::{SettingsChanged, SettingsEdit, SettingsRollback};
+use dunlin_catalog::settings::SettingsHistory;
 use dunlin_config::Diagnostic;
 use dunlin_config::managed::{ManagedSettings, SettingKey};
-use dunlin_subsystems::managed_access::settings::SettingsHistory;
 
 use super::change::{change, check_values};
 use super::check::{expect_writable, refusal};

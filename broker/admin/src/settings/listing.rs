@@ -17,7 +17,7 @@ pub async fn list(call: &Call) -> Answer<Settings> {
         .iter()
         .map(|(key, object)| describe(key, &object.value, &object.origin))
         .collect();
-    let history = &admin.access.document().settings;
+    let history = &admin.catalog.current().settings();
     let shown = history
         .current()
         .masked(&admin.schemas_for(&history.current()));
@@ -36,8 +36,8 @@ pub async fn list(call: &Call) -> Answer<Settings> {
 }
 
 pub async fn history(call: &Call) -> Answer<SettingsVersions> {
-    let document = call.admin.access.document();
-    let revisions = document.settings.revisions().iter().rev();
+    let history = call.admin.catalog.current().settings();
+    let revisions = history.revisions().iter().rev();
     let versions = revisions.map(|revision| SettingsVersion {
         version: revision.version,
         at: revision.at,

@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 pub async fn status(call: &Call) -> Answer<SettingsStatus> {
     let version =
-        requested_version(call).unwrap_or(call.admin.access.document().settings.version());
+        requested_version(call).unwrap_or(call.admin.catalog.current().settings().version());
     let nodes = if call.caller.is_node {
         vec![of_this_node(&call.admin, version)]
     } else {
@@ -94,8 +94,8 @@ pub async fn wait_until_applied(admin: &Admin, version: u64) -> Vec<NodeSettings
 }
 
 fn of_this_node(admin: &Admin, version: u64) -> NodeSettings {
-    let progress = &admin.access.settings;
-    let has_version = admin.access.document().settings.version() >= version;
+    let progress = &admin.catalog.settings;
+    let has_version = admin.catalog.current().settings().version() >= version;
     let error = progress.error().filter(|_| has_version);
     let has_reached_sessions = admin
         .listeners

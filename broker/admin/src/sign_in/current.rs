@@ -60,7 +60,7 @@ async fn list(call: &Call) -> Answer<SignIns> {
     let accepted = call.admin.tokens.accepted();
     let now = system_time_ms();
     let mut sign_ins = Vec::new();
-    for (digest, stored) in &call.admin.access.document().sign_ins.0 {
+    for (digest, stored) in &call.admin.catalog.current().sign_ins().0 {
         let owner = accepted.owner_of(digest).ok();
         sign_ins.push(SignIn {
             name: stored.name.clone(),
@@ -79,13 +79,9 @@ async fn list(call: &Call) -> Answer<SignIns> {
 
 async fn end(call: &Call) -> Answer<SignInsEnded> {
     let name = call.text("name").unwrap_or_default();
-    let document = call.admin.access.document();
+    let sign_ins = call.admin.catalog.current().sign_ins();
     // A person may have signed in under several names.
-    let named = document
-        .sign_ins
-        .0
-        .values()
-        .filter(|sign_in| sign_in.name == name);
+    let named = sign_ins.0.values().filter(|sign_in| sign_in.name == name);
     let subjects: Vec<_> = named.map(|sign_in| &sign_in.subject).collect();
     if subjects.is_empty() {
         return Err(reply::not_found(&format!(
@@ -106,9 +102,9 @@ async fn end(call: &Call) -> Answer<SignInsEnded> {
 fn own_sign_in(call: &Call) -> Option<String> {
     let key = digest(call.caller.token.as_ref()?.reveal());
     call.admin
-        .access
-        .document()
-        .sign_ins
+        .catalog
+        .current()
+        .sign_ins()
         .0
         .contains_key(&key)
         .then_some(key)

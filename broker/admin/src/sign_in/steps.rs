@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use dunlin_subsystems::managed_access::sign_ins::SignIn;
-use dunlin_subsystems::ports::CommitError;
+use dunlin_catalog::CommitError;
+use dunlin_catalog::sign_ins::SignIn;
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
 use serde::Deserialize;
@@ -71,7 +71,7 @@ pub async fn handle(
 async fn start(admin: &Admin, provider: &Provider, request: Request<Incoming>) -> Answer<Value> {
     let Start { redirect_url } = parse(request).await?;
     // Fail before the person enters a password in vain.
-    store::check(admin).await.map_err(storage_failure)?;
+    store::check(admin).map_err(storage_failure)?;
     let secret = random().map_err(internal_error)?;
     let attempt = Attempt {
         provider,

@@ -3,6 +3,7 @@
 use dunlin_topic::tenant;
 
 use super::{AccessPolicy, AllowAnonymous};
+use crate::password::{ManagedUsers, Passwords};
 use crate::{Login, LoginStatus, PasswordFile, UserGeneration};
 
 impl AccessPolicy {
@@ -13,8 +14,10 @@ impl AccessPolicy {
     /// survive a mistake in the configuration.
     pub fn login_status(&self, login: Login, user: Option<&str>, is_local: bool) -> LoginStatus {
         let is_valid = match (login, user, self.file_users(), self.managed_users()) {
-            (Login::PasswordFile(generation), Some(user), Some(users), _)
-            | (Login::Managed(generation), Some(user), _, Some(users)) => {
+            (Login::PasswordFile(generation), Some(user), Some(users), _) => {
+                return users.login_status(user, generation);
+            }
+            (Login::Managed(generation), Some(user), _, Some(users)) => {
                 return users.login_status(user, generation);
             }
             // The policy now takes user names from client certificates. The stored login doesn't show whether the
@@ -104,10 +107,8 @@ impl AccessPolicy {
     /// Returns the `Login` that `user` gets by logging in with a password, or `None` if the user is neither in the
     /// password file nor managed.
     fn password_login(&self, user: &str) -> Option<Login> {
-        let in_file = self.file_users().and_then(|it| it.generation_of(user));
-        let managed = || self.managed_users()?.generation_of(user);
-        let login = in_file.map(Login::PasswordFile);
-        login.or_else(|| managed().map(Login::Managed))
+        let in_file = self.file_users().and_then(|users| users.login_of(user));
+        in_file.or_else(|| self.managed_users()?.login_of(user))
     }
 
     /// Returns whether the policy has a password file or managed users.
@@ -119,7 +120,7 @@ impl AccessPolicy {
         self.password_file().map(|(_, users)| users.file())
     }
 
-    fn managed_users(&self) -> Option<&PasswordFile> {
+    fn managed_users(&self) -> Option<&ManagedUsers> {
         self.sources.managed_users.as_ref().map(|it| it.file())
     }
 

@@ -163,8 +163,15 @@ impl AccessPolicy {
     /// Returns whether a managed user was created or deleted, or got another password, since the policy `earlier`. A
     /// login that `earlier` has accepted is then no longer valid.
     pub fn has_changed_password(&self, earlier: &AccessPolicy, user: &str) -> bool {
-        let [now, before] = [self, earlier]
-            .map(|policy| policy.sources.managed_users.as_ref()?.file().hash_of(user));
+        let [now, before] = [self, earlier].map(|policy| {
+            policy
+                .sources
+                .managed_users
+                .as_ref()?
+                .file()
+                .list
+                .hash_of(user)
+        });
         self.checks_managed_password(user) && now != before
     }
 }
@@ -188,7 +195,9 @@ mod tests {
     }
 
     fn managed(revision: u64, rules: &[AclRule]) -> ManagedAccess {
-        let managed = ManagedAccess::new(revision).with_rules((1..).zip(rules));
+        let mut managed = ManagedAccess::default();
+        managed.revision = revision;
+        let managed = managed.with_rules((1..).zip(rules));
         managed.unwrap()
     }
 
@@ -299,10 +308,10 @@ mod tests {
         let policy = |users: &[(&str, &str)]| {
             let users = users
                 .iter()
-                .map(|(name, hash)| (*name, *hash, Default::default()));
-            let managed = ManagedAccess::new(1).with_users(users, Arc::default());
+                .map(|(name, hash)| ((*name).into(), (*hash).into(), 0));
+            let managed = ManagedAccess::new(Arc::default()).expect("randomness");
             let configured = AccessPolicy::allow_all().with_managed_users_enabled(false);
-            configured.with_managed(&managed.expect("valid hashes"))
+            configured.with_managed(&managed.with_users(Arc::new(Vec::from_iter(users))))
         };
         let earlier = policy(&[("ada", &first)]);
         assert!(

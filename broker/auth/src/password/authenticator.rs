@@ -1,26 +1,36 @@
-//! Authenticator for password files.
+//! Authenticator for password files and managed users.
 
 use std::{borrow::Cow, net::IpAddr, sync::Arc, time::Instant};
 
 use bytes::Bytes;
 
-use super::{HashError, HashingPool, PasswordFile, cache::VerifiedCache};
+use super::{HashError, HashingPool, PasswordFile, Passwords, cache::VerifiedCache};
 use crate::{
-    Authenticator, AuthenticatorOutcome, BoxFuture, ConnectRequest, Denial, Grant, Login,
-    UserGeneration, network_of,
+    Authenticator, AuthenticatorOutcome, BoxFuture, ConnectRequest, Denial, Grant, network_of,
 };
 
-/// Authenticates clients with the user names and passwords of a password file.
+/// Authenticates clients with the user names and passwords of a password file, or of the managed users.
 ///
 /// Leaves the decision to the next authenticator if the client has no user name, an unknown one, or uses enhanced
 /// authentication.
-pub struct PasswordAuthenticator {
-    file: Arc<PasswordFile>,
+pub struct PasswordAuthenticator<P = PasswordFile> {
+    file: Arc<P>,
+    hashing: Hashing,
+    had_users: bool,
+}
+
+/// Pool that computes slow hashes, and the cache of its results.
+#[derive(Clone)]
+pub(crate) struct Hashing {
     pool: Arc<HashingPool>,
     verified: Arc<VerifiedCache>,
-    had_users: bool,
-    /// Constructor for the `Login` of a verified user: `Login::PasswordFile` or `Login::Managed`.
-    login: fn(UserGeneration) -> Login,
+}
+
+impl Hashing {
+    pub fn new(pool: Arc<HashingPool>) -> Result<Self, HashError> {
+        let verified = pool.verified_cache()?;
+        Ok(Hashing { pool, verified })
+    }
 }
 
 impl PasswordAuthenticator {
@@ -34,17 +44,9 @@ impl PasswordAuthenticator {
     ) -> Result<Self, HashError> {
         Ok(Self {
             file: file.into(),
-            verified: pool.verified_cache()?,
-            pool,
+            hashing: Hashing::new(pool)?,
             had_users: false,
-            login: Login::PasswordFile,
         })
-    }
-
-    /// Makes the authenticator report logins as `Login::Managed`, for users that are managed through the admin API.
-    pub(crate) fn into_managed(self) -> Self {
-        let login = Login::Managed;
-        Self { login, ..self }
     }
 
     /// With `had_users`, [`has_users`](Authenticator::has_users) returns `true` even if the file is empty. Set it if
@@ -53,17 +55,29 @@ impl PasswordAuthenticator {
     pub fn with_had_users_before_reload(self, had_users: bool) -> Self {
         Self { had_users, ..self }
     }
+}
 
-    /// Returns the password file with the users that this authenticator accepts.
-    pub fn file(&self) -> &PasswordFile {
+impl<P: Passwords> PasswordAuthenticator<P> {
+    /// Returns the users that this authenticator accepts.
+    pub fn file(&self) -> &P {
         &self.file
+    }
+
+    /// Creates an authenticator for `users` that computes and caches hashes like `hashing`.
+    pub(crate) fn with_hashing(users: P, hashing: &Hashing) -> Self {
+        Self {
+            file: Arc::new(users),
+            hashing: hashing.clone(),
+            had_users: false,
+        }
     }
 
     async fn authenticate_request(&self, request: &ConnectRequest) -> AuthenticatorOutcome {
         let (Some(username), None) = (&request.username, &request.authentication) else {
             return AuthenticatorOutcome::Next;
         };
-        let refused = if self.file.contains_user(username) {
+        let login = self.file.login_of(username);
+        let refused = if login.is_some() {
             AuthenticatorOutcome::Denied(Denial::BadCredentials)
         } else {
             AuthenticatorOutcome::Next
@@ -74,7 +88,7 @@ impl PasswordAuthenticator {
         let network = request.peer.address.map(|from| network_of(from.ip()));
         match self.verify(username, password, network).await {
             Ok(true) => AuthenticatorOutcome::Granted(Grant {
-                login: (self.login)(self.file.generation_of(username).unwrap_or_default()),
+                login: login.unwrap_or_default(),
                 ..Grant::for_user(Some(username.clone()))
             }),
             Ok(false) => refused,
@@ -89,27 +103,27 @@ impl PasswordAuthenticator {
         password: &Bytes,
         network: Option<IpAddr>,
     ) -> Result<bool, Cow<'static, str>> {
-        let candidate = self.file.hash_to_verify_or_dummy(username);
+        let candidate = self.file.candidate(username);
         if !candidate.hash.is_slow() {
             return candidate.verify(password).map_err(unavailable);
         }
-        let tag = self.verified.tag(username, password, &candidate);
-        if let Some(is_right) = self.verified.get(&tag, Instant::now()) {
+        let tag = self.hashing.verified.tag(username, password, &candidate);
+        if let Some(is_right) = self.hashing.verified.get(&tag, Instant::now()) {
             return Ok(is_right);
         }
-        let slot = self.pool.slot(network).await;
+        let slot = self.hashing.pool.slot(network).await;
         let slot = slot.ok_or("too many clients are waiting for password verification")?;
         // While this client waited, another client with the same user name and password may have been verified.
-        if let Some(is_right) = self.verified.get(&tag, Instant::now()) {
+        if let Some(is_right) = self.hashing.verified.get(&tag, Instant::now()) {
             return Ok(is_right);
         }
         let file = Arc::clone(&self.file);
-        let verified = Arc::clone(&self.verified);
+        let verified = Arc::clone(&self.hashing.verified);
         let username = username.to_owned();
         let password = password.clone();
         // The task fills the cache, so that the hash isn't wasted on a client that gives up and connects again.
         let result = slot.run(move || {
-            let is_right = file.verify(&username, &password)?;
+            let is_right = file.candidate(&username).verify(&password)?;
             verified.insert(tag, is_right, Instant::now());
             Ok(is_right)
         });
@@ -118,7 +132,7 @@ impl PasswordAuthenticator {
     }
 }
 
-impl Authenticator for PasswordAuthenticator {
+impl<P: Passwords> Authenticator for PasswordAuthenticator<P> {
     fn authenticate<'a>(
         &'a self,
         request: &'a ConnectRequest,
@@ -127,11 +141,11 @@ impl Authenticator for PasswordAuthenticator {
     }
 
     fn may_know_user(&self, username: Option<&str>) -> bool {
-        username.is_some_and(|username| self.file.contains_user(username))
+        username.is_some_and(|username| self.file.login_of(username).is_some())
     }
 
     fn has_users(&self) -> bool {
-        self.had_users || self.file.users().next().is_some()
+        self.had_users || self.file.has_users()
     }
 
     fn may_log_usernames(&self) -> bool {

@@ -11,8 +11,8 @@ use hmac::{Hmac, KeyInit, Mac};
 use parking_lot::Mutex;
 use sha2::Sha256;
 
-use super::file::Candidate;
 use super::hash::HashError;
+use super::users::Candidate;
 
 /// Caches the results of password verifications, so that a client that reconnects doesn't cost another slow hash.
 ///

@@ -4,6 +4,7 @@ use std::hash::BuildHasher;
 use std::sync::Arc;
 
 use super::authenticator::PasswordAuthenticator;
+use super::users::ManagedUsers;
 use crate::{Authenticator, AuthenticatorOutcome, BoxFuture, ConnectRequest};
 
 /// Authenticates managed users and the users of a password file. If both contain a name, only the password file is
@@ -12,14 +13,14 @@ use crate::{Authenticator, AuthenticatorOutcome, BoxFuture, ConnectRequest};
 /// Two authenticators in a chain would compute two hashes for each login of a user of the second one.
 pub(crate) struct CombinedPasswords {
     configured: Option<Arc<PasswordAuthenticator>>,
-    managed: Arc<PasswordAuthenticator>,
+    managed: Arc<PasswordAuthenticator<ManagedUsers>>,
     hasher: foldhash::quality::RandomState,
 }
 
 impl CombinedPasswords {
     pub(crate) fn new(
         configured: Option<Arc<PasswordAuthenticator>>,
-        managed: Arc<PasswordAuthenticator>,
+        managed: Arc<PasswordAuthenticator<ManagedUsers>>,
     ) -> Self {
         Self {
             configured,
@@ -30,12 +31,12 @@ impl CombinedPasswords {
 
     /// Returns the authenticator for a user name. Unknown names are spread over both, so that the response time doesn't
     /// reveal which users exist.
-    fn authenticator_for(&self, user: &str) -> &PasswordAuthenticator {
+    fn authenticator_for(&self, user: &str) -> &dyn Authenticator {
         match &self.configured {
-            Some(configured) if configured.file().contains_user(user) => configured,
-            _ if self.managed.file().contains_user(user) => &self.managed,
-            Some(configured) if self.hasher.hash_one(user) & 1 == 0 => configured,
-            _ => &self.managed,
+            Some(configured) if configured.file().contains_user(user) => &**configured,
+            _ if self.managed.may_know_user(Some(user)) => &*self.managed,
+            Some(configured) if self.hasher.hash_one(user) & 1 == 0 => &**configured,
+            _ => &*self.managed,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Password files: users and their password hashes.
 
-use std::{hash::BuildHasher, mem::take, path::Path, sync::Arc};
+use std::{borrow::Cow, hash::BuildHasher, mem::take, path::Path, sync::Arc};
 
 use foldhash::quality::RandomState;
 use hashbrown::{HashMap, HashSet};
@@ -8,8 +8,9 @@ use sha2::{Digest, Sha256};
 
 use super::deletions;
 use super::hash::{HashError, PasswordHash};
+use super::users::{Candidate, Passwords};
 use crate::{
-    FileError, LoginStatus, UserGeneration,
+    FileError, Login, LoginStatus, UserGeneration,
     background_drop::drop_in_background,
     file::{meaningful_lines, quote, read_text},
 };
@@ -41,16 +42,8 @@ pub struct PasswordFile {
     /// Last complete version of the password file, if the current version is truncated.
     complete: Option<Arc<PasswordFile>>,
     problems: Vec<FileError>,
-    /// SHA-256 of the file's text. `None` for managed users.
-    digest: Option<[u8; 32]>,
-}
-
-/// Hash to verify a password against.
-pub(super) struct Candidate<'a> {
-    pub(super) hash: &'a PasswordHash,
-    /// Whether the user exists. If not, `hash` is that of another user or a dummy, and is computed so that the response
-    /// time doesn't reveal which users exist.
-    pub(super) exists: bool,
+    /// SHA-256 of the file's text.
+    digest: [u8; 32],
 }
 
 impl Drop for PasswordFile {
@@ -77,7 +70,7 @@ impl PasswordFile {
     /// If the file cannot be read, is larger than 64 MiB, or has lines but no valid one.
     pub fn reload(self: &Arc<Self>, file: &Path) -> Result<Arc<Self>, FileError> {
         let text = read_text(file, MAX_FILE_BYTES)?;
-        if self.digest == Some(Sha256::digest(&text).into()) {
+        if self.digest == *Sha256::digest(&text) {
             return Ok(self.clone());
         }
         let mut new = Self::parse_usable(file, &text)?;
@@ -107,7 +100,7 @@ impl PasswordFile {
 
     /// Returns whether `self` and `other` were parsed from identical file contents.
     pub(crate) fn has_same_text(&self, other: &Self) -> bool {
-        self.digest.is_some() && self.digest == other.digest
+        self.digest == other.digest
     }
 
     fn parse_usable(file: &Path, text: &str) -> Result<Self, FileError> {
@@ -170,30 +163,7 @@ impl PasswordFile {
             is_truncated: text.trim().is_empty() || is_last_invalid && !text.ends_with('\n'),
             complete: None,
             problems,
-            digest: Some(Sha256::digest(text).into()),
-        }
-    }
-
-    /// Creates a list of users, each with name, password hash and generation.
-    pub(crate) fn from_hashes(list: Vec<(&str, PasswordHash, UserGeneration)>) -> Self {
-        let later = list
-            .iter()
-            .filter(|user| user.2 > UserGeneration::default());
-        let generations = later.map(|user| (user.0.into(), user.2)).collect();
-        let list = list.into_iter().map(|(name, hash, _)| (name, hash));
-        let (names, mut hashes): (Vec<_>, Vec<_>) = list.unzip();
-        if hashes.is_empty() {
-            hashes.push(PasswordHash::dummy());
-        }
-        Self {
-            users: names.into_iter().map(Box::from).zip(0..).collect(),
-            hashes,
-            generations,
-            skipped: HashSet::default(),
-            is_truncated: false,
-            complete: None,
-            problems: Vec::new(),
-            digest: None,
+            digest: Sha256::digest(text).into(),
         }
     }
 
@@ -210,19 +180,12 @@ impl PasswordFile {
     /// # Errors
     /// If there is not enough memory to compute the hash.
     pub fn verify(&self, user: &str, password: &[u8]) -> Result<bool, HashError> {
-        self.hash_to_verify_or_dummy(user).verify(password)
+        self.candidate(user).verify(password)
     }
 
     /// Returns whether the file contains `user`.
     pub fn contains_user(&self, user: &str) -> bool {
         self.users.contains_key(user)
-    }
-
-    /// Returns the generation of `user`, a counter that increases each time a user with this name is deleted. Returns
-    /// `None` if the file doesn't contain the user.
-    pub(crate) fn generation_of(&self, user: &str) -> Option<UserGeneration> {
-        self.contains_user(user)
-            .then(|| self.deletion_generation_or_default(user))
     }
 
     /// Returns whether the login of a user with this generation is still valid.
@@ -259,7 +222,7 @@ impl PasswordFile {
         self.generations.get(user).copied().unwrap_or_default()
     }
 
-    pub(crate) fn hash_of(&self, user: &str) -> Option<&PasswordHash> {
+    fn hash_of(&self, user: &str) -> Option<&PasswordHash> {
         self.hashes.get(*self.users.get(user)? as usize)
     }
 
@@ -267,24 +230,25 @@ impl PasswordFile {
     pub fn users(&self) -> impl Iterator<Item = &str> {
         self.users.keys().map(|user| &**user)
     }
+}
 
-    /// Returns the hash of `user`. For an unknown user name it returns the hash of another user, always the same one
-    /// for this name, or a dummy hash if the file has no users. The response time then doesn't reveal which users
-    /// exist, even if the file mixes hash formats.
-    pub(super) fn hash_to_verify_or_dummy(&self, user: &str) -> Candidate<'_> {
+impl Passwords for PasswordFile {
+    fn login_of(&self, user: &str) -> Option<Login> {
+        let login = || Login::PasswordFile(self.deletion_generation_or_default(user));
+        self.contains_user(user).then(login)
+    }
+
+    fn candidate(&self, user: &str) -> Candidate<'_> {
         let index = self.users.get(user);
         let dummy = || (self.users.hasher().hash_one(user) % self.hashes.len() as u64) as usize;
         Candidate {
-            hash: &self.hashes[index.map_or_else(dummy, |&index| index as usize)],
+            hash: Cow::Borrowed(&self.hashes[index.map_or_else(dummy, |&index| index as usize)]),
             exists: index.is_some(),
         }
     }
-}
 
-impl Candidate<'_> {
-    /// Verifies a password. Empty passwords are always refused, even if the file contains a hash of one.
-    pub(super) fn verify(&self, password: &[u8]) -> Result<bool, HashError> {
-        Ok(self.hash.verify(password)? & self.exists & !password.is_empty())
+    fn has_users(&self) -> bool {
+        !self.users.is_empty()
     }
 }
 

@@ -51,7 +51,7 @@ const BASE64_OF_BCRYPT: GeneralPurpose = GeneralPurpose::new(
 /// Password hash with its parameters, in one of the formats that a [`PasswordFile`](crate::PasswordFile) supports.
 ///
 /// Verification takes at most about 4 s and 256 MiB.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PasswordHash {
     scheme: Scheme,
     salt: Box<[u8]>,

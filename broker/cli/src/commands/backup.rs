@@ -6,14 +6,17 @@ use std::path::{Path, PathBuf};
 use std::time::{Instant, SystemTime};
 
 use dunlin_backup::{
-    ACCESS_ENTRY, CHUNK_BYTES, Encoder, Entry, FileError, Manifest, SavedStore, chunks,
+    ACCESS_ENTRY, BANS_ENTRY, CHUNK_BYTES, Encoder, Entry, FileError, Manifest, SavedStore, chunks,
     complete_interrupted_restore, verify,
 };
+use dunlin_catalog::files::Selection;
+use dunlin_catalog::json;
 use dunlin_log::{Directory, Disk, LogEnd, inspect, is_segment};
-use dunlin_subsystems::managed_access::file as access_file;
+use dunlin_subsystems::bans::file as bans_file;
+use dunlin_subsystems::catalog::file as catalog_file;
 use dunlin_subsystems::storage::repair::{describe_lost_end, explain};
 use dunlin_subsystems::uploads::Uploads;
-use dunlin_subsystems::{documents, version};
+use dunlin_subsystems::version;
 use dunlin_text::display::format_bytes;
 use dunlin_text::timestamps::unix_millis;
 use serde_json::json;
@@ -109,22 +112,21 @@ fn save_directory(data: &Path, output: &mut dyn Write) -> Result<Manifest> {
         entries.push(store.file(name, path.metadata().context(path.display())?.len()));
     }
     let mut contents = Vec::new();
-    for file in documents::files(data) {
-        if let Some(mut content) = file.read_bytes().context(file.path().display())? {
-            let name = file.name().to_owned();
-            if name == ACCESS_ENTRY {
-                let document = access_file::decode(&content).context(file.path().display())?;
-                content = access_file::encode_for_backup(&document);
-            }
-            let bytes = content.len() as u64;
-            entries.push(Entry { name, bytes });
-            contents.push(content);
-        }
+    let catalog =
+        catalog_file::read(data, Selection::All).context(data.join(ACCESS_ENTRY).display())?;
+    let access = catalog_file::exists(data).then(|| json::encode_for_backup(&catalog));
+    let bans = bans_file::file_with_redundant_copy(&bans_file::path(data));
+    let bans = bans.read_bytes().context(bans.path().display())?;
+    for (name, content) in [(ACCESS_ENTRY, access), (BANS_ENTRY, bans)] {
+        let Some(content) = content else { continue };
+        let bytes = content.len() as u64;
+        entries.push(Entry {
+            name: name.into(),
+            bytes,
+        });
+        contents.push(content);
     }
-    let settings = access_file::read(&access_file::path(data))
-        .context(data.display())?
-        .settings
-        .current();
+    let settings = catalog.settings().current();
     for digest in settings.uploads() {
         let (name, content) = Uploads::new(data).backup_entry(digest)?;
         let bytes = content.len() as u64;

@@ -11,8 +11,8 @@ use std::path::Path;
 
 use dunlin_auth::AccessPolicy;
 use dunlin_config::{ConfigRequest, ConfigSource};
+use dunlin_subsystems::catalog;
 use dunlin_subsystems::logging::log_warnings_to_stderr;
-use dunlin_subsystems::managed_access;
 use dunlin_subsystems::node_identity::is_clustered;
 use dunlin_subsystems::process::machine;
 use dunlin_subsystems::referenced_files::check_referenced_files;
@@ -59,10 +59,10 @@ fn check_configuration(options: ServeOptions) -> Result<()> {
     let mut loaded = dunlin_config::load(&request)?;
     // A node's copy of the managed settings may be outdated, and doesn't prevent its start.
     if !is_clustered(&loaded.config) {
-        loaded = managed_access::file::with_stored_settings(&loaded).context("managed settings")?;
+        loaded = catalog::file::with_stored_settings(&loaded).context("managed settings")?;
     }
     let (plugins, rules) = check_referenced_files(&loaded.config)?;
-    let managed = managed_access::file::check(&loaded.config)?;
+    let managed = catalog::file::check(&loaded.config)?;
     let rules: Vec<_> = rules.iter().map(|it| it.with_managed(&managed)).collect();
     let findings = Findings {
         plugins: plugins.describe(),

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use dunlin_backup::{ACCESS_ENTRY, Archive, BANS_ENTRY, BackupPart, Merge, PART_FILE, Staging};
+use dunlin_catalog::{Catalog, json};
 use dunlin_config::StoreKind;
 use dunlin_log::{Directory, Disk, ProtectedFile, replace_file};
 use dunlin_os::file::is_regular;
-use dunlin_subsystems::managed_access::file as access_file;
 use dunlin_subsystems::uploads::{Uploads, backup_entry_name};
 use dunlin_text::printable::printable;
 use dunlin_text::timestamps::{format_utc, unix_millis};
@@ -110,10 +110,10 @@ fn unpack(
     // The files with users and bans are replaced even if the backup lacks them, so that no previous users or bans
     // remain.
     let access = archive.read(ACCESS_ENTRY).context(path.display())?;
-    let access = access.unwrap_or_else(|| access_file::encode(&Default::default()));
-    let mut document = access_file::decode(&access).context(path.join(ACCESS_ENTRY).display())?;
+    let catalog = access.map_or(Ok(Catalog::default()), |bytes| json::read(&mut &bytes[..]));
+    let mut catalog = catalog.context(path.join(ACCESS_ENTRY).display())?;
     let bans = archive.read(BANS_ENTRY).context(path.display())?;
-    let settings = document.settings.current();
+    let settings = catalog.settings.current();
     for name in settings.uploads().into_iter().map(backup_entry_name) {
         let content = archive.read(&name).context(path.display())?;
         match (content, target) {
@@ -150,18 +150,16 @@ fn unpack(
         bar.set(done, total);
     });
     let merged = merged.context(path.display())?;
-    let tenants = record_tenants(&mut document, &merged, archive.manifest.began_at)
-        .context(path.display())?;
+    let tenants = record_tenants(&mut catalog, &merged, archive.manifest.began_at);
     if let Some(target) = target {
-        let documents = [
-            (ACCESS_ENTRY, access_file::encode(&document)),
-            (BANS_ENTRY, bans.unwrap_or_else(|| b"[]".into())),
-        ];
-        for (name, content) in documents {
-            ProtectedFile::at(target.join(name))
-                .write_bytes(&content)
-                .context(target.display())?;
-        }
+        let access = ProtectedFile::at(target.join(ACCESS_ENTRY));
+        access
+            .write(|out| json::write(&catalog, out))
+            .context(target.display())?;
+        let bans = bans.unwrap_or_else(|| b"[]".into());
+        ProtectedFile::at(target.join(BANS_ENTRY))
+            .write_bytes(&bans)
+            .context(target.display())?;
         if part != BackupPart::WHOLE {
             replace_file(&target.join(PART_FILE), format!("{part}\n").as_bytes())
                 .context(target.display())?;
@@ -171,7 +169,7 @@ fn unpack(
         let messages = count(merged.damaged, "queued message");
         eprintln!("Warning: left out {messages}, which the broker's disk had damaged.");
     }
-    let feeds = match document.feeds.len() {
+    let feeds = match catalog.feed_ids().count() {
         0 => String::new(),
         1 => "1 managed queue or stream, ".into(),
         feeds => format!("{feeds} managed queues and streams, "),
@@ -185,8 +183,8 @@ fn unpack(
         count(merged.sessions, "session"),
         count(merged.queued, "queued message"),
         count(merged.retained, "retained message"),
-        count(document.users.len(), "managed user"),
-        count(document.rules.len(), "managed rule"),
+        count(catalog.users.len(), "managed user"),
+        count(catalog.rules.len(), "managed rule"),
     );
     Ok((content, tenants))
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use dunlin_admin::{Startup, StartupStage};
 use dunlin_config::LoadedConfig;
+use dunlin_subsystems::catalog::deletions;
 use dunlin_subsystems::feeds::wait_for_feeds;
-use dunlin_subsystems::managed_access::deletions;
 use dunlin_subsystems::partitions;
 use dunlin_subsystems::process::pid_file::PidFile;
 use dunlin_subsystems::wiring::configure_tenants;
@@ -54,14 +54,19 @@ pub async fn serve_clients(
     let ready = async {
         core.cluster.wait_until_ready(loaded, report_wait).await?;
         // Other nodes can only join when the cluster has this node's users and rules, which this call imports.
-        parts.access.catch_up()?;
+        parts.catalog.catch_up();
+        if let Some(error) = parts.catalog_error.take()
+            && parts.catalog.current().version == 0
+        {
+            return Err(error.into());
+        }
         let complete = core.cluster.wait_for_rest_of_backup(loaded, report_wait);
         Ok::<_, Error>(complete.await?)
     };
     wait_for_cluster(&mut listeners, loaded, refuse_at, ready).await?;
     startup.set_stage(StartupStage::Configuring);
     use_newest_settings(&mut listeners, loaded, &mut prepared).await?;
-    parts.access.settings.set_running(loaded.managed.clone());
+    parts.catalog.settings.set_running(loaded.managed.clone());
     configure_tenants(&parts.core.router, &loaded.config);
     prepared.plugins.set_limits(&loaded.config);
     if let Some(failover) = &parts.failover {
@@ -75,7 +80,7 @@ pub async fn serve_clients(
     start_bridges_and_feeds(parts, loaded, prepared).await?;
     listeners.open(&loaded.config)?;
     if let Some(gate) = &parts.core.gate {
-        gate.open(parts.access.access_update_waiter());
+        gate.open(parts.catalog.waiter());
     }
     Ok(listeners.pid_file)
 }
@@ -104,7 +109,7 @@ async fn use_newest_settings(
     loaded: &mut LoadedConfig,
     prepared: &mut Prepared,
 ) -> Result<(), Error> {
-    while !loaded.is_failover && listeners.parts.access.settings.wanted() != loaded.managed {
+    while !loaded.is_failover && listeners.parts.catalog.settings.wanted() != loaded.managed {
         let switched = switch_to_newest_settings(listeners, loaded).await;
         *prepared = switched.map_err(|error| Error::StartWithSettings(error.into()))?;
     }
@@ -143,7 +148,7 @@ async fn start_bridges_and_feeds(
     }
     start_feeds(core)?;
     spawn_local(deletions::retry_pending_deletions(
-        parts.access.clone(),
+        parts.catalog.clone(),
         core.feeds.clone(),
     ));
     starting.wait_until_subscribed().await;

@@ -8,18 +8,19 @@ use std::sync::atomic::AtomicBool;
 use dunlin_admin::{
     ActiveConfig, Admin, AdminTokens, AuditTrail, LiveStats, MqttEndpoint, Startup,
 };
+use dunlin_catalog::{CatalogStore, Kind};
 use dunlin_config::{Config, LoadedConfig};
 use dunlin_connection::Admissions;
-use dunlin_membership::{Cluster, Failover};
+use dunlin_membership::Failover;
 use dunlin_subsystems::bans::store::BanStore;
 use dunlin_subsystems::bridges::Bridges;
+use dunlin_subsystems::catalog::file::{self, CatalogError, Opened};
 use dunlin_subsystems::disk_watch::DiskWatch;
 use dunlin_subsystems::feeds::Declarations;
 use dunlin_subsystems::internal_connections::ConnectorFactory;
 use dunlin_subsystems::listeners::{
     AcceptLimits, AcceptorState, HandshakeLimiter, InheritedSockets, Listeners,
 };
-use dunlin_subsystems::managed_access::store::AccessStore;
 use dunlin_subsystems::node_identity;
 use dunlin_subsystems::plugins::Plugins;
 use dunlin_subsystems::process::accept_thread;
@@ -38,7 +39,9 @@ use crate::error::Error;
 ///
 /// If the start fails, the fields are dropped from top to bottom, which is the reverse of the order in which they start.
 pub struct Parts {
-    pub access: Rc<AccessStore>,
+    pub catalog: Rc<CatalogStore>,
+    /// Reason why this node has started without its stored catalog.
+    pub catalog_error: Cell<Option<CatalogError>>,
     pub listeners: Rc<RefCell<Listeners>>,
     mqtt_endpoint: MqttEndpoint,
     /// Opens the local connections through which other nodes exchange messages.
@@ -56,7 +59,7 @@ pub struct Parts {
 
 impl Parts {
     /// Starts the background threads, and creates the bridges and listeners without running any.
-    pub fn start(
+    pub async fn start(
         loaded: &LoadedConfig,
         core: Core,
         workers: Workers,
@@ -100,11 +103,16 @@ impl Parts {
             is_draining: AtomicBool::new(false),
         });
         let listeners = Rc::new(RefCell::new(Listeners::new(shared, plugins)));
-        let access = open_managed_access(loaded, cluster, &listeners, &bridges, &core.feeds)?;
-        // The bans of this node's own document are mirrored first, so that a joining broker brings them into the cluster.
+        let pool = listeners.borrow().hashing_pool();
+        let Opened {
+            store: catalog,
+            load_error,
+        } = file::open(loaded, cluster.catalog_log(), pool).await?;
+        apply_catalog(&catalog, &listeners, &bridges, &core.feeds);
+        // The bans of this node's own catalog are mirrored first, so that a joining broker brings them into the cluster.
         let (bans, earlier_bans) =
-            BanStore::open(loaded, admissions.clone(), router.clone(), access.clone())?;
-        access.start_following()?;
+            BanStore::open(loaded, admissions.clone(), router.clone(), catalog.clone())?;
+        catalog.start_following();
         spawn_local(apply_downtime_to_expiry(
             core.storage.clone(),
             router.clone(),
@@ -112,7 +120,8 @@ impl Parts {
             earlier_bans,
         ));
         Ok(Parts {
-            access,
+            catalog,
+            catalog_error: Cell::new(load_error),
             listeners,
             mqtt_endpoint,
             node_connectors,
@@ -156,7 +165,7 @@ impl Parts {
             loss_notice: LossNotice::watch_loss_report_file(&config.data_dir),
             listeners: self.listeners,
             bridges: self.bridges,
-            access: self.access,
+            catalog: self.catalog,
             cluster: core.cluster,
             traces: core.traces,
             feeds: core.feeds,
@@ -169,26 +178,35 @@ impl Parts {
     }
 }
 
-/// Loads the users, access rules, queues and streams that are managed through the API. Applies the users and rules to
-/// the listeners and bridges, now and after every later change.
-fn open_managed_access(
-    loaded: &LoadedConfig,
-    cluster: &Cluster,
+/// Applies the users, rules, queues and streams of the catalog, now and after every later change.
+fn apply_catalog(
+    store: &CatalogStore,
     listeners: &Rc<RefCell<Listeners>>,
     bridges: &Rc<RefCell<Bridges>>,
     feeds: &Rc<Declarations>,
-) -> Result<Rc<AccessStore>, Error> {
-    let pool = listeners.borrow().hashing_pool();
-    let store = AccessStore::open(loaded, cluster.access_log(), pool, feeds.clone())?;
+) {
+    let stored = store.current().feeds();
+    if store.is_writable() {
+        feeds.set_managed(stored);
+    } else if !stored.is_empty() {
+        tracing::warn!(
+            "ignoring the queues and streams in access.json, because they need store = \"disk\""
+        );
+    }
     let listeners = Rc::downgrade(listeners);
     let bridges = Rc::downgrade(bridges);
-    store.observe(move |managed, have_rules_changed| {
-        if let (Some(listeners), Some(bridges)) = (listeners.upgrade(), bridges.upgrade()) {
+    let feeds = feeds.clone();
+    store.observe(move |update| {
+        if update.changed.contains(Kind::Feed) {
+            feeds.set_managed(update.catalog.feeds());
+        }
+        if let (Some(access), Some(listeners), Some(bridges)) =
+            (update.access, listeners.upgrade(), bridges.upgrade())
+        {
             listeners
                 .borrow_mut()
-                .set_managed(managed, have_rules_changed);
-            bridges.borrow_mut().set_managed(managed);
+                .set_managed(access, update.changed.contains(Kind::Rule));
+            bridges.borrow_mut().set_managed(access);
         }
     });
-    Ok(store)
 }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use dunlin_config::LoadedConfig;
-use dunlin_subsystems::managed_access::file::with_stored_settings;
+use dunlin_subsystems::catalog::file::with_stored_settings;
 use dunlin_subsystems::node_identity::is_clustered;
 use dunlin_subsystems::uploads::Uploads;
 use tokio::time::{Instant, sleep};
@@ -64,7 +64,7 @@ pub async fn fetch_newest(parts: &Parts, loaded: &LoadedConfig) -> Result<Loaded
     let uploads = Uploads::new(&loaded.config.data_dir);
     let deadline = Instant::now() + FETCH_TIMEOUT;
     loop {
-        let settings = parts.access.settings.wanted();
+        let settings = parts.catalog.settings.wanted();
         let merged = loaded
             .with_managed(&settings, uploads.directory())
             .map_err(|invalid| Error::ManagedSettings(invalid.into()))?;

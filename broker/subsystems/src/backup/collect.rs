@@ -4,11 +4,7 @@ use std::io::{self, ErrorKind};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use dunlin_backup::{
-    ACCESS_ENTRY, BANS_ENTRY, CHUNK_BYTES, Encoder, Entry, LOCATIONS_ENTRY, Manifest, SavedStore,
-    chunks,
-};
-use dunlin_connection::Admissions;
+use dunlin_backup::{CHUNK_BYTES, Encoder, Entry, LOCATIONS_ENTRY, Manifest, SavedStore, chunks};
 use dunlin_net::ByteStream;
 use dunlin_text::timestamps::unix_millis;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
@@ -19,9 +15,6 @@ use tokio::time::timeout;
 use super::error::BackupError;
 use super::protocol::{self, END_BACKUP_HERE, Reply, SEND};
 use super::store::LocalStore;
-use crate::bans;
-use crate::managed_access::document::Document;
-use crate::managed_access::file;
 use crate::ports::{ClusterStores, ServedStore};
 use crate::version;
 
@@ -49,7 +42,7 @@ struct StoreStream {
 
 impl Backup {
     /// Starts a backup of all session stores: decides which log segments it contains, but copies no data yet. `name` is
-    /// the name of this node, and `uploads` are the entries for the files that the managed settings name.
+    /// the name of this node, and `files` are the entries for the catalog, the bans and the uploaded files.
     ///
     /// # Errors
     /// A store is unavailable, is only in memory, or changes its owner meanwhile.
@@ -57,9 +50,7 @@ impl Backup {
         name: &str,
         cluster: &impl ClusterStores,
         local: &LocalStore,
-        access: &Document,
-        uploads: Vec<(String, Vec<u8>)>,
-        admissions: &Admissions,
+        mut files: Vec<(String, Vec<u8>)>,
     ) -> Result<Self, BackupError> {
         let began_at = unix_millis(SystemTime::now());
         let served = cluster.served_stores().await;
@@ -94,16 +85,7 @@ impl Backup {
         if still_served.map_err(BackupError::cluster)? != served {
             return Err(BackupError::StoresChanged);
         }
-        let now = local.router.now().wall;
-        let mut files = vec![
-            (ACCESS_ENTRY.to_owned(), file::encode_for_backup(access)),
-            (
-                BANS_ENTRY.to_owned(),
-                bans::file::encode(admissions.bans(), &access.bans, now),
-            ),
-        ];
         files.extend(locations.map(|encoded| (LOCATIONS_ENTRY.to_owned(), encoded)));
-        files.extend(uploads);
         let entries = files.iter().map(|(name, content)| Entry {
             name: name.clone(),
             bytes: content.len() as u64,

@@ -1,4 +1,4 @@
-//! `bans.json`, with the entries of the ban table that the managed document cannot restore: automatic bans, pending
+//! `bans.json`, with the entries of the ban table that the catalog cannot restore: automatic bans, pending
 //! changes, and the ends of temporary bans by the clock of this node. The file only exists while there are any.
 //!
 //! Release 0.3.0 keeps all bans in a file of the same name and format, so they are imported as pending changes.
@@ -6,11 +6,13 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::HashSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dunlin_api::bans::Ban as BanRecord;
+use dunlin_catalog::json::is_json;
 use dunlin_connection::{Ban, BanList, BanTarget};
 use dunlin_log::{Edits, FileReader, ProtectedFile, ignore_not_found};
 use dunlin_time::WallTime;
@@ -18,8 +20,6 @@ use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
 use super::record::{from_record, to_record};
-use crate::json_syntax::is_json;
-use crate::managed_access::stored_bans::StoredBans;
 
 /// Content of a file without entries.
 const EMPTY: &[u8] = b"[]";
@@ -48,10 +48,10 @@ pub fn file_with_redundant_copy(path: &Path) -> ProtectedFile {
     })
 }
 
-/// Returns the content of the file for a table that mirrors `stored`.
-pub fn encode(table: &BanList, stored: &StoredBans, now: WallTime) -> Vec<u8> {
+/// Returns the content of the file for a table whose changes of `pending` targets are not in the catalog.
+pub(super) fn encode(table: &BanList, pending: &HashSet<BanTarget>, now: WallTime) -> Vec<u8> {
     let mut entries = table.list_with_lifted(now);
-    entries.retain(|(target, ban)| ban.until.is_some() || stored.is_pending(target, ban));
+    entries.retain(|(target, ban)| ban.until.is_some() || pending.contains(target));
     let records: Vec<_> = entries
         .iter()
         .map(|(target, ban)| to_record(target, ban))

@@ -5,7 +5,7 @@ use dunlin_connection::{Ban, BanTarget, MAX_BANS};
 const MAX_OF_OPERATOR: usize = 10_000;
 const MAX_OF_ALL_TENANTS: usize = MAX_BANS - MAX_OF_OPERATOR;
 const MAX_PER_TENANT: usize = 500;
-/// Size of value and reason for which a ban counts once. This bounds the size of the managed document.
+/// Size of value and reason for which a ban counts once. This bounds the size of the catalog.
 const UNIT_BYTES: usize = 512;
 
 /// Limit that a new ban would exceed.

@@ -1,6 +1,6 @@
-//! Keeps the ban table of this node and the bans in the managed document equal.
+//! Keeps the ban table of this node and the bans in the catalog equal.
 //!
-//! A change applies to the table first, and is [pending](StoredBans::is_pending) until [`BanStore::commit`] succeeds.
+//! A change applies to the table first, and is [pending](Catalog::is_ban_pending) until [`BanStore::commit`] succeeds.
 
 use std::cell::RefCell;
 use std::collections::HashSet;
@@ -9,6 +9,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_catalog::bans::StoredBan;
+use dunlin_catalog::{Catalog, CatalogStore, CommitError};
 use dunlin_config::{LoadedConfig, StoreKind};
 use dunlin_connection::{Admissions, Ban, BanList, BanTarget};
 use dunlin_router::Router;
@@ -18,13 +20,7 @@ use tokio::time::sleep;
 
 use super::file::{self, BanFile, BansError};
 use super::limits::{self, BanLimit};
-use crate::managed_access::document::Document;
-use crate::managed_access::store::AccessStore;
-use crate::managed_access::stored_bans::{StoredBan, StoredBans};
-use crate::ports::CommitError;
 
-/// Cluster version from which the managed document has the bans.
-const BANS_VERSION: u16 = 5;
 /// Minimum interval between two writes of the file in the background.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -34,18 +30,22 @@ type TableEntries = Vec<(BanTarget, Ban)>;
 pub struct BanStore {
     admissions: Arc<Admissions>,
     router: Arc<Router>,
-    access: Rc<AccessStore>,
+    catalog: Rc<CatalogStore>,
     /// `None` for a broker without a data directory, and for failover instances.
     file: Option<BanFile>,
-    /// Document whose bans the table has.
-    mirrored: RefCell<Arc<Document>>,
+    /// Catalog whose bans the table has.
+    mirrored: RefCell<Catalog>,
+    /// Targets whose entries in the table may be pending.
+    changed: RefCell<HashSet<BanTarget>>,
+    /// Targets whose bans in the catalog have an end.
+    temporary: RefCell<HashSet<BanTarget>>,
     /// Targets that other nodes have banned, and whose clients have yet to be disconnected.
     arrived: RefCell<HashSet<BanTarget>>,
     has_arrivals: Notify,
 }
 
 impl BanStore {
-    /// Fills the table from the file and the document, and starts to follow the document. Also returns the bans towards
+    /// Fills the table from the file and the catalog, and starts to follow the catalog. Also returns the bans towards
     /// which a long downtime of this node counts.
     ///
     /// # Errors
@@ -54,7 +54,7 @@ impl BanStore {
         loaded: &LoadedConfig,
         admissions: Arc<Admissions>,
         router: Arc<Router>,
-        access: Rc<AccessStore>,
+        catalog: Rc<CatalogStore>,
     ) -> Result<(Rc<Self>, TableEntries), BansError> {
         let config = &loaded.config;
         let has_cluster = router.cluster().is_some();
@@ -66,13 +66,14 @@ impl BanStore {
         };
         // The wrong clock of this node must not end a ban on all nodes. So stored bans don't age by a long downtime, and
         // their saved ends are only valid if the clock continues from a store.
-        let document = access.document();
+        let stored = catalog.current();
         let is_own = |(target, ban): &(BanTarget, Ban)| {
-            document.bans.get(target).is_none() || document.bans.is_pending(target, ban)
+            stored.ban(target).is_none() || stored.is_ban_pending(target, ban)
         };
         if config.store == StoreKind::Memory {
             restored.retain(is_own);
         }
+        let changed = restored.iter().map(|(target, _)| target.clone()).collect();
         for (target, ban) in restored.clone() {
             admissions.bans().restore(target, ban);
         }
@@ -82,16 +83,18 @@ impl BanStore {
         let store = Rc::new(BanStore {
             admissions,
             router,
-            access,
+            catalog,
             file,
             mirrored: RefCell::default(),
+            changed: RefCell::new(changed),
+            temporary: RefCell::default(),
             arrived: RefCell::default(),
             has_arrivals: Notify::new(),
         });
         // The bans from before the start were logged, and their clients disconnected, by an earlier process.
         store.mirror();
         let weak = Rc::downgrade(&store);
-        store.access.observe_document(move || {
+        store.catalog.observe(move |_| {
             let Some(store) = weak.upgrade() else { return };
             for (target, ban) in store.mirror() {
                 ban.log(&target, None);
@@ -102,18 +105,12 @@ impl BanStore {
         Ok((store, restored))
     }
 
-    /// Returns whether the cluster version allows bans in the managed document.
-    pub fn is_document_supported(&self) -> bool {
-        self.router.cluster_version() >= BANS_VERSION
-    }
-
     /// Returns the version for a change of `target` that is made now.
     pub fn next_version(&self, target: &BanTarget) -> u64 {
         let clock = self.router.read_clock();
-        self.access
-            .document()
-            .bans
-            .next_version(target, clock.date_ms(clock.wall))
+        self.catalog
+            .current()
+            .next_ban_version(target, clock.date_ms(clock.wall))
     }
 
     /// Adds or replaces a manual ban on this node.
@@ -122,6 +119,7 @@ impl BanStore {
     /// The operator or the tenant has too many bans.
     pub fn add(&self, target: BanTarget, ban: Ban) -> Result<(), BanLimit> {
         limits::check(&self.table().list(ban.updated_at), &target, &ban)?;
+        self.changed.borrow_mut().insert(target.clone());
         self.table()
             .add(target, ban, None)
             .map_err(|_| BanLimit::Operator)
@@ -129,14 +127,18 @@ impl BanStore {
 
     /// Lifts a ban on this node. Returns `false` if the target wasn't banned.
     pub fn lift(&self, target: &BanTarget) -> bool {
+        self.changed.borrow_mut().insert(target.clone());
         self.table()
             .lift(target, self.router.now().wall, self.next_version(target))
     }
 
-    /// Takes over another node's entry, if it is newer than those in the table and the document.
+    /// Takes over another node's entry, if it is newer than those in the table and the catalog.
     pub fn merge(&self, target: BanTarget, ban: &Ban) {
-        let is_pending = self.access.document().bans.is_pending(&target, ban);
-        if is_pending && self.table().merge(&target, ban, self.router.now().wall) {
+        if !self.catalog.current().is_ban_pending(&target, ban) {
+            return;
+        }
+        self.changed.borrow_mut().insert(target.clone());
+        if self.table().merge(&target, ban, self.router.now().wall) {
             self.announce(target);
         }
     }
@@ -147,28 +149,28 @@ impl BanStore {
         self.arrived.take()
     }
 
-    /// Returns whether the table has changes that the document lacks.
+    /// Returns whether the table has changes that the catalog lacks.
     pub fn has_pending(&self) -> bool {
-        !self.pending(&self.access.document().bans).is_empty()
+        !self.pending(&self.catalog.current()).is_empty()
     }
 
-    /// Stores the pending changes in the document, and removes expired bans from it. A broker without a data directory
+    /// Stores the pending changes in the catalog, and removes expired bans from it. A broker without a data directory
     /// only has the table.
     ///
     /// # Errors
-    /// The document cannot be changed now. The changes stay pending.
+    /// The catalog cannot be changed now. The changes stay pending.
     pub async fn commit(&self) -> Result<(), CommitError> {
-        if !self.access.is_writable() {
+        if !self.catalog.is_writable() {
             return Ok(());
         }
-        let prepare = |base: &Document| self.next_document(base).ok_or(());
-        match self.access.change(None, prepare).await {
+        let prepare = |base: &Catalog| self.next_catalog(base).ok_or(());
+        match self.catalog.change(None, prepare).await {
             Ok((_, outcome)) => outcome,
             Err(()) => Ok(()),
         }
     }
 
-    /// Makes the entries of the table durable that the document cannot restore.
+    /// Makes the entries of the table durable that the catalog cannot restore.
     ///
     /// # Errors
     /// The file cannot be written. A background task keeps trying.
@@ -176,14 +178,17 @@ impl BanStore {
         let Some(file) = &self.file else {
             return Ok(());
         };
-        let content = || {
-            file::encode(
-                self.table(),
-                &self.access.document().bans,
-                self.router.now().wall,
-            )
-        };
-        file.save(content).await
+        file.save(|| self.encode_file(&self.catalog.current()))
+            .await
+    }
+
+    /// Returns the content of `bans.json` that completes a catalog.
+    pub fn encode_file(&self, catalog: &Catalog) -> Vec<u8> {
+        let mut pending =
+            HashSet::from_iter(self.pending(catalog).into_iter().map(|(target, _)| target));
+        // The catalog of a backup can be older than the table.
+        pending.extend(self.mirrored.borrow().bans_changed_since(catalog));
+        file::encode(self.table(), &pending, self.router.now().wall)
     }
 
     fn table(&self) -> &BanList {
@@ -195,34 +200,42 @@ impl BanStore {
         self.has_arrivals.notify_one();
     }
 
-    fn pending(&self, stored: &StoredBans) -> TableEntries {
-        let mut entries = self.table().list_with_lifted(self.router.now().wall);
-        entries.retain(|(target, ban)| stored.is_pending(target, ban));
+    fn pending(&self, catalog: &Catalog) -> TableEntries {
+        let mut entries = Vec::new();
+        self.changed.borrow_mut().retain(|target| {
+            let Some(ban) = self.table().manual(target) else {
+                return false;
+            };
+            if catalog.is_ban_pending(target, &ban) {
+                entries.push((target.clone(), ban));
+            }
+            true
+        });
         entries
     }
 
     /// Returns the next version of `base` with the bans of the table, or `None` if it has them already.
-    fn next_document(&self, base: &Document) -> Option<Document> {
+    fn next_catalog(&self, base: &Catalog) -> Option<Catalog> {
         let clock = self.router.read_clock();
         let now = clock.wall;
-        let pending = self.pending(&base.bans);
-        let mut ended = base.bans.since(&StoredBans::default());
-        ended.retain(|(target, _)| {
+        let pending = self.pending(base);
+        let has_ended = |target: &&BanTarget| {
             self.table()
                 .manual(target)
                 .is_none_or(|ban| ban.is_expired(now))
-        });
-        if pending.is_empty() && ended.is_empty() {
-            return None;
+        };
+        let mut next = base.next();
+        for target in self.temporary.borrow().iter().filter(has_ended) {
+            if let Some(stored) = base.ban(target) {
+                next.remove_ban(target, stored.version);
+            }
         }
-        let mut next = base.clone();
-        next.version += 1;
-        for (target, stored) in ended {
-            next.bans.remove(&target, stored.version);
+        if pending.is_empty() && next.entries == base.entries {
+            return None;
         }
         for (target, ban) in pending {
             if ban.is_expired(now) {
-                next.bans.remove(&target, ban.version);
+                next.remove_ban(&target, ban.version);
                 continue;
             }
             let stored = StoredBan {
@@ -234,61 +247,76 @@ impl BanStore {
                 until_at: ban.until.map(|until| clock.date_ms(until)),
                 left_ms: ban.until.map(|until| until.ms_since(now).unsigned_abs()),
             };
-            next.bans.insert(&target, stored);
+            next.set_ban(&target, &stored);
         }
         Some(next)
     }
 
-    /// Applies the changes of the document to the table. Returns the bans that are new on this node.
+    /// Applies the changes of the catalog to the table. Returns the bans that are new on this node.
     fn mirror(&self) -> TableEntries {
-        let document = self.access.document();
-        let before = self.mirrored.replace(document.clone());
-        let bans = &document.bans;
-        let mut added = Vec::new();
-        if *bans == before.bans {
-            return added;
-        }
+        let catalog = self.catalog.current();
+        let before = self.mirrored.replace(catalog.clone());
         let now = self.router.now().wall;
-        for (target, stored) in bans.since(&before.bans) {
+        let targets = catalog.bans_changed_since(&before);
+        let mut added = Vec::new();
+        for target in &targets {
+            self.temporary.borrow_mut().remove(target);
+            // The entry of the table may be pending now, or have to be forgotten.
+            self.changed.borrow_mut().insert(target.clone());
+            let Some(stored) = catalog.ban(target) else {
+                continue;
+            };
+            if stored.left_ms.is_some() {
+                self.temporary.borrow_mut().insert(target.clone());
+            }
             // An entry for the same ban stays, because it has the end by the clock of this node.
-            let known = self.table().manual(&target);
-            if known
-                .is_some_and(|known| is_same(&known, stored) || bans.is_pending(&target, &known))
-            {
+            let known = self.table().manual(target);
+            if known.is_some_and(|known| {
+                is_same(&known, &stored) || catalog.is_ban_pending(target, &known)
+            }) {
                 continue;
             }
             let ban = Ban {
                 until: stored.left_ms.map(|left| now + Duration::from_millis(left)),
-                reason: stored.reason.clone(),
-                operator: Some(stored.by.clone()),
-                tenant: stored.tenant.clone(),
+                reason: stored.reason,
+                operator: Some(stored.by),
+                tenant: stored.tenant,
                 updated_at: now,
                 version: stored.version,
             };
             self.table().restore(target.clone(), ban.clone());
-            added.push((target, ban));
+            added.push((target.clone(), ban));
         }
-        self.forget_removed(&before, &document);
-        self.table().notify_changed();
+        let has_settled = self.settle_changed_targets(&before, &catalog);
+        if has_settled || !targets.is_empty() {
+            self.table().notify_changed();
+        }
         added
     }
 
-    /// Removes the entries from the table that are neither stored in `document` nor pending.
-    fn forget_removed(&self, before: &Document, document: &Document) {
+    /// Stops tracking the entries that are no longer pending, and removes those from the table that `catalog` lacks.
+    /// Returns whether there were any.
+    fn settle_changed_targets(&self, before: &Catalog, catalog: &Catalog) -> bool {
         let now = self.router.now().wall;
-        let bans = &document.bans;
-        for (target, mut ban) in self.table().list_with_lifted(now) {
-            if ban.operator.is_none()
-                || bans.get(&target).is_some()
-                || bans.is_pending(&target, &ban)
-            {
+        let targets = self.changed.take();
+        let count = targets.len();
+        for target in targets {
+            let Some(mut ban) = self.table().manual(&target) else {
+                continue;
+            };
+            if catalog.is_ban_pending(&target, &ban) {
+                self.changed.borrow_mut().insert(target);
                 continue;
             }
-            let was_stored = before.bans.get(&target).is_some();
-            if was_stored && before.head.origin != document.head.origin {
+            if catalog.ban(&target).is_some() {
+                continue;
+            }
+            let was_stored = before.ban(&target).is_some();
+            if was_stored && before.head().origin != catalog.head().origin {
                 // This broker has joined a cluster, whose removals say nothing about the bans that it brings.
                 ban.version = self.next_version(&target);
-                self.table().restore(target, ban);
+                self.table().restore(target.clone(), ban);
+                self.changed.borrow_mut().insert(target);
                 continue;
             }
             self.table().forget(&target);
@@ -300,6 +328,7 @@ impl BanStore {
                 );
             }
         }
+        self.changed.borrow().len() < count
     }
 
     async fn save_on_change(self: Rc<Self>) {

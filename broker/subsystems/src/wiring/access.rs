@@ -213,7 +213,7 @@ fn warn_of_acl_file(
 }
 
 /// Returns the tenants of a configuration, without the settings of a listener.
-pub(crate) fn configured_tenants(config: &Config) -> Tenancy {
+pub fn configured_tenants(config: &Config) -> Tenancy {
     let mut tenancy = Tenancy::default();
     for tenant in &config.tenants {
         tenancy.tenants.insert(tenant.name.clone());

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use dunlin_api::cluster::Cluster as ClusterStatus;
+use dunlin_catalog::SharedLog;
 use dunlin_config::{Config, LoadedConfig};
 use dunlin_connection::{PreAuthenticated, SessionLocator};
 use dunlin_failover::Failback;
@@ -72,6 +73,11 @@ impl Cluster {
             Some(node) => start::check_store(node, loaded, storage.damaged_files(), report).await,
             None => Ok(()),
         }
+    }
+
+    /// Returns the log with the catalog, or `None` if the broker belongs to no cluster.
+    pub fn catalog_log(&self) -> Option<Arc<dyn SharedLog>> {
+        Some(self.node()?.clone())
     }
 
     /// Tells the cluster that this node is up, which ends a pending failover. Call it after [`Cluster::check_store`].

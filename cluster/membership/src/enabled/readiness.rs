@@ -3,16 +3,15 @@
 //! A node that takes them and then fails to start has the only current copy, so no other node could serve them.
 
 use std::error::Error;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_catalog::files::{FILE, Selection};
+use dunlin_catalog::{Catalog, Kind, SharedLog};
 use dunlin_config::managed::ManagedSettings;
 use dunlin_config::{Config, LoadedConfig};
-use dunlin_node::{AccessDocument, Node};
-use dunlin_subsystems::managed_access::document::Document;
-use dunlin_subsystems::managed_access::error::{AccessError, DocumentError};
-use dunlin_subsystems::managed_access::file;
+use dunlin_node::Node;
+use dunlin_subsystems::catalog::file::{self, CatalogError};
 use dunlin_subsystems::process::blocking::in_background;
 use dunlin_subsystems::referenced_files::{SetupError, check_referenced_files};
 use dunlin_subsystems::uploads::Uploads;
@@ -46,14 +45,14 @@ pub async fn keep_checking(
         sleep(POLL_INTERVAL).await;
     }
     let cluster = Cluster::of(node.clone());
-    let mut log = node.access();
     loop {
-        let settings = read_settings(&mut log, &local.config).await;
+        let logged = Catalog::from(node.latest());
+        let settings = read_settings(&logged, &local.config).await;
         let checked = match &settings {
             Ok(settings) => check_settings(&cluster, local, settings).await,
             Err(error) => Err(error.to_string().into()),
         };
-        let changed = wait_for_other_settings(&mut log, &local.config, settings.ok());
+        let changed = wait_for_other_settings(node, logged);
         let Err(error) = checked else {
             readiness.send_replace(Readiness::Ready);
             changed.await;
@@ -101,68 +100,31 @@ async fn check_files(config: &Config) -> Result<(), SetupError> {
 
 /// Returns the managed settings with which the node would start now.
 async fn read_settings(
-    log: &mut watch::Receiver<AccessDocument>,
+    logged: &Catalog,
     config: &Config,
-) -> Result<ManagedSettings, AccessError> {
-    let logged = log.borrow_and_update().clone();
-    let path = file::path(&config.data_dir);
-    in_background(move || checked_settings(&logged, path)).await
-}
-
-/// Returns the managed settings, unless the users, rules, queues or streams next to them would end a start.
-fn checked_settings(
-    logged: &AccessDocument,
-    path: PathBuf,
-) -> Result<ManagedSettings, AccessError> {
-    let check = |document: Document| document.check().map(|_| document.settings.current());
+) -> Result<ManagedSettings, Box<dyn Error>> {
+    let mut catalog = logged.clone();
     if logged.version == 0 {
         // The cluster has none, so this node's file applies.
-        let document = file::read(&path).map_err(DocumentError::from);
-        return document
-            .and_then(check)
-            .map_err(|error| AccessError::Load(path, error));
+        let data_dir = config.data_dir.clone();
+        let stored = in_background(move || file::read(&data_dir, Selection::WithoutUsers)).await;
+        catalog = stored.map_err(|error| CatalogError::Load(config.data_dir.join(FILE), error))?;
     }
-    let document = Document::from_entries(logged.version, &logged.entries);
-    document.and_then(check).map_err(AccessError::Log)
+    let newest = catalog
+        .newest_settings()
+        .ok_or("this release cannot parse them")?;
+    Ok(newest.settings)
 }
 
-/// Waits until the settings differ from `known`. Valid changes of users and bans must not hold up the failback.
-async fn wait_for_other_settings(
-    log: &mut watch::Receiver<AccessDocument>,
-    config: &Config,
-    known: Option<ManagedSettings>,
-) {
-    while log.changed().await.is_ok() {
-        if read_settings(log, config).await.ok() != known {
+/// Waits until the settings differ from those of `known`. Changes of users and bans must not hold up the failback.
+async fn wait_for_other_settings(node: &Node, mut known: Catalog) {
+    while node.wait_for_other_version(known.version).await {
+        let latest = Catalog::from(node.latest());
+        if known.version == 0 || latest.kinds_changed_since(&known).contains(Kind::Settings) {
             return;
         }
+        known = latest;
     }
     // The node has stopped, which ends the copier.
     std::future::pending().await
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-
-    use super::*;
-
-    #[test]
-    fn users_and_rules_that_parse_must_also_compile() {
-        let rule = r#"{"clients":"all","access":"read","topic":"a/#"}"#;
-        for (key, value, is_valid) in [
-            ("rule/1", rule.to_owned(), true),
-            ("rule/1", rule.replace("read", "unknown"), false),
-            ("user/ada", "$unknown$hash".to_owned(), false),
-        ] {
-            let entries = Arc::new(BTreeMap::from([(key.to_owned(), value)]));
-            assert!(Document::from_entries(1, &entries).is_ok());
-            let logged = AccessDocument {
-                version: 1,
-                entries,
-            };
-            let checked = checked_settings(&logged, PathBuf::new());
-            assert_eq!(checked.is_ok(), is_valid, "{logged:?}");
-        }
-    }
 }

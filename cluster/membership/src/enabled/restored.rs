@@ -8,10 +8,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use dunlin_backup::{BackupPart, PART_FILE};
+use dunlin_catalog::files::Selection;
 use dunlin_config::Config;
 use dunlin_node::{DataBeforeJoining, MemberStatus, Node};
 use dunlin_router::Router;
-use dunlin_subsystems::managed_access::file;
+use dunlin_subsystems::catalog::file;
 use tokio::time::sleep;
 
 use crate::view::StartupWaitReason;
@@ -24,7 +25,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub fn initial_data(config: &Config, router: &Router) -> DataBeforeJoining {
     let is_empty = router.list_sessions(1).is_empty()
         && router.retained_count_and_bytes().0 == 0
-        && !file::file_with_redundant_copy(&file::path(&config.data_dir)).exists();
+        && !file::exists(&config.data_dir);
     match read_restored_part(&config.data_dir) {
         Some(part) if !part.is_first() => DataBeforeJoining::Supplement,
         None if is_empty => DataBeforeJoining::Empty,
@@ -34,8 +35,8 @@ pub fn initial_data(config: &Config, router: &Router) -> DataBeforeJoining {
 
 /// Returns whether the data directory has managed users, rules or settings. A damaged file may have had them.
 pub fn has_access_document(data: &Path) -> bool {
-    let document = file::read(&file::path(data));
-    !document.is_ok_and(|document| document.version == 0)
+    let catalog = file::read(data, Selection::WithoutUsers);
+    !catalog.is_ok_and(|catalog| catalog.version == 0)
 }
 
 /// If this node has one of several parts of a backup, waits until as many nodes are ready as there are parts.
@@ -86,15 +87,14 @@ mod tests {
     #[test]
     fn a_saved_or_damaged_file_counts_as_an_access_document() {
         let data = tempfile::tempdir().unwrap();
-        let path = file::path(data.path());
+        let path = data.path().join("access.json");
         assert!(!has_access_document(data.path()));
 
-        let mut document = file::read(&path).unwrap();
         fs::write(&path, "{").unwrap();
         assert!(has_access_document(data.path()));
 
-        document.version = 1;
-        file::write(&path, &document).unwrap();
+        let catalog = dunlin_catalog::Catalog::default().next();
+        file::files(data.path()).unwrap().save(catalog).unwrap();
         assert!(has_access_document(data.path()));
     }
 }

@@ -1,8 +1,9 @@
-//! Users and access rules that operators manage through the API.
+//! Entries of the catalog, whose meaning the broker defines.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+
+use dunlin_entries::{Changes, Versioned};
 
 use crate::ids::NodeId;
 use crate::refusal::Refusal;
@@ -12,28 +13,19 @@ const MAX_ENTRY_BYTES: usize = 4_096;
 
 /// Returns the maximum number of entries. It depends on the cluster version, so that nodes of all releases refuse the
 /// same changes. The broker has lower limits for each kind of entry.
-fn max_entries(cluster_version: u16) -> usize {
-    if cluster_version >= 5 {
-        131_072
-    } else {
-        65_536
+pub fn max_catalog_entries(cluster_version: u16) -> usize {
+    match cluster_version {
+        ..=4 => 1 << 16,
+        5 => 1 << 17,
+        6.. => 1 << 22,
     }
-}
-
-/// Managed users and access rules. The broker defines the meaning of the entries.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AccessDocument {
-    /// Number of changes so far.
-    pub version: u64,
-    /// Values by key.
-    pub entries: Arc<BTreeMap<String, String>>,
 }
 
 /// Managed users and access rules of the cluster, with any unfinished import or change. While `document.version` is 0,
 /// `document` holds only the entries that an unfinished import has added so far.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Access {
-    pub document: AccessDocument,
+    pub document: Versioned,
     /// Node whose import is incomplete.
     pub importer: Option<NodeId>,
     pub staged: Option<StagedEdit>,
@@ -44,7 +36,7 @@ pub(crate) struct Access {
 pub(crate) struct StagedEdit {
     /// Node that is proposing this change of users and rules, which is split into several proposals.
     pub node: NodeId,
-    pub entries: Arc<BTreeMap<String, String>>,
+    pub entries: Arc<Changes>,
 }
 
 impl StagedEdit {
@@ -59,7 +51,7 @@ impl Access {
     pub fn edit(
         &mut self,
         version: u64,
-        entries: BTreeMap<String, String>,
+        entries: Changes,
         cluster_version: u16,
     ) -> Result<(), Refusal> {
         if version != self.document.version {
@@ -84,13 +76,13 @@ impl Access {
         from: NodeId,
         version: u64,
         remaining: Range<u64>,
-        entries: BTreeMap<String, String>,
+        entries: Changes,
         cluster_version: u16,
     ) -> Result<(), Refusal> {
         if version != self.document.version {
             return Err(Refusal::AccessChanged);
         }
-        if remaining.end > max_entries(cluster_version) as u64 {
+        if remaining.end > max_catalog_entries(cluster_version) as u64 {
             return Err(Refusal::LimitReached);
         }
         self.check_size(&entries, cluster_version)?;
@@ -121,7 +113,7 @@ impl Access {
         from: NodeId,
         version: u64,
         remaining: Range<u64>,
-        entries: BTreeMap<String, String>,
+        entries: Changes,
         cluster_version: u16,
     ) -> Result<(), Refusal> {
         let count = |access: &Access| access.document.entries.len() as u64;
@@ -142,33 +134,22 @@ impl Access {
         Ok(())
     }
 
-    fn check_size(
-        &self,
-        entries: &BTreeMap<String, String>,
-        cluster_version: u16,
-    ) -> Result<(), Refusal> {
+    fn check_size(&self, entries: &Changes, cluster_version: u16) -> Result<(), Refusal> {
         let stored = &self.document.entries;
         let is_new =
-            |(key, value): &(&String, &String)| !value.is_empty() && !stored.contains_key(*key);
+            |(key, value): &(&String, &String)| !value.is_empty() && stored.get(key).is_none();
         let is_long = |(key, value): (&String, &String)| key.len() + value.len() > MAX_ENTRY_BYTES;
         let count = stored.len() + entries.iter().filter(is_new).count();
-        if count > max_entries(cluster_version) || entries.iter().any(is_long) {
+        if count > max_catalog_entries(cluster_version) || entries.iter().any(is_long) {
             Err(Refusal::LimitReached)
         } else {
             Ok(())
         }
     }
 
-    fn write(&mut self, entries: BTreeMap<String, String>) {
+    fn write(&mut self, entries: Changes) {
         // Staged parts of a change are discarded, because they are based on the previous entries.
         self.staged = None;
-        let stored = Arc::make_mut(&mut self.document.entries);
-        for (key, value) in entries {
-            if value.is_empty() {
-                stored.remove(&key);
-            } else {
-                stored.insert(key, value);
-            }
-        }
+        self.document.entries.extend(entries);
     }
 }

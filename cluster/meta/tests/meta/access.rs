@@ -60,7 +60,8 @@ fn apply(state: &mut ClusterState, command: Command) -> Option<Refusal> {
 
 fn document(state: &ClusterState) -> Option<(u64, BTreeMap<String, String>)> {
     let document = state.access()?;
-    Some((document.version, (*document.entries).clone()))
+    let rows = Vec::from_iter(document.entries.iter());
+    Some((document.version, entries(&rows)))
 }
 
 #[test]
@@ -147,14 +148,16 @@ fn staged_parts_have_the_bytes_of_version_4() {
 }
 
 #[test]
-fn only_version_5_allows_more_than_65_536_entries() {
-    for (version, refusal) in [(4, Some(Refusal::LimitReached)), (5, None)] {
-        let part = Command::EditAccessPart {
-            version: 0,
-            offset: 0,
-            total: 65_537,
-            entries: entries(&[("a", "x")]),
-        };
-        assert_eq!(apply(&mut state(version, vec![]), part), refusal);
+fn the_number_of_entries_depends_on_the_cluster_version() {
+    for (version, limit) in [(4, 65_536), (5, 131_072), (6, 4_194_304)] {
+        for (total, refusal) in [(limit, None), (limit + 1, Some(Refusal::LimitReached))] {
+            let part = Command::EditAccessPart {
+                version: 0,
+                offset: 0,
+                total,
+                entries: entries(&[("a", "x")]),
+            };
+            assert_eq!(apply(&mut state(version, vec![]), part), refusal);
+        }
     }
 }

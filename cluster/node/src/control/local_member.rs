@@ -9,9 +9,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use dunlin_codec::ReasonCode;
+use dunlin_entries::Versioned;
 use dunlin_meta::{
-    AccessDocument, Change, ClusterState, Command, DecodeError, MemberStatus, NodeId, Proposal,
-    Refusal, RouteName, StoreId, UnixTime,
+    Change, ClusterState, Command, DecodeError, MemberStatus, NodeId, Proposal, Refusal, RouteName,
+    StoreId, UnixTime,
 };
 use dunlin_peer::{REMOVED_MESSAGE, Transport};
 use dunlin_router::{NODE_ISOLATED, PARTITIONS_VERSION, Router};
@@ -51,7 +52,7 @@ pub(crate) struct LocalMember {
     pub barriers: SubscriptionBarriers,
     pub retained_sync: RetainedSync,
     /// Publishes the managed users and access rules to the broker.
-    pub access: watch::Sender<AccessDocument>,
+    pub access: watch::Sender<Versioned>,
     /// Publishes [`LeaseEnd::confirmed_at`] to other threads, in milliseconds.
     pub lease_confirmed_at: Arc<AtomicU64>,
     service: NodeStatePublisher,

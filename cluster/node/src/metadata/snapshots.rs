@@ -1,6 +1,6 @@
 //! Transfer of snapshots of the cluster state between nodes.
 
-use std::collections::VecDeque;
+use std::iter::Peekable;
 
 use bytes::Bytes;
 use dunlin_meta::{ClusterState, DecodeError, NodeId, SnapshotDecoder};
@@ -21,7 +21,8 @@ pub(crate) struct SnapshotTransfers {
 /// Snapshot that is being sent to a node.
 struct OutgoingSnapshot {
     to: NodeId,
-    frames: VecDeque<Bytes>,
+    /// Frames are encoded when the link has room for them, because a snapshot can be large.
+    frames: Peekable<Box<dyn Iterator<Item = Bytes> + Send>>,
 }
 
 impl SnapshotTransfers {
@@ -31,7 +32,8 @@ impl SnapshotTransfers {
         let chunks = state.snapshot();
         let chunks = chunks.map(|chunk| encode(&BulkFrame::SnapshotChunk { chunk }));
         let end = encode(&BulkFrame::SnapshotEnd { message });
-        let frames = chunks.chain([end]).collect();
+        let frames: Box<dyn Iterator<Item = Bytes> + Send> = Box::new(chunks.chain([end]));
+        let frames = frames.peekable();
         self.outgoing.push(OutgoingSnapshot { to, frames });
     }
 
@@ -43,9 +45,9 @@ impl SnapshotTransfers {
     ) -> Vec<(NodeId, bool)> {
         let mut ended = Vec::new();
         self.outgoing.retain_mut(|snapshot| {
-            while let Some(frame) = snapshot.frames.front() {
+            while let Some(frame) = snapshot.frames.peek() {
                 match transport.send(snapshot.to, Channel::Bulk, 0, frame.clone()) {
-                    Ok(()) => drop(snapshot.frames.pop_front()),
+                    Ok(()) => drop(snapshot.frames.next()),
                     Err(SendError::Full) => return true,
                     Err(SendError::NotConnected) => {
                         ended.push((snapshot.to, false));

@@ -1,38 +1,20 @@
-//! Keeps and exchanges changes of bans in the way of release 0.3.0, while the managed document cannot take them: during
-//! a rolling update, without a majority, and on a full disk.
+//! Keeps and exchanges changes of bans while the catalog cannot take them: without a majority, and on a full disk.
 
 use std::io;
 use std::time::Duration;
 
 use dunlin_api::bans::Bans;
 use dunlin_subsystems::bans::record::from_record;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 use crate::context::Admin;
 use crate::peers::replies::NodeReply;
 use crate::peers::request::NodeRequest;
 
-/// Interval at which this node fetches the bans during a rolling update.
-const POLL_INTERVAL: Duration = Duration::from_secs(10);
-/// Interval of the checks whether the rolling update has ended.
-const VERSION_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for which a request waits for the disk.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Fetches the bans of the other nodes once, and then periodically while the cluster admits nodes of 0.3.0.
-pub async fn poll_until_cluster_is_updated(admin: &Admin) {
-    fetch_from_nodes(admin).await;
-    let mut fetched_at = Instant::now();
-    while !admin.bans.is_document_supported() {
-        if fetched_at.elapsed() >= POLL_INTERVAL {
-            fetch_from_nodes(admin).await;
-            fetched_at = Instant::now();
-        }
-        sleep(VERSION_INTERVAL).await;
-    }
-}
-
-/// Takes over the changes that other nodes have, and the managed document lacks.
+/// Takes over the changes that other nodes have, and the catalog lacks.
 pub async fn fetch_from_nodes(admin: &Admin) {
     let request = NodeRequest::from_this_node("/api/v1/bans?all=true");
     let (replies, _) = request.send_to_all(&admin.cluster).await;

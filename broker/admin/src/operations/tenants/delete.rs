@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dunlin_api::tenants::{DeletedMessages, TenantDeleted, Tenants};
+use dunlin_catalog::edit::Edit;
 use dunlin_config::AdminRole;
-use dunlin_subsystems::managed_access::edit::Edit;
-use dunlin_subsystems::managed_access::leftovers;
+use dunlin_subsystems::catalog::leftovers;
 use dunlin_topic::tenant;
 use hyper::StatusCode;
 use tokio::time::sleep;
@@ -86,9 +86,8 @@ async fn check_nodes_and_find_tenant(admin: &Admin, name: &str) -> Answer<bool> 
     let request = NodeRequest::from_this_node("/api/v1/tenants");
     let (replies, mut missing) = request.send_to_all(&admin.cluster).await;
     admin
-        .access
-        .ensure_cluster_supports_tenants()
-        .await
+        .catalog
+        .check_available()
         .map_err(|error| refuse(error.to_string()))?;
     let mut is_known = admin.unconfigured_tenants().contains(name);
     for reply in replies {
@@ -195,29 +194,26 @@ async fn delete_access(
     deleted: &mut TenantDeleted,
 ) -> Answer<()> {
     let admin = &call.admin;
-    let document = admin.access.document();
-    let is_own = |user: &&String| has_users && erase::is_user_of(admin, user, name);
-    let users = BTreeSet::from_iter(document.users.keys().filter(is_own).cloned());
-    let with_rules = document
-        .rules
-        .values()
-        .filter_map(|rule| rule.user.as_ref());
+    let catalog = admin.catalog.current();
+    let is_own = |user: &&str| has_users && erase::is_user_of(admin, user, name);
+    let users = BTreeSet::from_iter(catalog.user_names().filter(is_own).map(String::from));
+    let all_rules = catalog.rules();
+    let with_rules = all_rules.values().filter_map(|rule| rule.user.as_deref());
     let scope = Scope::of(admin);
     let mut rules = leftovers::plan_rule_removal(
         &scope.policies,
-        with_rules.filter(is_own).cloned().collect(),
+        with_rules.filter(is_own).map(String::from).collect(),
     );
     rules.tenant = Some(name.into());
     deleted.users = users.len() as u64;
-    deleted.rules = document
-        .rules
+    deleted.rules = all_rules
         .values()
         .filter(|rule| rules.contains(rule))
         .count() as u64;
-    if deleted.users + deleted.rules == 0 && !document.tenants.names.contains(name) {
+    if deleted.users + deleted.rules == 0 && !catalog.tenants().names.contains(name) {
         return Ok(());
     }
-    change::access_document_to_change(call, scope.reason_access_is_read_only()).await?;
+    change::catalog_to_change(call, scope.reason_access_is_read_only()).await?;
     let name = name.into();
     let (_, change) =
         change::commit(call, &Edit::DeleteTenant { name, users, rules }, |_| Ok(())).await?;

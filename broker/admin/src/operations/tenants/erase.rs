@@ -103,7 +103,7 @@ pub async fn clear_retained_messages(admin: &Admin, name: &str) -> Result<u64, S
 
 /// Returns whether `user` belongs to the tenant `name`, which is no longer configured.
 pub fn is_user_of(admin: &Admin, user: &str, name: &str) -> bool {
-    if let Some(recorded) = admin.access.document().tenants.users.get(user) {
+    if let Some(recorded) = admin.catalog.current().listed_tenant(user) {
         return recorded == name;
     }
     if tenant::split_user(user).is_none_or(|(tenant, _)| tenant != name) {

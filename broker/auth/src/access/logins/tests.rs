@@ -33,13 +33,13 @@ fn policy(file: &str, managed: &[(&str, u64)]) -> AccessPolicy {
     let file = PasswordFile::parse(Path::new("users"), &file.replace('H', HASH));
     let file = PasswordAuthenticator::new(file, Arc::default()).expect("randomness");
     let users = managed.iter();
-    let users = users.map(|(name, generation)| (*name, HASH, UserGeneration::new(*generation)));
-    let managed = ManagedAccess::new(1).with_users(users, Arc::default());
+    let users = users.map(|(name, generation)| ((*name).into(), HASH.into(), *generation));
+    let managed = ManagedAccess::new(Arc::default()).expect("randomness");
     AccessPolicy::new(AllowAnonymous::No)
         .with_authenticator(Arc::new(Tokens))
         .with_password_file("users".into(), file)
         .with_managed_users_enabled(false)
-        .with_managed(&managed.expect("valid hashes"))
+        .with_managed(&managed.with_users(Arc::new(Vec::from_iter(users))))
 }
 
 /// Returns the login, or the cause that the operator sees.

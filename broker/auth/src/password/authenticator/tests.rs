@@ -124,11 +124,9 @@ async fn waiting_login_uses_result_cached_meanwhile() {
     assert!(!first, "no slot is free yet");
 
     let password = waiting.password.as_deref().expect("it has one");
-    let tag = passwords.verified.tag(
-        "slow",
-        password,
-        &passwords.file.hash_to_verify_or_dummy("slow"),
-    );
+    let tag = passwords
+        .verified
+        .tag("slow", password, &passwords.file.candidate("slow"));
     passwords.verified.insert(tag, true, Instant::now());
     drop(slot);
     assert_eq!(answer.await, Ok(Some("slow".into())));

@@ -27,13 +27,13 @@ fn accepts_only_listed_users() {
 #[test]
 fn unknown_user_takes_the_time_of_a_known_one() {
     let file = parse(&format!("bob:{PBKDF2_HASH}\n"));
-    let candidate = file.hash_to_verify_or_dummy("nobody");
+    let candidate = file.candidate("nobody");
     assert!(!candidate.exists);
     assert_eq!(*candidate.hash, PasswordHash::parse(PBKDF2_HASH).unwrap());
 
     // Each unknown user always gets the same substitute hash, and different unknown users may get different ones.
     let file = parse(&format!("bob:{PBKDF2_HASH}\neve:{SHA512_HASH}\n"));
-    let is_slow = |user: &str| file.hash_to_verify_or_dummy(user).hash.is_slow();
+    let is_slow = |user: &str| file.candidate(user).hash.is_slow();
     let met: Vec<bool> = (0..64)
         .map(|number| is_slow(&format!("user {number}")))
         .collect();
@@ -44,7 +44,7 @@ fn unknown_user_takes_the_time_of_a_known_one() {
 #[test]
 fn empty_file_rejects_everyone_in_the_usual_time() {
     let file = parse("# nobody yet\n");
-    assert!(file.hash_to_verify_or_dummy("bob").hash.is_slow());
+    assert!(file.candidate("bob").hash.is_slow());
     assert_eq!(file.verify("bob", b""), Ok(false));
     assert_eq!(file.users().count(), 0);
 }

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use dunlin_backup::MergeSummary;
+use dunlin_catalog::Catalog;
 use dunlin_config::managed::SettingKey;
-use dunlin_subsystems::managed_access::document::Document;
-use dunlin_subsystems::managed_access::error::DocumentError;
+use dunlin_connection::tenants_of_feeds;
 use dunlin_text::printable::printable;
 use dunlin_topic::tenant;
 
@@ -17,45 +17,41 @@ pub struct Tenants {
     pub possible: BTreeSet<String>,
 }
 
-/// Finds the tenants of a backup, and adds those to `document` that a broker would not recognize by itself. `began_at` is
+/// Finds the tenants of a backup, and adds those to `catalog` that a broker would not recognize by itself. `began_at` is
 /// the time of the backup.
-pub fn record_tenants(
-    document: &mut Document,
-    merged: &MergeSummary,
-    began_at: u64,
-) -> Result<Tenants, DocumentError> {
-    let mut known = document.tenant_names()?;
+pub fn record_tenants(catalog: &mut Catalog, merged: &MergeSummary, began_at: u64) -> Tenants {
+    let mut recorded = catalog.tenants();
+    let mut known = tenants_of_feeds(&catalog.feeds());
+    known.extend(recorded.names.iter().cloned());
     known.extend(merged.tenants.iter().cloned());
     let mut unrecorded = &merged.tenants_in_queues - &known;
     known.extend(unrecorded.iter().cloned());
 
-    let users = document
-        .users
-        .keys()
-        .filter_map(|user| tenant::split_user(user));
+    let users = catalog.user_names().filter_map(tenant::split_user);
     let endings: BTreeSet<_> = users.map(|(name, _)| name.to_owned()).collect();
-    let has_tenant_rules = document
-        .rules
+    let has_tenant_rules = catalog
+        .rules()
         .values()
         .any(|rule| rule.topic.starts_with(tenant::PREFIX));
     let had_tenants = !known.is_empty() || merged.has_tenant_feeds || has_tenant_rules;
-    if had_tenants && document.tenants.is_empty() {
+    if had_tenants && recorded.is_empty() {
         // Treat the `NAME` of each user `USER@NAME` as a tenant, and add it to `unrecorded`, the tenants to write into
-        // the document. These users can log in as before, because a broker with tenants only ever admitted them as
+        // the catalog. These users can log in as before, because a broker with tenants only ever admitted them as
         // clients of the tenant `NAME`.
         unrecorded.extend(endings.iter().cloned());
         known.extend(endings.iter().cloned());
     }
-    if !unrecorded.is_empty() && document.version == 0 {
-        // A cluster ignores a document of users and rules with version 0, so give it version 1. It also needs an
+    if !unrecorded.is_empty() && catalog.version == 0 {
+        // A cluster ignores a catalog with version 0, so give it version 1. It also needs an
         // `origin`, the ID of its history of changes. Derive that from the time of the backup, so that all restored
         // nodes get the same ID.
-        document.version = 1;
-        document.head.origin = format!("{began_at:016x}");
+        catalog.version = 1;
+        catalog.change_head(|head| head.origin = format!("{began_at:016x}"));
     }
-    document.tenants.add(unrecorded);
+    recorded.names.extend(unrecorded);
+    catalog.set_tenants(recorded);
     let mut possible = &endings - &known;
-    let settings = document.settings.current();
+    let settings = catalog.settings().current();
     for names in [&mut known, &mut possible] {
         names.retain(|name| {
             settings
@@ -63,7 +59,7 @@ pub fn record_tenants(
                 .is_none()
         });
     }
-    Ok(Tenants { known, possible })
+    Tenants { known, possible }
 }
 
 /// Returns the lines that tell the operator which tenants to configure.
@@ -93,19 +89,20 @@ mod tests {
 
     /// Returns the tenants that are recorded for users from before cluster version 5.
     fn recorded(merged: &MergeSummary, rule_topic: &str) -> Vec<String> {
-        let document = serde_json::json!({
+        let catalog = serde_json::json!({
             "version": 3,
             "head": { "origin": "1f", "requires_logins": true, "last_rule": 1 },
             "users": { "ada@acme": "HASH", "bob@example.org": "HASH" },
             "rules": { "1": { "clients": "all", "access": "read", "topic": rule_topic } },
         });
-        let mut document: Document = serde_json::from_value(document).unwrap();
-        let tenants = record_tenants(&mut document, merged, 1).unwrap();
+        let file = serde_json::json!({ "format": 1, "document": catalog }).to_string();
+        let mut catalog = dunlin_catalog::json::read(&mut file.as_bytes()).unwrap();
+        let tenants = record_tenants(&mut catalog, merged, 1);
         assert_ne!(
             tenants.known.contains("acme"),
             tenants.possible.contains("acme")
         );
-        Vec::from_iter(document.tenants.names)
+        Vec::from_iter(catalog.tenants().names)
     }
 
     #[test]

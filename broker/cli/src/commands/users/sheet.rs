@@ -11,7 +11,7 @@ mod tenants;
 use std::collections::HashMap;
 
 use dunlin_auth::{DecodedText, is_invisible};
-use dunlin_subsystems::managed_access::edit::{MAX_USERS, check_hash, check_user_name};
+use dunlin_catalog::edit::{MAX_USERS_PER_IMPORT, check_hash, check_user_name};
 use dunlin_topic::tenant;
 
 pub use self::emqx::Algorithm;
@@ -141,7 +141,7 @@ impl Sheet {
             if record.line < header_line || !record.cells.iter().any(is_filled) {
                 continue;
             }
-            if count > MAX_USERS {
+            if count > MAX_USERS_PER_IMPORT {
                 return Err(too_many_rows());
             }
             count += 1;

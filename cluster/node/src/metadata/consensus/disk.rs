@@ -1,7 +1,8 @@
 //! Storage of the Raft log and its snapshots on disk.
 //!
 //! A record contains either a hard state with new entries, or a part of a snapshot: its start with
-//! the metadata, a chunk, or its end. A snapshot without an end is ignored.
+//! the metadata, a chunk, or its end. A snapshot without an end is ignored. New entries can lie between the chunks of a
+//! large snapshot, which is written in steps so that Raft keeps running.
 
 use std::io;
 
@@ -37,6 +38,11 @@ const KEPT_ENTRIES: usize = 4 * 1024;
 /// Maximum size of the applied log entries that stay in memory after old entries are removed, in
 /// bytes.
 const ENTRY_BYTES_KEPT_AFTER_COMPACTION: usize = 16 << 20;
+
+/// Size of the chunks of a snapshot that are written and synced in one step.
+const SNAPSHOT_STEP_BYTES: usize = 2 << 20;
+/// Size that each log entry counts for at least, because of the time that replaying it takes.
+const MIN_ENTRY_BYTES: usize = 1 << 10;
 
 /// Raft log and cluster state that an earlier process has left on disk.
 #[derive(Default)]
@@ -175,7 +181,17 @@ pub(super) struct LogFiles {
     seed: u64,
     /// Whether the log has an [`OutdatedMark`].
     is_outdated: bool,
+    /// Size of the entries since the last snapshot that are only on disk.
+    evicted_bytes: usize,
+    unfinished: Option<UnfinishedSnapshot>,
     scratch: Vec<u8>,
+}
+
+/// Snapshot of which only the first chunks are written.
+struct UnfinishedSnapshot {
+    index: u64,
+    first_segment: u64,
+    chunks: Box<dyn Iterator<Item = Vec<u8>> + Send>,
 }
 
 impl LogFiles {
@@ -185,6 +201,8 @@ impl LogFiles {
             log,
             seed,
             is_outdated,
+            evicted_bytes: 0,
+            unfinished: None,
             scratch: Vec::new(),
         })
     }
@@ -208,6 +226,7 @@ impl LogFiles {
     /// next process recovers it from other nodes if this one crashes in between. The caller clears the mark.
     pub fn rewrite(&mut self, entries: &Entries, state: &ClusterState) -> io::Result<()> {
         self.set_outdated(true)?;
+        self.unfinished = None;
         let disk = self.log.disk().clone();
         remove_log(&*disk)?;
         self.seed = dunlin_meta::hash::mix(self.seed);
@@ -249,37 +268,76 @@ impl LogFiles {
         Ok(())
     }
 
-    /// Writes a snapshot that replaces all applied log entries. Entries that are not applied yet
-    /// are written again after it.
+    /// Writes a snapshot that replaces all applied log entries.
     pub fn snapshot(&mut self, entries: &Entries, state: &ClusterState) -> io::Result<()> {
+        self.begin_snapshot(entries, state);
+        while self.unfinished.is_some() {
+            self.continue_snapshot(entries)?;
+        }
+        Ok(())
+    }
+
+    /// Limits the size of the log in memory and on disk. Call it regularly, because each call writes only one step of a
+    /// snapshot.
+    pub fn compact(&mut self, entries: &mut Entries, state: &ClusterState) -> io::Result<()> {
+        let is_full = entries.len() >= MAX_ENTRIES || entries.applied_bytes() >= MAX_BYTES;
+        let size = |entries: &Entries| entries.applied_bytes().max(entries.len() * MIN_ENTRY_BYTES);
+        // A snapshot has the whole catalog. It has to replace a log of a similar size to be worth writing.
+        let catalog_bytes = state.access().map_or(0, |catalog| catalog.entries.bytes());
+        let is_worthwhile = self.evicted_bytes + size(entries) >= catalog_bytes / 2;
+        if is_full && is_worthwhile && self.unfinished.is_none() {
+            self.begin_snapshot(entries, state);
+        }
+        self.continue_snapshot(entries)?;
+        if is_full && self.unfinished.is_none() {
+            let before = size(entries);
+            entries.compact(KEPT_ENTRIES, ENTRY_BYTES_KEPT_AFTER_COMPACTION);
+            if !is_worthwhile {
+                self.evicted_bytes += before - size(entries);
+            }
+        }
+        Ok(())
+    }
+
+    fn begin_snapshot(&mut self, entries: &Entries, state: &ClusterState) {
+        let metadata = entries.applied();
         self.scratch.clear();
         self.scratch.push(SNAPSHOT_BEGINS);
-        put_metadata(&entries.applied(), &mut self.scratch);
-        let begin = self.log.append(&self.scratch, Urgency::Later).segment;
-        for chunk in state.snapshot() {
+        put_metadata(&metadata, &mut self.scratch);
+        self.unfinished = Some(UnfinishedSnapshot {
+            index: metadata.index,
+            first_segment: self.log.append(&self.scratch, Urgency::Later).segment,
+            chunks: Box::new(state.snapshot()),
+        });
+    }
+
+    /// Writes the next step of the unfinished snapshot, if there is one.
+    fn continue_snapshot(&mut self, entries: &Entries) -> io::Result<()> {
+        let Some(mut snapshot) = self.unfinished.take() else {
+            return Ok(());
+        };
+        let mut bytes = 0;
+        while let Some(chunk) = snapshot.chunks.next() {
             self.scratch.clear();
             self.scratch.push(SNAPSHOT_CHUNK);
             put_bytes(&chunk, &mut self.scratch);
             self.log.append(&self.scratch, Urgency::Later);
+            bytes += chunk.len();
+            if bytes >= SNAPSHOT_STEP_BYTES {
+                self.unfinished = Some(snapshot);
+                return self.commit();
+            }
         }
-        let after: Vec<_> = entries.unapplied().cloned().collect();
+        let after: Vec<_> = entries.after(snapshot.index).cloned().collect();
         self.encode_entries(entries.hard_state(), &after);
-        // The end record of the snapshot invalidates all entries written before it. Unapplied
-        // entries may already be acknowledged, so they must be written again atomically with this
+        // The end record of the snapshot invalidates all entries written before it. Those after the
+        // snapshot's index may already be acknowledged, so they must be written again atomically with this
         // record.
         let records: [&[u8]; 2] = [&[SNAPSHOT_ENDS], &self.scratch];
         self.log.append_together(&records, Urgency::Later);
         self.commit()?;
-        self.log.drop_before(begin)
-    }
-
-    pub fn compact(&mut self, entries: &mut Entries, state: &ClusterState) -> io::Result<()> {
-        if entries.len() < MAX_ENTRIES && entries.applied_bytes() < MAX_BYTES {
-            return Ok(());
-        }
-        self.snapshot(entries, state)?;
-        entries.compact(KEPT_ENTRIES, ENTRY_BYTES_KEPT_AFTER_COMPACTION);
-        Ok(())
+        self.evicted_bytes = 0;
+        self.log.drop_before(snapshot.first_segment)
     }
 }
 
@@ -341,5 +399,63 @@ mod tests {
             ends_in_between |= begin != end;
         }
         assert!(ends_in_between, "no segment was full within a snapshot");
+    }
+
+    #[test]
+    fn entries_written_during_a_large_snapshot_survive_a_crash_at_any_step() {
+        let node = crate::testing::id(1);
+        let mut state = crate::testing::states::cluster_of_version(6);
+        let index = state.last_applied() + 1;
+        let member = state.member(node).expect("a member").clone();
+        let value = "x".repeat(4_000);
+        let command = dunlin_meta::Command::EditAccess {
+            version: 0,
+            entries: (0..1_200)
+                .map(|key| (format!("{key}"), value.clone()))
+                .collect(),
+        };
+        let batch = Proposal::Batch {
+            node,
+            epoch: member.epoch,
+            sequence: member.sequence + 1,
+            commands: vec![command],
+        };
+        state.apply(index, batch).expect("a valid batch");
+        let entry = |index| Entry {
+            index,
+            term: 1,
+            ..Entry::default()
+        };
+
+        let disk = MemoryDisk::default();
+        let (log, _) = restore(Arc::new(disk.clone()), log_options(0)).expect("an empty disk");
+        let mut files = LogFiles::new(log, 0).expect("a disk");
+        let mut entries = Entries::bootstrap(1);
+        entries.append(&Vec::from_iter((2..=index).map(entry)));
+        files
+            .snapshot(&entries, &ClusterState::default())
+            .expect("there is room");
+        (2..=index).for_each(|index| entries.set_applied(index));
+        files.begin_snapshot(&entries, &state);
+        while files.unfinished.is_some() {
+            let added = [entry(entries.last() + 1)];
+            entries.append(&added);
+            entries.set_applied(entries.last());
+            files
+                .write(entries.hard_state(), &added, true)
+                .expect("there is room");
+            files.compact(&mut entries, &state).expect("there is room");
+
+            let mut restored = RestoredRaftLog::default();
+            inspect(
+                &disk,
+                &mut |_, record| Ok(restored.read(record)?),
+                &mut |_| (),
+            )
+            .expect("a whole log");
+            assert_eq!(restored.entries.last(), entries.last());
+            assert_eq!(restored.state == state, files.unfinished.is_none());
+        }
+        assert_eq!(entries.last(), index + 3);
     }
 }

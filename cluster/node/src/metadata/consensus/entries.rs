@@ -107,7 +107,13 @@ impl Entries {
 
     /// Returns the log entries that are not applied yet.
     pub fn unapplied(&self) -> impl Iterator<Item = &Entry> {
-        let skip = self.applied.saturating_sub(self.previous.0);
+        self.after(self.applied)
+    }
+
+    /// Returns the log entries after `index`, which must all be in memory.
+    pub fn after(&self, index: u64) -> impl Iterator<Item = &Entry> {
+        debug_assert!(index >= self.previous.0, "entries after {index} are gone");
+        let skip = index.saturating_sub(self.previous.0);
         self.entries.iter().skip(skip as usize)
     }
 

@@ -1,7 +1,7 @@
 //! Reads the password hashes of EMQX, whose algorithm only the options of the command can name.
 
 use dunlin_auth::{EmqxScheme, HashFunction, SaltPosition};
-use dunlin_subsystems::managed_access::edit::check_hash;
+use dunlin_catalog::edit::check_hash;
 
 use super::secret::{Secret, hash, is_hexadecimal, password, suggest_options};
 use crate::arguments::EmqxHashOptions;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dunlin_subsystems::managed_access::edit::MAX_USERS;
+use dunlin_catalog::edit::MAX_USERS_PER_IMPORT;
 use serde_json::{Map, Value};
 
 use super::header::{Header, NO_LINE};
@@ -47,7 +47,7 @@ pub fn is_json(text: &str) -> bool {
 /// The text is not JSON, or has other values than users.
 pub fn parse(text: &str) -> Result<Table> {
     let (users, depth) = users(text)?;
-    if users.len() > MAX_USERS {
+    if users.len() > MAX_USERS_PER_IMPORT {
         return Err(too_many_rows());
     }
     let fields = BTreeSet::from_iter(users.iter().flat_map(Object::keys));

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::fmt;
 
-use dunlin_subsystems::managed_access::edit::MAX_USERS;
+use dunlin_catalog::edit::MAX_USERS_PER_IMPORT;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
@@ -13,7 +13,7 @@ use crate::error::{Result, format_err};
 /// Maximum number of different fields in a file. Each row has a cell for each of them.
 pub const MAX_FIELDS: usize = 64;
 /// Maximum number of values at the top and in arrays of users. One may be the array or object around the users.
-const MAX_ENTRIES: usize = MAX_USERS + 1;
+const MAX_ENTRIES: usize = MAX_USERS_PER_IMPORT + 1;
 
 /// Parses JSON values that follow each other, and keeps only what an import can use. Arrays and objects in the fields of a
 /// user lose their content, and a user with too many fields keeps only one too many.
@@ -167,12 +167,15 @@ mod tests {
 
     #[test]
     fn parsing_stops_at_the_limit_of_users() {
-        let lines = "{}\n".repeat(MAX_USERS + 2);
-        let array = format!("[{}", "{},".repeat(MAX_USERS + 1));
+        let lines = "{}\n".repeat(MAX_USERS_PER_IMPORT + 2);
+        let array = format!("[{}", "{},".repeat(MAX_USERS_PER_IMPORT + 1));
         for start in [lines, array] {
             assert_eq!(parse(&format!("{start} not reached")), Err(too_many_rows()));
         }
-        let full = format!(r#"{{"users": [{}{{}}]}}"#, "{},".repeat(MAX_USERS - 1));
+        let full = format!(
+            r#"{{"users": [{}{{}}]}}"#,
+            "{},".repeat(MAX_USERS_PER_IMPORT - 1)
+        );
         assert!(parse(&full).is_ok());
     }
 }

@@ -1,6 +1,6 @@
 //! Tells passwords from hashes.
 
-use dunlin_subsystems::managed_access::edit::{MAX_PASSWORD_BYTES, check_hash};
+use dunlin_catalog::edit::{MAX_PASSWORD_BYTES, check_hash};
 
 use crate::commands::users::csv::Cell;
 use crate::error::{Result, bail, format_err};

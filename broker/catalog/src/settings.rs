@@ -1,15 +1,13 @@
-//! Versions of the managed settings, and their form in the metadata log.
+//! Versions of the managed settings. `settings/VERSION/PIECE` has a piece of a [`Revision`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use dunlin_config::Sha256Digest;
 use dunlin_config::managed::{ManagedSettings, SettingKey};
 use serde::{Deserialize, Serialize};
 
-/// Prefix of the keys in the metadata log. The version and the number of the piece follow.
-pub(super) const PREFIX: &str = "settings/";
-/// Size of the pieces into which a version is split, because an entry of the metadata log holds 4,096 bytes.
-const PIECE_BYTES: usize = 4_000;
+use crate::catalog::{Catalog, SETTINGS, pieces, prefix_of_pieces, to_json};
+
 /// Maximum number of versions that are kept.
 const MAX_VERSIONS: usize = 30;
 /// Maximum size of all versions.
@@ -95,42 +93,43 @@ impl SettingsHistory {
             change.replace_range(change.floor_char_boundary(MAX_CHANGE_BYTES).., "...");
         }
         self.0.push(revision);
-        let mut bytes: usize = self.0.iter().map(|revision| revision.encode().len()).sum();
+        let mut bytes: usize = self.0.iter().map(|revision| to_json(revision).len()).sum();
         while self.0.len() > MAX_VERSIONS || bytes > MAX_BYTES && self.0.len() > 1 {
-            bytes -= self.0.remove(0).encode().len();
+            bytes -= to_json(&self.0.remove(0)).len();
         }
-    }
-
-    /// Returns the entries for the metadata log. Their keys sort like the versions and pieces.
-    pub(super) fn entries(&self) -> BTreeMap<String, String> {
-        let mut entries = BTreeMap::new();
-        for revision in &self.0 {
-            let text = revision.encode();
-            let mut rest = text.as_str();
-            let mut number = 0;
-            while !rest.is_empty() {
-                let (piece, after) = rest.split_at(rest.floor_char_boundary(PIECE_BYTES));
-                entries.insert(
-                    format!("{PREFIX}{:016x}/{number:04x}", revision.version),
-                    piece.to_owned(),
-                );
-                rest = after;
-                number += 1;
-            }
-        }
-        entries
-    }
-
-    /// Parses the joined values of [`entries`](Self::entries).
-    pub(super) fn decode(text: &str) -> serde_json::Result<Self> {
-        let revisions = serde_json::Deserializer::from_str(text).into_iter();
-        revisions.collect::<Result<_, _>>().map(SettingsHistory)
     }
 }
 
-impl Revision {
-    fn encode(&self) -> String {
-        serde_json::to_string(self).expect("all keys are texts")
+impl Catalog {
+    /// Returns the recent versions of the settings.
+    pub fn settings(&self) -> SettingsHistory {
+        let keys = self.entries.range(self.entries.positions_within(SETTINGS));
+        let prefixes = BTreeSet::from_iter(keys.map(|(key, _)| prefix_of_pieces(key)));
+        let revisions = prefixes
+            .into_iter()
+            .filter_map(|prefix| self.revision(prefix));
+        SettingsHistory(revisions.collect())
+    }
+
+    /// Returns the newest version of the settings, or `None` if it can't be parsed. Version 0 has no settings.
+    pub fn newest_settings(&self) -> Option<Revision> {
+        let positions = self.entries.positions_within(SETTINGS);
+        match self.entries.range(positions).last() {
+            Some((key, _)) => self.revision(prefix_of_pieces(key)),
+            None => Some(Revision::default()),
+        }
+    }
+
+    pub fn set_settings(&mut self, history: &SettingsHistory) {
+        let entries = history.0.iter().flat_map(|revision| {
+            let pieces = pieces(revision).into_iter();
+            pieces.map(|(number, piece)| (format!("{:016x}/{number}", revision.version), piece))
+        });
+        self.replace_within(SETTINGS, entries.collect());
+    }
+
+    fn revision(&self, prefix: &str) -> Option<Revision> {
+        serde_json::from_str(&self.join_pieces(prefix)).ok()
     }
 }
 
@@ -146,18 +145,6 @@ mod tests {
             settings: values.try_into().expect("valid settings"),
             ..Revision::default()
         });
-    }
-
-    #[test]
-    fn settings_have_the_bytes_of_cluster_version_5() {
-        let mut history = SettingsHistory::default();
-        push(&mut history, json!({ "limits": { "connections": 5 } }));
-        let text = r#"{"version":1,"at":0,"by":null,"changes":[],"settings":{"limits":{"connections":5}}}"#;
-        assert_eq!(
-            history.entries(),
-            [("settings/0000000000000001/0000".into(), text.into())].into()
-        );
-        assert!(SettingsHistory::decode(text).ok() == Some(history));
     }
 
     #[test]
@@ -179,15 +166,14 @@ mod tests {
             history.before_last_change(&SettingKey::default()),
             history.get(16)
         );
-        let entries = history.entries();
-        assert!(
-            entries
-                .iter()
-                .all(|(key, value)| key.len() + value.len() <= 4_096)
-        );
-        assert!(
-            SettingsHistory::decode(&String::from_iter(entries.into_values())).ok()
-                == Some(history)
+        let mut catalog = Catalog::default();
+        catalog.set_settings(&history);
+        let mut entries = catalog.entries.iter();
+        assert!(entries.all(|(key, value)| key.len() + value.len() <= 4_096));
+        assert!(catalog.settings() == history);
+        assert_eq!(
+            catalog.newest_settings().map(|newest| newest.version),
+            Some(17)
         );
     }
 }

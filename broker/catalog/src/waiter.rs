@@ -1,12 +1,13 @@
-//! Makes new clients wait until this node has applied the managed document of its cluster.
+//! Makes new clients wait until this node has applied the catalog of its cluster.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_entries::SharedLog;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::settings_progress::SettingsProgress;
-use crate::ports::ManagedAccessLog;
+use crate::settings_progress::SettingsProgress;
 
 /// Maximum time to wait until a version of the metadata log is in effect on this node.
 const APPLY_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -14,18 +15,18 @@ const APPLY_TIMEOUT: Duration = Duration::from_millis(1_500);
 const PARENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Lets any thread wait until this node has applied the users and rules of its metadata log.
-pub struct AccessUpdateWaiter {
-    pub(super) log: Option<Box<dyn ManagedAccessLog>>,
-    pub(super) applied: watch::Receiver<u64>,
-    pub(super) settings: SettingsProgress,
-    pub(super) is_failover: bool,
+pub struct CatalogWaiter {
+    pub(crate) log: Option<Arc<dyn SharedLog>>,
+    pub(crate) applied: watch::Receiver<u64>,
+    pub(crate) settings: SettingsProgress,
+    pub(crate) is_failover: bool,
 }
 
-impl AccessUpdateWaiter {
+impl CatalogWaiter {
     /// Waits until this node has applied the latest users and rules. Returns `false` if they are still outdated after a
     /// short time, or if the managed settings are outdated.
     pub async fn wait_until_up_to_date(&self) -> bool {
-        let logged = self.log.as_deref().map_or(0, ManagedAccessLog::version);
+        let logged = self.log.as_deref().map_or(0, |log| log.latest().version);
         let applied = *self.applied.borrow();
         let has_users = applied >= logged || wait_for_version(self.applied.clone(), logged).await;
         // A failover instance can wait for its settings, because its clients have logged in at another node. On a node,
@@ -39,7 +40,7 @@ impl AccessUpdateWaiter {
     }
 }
 
-pub(super) async fn wait_for_version(mut applied: watch::Receiver<u64>, version: u64) -> bool {
+pub(crate) async fn wait_for_version(mut applied: watch::Receiver<u64>, version: u64) -> bool {
     let reached = applied.wait_for(|applied| *applied >= version);
     matches!(timeout(APPLY_TIMEOUT, reached).await, Ok(Ok(_)))
 }

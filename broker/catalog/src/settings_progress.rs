@@ -24,6 +24,8 @@ struct State {
     is_pending: bool,
     /// Whether this node has checked `wanted` before it was committed, and has not failed to apply it.
     was_checked: bool,
+    /// Whether there are newer settings than `wanted`, which this release cannot parse.
+    is_unreadable: bool,
     /// Reason why `wanted` could not be applied.
     error: Option<String>,
 }
@@ -48,7 +50,7 @@ impl SettingsProgress {
     /// has checked a change keeps accepting clients while it switches: the operator's request is still waiting for it.
     pub fn is_outdated(&self) -> bool {
         let state = self.0.borrow();
-        state.is_pending && !state.was_checked
+        state.is_unreadable || state.is_pending && !state.was_checked
     }
 
     /// Waits until there are settings that this node has not tried to apply. Cancel safe.
@@ -61,7 +63,7 @@ impl SettingsProgress {
             .await;
     }
 
-    pub(super) async fn wait_until_applied(&self) {
+    pub(crate) async fn wait_until_applied(&self) {
         // Waiting cannot fail, because `self` is a sender.
         let _ = self.0.subscribe().wait_for(|state| !state.is_pending).await;
     }
@@ -93,10 +95,13 @@ impl SettingsProgress {
         });
     }
 
-    pub(super) fn set_wanted(&self, settings: ManagedSettings) {
-        if self.wanted() == settings {
+    /// Sets the newest settings, which are `None` if they can't be parsed.
+    pub(crate) fn set_wanted(&self, settings: Option<ManagedSettings>) {
+        self.0
+            .send_modify(|state| state.is_unreadable = settings.is_none());
+        let Some(settings) = settings.filter(|settings| *settings != self.wanted()) else {
             return;
-        }
+        };
         let was_outdated = self.is_outdated();
         self.0.send_modify(|state| {
             state.was_checked = !was_outdated && state.checked.contains(&settings);
@@ -121,15 +126,19 @@ mod tests {
     #[test]
     fn clients_are_refused_only_after_a_missed_or_failed_change() {
         let progress = SettingsProgress::default();
-        progress.set_wanted(limit(1));
+        progress.set_wanted(Some(limit(1)));
         assert!(progress.is_outdated());
         progress.set_running(limit(1));
         progress.record_check(limit(2));
-        progress.set_wanted(limit(2));
+        progress.set_wanted(Some(limit(2)));
         assert!(progress.is_pending() && !progress.is_outdated());
         progress.set_failed(&limit(2), "disk full".into());
         assert!(progress.is_outdated());
-        progress.set_wanted(limit(1));
+        progress.set_wanted(Some(limit(1)));
         assert!(!progress.is_pending() && progress.error().is_none());
+        progress.set_wanted(None);
+        assert!(progress.is_outdated());
+        progress.set_wanted(Some(limit(1)));
+        assert!(!progress.is_outdated());
     }
 }

@@ -5,10 +5,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use dunlin_auth::AccessPolicy;
-
-use super::document::{Document, RuleRecord};
-use super::edit::{EditError, RuleRemoval};
-use super::store::AccessStore;
+use dunlin_catalog::edit::{EditError, RuleRemoval};
+use dunlin_catalog::rules::RuleRecord;
+use dunlin_catalog::{Catalog, CatalogStore};
 
 /// Names and access policies of the listeners.
 type Policies = [(String, Arc<AccessPolicy>)];
@@ -39,8 +38,8 @@ pub fn files_with_rules(policies: &Policies, user: &str) -> BTreeSet<String> {
 }
 
 /// Writes the audit log entries of rules that were removed from `base` together with their users.
-pub fn log_removed_rules(base: &Document, removal: &RuleRemoval) {
-    for (id, rule) in base.rules.iter().filter(|(_, it)| removal.contains(it)) {
+pub fn log_removed_rules(base: &Catalog, removal: &RuleRemoval) {
+    for (id, rule) in base.rules().iter().filter(|(_, it)| removal.contains(it)) {
         let RuleRecord {
             user,
             access,
@@ -54,20 +53,19 @@ pub fn log_removed_rules(base: &Document, removal: &RuleRemoval) {
 
 /// Removes the managed rules of users that a reload has deleted from password files, and warns of rules that remain.
 pub async fn clean_up(
-    store: Rc<AccessStore>,
+    store: Rc<CatalogStore>,
     policies: Vec<(String, Arc<AccessPolicy>)>,
     mut users: BTreeSet<String>,
 ) {
     // A user that was deleted from a password file may also exist as a managed user. That user can still log in, so
     // don't remove the managed rules for its name.
-    let document = store.document();
-    users.retain(|user| !document.users.contains_key(user));
+    users.retain(|user| !store.current().has_user(user));
     let removal = plan_rule_removal(&policies, users.clone());
     if store.is_writable() {
         remove_rules(&store, &removal).await;
     }
-    let document = store.document();
-    let managed = document.rules.values().filter_map(|it| it.user.as_ref());
+    let rules = store.current().rules();
+    let managed = rules.values().filter_map(|it| it.user.as_ref());
     let managed: BTreeSet<_> = managed.collect();
     users.retain(|user| managed.contains(user) || !files_with_rules(&policies, user).is_empty());
     if !users.is_empty() {
@@ -79,14 +77,13 @@ pub async fn clean_up(
     }
 }
 
-async fn remove_rules(store: &AccessStore, removal: &RuleRemoval) {
-    let prepare = |base: &Document| {
+async fn remove_rules(store: &CatalogStore, removal: &RuleRemoval) {
+    let prepare = |base: &Catalog| {
         // Every node of a cluster runs this cleanup, so another node may have removed the rules already.
-        if !base.rules.values().any(|rule| removal.contains(rule)) {
+        if !base.rules().values().any(|rule| removal.contains(rule)) {
             return Err(None::<EditError>);
         }
-        let mut next = base.clone();
-        next.version += 1;
+        let mut next = base.next();
         removal.apply(&mut next).map_err(Some)?;
         Ok(next)
     };
@@ -94,9 +91,7 @@ async fn remove_rules(store: &AccessStore, removal: &RuleRemoval) {
         Ok((base, Ok(()))) => return log_removed_rules(&base, removal),
         Err(None) => return,
         Ok((_, Err(error))) => error.to_string(),
-        Err(Some(
-            EditError::Invalid(error) | EditError::NotFound(error) | EditError::Conflict(error),
-        )) => error,
+        Err(Some(error)) => error.to_string(),
     };
     tracing::warn!(
         error,

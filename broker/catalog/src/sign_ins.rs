@@ -1,12 +1,11 @@
-//! People who are signed in through OpenID Connect.
+//! People who are signed in through OpenID Connect. `sign-in/DIGEST` has a [`SignIn`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Prefix of the entries in the metadata log. The digest of the token follows.
-pub(super) const PREFIX: &str = "sign-in/";
+use crate::catalog::{Catalog, SIGN_IN, to_json};
 
 /// Maximum number of sign-ins.
 pub const MAX_SIGN_INS: usize = 1_000;
@@ -28,6 +27,24 @@ pub struct SignIn {
     pub at: u64,
     /// End in milliseconds since 1970.
     pub expires_at: u64,
+}
+
+impl Catalog {
+    pub fn sign_ins(&self) -> SignIns {
+        let all = self.read_all(SIGN_IN);
+        SignIns(
+            all.map(|(digest, sign_in)| (digest.into(), sign_in))
+                .collect(),
+        )
+    }
+
+    pub fn set_sign_ins(&mut self, sign_ins: &SignIns) {
+        let entries = sign_ins
+            .0
+            .iter()
+            .map(|(digest, sign_in)| (digest.clone(), to_json(sign_in)));
+        self.replace_within(SIGN_IN, entries.collect());
+    }
 }
 
 impl SignIns {

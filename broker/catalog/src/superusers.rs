@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::document::{Document, RuleRecord};
+use crate::catalog::Catalog;
+use crate::rules::RuleRecord;
 
 /// Access and topic filter of each rule of a superuser. For a tenant's user, they apply within the tenant.
 const RULES: [(&str, &str); 2] = [("readwrite", "#"), ("read", "$SYS/#")];
@@ -18,16 +19,17 @@ pub struct Superusers {
 
 impl Superusers {
     /// Returns whether the superusers get no rules, because these would take all topics away from other clients.
-    pub fn are_left_without_rules(&self, base: &Document) -> bool {
-        self.first_rule_restricts && base.rules.is_empty()
+    pub fn are_left_without_rules(&self, base: &Catalog) -> bool {
+        self.first_rule_restricts && base.rule_count() == 0
     }
 
     /// Returns the rules that the import adds to `base`.
-    pub fn missing_rules(&self, base: &Document) -> Vec<RuleRecord> {
-        if self.are_left_without_rules(base) {
+    pub fn missing_rules(&self, base: &Catalog) -> Vec<RuleRecord> {
+        if self.names.is_empty() || self.are_left_without_rules(base) {
             return Vec::new();
         }
-        let existing: BTreeSet<_> = (base.rules.values())
+        let rules = base.rules();
+        let existing: BTreeSet<_> = (rules.values())
             .filter_map(|rule| Some((rule.user.as_deref()?, &*rule.access, &*rule.topic)))
             .collect();
         let wanted = (self.names.iter())
@@ -43,17 +45,19 @@ impl Superusers {
     }
 
     /// Returns the other managed users that have all rules of a superuser in `base`, with the IDs of these rules.
-    pub fn others_with_rules<'d>(&self, base: &'d Document) -> Vec<(&'d str, [u32; 2])> {
+    pub fn others_with_rules(&self, base: &Catalog) -> Vec<(String, [u32; 2])> {
+        let rules = base.rules();
         let [first, second] = RULES.map(|wanted| {
-            let rules = base.rules.iter();
+            let rules = rules.iter();
             let matching = rules.filter(|(_, rule)| (&*rule.access, &*rule.topic) == wanted);
             BTreeMap::from_iter(
                 matching.filter_map(|(id, rule)| Some((rule.user.as_deref()?, *id))),
             )
         });
         let others = (first.into_iter())
-            .filter(|(name, _)| base.users.contains_key(*name) && !self.names.contains(*name));
-        let with_both = others.filter_map(|(name, id)| Some((name, [id, *second.get(name)?])));
+            .filter(|(name, _)| base.has_user(name) && !self.names.contains(*name));
+        let with_both =
+            others.filter_map(|(name, id)| Some((name.into(), [id, *second.get(name)?])));
         with_both.collect()
     }
 }

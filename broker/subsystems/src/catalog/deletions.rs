@@ -1,19 +1,17 @@
 //! Deletes the messages of queues and streams that operators have deleted.
 //!
 //! A missing definition alone deletes no messages, because it may be a mistake. So a change that removes a definition on
-//! purpose also adds a note of the deletion to the document. The note stays until the messages are gone. Meanwhile,
+//! purpose also adds a note of the deletion to the catalog. The note stays until the messages are gone. Meanwhile,
 //! operators cannot declare the same name again.
 
 use std::rc::Rc;
 use std::time::Duration;
 
+use dunlin_catalog::{Catalog, CatalogStore};
 use dunlin_queues::{FeedId, ManageError};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::document::Document;
-use super::feeds::{key_of, parse_key};
-use super::store::AccessStore;
 use crate::feeds::Declarations;
 
 /// Pause before each background attempt to finish deleting a queue or stream. The operator's request usually finishes
@@ -28,11 +26,11 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
 /// # Errors
 /// There are no messages, their node is unavailable, or a configuration declares the name.
 pub async fn finish(
-    store: &AccessStore,
+    store: &CatalogStore,
     declarations: &Declarations,
     id: &FeedId,
 ) -> Result<u64, ManageError> {
-    let deletion = store.document().pending_deletion(id);
+    let deletion = store.current().pending_deletion(id);
     let outcome = if declarations.is_configured(id) {
         Err(ManageError::Declared)
     } else {
@@ -51,28 +49,23 @@ pub async fn finish(
 }
 
 /// Finishes the deletions whose requests have failed or were interrupted. Each node runs this until it stops.
-pub async fn retry_pending_deletions(store: Rc<AccessStore>, declarations: Rc<Declarations>) {
+pub async fn retry_pending_deletions(store: Rc<CatalogStore>, declarations: Rc<Declarations>) {
     while store.is_writable() {
-        let document = store.document();
-        if document.deleted_feeds.is_empty() {
-            store.wait_for(document.version + 1).await;
+        let catalog = store.current();
+        if catalog.pending_deletions().is_empty() {
+            store.wait_for(catalog.version + 1).await;
             continue;
         }
         sleep(RETRY_INTERVAL).await;
         let mut attempts = JoinSet::new();
-        for id in store
-            .document()
-            .deleted_feeds
-            .keys()
-            .filter_map(|key| parse_key(key))
-        {
+        for id in store.current().pending_deletions().into_keys() {
             attempts.spawn_local(try_finish(store.clone(), declarations.clone(), id));
         }
         attempts.join_all().await;
     }
 }
 
-async fn try_finish(store: Rc<AccessStore>, declarations: Rc<Declarations>, id: FeedId) {
+async fn try_finish(store: Rc<CatalogStore>, declarations: Rc<Declarations>, id: FeedId) {
     if let Ok(messages) = finish(&store, &declarations, &id).await {
         let kind = id.kind().as_str();
         tracing::warn!(
@@ -83,15 +76,14 @@ async fn try_finish(store: Rc<AccessStore>, declarations: Rc<Declarations>, id: 
     }
 }
 
-async fn remove_pending_deletion(store: &AccessStore, id: &FeedId, version: u64) {
-    let prepare = |base: &Document| {
+async fn remove_pending_deletion(store: &CatalogStore, id: &FeedId, version: u64) {
+    let prepare = |base: &Catalog| {
         // Another node may have been faster, and the name may even have been declared and deleted again.
         if base.pending_deletion(id) != Some(version) {
             return Err(());
         }
-        let mut next = base.clone();
-        next.version += 1;
-        next.deleted_feeds.remove(&key_of(id));
+        let mut next = base.next();
+        next.finish_deletion(id);
         Ok(next)
     };
     if let Ok((_, Err(error))) = store.change(None, prepare).await {

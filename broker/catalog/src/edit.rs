@@ -8,13 +8,15 @@ use dunlin_config::parse_feed;
 use dunlin_queues::FeedId;
 use dunlin_topic::tenant;
 
-use super::document::{Document, RuleRecord, parse_rule};
-use super::feeds::{FeedSettings, key_of};
-use super::superusers::Superusers;
+use crate::catalog::Catalog;
+use crate::feeds::FeedSettings;
+use crate::rules::{DEFAULT_DENY_TOPIC, RuleRecord, parse_rule};
+use crate::superusers::Superusers;
 
-/// Maximum number of managed users. Each change rewrites the file with all of them, and each user takes two of the
-/// 65,536 entries that the metadata log allows.
-pub const MAX_USERS: usize = 25_000;
+/// Maximum number of managed users. Each takes two of the 4,194,304 entries that the metadata log allows.
+pub const MAX_USERS: usize = 2_000_000;
+/// Number of users that one request may import. They are one change, which blocks all others meanwhile.
+pub const MAX_USERS_PER_IMPORT: usize = 25_000;
 pub const MAX_PASSWORD_BYTES: usize = 1_024;
 pub const MAX_HASH_BYTES: usize = 512;
 /// Maximum number of managed rules.
@@ -27,10 +29,6 @@ const MAX_RULES_PER_GROUP: usize = 1_000;
 pub const MAX_FEEDS: usize = 256;
 const MAX_NAME_BYTES: usize = 256;
 const MAX_TOPIC_BYTES: usize = 1_024;
-
-/// Topic of a placeholder rule, which is added if deleting a user would remove the last managed rule. No client needs this
-/// topic.
-pub const DEFAULT_DENY_TOPIC: &str = "$default-deny";
 
 /// Change that an operator requests.
 pub enum Edit {
@@ -70,12 +68,8 @@ pub enum Edit {
         id: FeedId,
         patch: Patch<FeedSettings>,
     },
-    DeleteFeed {
-        id: FeedId,
-        /// Whether to record a [pending deletion](super::deletions), which is retried until the stored messages of the
-        /// queue or stream are deleted too.
-        is_recorded: bool,
-    },
+    /// Deletes a definition, and records a [pending deletion](Catalog::pending_deletion) of its messages.
+    DeleteFeed(FeedId),
 }
 
 /// Part of an [`Edit`] that deletes users or a tenant: selects the managed rules that are deleted with them.
@@ -88,13 +82,16 @@ pub struct RuleRemoval {
 }
 
 /// Reason why a change is not possible.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EditError {
     /// A value is invalid.
+    #[error("{0}")]
     Invalid(String),
     /// The user, rule, queue or stream doesn't exist.
+    #[error("{0}")]
     NotFound(String),
     /// The user, rule, queue or stream exists already, or a limit is reached.
+    #[error("{0}")]
     Conflict(String),
 }
 
@@ -102,79 +99,99 @@ impl Edit {
     /// Returns the next version of `base`, with this change.
     ///
     /// # Errors
-    /// The change is invalid, or not possible in this document.
-    pub fn apply(&self, base: &Document) -> Result<Document, EditError> {
-        let mut next = base.clone();
-        next.version += 1;
-        let no_user = |name| EditError::NotFound(format!("no managed user is named {name:?}"));
+    /// The change is invalid, or not possible in this catalog.
+    pub fn apply(&self, base: &Catalog) -> Result<Catalog, EditError> {
+        let mut next = base.next();
+        self.apply_to(&mut next)?;
+        Ok(next)
+    }
+
+    /// Adds this change to a version that is being prepared. After an error, `next` may have a part of it.
+    ///
+    /// # Errors
+    /// The change is invalid, or not possible in this catalog.
+    pub fn apply_to(&self, next: &mut Catalog) -> Result<(), EditError> {
         match self {
-            Edit::CreateUser { name, hash } => create_user(&mut next, name, hash)?,
-            Edit::SetPassword { name, hash } => {
-                let stored = next.users.get_mut(name).ok_or_else(|| no_user(name))?;
-                stored.clone_from(hash);
+            Edit::SetPassword { name, .. } | Edit::DeleteUser { name, .. }
+                if !next.has_user(name) =>
+            {
+                return Err(EditError::NotFound(format!(
+                    "no managed user is named {name:?}"
+                )));
             }
+            Edit::CreateUser { name, hash } => {
+                check_new_user(next, name)?;
+                add_users(next, &[(name, hash)])?;
+            }
+            Edit::SetPassword { name, hash } => next.set_users(&[(name, hash)]),
             Edit::DeleteUser { name, rules } => {
-                next.users.remove(name).ok_or_else(|| no_user(name))?;
-                next.generations.remove(name);
-                rules.apply(&mut next)?;
+                next.remove_users(&[name.clone()].into());
+                rules.apply(next)?;
             }
             Edit::DeleteTenant { name, users, rules } => {
-                next.users.retain(|user, _| !users.contains(user));
-                next.generations.retain(|user, _| !users.contains(user));
-                next.tenants.names.remove(name);
-                next.tenants.users.retain(|_, tenant| tenant != name);
-                rules.apply(&mut next)?;
+                next.remove_users(users);
+                let mut tenants = next.tenants();
+                tenants.names.remove(name);
+                tenants.users.retain(|_, tenant| tenant != name);
+                next.set_tenants(tenants);
+                rules.apply(next)?;
             }
             Edit::ImportUsers {
                 users,
                 may_replace,
                 superusers,
             } => {
+                let mut changed = Vec::new();
                 for (name, hash) in users {
-                    match next.users.get_mut(name) {
-                        Some(stored) if *may_replace || stored == hash => stored.clone_from(hash),
-                        _ => create_user(&mut next, name, hash)?,
+                    match next.password_hash(name) {
+                        Some(stored) if stored == hash => continue,
+                        Some(_) if *may_replace => {}
+                        _ => check_new_user(next, name)?,
                     }
+                    changed.push((name.as_str(), hash.as_str()));
                 }
-                for rule in superusers.missing_rules(base) {
-                    create_rule(&mut next, &rule)?;
-                }
+                add_users(next, &changed)?;
+                let rules = superusers.missing_rules(next);
+                create_rules(next, &rules)?;
             }
-            Edit::CreateRule(rule) => create_rule(&mut next, rule)?,
+            Edit::CreateRule(rule) => create_rules(next, std::slice::from_ref(rule))?,
             Edit::DeleteRule(id) => {
-                let no_rule = || EditError::NotFound(format!("no managed rule has the ID {id}"));
-                next.rules.remove(id).ok_or_else(no_rule)?;
+                if !next.remove_rule(*id) {
+                    return Err(EditError::NotFound(format!(
+                        "no managed rule has the ID {id}"
+                    )));
+                }
             }
             Edit::SetFeed {
                 id,
                 settings,
                 may_replace,
-            } => set_feed(&mut next, id, settings, *may_replace)?,
+            } => set_feed(next, id, settings, *may_replace)?,
             Edit::PatchFeed { id, patch } => {
-                set_feed(&mut next, id, &patched_settings(base, id, patch)?, true)?;
+                let settings = patched_settings(next, id, patch)?;
+                set_feed(next, id, &settings, true)?;
             }
-            Edit::DeleteFeed { id, is_recorded } => {
-                let no_feed = || EditError::NotFound(format!("{id} is not declared"));
-                next.feeds.remove(id).ok_or_else(no_feed)?;
-                if *is_recorded {
-                    next.deleted_feeds.insert(key_of(id), next.version);
-                }
+            Edit::DeleteFeed(id) if next.has_feed(id) => next.delete_feed(id),
+            Edit::DeleteFeed(id) => {
+                return Err(EditError::NotFound(format!("{id} is not declared")));
             }
         }
-        Ok(next)
+        Ok(())
     }
 }
 
 impl RuleRemoval {
-    /// Removes the rules of the deleted users and tenant from `document`. If `needs_a_rule` is set and no rule is left,
-    /// adds a placeholder rule, so that clients don't gain access to all topics.
+    /// Removes the rules of the deleted users and tenant. If `needs_a_rule` is set and no rule is left, adds a
+    /// placeholder rule, so that clients don't gain access to all topics.
     ///
     /// # Errors
     /// The placeholder rule cannot be added, because all rule IDs are used up.
-    pub fn apply(&self, document: &mut Document) -> Result<(), EditError> {
-        let had_rules = !document.rules.is_empty();
-        document.rules.retain(|_, rule| !self.contains(rule));
-        if !(self.needs_a_rule && had_rules && document.rules.is_empty()) {
+    pub fn apply(&self, next: &mut Catalog) -> Result<(), EditError> {
+        let had_rules = next.rule_count() > 0;
+        for (id, _) in next.rules().iter().filter(|(_, rule)| self.contains(rule)) {
+            next.remove_rule(*id);
+        }
+        if !(self.needs_a_rule && had_rules && next.rule_count() == 0) {
             return Ok(());
         }
         let rule = RuleRecord {
@@ -183,7 +200,7 @@ impl RuleRemoval {
             access: "deny".into(),
             topic: DEFAULT_DENY_TOPIC.into(),
         };
-        create_rule(document, &rule)
+        create_rules(next, &[rule])
     }
 
     /// Returns whether a rule is one of those to remove.
@@ -226,50 +243,69 @@ pub fn check_hash(hash: &str) -> Result<(), String> {
     })
 }
 
-fn create_user(document: &mut Document, name: &str, hash: &str) -> Result<(), EditError> {
+fn check_new_user(catalog: &Catalog, name: &str) -> Result<(), EditError> {
     check_user_name(name).map_err(|problem| EditError::Invalid(format!("name: {problem}")))?;
-    if document.users.contains_key(name) {
+    if catalog.has_user(name) {
         return Err(EditError::Conflict(format!("user {name:?} exists already")));
     }
-    if document.users.len() >= MAX_USERS {
-        return Err(EditError::Conflict(format!(
-            "limit of {MAX_USERS} managed users reached: delete some, or use access.password_file"
-        )));
-    }
-    document.users.insert(name.into(), hash.into());
-    document.generations.insert(name.into(), document.version);
-    document.head.requires_logins = true;
     Ok(())
 }
 
-fn create_rule(document: &mut Document, rule: &RuleRecord) -> Result<(), EditError> {
-    check_rule(rule).map_err(EditError::Invalid)?;
-    let rules = &document.rules;
-    if let Some((id, _)) = rules.iter().find(|(_, other)| *other == rule) {
+fn add_users(next: &mut Catalog, users: &[(&str, &str)]) -> Result<(), EditError> {
+    let before = next.user_count();
+    next.set_users(users);
+    if next.user_count() > MAX_USERS.max(before) {
         return Err(EditError::Conflict(format!(
-            "the same rule exists already with the ID {id}"
+            "limit of {MAX_USERS} managed users reached: delete some, or use a plugin for logins"
         )));
     }
-    let is_in_group =
-        |other: &&RuleRecord| other.clients == rule.clients && other.user == rule.user;
-    if rules.values().filter(is_in_group).count() >= MAX_RULES_PER_GROUP {
-        return Err(EditError::Conflict(format!(
-            "limit of {MAX_RULES_PER_GROUP} managed rules for the same clients reached: combine some with wildcards"
-        )));
+    Ok(())
+}
+
+/// Adds rules with the next IDs.
+///
+/// # Errors
+/// A rule is invalid or exists already, or a limit is reached.
+pub fn create_rules(next: &mut Catalog, added: &[RuleRecord]) -> Result<(), EditError> {
+    if added.is_empty() {
+        return Ok(());
     }
-    let id = document.head.last_rule.checked_add(1);
-    let Some(id) = id.filter(|_| rules.len() < MAX_RULES) else {
-        return Err(EditError::Conflict(format!(
-            "limit of {MAX_RULES} managed rules reached: delete some, or use access.acl_file"
-        )));
-    };
-    document.head.last_rule = id;
-    document.rules.insert(id, rule.clone());
+    let existing = next.rules();
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for (id, rule) in &existing {
+        groups
+            .entry((&rule.clients, &rule.user))
+            .or_default()
+            .push((*id, rule));
+    }
+    for rule in added {
+        check_rule(rule).map_err(EditError::Invalid)?;
+        let group = groups.entry((&rule.clients, &rule.user)).or_default();
+        if let Some((id, _)) = group.iter().find(|(_, other)| *other == rule) {
+            return Err(EditError::Conflict(format!(
+                "the same rule exists already with the ID {id}"
+            )));
+        }
+        if group.len() >= MAX_RULES_PER_GROUP {
+            return Err(EditError::Conflict(format!(
+                "limit of {MAX_RULES_PER_GROUP} managed rules for the same clients reached: combine some with wildcards"
+            )));
+        }
+        let id = next.head().last_rule.checked_add(1);
+        let Some(id) = id.filter(|_| next.rule_count() < MAX_RULES) else {
+            return Err(EditError::Conflict(format!(
+                "limit of {MAX_RULES} managed rules reached: delete some, or use access.acl_file"
+            )));
+        };
+        group.push((id, rule));
+        next.change_head(|head| head.last_rule = id);
+        next.set_rule(id, rule);
+    }
     Ok(())
 }
 
 fn set_feed(
-    document: &mut Document,
+    next: &mut Catalog,
     id: &FeedId,
     settings: &FeedSettings,
     may_replace: bool,
@@ -279,8 +315,8 @@ fn set_feed(
         let problem = format!("`topics`: each must have at most {MAX_TOPIC_BYTES} bytes");
         return Err(EditError::Invalid(problem));
     }
-    match document.feeds.get(id) {
-        Some(before) if !may_replace && parse_feed(id, before) != Ok(definition) => {
+    match next.feed_settings(id) {
+        Some(before) if !may_replace && parse_feed(id, &before) != Ok(definition) => {
             let kind = id.kind().as_str();
             let name = id.name();
             return Err(EditError::Conflict(format!(
@@ -288,29 +324,29 @@ fn set_feed(
                  the settings that you don't name (--replace and replace=true reset those, which can delete messages)"
             )));
         }
-        None if document.pending_deletion(id).is_some() => {
+        None if next.pending_deletion(id).is_some() => {
             return Err(EditError::Conflict(format!(
                 "{id} was deleted, but the node with its old messages is unavailable: declare it again when that node or \
                  its failover instance is up, or choose another name"
             )));
         }
-        None if document.feeds.len() + document.deleted_feeds.len() >= MAX_FEEDS => {
+        None if next.feed_ids().count() + next.pending_deletions().len() >= MAX_FEEDS => {
             return Err(EditError::Conflict(format!(
                 "limit of {MAX_FEEDS} managed queues and streams reached: delete some, or combine their topics"
             )));
         }
-        _ => document.feeds.insert(id, settings.clone()),
+        _ => next.set_feed(id, settings),
     }
     Ok(())
 }
 
 /// Returns the settings that a queue or stream has after a patch.
 fn patched_settings(
-    base: &Document,
+    base: &Catalog,
     id: &FeedId,
     patch: &Patch<FeedSettings>,
 ) -> Result<FeedSettings, EditError> {
-    let Some(mut settings) = base.feeds.get(id).cloned() else {
+    let Some(mut settings) = base.feed_settings(id) else {
         let kind = id.kind().as_str();
         return Err(EditError::NotFound(format!(
             "{id} is not declared: declare it with `dunlin {kind}s add` or PUT"
@@ -375,6 +411,7 @@ fn check_name(name: &str) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::catalog::to_json;
 
     fn rule(user: &str, topic: &str) -> RuleRecord {
         RuleRecord {
@@ -385,8 +422,8 @@ mod tests {
         }
     }
 
-    fn expect_conflict(edit: Edit, document: &Document, expected: &str) {
-        match edit.apply(document).err() {
+    fn expect_conflict(edit: Edit, catalog: &Catalog, expected: &str) {
+        match edit.apply(catalog).err() {
             Some(EditError::Conflict(text)) => assert!(text.contains(expected), "{text}"),
             other => panic!("{other:?}"),
         }
@@ -394,18 +431,22 @@ mod tests {
 
     #[test]
     fn the_numbers_of_users_and_rules_are_bounded() {
-        let mut document = Document::default();
-        let users = (0..MAX_USERS).map(|number| (number.to_string(), String::new()));
-        document.users.extend(users);
-        let (name, hash) = ("ada".into(), String::new());
-        expect_conflict(Edit::CreateUser { name, hash }, &document, "25000 managed");
-        let rules = |count| (1..=count).map(|id: u32| (id, rule("ada", &id.to_string())));
-        document.rules.extend(rules(1_000));
+        let mut catalog = Catalog::default();
+        let users = (0..MAX_USERS).map(|number| (format!("user/{number:07}"), "HASH"));
+        catalog.entries.extend(users);
+        let (name, hash) = ("ada".into(), "HASH".into());
+        expect_conflict(Edit::CreateUser { name, hash }, &catalog, "2000000 managed");
+        let rules = |count| {
+            let ids = 1..=count;
+            ids.map(|id: u32| (format!("rule/{id}"), to_json(&rule("ada", &id.to_string()))))
+        };
+        catalog.entries.extend(rules(1_000));
+        catalog.change_head(|head| head.last_rule = 10_000);
         let create = |user| Edit::CreateRule(rule(user, "new"));
-        expect_conflict(create("ada"), &document, "for the same clients");
-        assert!(create("bob").apply(&document).is_ok());
-        document.rules.extend(rules(10_000));
-        expect_conflict(create("bob"), &document, "10000 managed rules");
+        expect_conflict(create("ada"), &catalog, "for the same clients");
+        assert!(create("bob").apply(&catalog).is_ok());
+        catalog.entries.extend(rules(10_000));
+        expect_conflict(create("bob"), &catalog, "10000 managed rules");
     }
 
     #[test]
@@ -415,22 +456,22 @@ mod tests {
             settings: serde_json::from_str(r#"{"topics":["a"]}"#).expect("valid JSON"),
             may_replace: true,
         };
-        let mut document = Document::default();
+        let mut catalog = Catalog::default();
         for number in (0..MAX_FEEDS).chain([0]) {
-            document = declare(number).apply(&document).expect("a valid change");
+            catalog = declare(number).apply(&catalog).expect("a valid change");
         }
-        expect_conflict(declare(MAX_FEEDS), &document, "256 managed");
+        expect_conflict(declare(MAX_FEEDS), &catalog, "256 managed");
     }
 
     #[test]
     fn rule_ids_are_not_reused() {
         let create = || Edit::CreateRule(rule("ada", "a"));
-        let mut document = Document::default();
+        let mut catalog = Catalog::default();
         for edit in [create(), Edit::DeleteRule(1), create()] {
-            document = edit.apply(&document).expect("a valid change");
+            catalog = edit.apply(&catalog).expect("a valid change");
         }
-        assert_eq!(document.version, 3);
-        assert_eq!(document.rules.keys().collect::<Vec<_>>(), [&2]);
-        expect_conflict(create(), &document, "the ID 2");
+        assert_eq!(catalog.version, 3);
+        assert_eq!(Vec::from_iter(catalog.rules().into_keys()), [2]);
+        expect_conflict(create(), &catalog, "the ID 2");
     }
 }

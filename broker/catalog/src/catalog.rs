@@ -1,0 +1,220 @@
+//! One version of the catalog, and the kinds of its records.
+
+use std::collections::BTreeSet;
+
+use dunlin_entries::{Changes, Entries, Versioned};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+// Keys of the entries, or their prefixes. The module of each kind describes the rest of the key and the value.
+pub(crate) const HEAD: &str = "head";
+pub(crate) const USER: &str = "user/";
+pub(crate) const GENERATION: &str = "generation/";
+pub(crate) const RULE: &str = "rule/";
+pub(crate) const QUEUE: &str = "queue/";
+pub(crate) const STREAM: &str = "stream/";
+pub(crate) const DELETED: &str = "deleted/";
+pub(crate) const TENANT: &str = "tenant/";
+pub(crate) const TENANT_USER: &str = "tenant-user/";
+pub(crate) const SETTINGS: &str = "settings/";
+pub(crate) const SIGN_IN: &str = "sign-in/";
+pub(crate) const BAN: &str = "ban/";
+pub(crate) const BAN_REMOVALS: &str = "ban-removals";
+
+/// Size of the pieces into which a large record is split, because an entry of the metadata log holds 4,096 bytes.
+const PIECE_BYTES: usize = 4_000;
+
+/// All managed objects at one version. Methods that read records leave out those that can't be parsed, which
+/// [`Catalog::problems_since`] reports.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Catalog {
+    /// Number of changes so far.
+    pub version: u64,
+    pub entries: Entries,
+}
+
+/// Record that is kept even if all others are deleted.
+#[derive(Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
+pub struct Head {
+    /// Random text chosen at the first change. Versions of catalogs with different origins are not comparable.
+    pub origin: String,
+    /// Whether a user was ever created. Deleting the last user must not open the broker to all user names.
+    pub requires_logins: bool,
+    /// ID of the latest rule. IDs are not reused.
+    pub last_rule: u32,
+    /// Latest version that changed more than bans and sign-ins. `None` if that is the current version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub access_version: Option<u64>,
+}
+
+/// Kind of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    Head,
+    User,
+    Rule,
+    /// Queue or stream.
+    Feed,
+    /// Deleted queue or stream that may still have messages.
+    Deletion,
+    Tenant,
+    Settings,
+    SignIn,
+    Ban,
+    Unknown,
+}
+
+/// Kinds of the records in which two catalogs differ.
+#[derive(Clone, Debug, Default)]
+pub struct Kinds(BTreeSet<Kind>);
+
+impl Kind {
+    pub(crate) fn of(key: &str) -> Kind {
+        match key.split_inclusive('/').next().unwrap_or_default() {
+            HEAD => Kind::Head,
+            USER | GENERATION => Kind::User,
+            RULE => Kind::Rule,
+            QUEUE | STREAM => Kind::Feed,
+            DELETED => Kind::Deletion,
+            TENANT | TENANT_USER => Kind::Tenant,
+            SETTINGS => Kind::Settings,
+            SIGN_IN => Kind::SignIn,
+            BAN | BAN_REMOVALS => Kind::Ban,
+            _ => Kind::Unknown,
+        }
+    }
+
+    pub(crate) fn is_ban_or_sign_in(self) -> bool {
+        matches!(self, Kind::Ban | Kind::SignIn)
+    }
+}
+
+impl Kinds {
+    pub fn contains(&self, kind: Kind) -> bool {
+        self.0.contains(&kind)
+    }
+
+    /// Returns whether more than bans and sign-ins differ.
+    pub fn has_access(&self) -> bool {
+        let mut kinds = self.0.iter();
+        kinds.any(|kind| *kind != Kind::Head && !kind.is_ban_or_sign_in())
+    }
+}
+
+impl Catalog {
+    /// Returns a copy with the next version, for a change.
+    #[must_use]
+    pub fn next(&self) -> Catalog {
+        Catalog {
+            version: self.version + 1,
+            entries: self.entries.clone(),
+        }
+    }
+
+    pub fn head(&self) -> Head {
+        let Some(text) = self.entries.get(HEAD) else {
+            return Head::default();
+        };
+        serde_json::from_str(text).unwrap_or(Head {
+            requires_logins: true,
+            ..Head::default()
+        })
+    }
+
+    pub fn change_head(&mut self, change: impl FnOnce(&mut Head)) {
+        let mut head = self.head();
+        change(&mut head);
+        self.write(HEAD, &head);
+    }
+
+    /// Returns the latest version that changed more than bans and sign-ins.
+    pub fn access_version(&self) -> u64 {
+        self.head().access_version.unwrap_or(self.version)
+    }
+
+    /// Returns whether at most bans and sign-ins have changed since `version`.
+    pub fn has_access_of_version(&self, version: u64) -> bool {
+        (self.access_version()..=self.version).contains(&version)
+    }
+
+    /// Returns the kinds of the records that differ from those of `older`.
+    pub fn kinds_changed_since(&self, older: &Catalog) -> Kinds {
+        let mut kinds = BTreeSet::new();
+        for (key, _) in self.entries.changes_since(&older.entries) {
+            kinds.insert(Kind::of(key));
+        }
+        if self.head().requires_logins != older.head().requires_logins {
+            kinds.insert(Kind::User);
+        }
+        Kinds(kinds)
+    }
+
+    pub(crate) fn read<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
+        serde_json::from_str(self.entries.get(key)?).ok()
+    }
+
+    /// Returns the records with a prefix, each with the rest of its key.
+    pub(crate) fn read_all<T: DeserializeOwned>(
+        &self,
+        prefix: &str,
+    ) -> impl Iterator<Item = (&str, T)> {
+        let entries = self.entries.within(prefix);
+        entries.filter_map(|(name, text)| Some((name, serde_json::from_str(text).ok()?)))
+    }
+
+    pub(crate) fn write(&mut self, key: &str, record: &impl Serialize) {
+        self.entries.set(key, &to_json(record));
+    }
+
+    /// Returns the text of the record whose [`pieces`] have this prefix.
+    pub(crate) fn join_pieces(&self, prefix: &str) -> String {
+        let pieces = self.entries.within(prefix);
+        pieces.map(|(_, piece)| piece).collect()
+    }
+
+    /// Makes `wanted` the only entries with a prefix. Its keys lack the prefix.
+    pub(crate) fn replace_within(&mut self, prefix: &str, mut wanted: Changes) {
+        for (name, value) in self.entries.within(prefix) {
+            if wanted.entry(name.into()).or_default().as_str() == value {
+                wanted.remove(name);
+            }
+        }
+        let changes = wanted.into_iter();
+        self.entries
+            .extend(changes.map(|(name, value)| (format!("{prefix}{name}"), value)));
+    }
+}
+
+impl From<Versioned> for Catalog {
+    fn from(Versioned { version, entries }: Versioned) -> Self {
+        Catalog { version, entries }
+    }
+}
+
+impl From<Catalog> for Versioned {
+    fn from(Catalog { version, entries }: Catalog) -> Self {
+        Versioned { version, entries }
+    }
+}
+
+/// Splits a record that may not fit into one entry. Returns the pieces by their numbers.
+pub(crate) fn pieces(record: &impl Serialize) -> Changes {
+    let text = to_json(record);
+    let mut rest = text.as_str();
+    let mut pieces = Changes::new();
+    while !rest.is_empty() {
+        let (piece, after) = rest.split_at(rest.floor_char_boundary(PIECE_BYTES));
+        pieces.insert(format!("{:04x}", pieces.len()), piece.to_owned());
+        rest = after;
+    }
+    pieces
+}
+
+/// Returns the prefix that the entry `key` shares with the other pieces of its record.
+pub(crate) fn prefix_of_pieces(key: &str) -> &str {
+    key.trim_end_matches(|character| character != '/')
+}
+
+pub(crate) fn to_json(record: &impl Serialize) -> String {
+    serde_json::to_string(record).expect("structs of strings and numbers are valid JSON")
+}

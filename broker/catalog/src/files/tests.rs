@@ -1,0 +1,190 @@
+//! Saves catalogs on simulated disks, and reads them after edits, damage and crashes.
+
+use dunlin_log::MemoryDisk;
+
+use super::*;
+
+const HASH: &str = "$2b$04$......................0123456789012345678901234567890";
+
+fn disk() -> Arc<dyn Disk> {
+    Arc::new(MemoryDisk::default())
+}
+
+fn with_users(base: &Catalog, numbers: std::ops::Range<u32>) -> Catalog {
+    let names = Vec::from_iter(numbers.map(|number| format!("pump-{number}")));
+    let mut next = base.next();
+    next.set_users(&Vec::from_iter(
+        names.iter().map(|name| (name.as_str(), HASH)),
+    ));
+    next.change_head(|head| head.origin = "1f".into());
+    next
+}
+
+/// Returns files with 200 users in `access.json`, and 5,001 more in the log.
+fn large() -> (Arc<dyn Disk>, CatalogFiles) {
+    let disk = disk();
+    let mut files = CatalogFiles::new(disk.clone());
+    for numbers in [0..200, 200..5_200, 5_200..5_201] {
+        let next = with_users(&files.saved, numbers);
+        files.save(next).unwrap();
+    }
+    assert!(files.log_bytes > PART_BYTES as u64);
+    (disk, files)
+}
+
+fn content(disk: &Arc<dyn Disk>, name: &str) -> Vec<u8> {
+    let file = disk.open(name).unwrap();
+    let mut bytes = vec![0; file.len().unwrap() as usize];
+    assert_eq!(file.read_at(0, &mut bytes).unwrap(), bytes.len());
+    bytes
+}
+
+fn replace(disk: &Arc<dyn Disk>, name: &str, bytes: &[u8]) {
+    dunlin_log::ignore_not_found(disk.remove(name)).unwrap();
+    disk.create(name).unwrap().write_at(0, bytes).unwrap();
+}
+
+fn load(disk: &Arc<dyn Disk>) -> io::Result<Catalog> {
+    CatalogFiles::new(disk.clone()).load()
+}
+
+#[test]
+fn a_small_catalog_is_complete_in_its_file() {
+    let disk = disk();
+    let mut files = CatalogFiles::new(disk.clone());
+    let first = with_users(&Catalog::default(), 0..1);
+    let second = with_users(&first, 1..2);
+    files.save(first).unwrap();
+    files.save(second.clone()).unwrap();
+    assert_eq!(json::read(&mut &content(&disk, FILE)[..]).unwrap(), second);
+    assert!(disk.open(LOG).is_err());
+}
+
+#[test]
+fn a_change_of_a_large_catalog_appends_one_record_with_the_bytes_of_release_0_5() {
+    let (disk, mut files) = large();
+    let file = content(&disk, FILE);
+    let start = files.log_bytes as usize;
+    let mut next = files.saved.next();
+    next.remove_users(&["pump-7".into()].into());
+    files.save(next.clone()).unwrap();
+    let record = r#"{"origin":"1f","base":3,"version":4,"is_first":true,"is_last":true,"entries":{"generation/pump-7":"","user/pump-7":""}}"#;
+    let expected = format!("\t{:08x} {record}\n", crc32fast::hash(record.as_bytes()));
+    assert_eq!(
+        String::from_utf8_lossy(&content(&disk, LOG)[start..]),
+        expected
+    );
+    assert_eq!(content(&disk, FILE), file);
+    assert_eq!(load(&disk).unwrap(), next);
+    assert_eq!(files.read(Selection::WithoutUsers).unwrap().version, 4);
+}
+
+#[test]
+fn outdated_changes_are_dropped() {
+    let (disk, mut files) = large();
+    for round in 0..20 {
+        let mut next = files.saved.next();
+        let users = Vec::from_iter(
+            files
+                .saved
+                .user_names()
+                .map(|name| (name, ["a", HASH][round % 2])),
+        );
+        next.set_users(&users);
+        files.save(next).unwrap();
+        assert!(files.file.bytes + files.log_bytes < 3 * SLACK_BYTES);
+    }
+    assert_eq!(load(&disk).unwrap(), files.saved);
+}
+
+#[test]
+fn one_damaged_log_is_repaired_and_two_are_refused() {
+    let (disk, files) = large();
+    let intact = content(&disk, LOG);
+    let mut flipped = intact.clone();
+    flipped[100] ^= 1;
+    let first_record = intact
+        .split_inclusive(|byte| *byte == b'\n')
+        .next()
+        .unwrap();
+    for name in [LOG, "access.log.copy"] {
+        for damaged in [&flipped[..], &intact[..intact.len() - 9], first_record, &[]] {
+            replace(&disk, name, damaged);
+            assert_eq!(load(&disk).unwrap(), files.saved);
+            assert_eq!(content(&disk, name), intact);
+        }
+        disk.remove(name).unwrap();
+        assert_eq!(load(&disk).unwrap(), files.saved);
+    }
+    replace(&disk, LOG, &flipped);
+    replace(&disk, "access.log.copy", &intact[..intact.len() - 9]);
+    assert_eq!(load(&disk).unwrap_err().kind(), ErrorKind::InvalidData);
+}
+
+#[test]
+fn a_change_that_a_crash_has_interrupted_leaves_no_trace() {
+    let (disk, _) = large();
+    let log = content(&disk, LOG);
+    replace(
+        &disk,
+        LOG,
+        log.split_inclusive(|byte| *byte == b'\n').next().unwrap(),
+    );
+    replace(&disk, "access.log.copy", b"");
+    let mut files = CatalogFiles::new(disk.clone());
+    let next = with_users(&files.load().unwrap(), 9_000..9_001);
+    files.save(next).unwrap();
+    assert_eq!(load(&disk).unwrap().user_count(), 201);
+}
+
+#[test]
+fn a_log_that_a_rewrite_has_left_behind_changes_nothing() {
+    let (disk, mut files) = large();
+    let log = content(&disk, LOG);
+    files.close().unwrap();
+    assert_eq!(
+        json::read(&mut &content(&disk, FILE)[..]).unwrap(),
+        files.saved
+    );
+    replace(&disk, LOG, &log);
+    let next = with_users(&files.load().unwrap(), 9_000..9_001);
+    files.save(next.clone()).unwrap();
+    assert_eq!(load(&disk).unwrap(), next);
+}
+
+#[test]
+fn an_edit_is_combined_with_the_later_changes() {
+    let (disk, mut files) = large();
+    let edited = String::from_utf8(content(&disk, FILE))
+        .unwrap()
+        .replace("\"pump-7\"", "\"valve\"");
+    replace(&disk, FILE, edited.as_bytes());
+    files.close().unwrap();
+    let catalog = load(&disk).unwrap();
+    assert!(
+        catalog.has_user("valve") && !catalog.has_user("pump-7") && catalog.has_user("pump-5200")
+    );
+
+    replace(&disk, FILE, edited.replace(HASH, "secret").as_bytes());
+    let error = load(&disk).unwrap_err().to_string();
+    assert!(
+        error.starts_with("user \"pump-0\"") && !error.contains("secret"),
+        "{error}"
+    );
+}
+
+#[test]
+fn an_older_file_is_damage_unless_its_copy_is_deleted() {
+    let (disk, mut files) = large();
+    let older = content(&disk, FILE);
+    files.close().unwrap();
+    let next = with_users(&files.saved, 9_000..9_001);
+    files.save(next.clone()).unwrap();
+    replace(&disk, FILE, &older);
+    assert_eq!(load(&disk).unwrap(), next);
+
+    replace(&disk, FILE, &older);
+    disk.remove("access.json.copy").unwrap();
+    assert_eq!(load(&disk).unwrap().user_count(), 200);
+    assert!(disk.open(LOG).is_err() && disk.open("access.log.replaced").is_ok());
+}

@@ -1,0 +1,301 @@
+//! The content of `access.json`. Users are streamed, so that a large file takes no more memory than its catalog.
+
+mod syntax;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io::{self, BufRead, ErrorKind, Write};
+
+use dunlin_entries::{Changes, Entries};
+use serde::de::{self, DeserializeOwned, IgnoredAny, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+pub use self::syntax::is_json;
+use crate::bans::{Removals, StoredBan};
+use crate::catalog::{BAN_REMOVALS, Catalog, DELETED, GENERATION, HEAD, Head, USER};
+use crate::feeds::{self, FeedSettings};
+use crate::rules::RuleRecord;
+use crate::settings::SettingsHistory;
+use crate::sign_ins::SignIns;
+use crate::tenants::TenantRecord;
+
+/// Version of the file format.
+const FORMAT: u32 = 1;
+/// Format of a file with managed settings or bans. Release 0.3.0 must refuse it, or it would start without them.
+const FORMAT_WITH_SETTINGS_OR_BANS: u32 = 2;
+const NEEDS_NEWER_VERSION: &str = "needs a newer version of Dunlin";
+
+/// Writes a catalog.
+///
+/// # Errors
+/// `out` fails.
+pub fn write(catalog: &Catalog, out: &mut dyn Write) -> io::Result<()> {
+    let document = Document::of(catalog);
+    let format = if document.settings.is_empty() && document.bans.active.is_empty() {
+        FORMAT
+    } else {
+        FORMAT_WITH_SETTINGS_OR_BANS
+    };
+    Ok(serde_json::to_writer_pretty(
+        out,
+        &Contents { format, document },
+    )?)
+}
+
+/// Returns the content of the file for a backup. It has no sign-ins, so that a restore cannot undo a sign-out.
+pub fn encode_for_backup(catalog: &Catalog) -> Vec<u8> {
+    let mut catalog = catalog.clone();
+    catalog.set_sign_ins(&SignIns::default());
+    let mut bytes = Vec::new();
+    write(&catalog, &mut bytes)
+        .expect("strings and numbers are valid JSON, and a vector takes all bytes");
+    bytes
+}
+
+/// Reads a catalog.
+///
+/// # Errors
+/// `input` fails, or its content is invalid or has a newer format.
+pub fn read(input: &mut dyn BufRead) -> io::Result<Catalog> {
+    let document: Document<Users, Generations> = parse(input)?;
+    let mut catalog = document.without_users();
+    let mut entries = document.users.0;
+    entries.extend(document.generations.0.iter());
+    entries.extend(catalog.entries.iter());
+    catalog.entries = entries;
+    Ok(catalog)
+}
+
+/// Like [`read`], but faster for a large file.
+///
+/// # Errors
+/// `input` fails, or its content is invalid or has a newer format.
+pub fn read_without_users(input: &mut dyn BufRead) -> io::Result<Catalog> {
+    let document: Document<IgnoredAny, IgnoredAny> = parse(input)?;
+    Ok(document.without_users())
+}
+
+#[derive(Deserialize, Serialize)]
+struct Contents<D> {
+    #[serde(deserialize_with = "known_format")]
+    format: u32,
+    document: D,
+}
+
+/// The records, with `U` for the password hashes and `G` for the generations of the users.
+#[derive(Deserialize, Serialize)]
+#[serde(bound(serialize = "U: Serialize, G: Serialize + Default + PartialEq"))]
+struct Document<U, G> {
+    version: u64,
+    head: Head,
+    users: U,
+    #[serde(default, skip_serializing_if = "is_default")]
+    generations: G,
+    rules: BTreeMap<u32, RuleRecord>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    feeds: BTreeMap<String, FeedSettings>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    tenants: TenantRecord,
+    #[serde(default, skip_serializing_if = "is_default")]
+    deleted_feeds: BTreeMap<String, u64>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    settings: SettingsHistory,
+    #[serde(default, skip_serializing_if = "is_default")]
+    sign_ins: SignIns,
+    #[serde(default, skip_serializing_if = "is_default")]
+    bans: Bans,
+    /// Entries that this release cannot parse. They are kept, because they may restrict access.
+    #[serde(default, skip_serializing_if = "is_default")]
+    other: Changes,
+}
+
+#[derive(Default, PartialEq, Deserialize, Serialize)]
+struct Bans {
+    /// Bans by `KIND/VALUE`.
+    active: BTreeMap<String, StoredBan>,
+    removals: Removals,
+}
+
+/// Entries of which the file has those with the prefix of users.
+struct Users(Entries);
+
+/// Entries of which the file has those with the prefix of generations. Empty if there are none.
+#[derive(Default, PartialEq)]
+struct Generations(Entries);
+
+impl Document<Users, Generations> {
+    fn of(catalog: &Catalog) -> Self {
+        let entries = &catalog.entries;
+        let [generations, users] =
+            [GENERATION, USER].map(|prefix| entries.positions_within(prefix));
+        let feeds = catalog
+            .feed_ids()
+            .filter_map(|id| Some((feeds::key_of(&id), catalog.feed_settings(&id)?)));
+        let mut document = Document {
+            version: catalog.version,
+            head: catalog.head(),
+            users: Users(entries.clone()),
+            generations: Generations::default(),
+            rules: catalog.rules(),
+            feeds: feeds.collect(),
+            tenants: catalog.tenants(),
+            deleted_feeds: catalog
+                .read_all(DELETED)
+                .map(|(key, version)| (key.into(), version))
+                .collect(),
+            settings: catalog.settings(),
+            sign_ins: catalog.sign_ins(),
+            bans: Bans {
+                active: catalog.bans_by_name(),
+                removals: catalog.ban_removals(),
+            },
+            other: Changes::new(),
+        };
+        if !generations.is_empty() {
+            document.generations.0 = entries.clone();
+        }
+        let written = document.without_users().entries;
+        let rest = [
+            0..generations.start,
+            generations.end..users.start,
+            users.end..entries.len(),
+        ];
+        for (key, value) in rest
+            .into_iter()
+            .flat_map(|positions| entries.range(positions))
+        {
+            if written.get(key).is_none() {
+                document.other.insert(key.into(), value.into());
+            }
+        }
+        document
+    }
+}
+
+impl<U, G> Document<U, G> {
+    fn without_users(&self) -> Catalog {
+        let mut catalog = Catalog {
+            version: self.version,
+            entries: Entries::default(),
+        };
+        catalog.write(HEAD, &self.head);
+        for (id, rule) in &self.rules {
+            catalog.set_rule(*id, rule);
+        }
+        for (key, settings) in &self.feeds {
+            catalog.write(key, settings);
+        }
+        for (key, version) in &self.deleted_feeds {
+            catalog.write(&format!("{DELETED}{key}"), version);
+        }
+        for (name, ban) in &self.bans.active {
+            catalog.set_ban_by_name(name, ban);
+        }
+        if !is_default(&self.bans.removals) {
+            catalog.write(BAN_REMOVALS, &self.bans.removals);
+        }
+        catalog.set_tenants(self.tenants.clone());
+        catalog.set_settings(&self.settings);
+        catalog.set_sign_ins(&self.sign_ins);
+        catalog.entries.extend(&self.other);
+        catalog
+    }
+}
+
+impl Serialize for Users {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.0.within(USER))
+    }
+}
+
+impl Serialize for Generations {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let entries = self.0.within(GENERATION);
+        serializer.collect_map(
+            entries.map(|(name, text)| (name, text.parse::<u64>().unwrap_or_default())),
+        )
+    }
+}
+
+impl<'de> Deserialize<'de> for Users {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let visitor = EntriesVisitor {
+            prefix: USER,
+            to_text: String::clone,
+        };
+        deserializer.deserialize_map(visitor).map(Users)
+    }
+}
+
+impl<'de> Deserialize<'de> for Generations {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let visitor = EntriesVisitor {
+            prefix: GENERATION,
+            to_text: u64::to_string,
+        };
+        deserializer.deserialize_map(visitor).map(Generations)
+    }
+}
+
+/// Reads an object with values of type `V` into entries with a prefix.
+struct EntriesVisitor<V> {
+    prefix: &'static str,
+    to_text: fn(&V) -> String,
+}
+
+impl<'de, V: DeserializeOwned> Visitor<'de> for EntriesVisitor<V> {
+    type Value = Entries;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Entries, A::Error> {
+        let pairs = std::iter::from_fn(|| map.next_entry::<String, V>().transpose());
+        let entries = pairs.map(|pair| {
+            let (name, value) = pair?;
+            let text = (self.to_text)(&value);
+            if text.is_empty() {
+                return Err(de::Error::custom("empty value"));
+            }
+            Ok((format!("{}{name}", self.prefix), text))
+        });
+        // The iterator must not be polled after the end of the object.
+        entries.fuse().collect()
+    }
+}
+
+fn parse<D: DeserializeOwned>(input: &mut dyn BufRead) -> io::Result<D> {
+    const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+    if input.fill_buf()?.starts_with(BYTE_ORDER_MARK) {
+        input.consume(BYTE_ORDER_MARK.len());
+    }
+    // The parser reads single bytes, which is only fast from a buffer of a known type.
+    let error = match serde_json::from_reader(io::BufReader::new(input)) {
+        Ok(Contents { document, .. }) => return Ok(document),
+        Err(error) if error.is_io() => return Err(error.into()),
+        Err(error) => error,
+    };
+    // Other messages of the parser can quote values, which may be password hashes.
+    let problem = match error.to_string().split_once(NEEDS_NEWER_VERSION) {
+        Some((format, _)) => format!("{format}{NEEDS_NEWER_VERSION}"),
+        None => format!("line {} is invalid", error.line()),
+    };
+    Err(io::Error::new(ErrorKind::InvalidData, problem))
+}
+
+fn known_format<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> {
+    match u32::deserialize(deserializer)? {
+        format @ (FORMAT | FORMAT_WITH_SETTINGS_OR_BANS) => Ok(format),
+        format => Err(de::Error::custom(format!(
+            "format {format} {NEEDS_NEWER_VERSION}"
+        ))),
+    }
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,53 @@
+//! The catalog: users, access rules, bans, queues, streams, sign-ins and settings that operators change while the broker
+//! runs. Tenants, tokens and plugins are settings. Decision 094 explains the design.
+//!
+//! ```text
+//!  Edit ── apply ──▶ next Catalog ── differences ──▶ Raft log, or the local log of a single broker
+//!                                                                       │
+//!          listeners, bans, queues, settings ◀── CatalogStore ◀─────────┘
+//! ```
+//!
+//! A [`Catalog`] is one immutable version. Its records are [entries](dunlin_entries::Entries) that are parsed when they
+//! are read, so cloning it is free, and each step above costs only as much as the change.
+//!
+//! This crate reaches the cluster and the disk only through traits, so the simulator runs all of it.
+//! Each module uses only those below it:
+//!
+//! ```text
+//!  store  waiter  settings_progress      the version in effect: commits changes, and follows the log
+//!  files                                 the local log
+//!  follow                                decides between the catalog of a node and that of its cluster
+//!  edit  superusers                      changes that operators request, and their limits
+//!  check  compile  json                  validation, the form for access policies, and `access.json`
+//!  users rules feeds tenants             records
+//!  bans settings sign_ins
+//!  catalog  error                        versions and kinds of records
+//! ```
+#![forbid(unsafe_code)]
+
+pub mod bans;
+mod catalog;
+mod check;
+mod compile;
+pub mod edit;
+mod error;
+pub mod feeds;
+pub mod files;
+mod follow;
+pub mod json;
+pub mod rules;
+pub mod settings;
+mod settings_progress;
+pub mod sign_ins;
+mod store;
+pub mod superusers;
+pub mod tenants;
+mod users;
+mod waiter;
+
+pub use catalog::{Catalog, Head, Kind, Kinds};
+pub use dunlin_entries::{CommitError, SharedLog};
+pub use error::InvalidRecord;
+pub use settings_progress::SettingsProgress;
+pub use store::{CatalogStore, LocalLog, StoreOptions, Update};
+pub use waiter::CatalogWaiter;

@@ -1,0 +1,95 @@
+//! Users. `user/NAME` has the password hash. `generation/NAME` has the version of the catalog that created the user,
+//! which distinguishes it from deleted users of the same name. Users of release 0.2.0 have no generation.
+
+use std::collections::BTreeSet;
+
+use dunlin_auth::{UserGeneration, UserList};
+
+use crate::catalog::{Catalog, GENERATION, USER};
+
+impl Catalog {
+    pub fn user_count(&self) -> usize {
+        self.entries.positions_within(USER).len()
+    }
+
+    pub fn has_user(&self, name: &str) -> bool {
+        self.password_hash(name).is_some()
+    }
+
+    pub fn password_hash(&self, name: &str) -> Option<&str> {
+        self.entries.get(&format!("{USER}{name}"))
+    }
+
+    /// Returns the names and password hashes of all users, sorted by name.
+    pub fn users(&self) -> impl Iterator<Item = (&str, &str)> + Clone {
+        self.users_from("")
+    }
+
+    /// Like [`users`](Self::users), without the names that sort before `first`.
+    pub fn users_from<'a>(
+        &'a self,
+        first: &str,
+    ) -> impl Iterator<Item = (&'a str, &'a str)> + Clone + use<'a> {
+        let start = self.entries.position(&format!("{USER}{first}"));
+        let end = self.entries.positions_within(USER).end;
+        let entries = self.entries.range(start..end);
+        entries.map(|(key, hash)| (&key[USER.len()..], hash))
+    }
+
+    pub fn user_names(&self) -> impl Iterator<Item = &str> + Clone {
+        self.users().map(|(name, _)| name)
+    }
+
+    /// Returns the names of the users that were created, changed or deleted since `older`.
+    pub(crate) fn users_changed_since<'a>(
+        &'a self,
+        older: &'a Catalog,
+    ) -> impl Iterator<Item = &'a str> {
+        let changes = self.entries.changes_since(&older.entries);
+        changes.filter_map(|(key, _)| key.strip_prefix(USER))
+    }
+
+    /// Sets the password hashes of users, and creates those that don't exist.
+    pub(crate) fn set_users(&mut self, users: &[(&str, &str)]) {
+        let generation = self.version.to_string();
+        let created = users.iter().filter(|(name, _)| !self.has_user(name));
+        let generations =
+            Vec::from_iter(created.map(|(name, _)| (format!("{GENERATION}{name}"), &generation)));
+        if !generations.is_empty() {
+            self.change_head(|head| head.requires_logins = true);
+        }
+        self.entries.extend(generations);
+        let hashes = users
+            .iter()
+            .map(|(name, hash)| (format!("{USER}{name}"), hash));
+        self.entries.extend(hashes);
+    }
+
+    pub(crate) fn remove_users(&mut self, names: &BTreeSet<String>) {
+        for prefix in [GENERATION, USER] {
+            self.entries
+                .extend(names.iter().map(|name| (format!("{prefix}{name}"), "")));
+        }
+    }
+}
+
+impl UserList for Catalog {
+    fn count(&self) -> usize {
+        self.user_count()
+    }
+
+    fn hash_of(&self, name: &str) -> Option<&str> {
+        self.password_hash(name)
+    }
+
+    fn hash_at(&self, index: usize) -> Option<&str> {
+        let users = self.entries.positions_within(USER);
+        let (_, hash) = self.entries.range(users.start + index..users.end).next()?;
+        Some(hash)
+    }
+
+    fn generation_of(&self, name: &str) -> UserGeneration {
+        let version = self.read(&format!("{GENERATION}{name}"));
+        UserGeneration::new(version.unwrap_or_default())
+    }
+}

@@ -1,0 +1,204 @@
+//! A file of [records](crate::Records) that only grows, with an identical copy.
+//!
+//! An append syncs the file before it touches `NAME.copy`. So a crash can tear at most one of them, and damage to both is
+//! a real loss. The longer one of those without damage has everything that was acknowledged.
+
+use std::io::{self, BufWriter, ErrorKind, Write};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::disk::{Disk, SyncPoint, ignore_not_found, is_unreadable};
+use crate::records::Records;
+use crate::stream::{BUFFER_BYTES, FileRange, FileReader, FileWriter};
+
+/// Maximum size of the content of a record.
+const MAX_RECORD_BYTES: usize = 16 << 20;
+
+/// Held while files are written, so that healing never undoes an append.
+static WRITING: Mutex<()> = Mutex::new(());
+
+/// A file of records and its copy. All methods block on the disk.
+pub struct MirroredRecords {
+    disk: Arc<dyn Disk>,
+    names: [String; 2],
+}
+
+/// The intact one of a file of records and its copy.
+pub struct IntactRecords {
+    /// Size of the file.
+    pub bytes: u64,
+    /// Name of the other file, if it is damaged, shorter or missing.
+    pub outdated: Option<String>,
+    content: FileRange,
+}
+
+impl IntactRecords {
+    pub fn records(&self) -> Records<FileReader> {
+        Records::new(self.content.reader(), MAX_RECORD_BYTES)
+    }
+}
+
+impl MirroredRecords {
+    pub fn new(disk: Arc<dyn Disk>, name: &str) -> Self {
+        let names = [name.into(), format!("{name}.copy")];
+        MirroredRecords { disk, names }
+    }
+
+    /// Finds the intact file, and writes nothing. Returns `None` if neither exists.
+    ///
+    /// # Errors
+    /// A file cannot be opened, or neither is intact ([`ErrorKind::InvalidData`]).
+    pub fn verify(&self) -> io::Result<Option<IntactRecords>> {
+        let mut intact = Vec::new();
+        let mut missing = 0;
+        for name in &self.names {
+            match self.read_if_intact(name) {
+                Ok(found) => intact.extend(found.map(|found| (name, found))),
+                Err(error) if error.kind() == ErrorKind::NotFound => missing += 1,
+                Err(error) if is_unreadable(&error) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let is_complete = matches!(&intact[..], [(_, file), (_, copy)] if file.bytes == copy.bytes);
+        let Some((name, mut found)) = intact.into_iter().max_by_key(|(_, found)| found.bytes)
+        else {
+            if missing == self.names.len() {
+                return Ok(None);
+            }
+            let [file, copy] = &self.names;
+            return Err(io::Error::new(
+                ErrorKind::InvalidData,
+                format!("neither {file} nor {copy} is intact"),
+            ));
+        };
+        found.outdated = self
+            .names
+            .iter()
+            .find(|other| *other != name && !is_complete)
+            .cloned();
+        Ok(Some(found))
+    }
+
+    /// Verifies both files on the device, and rewrites the outdated one. Returns what it has found before that.
+    ///
+    /// # Errors
+    /// Fails like [`MirroredRecords::verify`], or a file cannot be written.
+    pub fn heal(&self) -> io::Result<Option<IntactRecords>> {
+        let _writing = WRITING.lock();
+        for file in self
+            .names
+            .iter()
+            .flat_map(|name| self.disk.open_to_read(name))
+        {
+            file.evict();
+        }
+        self.rewrite_outdated_file()
+    }
+
+    /// Durably appends the records that `content` writes. Returns the new size of the file.
+    ///
+    /// # Errors
+    /// A file cannot be written. The records are then removed again, unless the disk fails at that too.
+    pub fn append(&self, content: impl Fn(&mut dyn Write) -> io::Result<()>) -> io::Result<u64> {
+        let _writing = WRITING.lock();
+        let lengths = self
+            .names
+            .each_ref()
+            .map(|name| self.disk.open(name)?.len());
+        let start = match lengths {
+            [Ok(file), Ok(copy)] if file == copy => file,
+            _ => match self.rewrite_outdated_file()? {
+                Some(found) => found.bytes,
+                None => self.create()?,
+            },
+        };
+        let mut end = start;
+        let appended = self.names.iter().try_for_each(|name| {
+            let file = FileWriter::at(self.disk.open(name)?, start);
+            let mut out = BufWriter::with_capacity(BUFFER_BYTES, file);
+            content(&mut out)?;
+            out.flush()?;
+            end = out.get_ref().position();
+            Ok(())
+        });
+        if appended.is_err() {
+            for file in self
+                .names
+                .iter()
+                .rev()
+                .flat_map(|name| self.disk.open(name))
+            {
+                // The first error is the one to report.
+                let _ = file
+                    .set_len(start)
+                    .and_then(|()| file.sync(SyncPoint::Batch));
+            }
+        }
+        appended.map(|()| end)
+    }
+
+    /// Removes both files, if they exist.
+    ///
+    /// # Errors
+    /// The directory cannot be written.
+    pub fn remove(&self) -> io::Result<()> {
+        let _writing = WRITING.lock();
+        if self.names.iter().all(|name| {
+            self.disk
+                .open_to_read(name)
+                .is_err_and(|error| error.kind() == ErrorKind::NotFound)
+        }) {
+            return Ok(());
+        }
+        for name in &self.names {
+            ignore_not_found(self.disk.remove(name))?;
+        }
+        self.disk.sync_names(SyncPoint::Created)
+    }
+
+    fn create(&self) -> io::Result<u64> {
+        for name in &self.names {
+            self.disk.create(name)?;
+        }
+        self.disk.sync_names(SyncPoint::Created)?;
+        Ok(0)
+    }
+
+    fn read_if_intact(&self, name: &str) -> io::Result<Option<IntactRecords>> {
+        let file = self.disk.open_to_read(name)?;
+        let bytes = file.len()?;
+        let found = IntactRecords {
+            bytes,
+            outdated: None,
+            content: FileRange::new(file.into(), 0..bytes),
+        };
+        for record in found.records() {
+            if record?.content.is_none() {
+                return Ok(None);
+            }
+        }
+        Ok(Some(found))
+    }
+
+    fn rewrite_outdated_file(&self) -> io::Result<Option<IntactRecords>> {
+        let found = self.verify()?;
+        if let Some(IntactRecords {
+            outdated: Some(name),
+            content,
+            ..
+        }) = &found
+        {
+            // A new file avoids unreadable sectors. It gets its name when it is complete, because the beginning of a file
+            // would look intact.
+            let staged = format!("{name}.new");
+            ignore_not_found(self.disk.remove(&staged))?;
+            let mut out = FileWriter::new(self.disk.create(&staged)?);
+            io::copy(&mut content.reader(), &mut out)?;
+            out.flush()?;
+            self.disk.rename(&staged, name)?;
+            self.disk.sync_names(SyncPoint::Created)?;
+        }
+        Ok(found)
+    }
+}
