@@ -1,7 +1,6 @@
-//! `audit`: the audit trail of the cluster. `requests` makes its entries, `exchange` copies them between nodes, and
+//! `audit`: the audit trail of the cluster. `requests` makes its entries, `crate::exchange` copies them between nodes, and
 //! `context::audit` stores them.
 
-mod exchange;
 mod list;
 pub mod requests;
 
@@ -11,6 +10,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use crate::context::Admin;
+use crate::exchange::audit as exchange;
 use crate::route::Route;
 
 /// Period in which repeats of a request share an entry.

@@ -9,6 +9,7 @@
 //!                                        checks
 //!  api          table of routes, OpenAPI, requests to all nodes
 //!  access  clients  topics  messages  feeds  explain  rules  overview  cluster  operations  settings  metrics     handlers by topic
+//!  exchange     copies the history and the audit trail between nodes
 //!  route  call  types of routes and of the requests that match them
 //!  bridge_state state and queue of each bridge and webhook
 //!  feed_state   state of the declared queues and streams on this node
@@ -38,6 +39,7 @@ mod clients;
 mod cluster;
 mod context;
 mod damage;
+mod exchange;
 mod explain;
 mod feed_state;
 mod feeds;

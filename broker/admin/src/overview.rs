@@ -7,7 +7,6 @@ mod bridges;
 pub mod census;
 mod configuration;
 pub mod events;
-pub mod exchange;
 mod feeds;
 mod flood;
 pub mod history;

@@ -9,11 +9,12 @@ use super::openapi::document;
 use crate::call::Call;
 use crate::clients::{bans, details, list, purge, subscriptions};
 use crate::cluster::{nodes, status};
+use crate::exchange;
 use crate::http::reply::Answer;
 use crate::messages::{drops, publish, retained, topics, trace};
 use crate::metrics::stats;
 use crate::operations::{backup, bridges, listeners, plugins, reload, scrub, settings, tenants};
-use crate::overview::{alarms, events, exchange, history, summary};
+use crate::overview::{alarms, events, history, summary};
 use crate::route::Route;
 use crate::topics::{list as topic_list, values};
 use crate::{access, audit, explain, feeds, rules, sign_in};
@@ -24,7 +25,7 @@ pub static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         summary::routes(),
         events::routes(),
         history::routes(),
-        exchange::routes(),
+        exchange::history::routes(),
         alarms::routes(),
         nodes::routes(),
         list::routes(),

@@ -8,9 +8,9 @@ use dunlin_config::AdminRole;
 use hyper::StatusCode;
 use tokio::time::timeout;
 
-use super::exchange;
 use crate::call::Call;
 use crate::context::audit::search::{Search, parse_cursor};
+use crate::exchange::audit as exchange;
 use crate::http::parameter::{LIMIT, Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
 use crate::route::Route;

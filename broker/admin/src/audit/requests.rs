@@ -6,10 +6,10 @@ use http_body_util::BodyExt;
 use hyper::StatusCode;
 use serde_json::Value;
 
-use super::exchange;
 use crate::call::Call;
 use crate::context::AuditTrail;
 use crate::context::audit::entry::{self, CHANGE, EXPORT, MAX_TEXT_BYTES, REFUSED, SIGN_IN};
+use crate::exchange::audit as exchange;
 use crate::http::body::Body;
 use crate::http::guard::Caller;
 use crate::http::reply::Reply;

@@ -21,12 +21,13 @@ use super::waiting_tokens::WaitingTokens;
 use crate::audit;
 use crate::clients::bans;
 use crate::context::{Admin, AdminTls};
+use crate::exchange;
 use crate::http::credentials::Credentials;
 use crate::http::guard;
 use crate::http::reply::Reply;
 use crate::metrics::exposition;
 use crate::operations::backup_schedule;
-use crate::overview::{alarm_checks, exchange, sampling};
+use crate::overview::{alarm_checks, sampling};
 
 /// State of the broker's startup. The admin server uses it to answer requests until the broker is ready.
 pub struct Startup {
@@ -131,7 +132,7 @@ impl Startup {
         spawn_local(bans::run(admin.clone()));
         spawn_local(audit::run(admin.clone()));
         spawn_local(sampling::run(admin.clone()));
-        spawn_local(exchange::run(admin.clone()));
+        spawn_local(exchange::history::run(admin.clone()));
         spawn_local(alarm_checks::run(admin.clone()));
         spawn_local(backup_schedule::run(admin.clone()));
         let is_first = self.admin.set(admin).is_ok();
