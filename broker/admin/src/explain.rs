@@ -208,7 +208,6 @@ async fn explain_receiving(admin: &Admin, client: &Client, topic: &str) -> Vec<S
 fn best_reply(answers: NodeReplies) -> Answer<Explanation> {
     let is_known = |it: &Explanation| it.steps.first().is_some_and(|step| step.passed);
     // `assumed` is `Some(false)` if the node has explained the client's real session, and not a hypothetical client.
-    // Nodes of version 0.2 don't send this field, and ignore the user name in the request, so they are not preferred.
     let has_session = |it: &Explanation| is_known(it) && it.assumed == Some(false);
     // If no node knows the client, the reply with the longest text is chosen. It comes from a node that has refused the
     // client, if there is one, because that node adds the reason for the refusal.

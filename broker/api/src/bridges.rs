@@ -9,7 +9,7 @@ responses! {
         pub missing: Vec<String>,
     }
 
-    /// Bridge, webhook or connector. Nodes of earlier releases leave out the optional fields.
+    /// Bridge, webhook or connector.
     pub struct Bridge {
         /// Name in the configuration.
         pub name: String,

@@ -17,12 +17,11 @@ responses! {
         pub next: Option<String>,
         /// Nodes whose clients are not included.
         pub missing: Vec<String>,
-        /// Nodes whose clients are left out because the node runs an older release that cannot sort its client list.
-        /// These nodes are also listed in `missing`.
-        pub cannot_sort: Vec<String>,
+        /// Always empty.
+pub cannot_sort: Vec<String>,
     }
 
-    /// Connected or offline client. Nodes of version 0.1 leave out the optional fields.
+    /// Connected or offline client.
     pub struct Client {
         /// Client ID.
         pub client_id: String,
@@ -63,7 +62,7 @@ responses! {
         pub remote_connected: Option<Option<bool>>,
     }
 
-    /// Client with its connection and queue. Nodes of earlier releases leave out the optional fields.
+    /// Client with its connection and queue.
     pub struct ClientSession {
         #[serde(flatten)]
         pub client: Client,
@@ -123,7 +122,7 @@ responses! {
         pub subscription_details: Vec<SubscriptionDetails>,
     }
 
-    /// Details of a client as nodes send them to each other, and as brokers of version 0.1 send them to everyone.
+    /// Details of a client as nodes send them to each other.
     pub struct NodeClientDetails {
         #[serde(flatten)]
         pub session: ClientSession,
@@ -184,19 +183,8 @@ responses! {
     }
 }
 
-impl Client {
-    /// Returns the client with the field `connected` filled in from `state`, because nodes of earlier releases don't
-    /// send `connected`.
-    #[must_use]
-    pub fn with_connected_derived_from_state(self) -> Self {
-        let connected = self.state == "connected";
-        Client { connected, ..self }
-    }
-}
-
 impl From<NodeClientDetails> for ClientDetails {
-    fn from(mut details: NodeClientDetails) -> Self {
-        details.session.client = details.session.client.with_connected_derived_from_state();
+    fn from(details: NodeClientDetails) -> Self {
         let as_subscribed = |details: &SubscriptionDetails| match &details.shared {
             Some(group) => format!("$share/{group}/{}", details.filter),
             None => details.filter.clone(),
@@ -215,15 +203,14 @@ mod tests {
 
     use super::*;
 
-    /// API clients get all public fields, even if a node of version 0.1 described the client.
     #[test]
-    fn descriptions_from_old_nodes_get_the_public_fields() {
+    fn descriptions_from_nodes_get_the_public_fields() {
         let details = json!([
             { "filter": "x/#", "shared": null, "qos": 1, "no_local": true, "retain_as_published": false },
             { "filter": "y", "shared": "g", "qos": 0, "no_local": false, "retain_as_published": true },
         ]);
         for (state, connected) in [("connected", true), ("away", false)] {
-            let given = json!({ "client_id": "a", "state": state, "subscriptions": details });
+            let given = json!({ "client_id": "a", "state": state, "connected": connected, "subscriptions": details });
             let given: NodeClientDetails = serde_json::from_value(given).expect("details");
             let public = json!(ClientDetails::from(given));
             assert_eq!(public["client_id"], "a");

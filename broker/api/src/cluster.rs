@@ -170,7 +170,7 @@ responses! {
         pub replicas: Vec<String>,
         /// Replicas of this node's sessions that may lack acknowledged changes, the newest first.
         pub outdated_replicas: Vec<OutdatedReplica>,
-        /// Value of `cluster.copies`; null if the node serves no store on disk, or some nodes run a release before 0.4.0.
+        /// Value of `cluster.copies`; null if the node serves no store on disk.
         pub wanted_copies: Option<u16>,
         /// Whether the node is removed once the remaining nodes have its data.
         pub leaving: bool,

@@ -26,7 +26,7 @@ responses! {
         pub figures: Figures,
     }
 
-    /// State of the broker. Nodes of version 0.1 leave out the optional fields.
+    /// State of the broker.
     pub struct Summary {
         /// Release of the node that has answered.
         pub version: String,

@@ -204,7 +204,8 @@ async fn list(call: &Call) -> Answer<Clients> {
         let mut client: Client =
             serde_json::from_value(client).expect("`field` returns the type of the field");
         client.state = state(is_connected).into();
-        client.with_connected_derived_from_state()
+        client.connected = is_connected;
+        client
     });
     Ok(Clients {
         clients: clients.collect(),

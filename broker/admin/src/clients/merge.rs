@@ -1,16 +1,12 @@
 //! Merges the pages of clients that several nodes have returned.
 
 use dunlin_api::clients::Clients;
-use hyper::StatusCode;
 use serde_json::json;
 
 use super::order::Order;
 use crate::peers::replies::{NodeReplies, NodeReply, sort_and_take_page};
 
 /// Returns one page of the clients of all nodes.
-///
-/// Nodes of version 0.1 reject or ignore the parameters `sort` and `order`. They are then listed in `missing` and in
-/// `cannot_sort`, because their pages don't continue at the cursor.
 pub fn merge_pages(answers: NodeReplies) -> Clients {
     let order_of = |part: &Clients| Order::new(Some(&part.sort), Some(&part.order));
     let first = answers.replies.first().and_then(NodeReply::parse);
@@ -23,10 +19,7 @@ pub fn merge_pages(answers: NodeReplies) -> Clients {
     };
     let (mut entries, mut is_cut) = (Vec::new(), false);
     for reply in answers.replies {
-        let Some(part) = reply.parse().filter(|part| order_of(part) == order) else {
-            if [StatusCode::OK, StatusCode::BAD_REQUEST].contains(&reply.status) {
-                whole.cannot_sort.push(reply.node.clone());
-            }
+        let Some(part) = reply.parse::<Clients>() else {
             whole.missing.push(reply.node);
             continue;
         };
@@ -35,7 +28,7 @@ pub fn merge_pages(answers: NodeReplies) -> Clients {
         is_cut |= part.next.is_some();
         for client in part.clients {
             let key = order.key(&json!(client)[order.field], &client.client_id);
-            entries.push((key, client.with_connected_derived_from_state()));
+            entries.push((key, client));
         }
     }
     (whole.clients, whole.next) = sort_and_take_page(entries, answers.limit, is_cut);
@@ -45,6 +38,7 @@ pub fn merge_pages(answers: NodeReplies) -> Clients {
 
 #[cfg(test)]
 mod tests {
+    use hyper::StatusCode;
     use serde_json::Value;
 
     use super::*;
@@ -68,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_that_cannot_sort_are_named() {
+    fn pages_are_merged_in_their_order() {
         let sorted = |rates: &[(&str, f64)]| {
             let clients = rates.iter();
             let clients =
@@ -76,34 +70,14 @@ mod tests {
             let clients: Value = clients.collect();
             json!({ "clients": clients, "total": 2, "connected": 1, "sort": "sent_per_second", "order": "desc" })
         };
-        let unsorted = json!({ "clients": [{ "client_id": "e" }], "total": 1 });
         let page = merged(vec![
             ("one", StatusCode::OK, sorted(&[("a", 9.5), ("b", 0.0)])),
             ("two", StatusCode::OK, sorted(&[("c", 10.0), ("d", 1.0)])),
-            ("ignores", StatusCode::OK, unsorted),
             ("rejects", StatusCode::BAD_REQUEST, json!({ "error": "?" })),
         ]);
         assert_eq!(ids(&page), ["c", "a"]);
         assert_eq!((&page["total"], &page["connected"]), (&json!(4), &json!(2)));
-        assert_eq!(page["cannot_sort"], json!(["ignores", "rejects"]));
-        assert_eq!(page["missing"], json!(["down", "ignores", "rejects"]));
+        assert_eq!(page["missing"], json!(["down", "rejects"]));
         assert!(page["next"].is_string());
-    }
-
-    #[test]
-    fn the_default_order_includes_nodes_of_version_0_1() {
-        let new = json!({ "clients": [{ "client_id": "b", "state": "away" }], "total": 1, "sort": "client_id", "order": "asc" });
-        let old = json!({ "clients": [{ "client_id": "a", "state": "connected" }, { "client_id": "c" }], "total": 5, "next": "c" });
-        let page = merged(vec![
-            ("new", StatusCode::OK, new),
-            ("old", StatusCode::OK, old),
-        ]);
-        assert_eq!(ids(&page), ["a", "b"]);
-        assert_eq!((&page["total"], &page["next"]), (&json!(6), &json!("b")));
-        assert_eq!(page["cannot_sort"], json!([]));
-        assert_eq!(
-            [0, 1].map(|at| &page["clients"][at]["connected"]),
-            [true, false]
-        );
     }
 }

@@ -37,7 +37,7 @@ pub struct Order {
 }
 
 impl Order {
-    /// Default order, and the only one that nodes of version 0.1 know.
+    /// Default order.
     pub const BY_CLIENT_ID: Order = Order {
         field: "client_id",
         is_descending: false,

@@ -128,8 +128,7 @@ fn merge_nodes(answers: NodeReplies) -> Answer<Nodes> {
     }
     for mut node in parts.flat_map(|part| part.own.nodes) {
         node.this = false;
-        // Use the status that the merging node sees, as `GET cluster` does. Nodes of version 0.1 don't report their own
-        // status.
+        // Use the status that the merging node sees, as `GET cluster` does.
         if let Some(known) = others.iter().find(|known| known.id == node.id) {
             node.status = known.status.clone();
             node.unready_reason = known.unready_reason.clone();

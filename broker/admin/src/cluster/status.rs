@@ -2,7 +2,6 @@
 
 use dunlin_api::Nothing;
 use dunlin_api::cluster::{Cluster, Token};
-use dunlin_api::operations::Stats;
 use dunlin_config::AdminRole;
 use dunlin_membership::{ClusterCommand, CommandError, MAX_TOKEN_NODES};
 use hyper::StatusCode;
@@ -10,7 +9,6 @@ use hyper::StatusCode;
 use crate::call::Call;
 use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
-use crate::peers::request::NodeRequest;
 use crate::route::Route;
 
 const NODES: Parameter = Parameter::new(
@@ -96,37 +94,7 @@ fn remove(call: &Call) -> ClusterCommand<'_> {
 async fn status(call: &Call) -> Answer<Cluster> {
     let what = "this broker is not in a cluster: see `dunlin cluster init`";
     let status = call.admin.cluster.status().await;
-    let mut status = status.ok_or_else(|| reply::not_found(what))?;
-    // From cluster version 2, nodes report a full disk to each other, and the status already contains it.
-    if status.cluster_version == 1 {
-        let short = nodes_short_of_storage(call).await.into_iter();
-        status
-            .troubles
-            .extend(short.map(|node| full_disk_text(&node)));
-    }
-    Ok(status)
-}
-
-/// Returns the names of other nodes whose disk is full or has less free space than `limits.disk_reserve`. Nodes that
-/// don't respond are left out.
-async fn nodes_short_of_storage(call: &Call) -> Vec<String> {
-    if call.caller.is_node {
-        return Vec::new();
-    }
-    let question = NodeRequest::get(&call.caller, "/api/v1/stats".into());
-    let (answers, _) = question.send_to_all(&call.admin.cluster).await;
-    let is_short = |stats: Stats| stats.gauges.get("short_of_storage") == Some(&1.into());
-    let short = answers
-        .into_iter()
-        .filter(|it| it.parse().is_some_and(is_short));
-    short.map(|answer| answer.node).collect()
-}
-
-fn full_disk_text(node: &str) -> String {
-    format!(
-        "the disk of {node} is full or below limits.disk_reserve: the node rejects retained messages and messages above \
-         QoS 0. Free some disk space there"
-    )
+    status.ok_or_else(|| reply::not_found(what))
 }
 
 async fn token(call: &Call) -> Answer<Token> {

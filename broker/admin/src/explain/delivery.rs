@@ -74,7 +74,7 @@ pub fn steps(
 
 /// Returns what happens to a new message for a client whose queue is full, or `None` if the queue has room.
 fn verdict_of(queue: &ClientQueue) -> Option<Verdict> {
-    // Nodes of release 0.3 send no verdict.
+    // The other node may have sent a verdict that this one doesn't know.
     let assumed = if queue.connected && !queue.queue_dropping {
         Verdict::Wait
     } else {

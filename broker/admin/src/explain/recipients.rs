@@ -108,8 +108,7 @@ pub async fn on_this_node(admin: &Admin, plan: &RoutingPlan) -> Recipients {
     found
 }
 
-/// Asks the other nodes that get a message for their recipients. Nodes that don't reply, such as those of version 0.1,
-/// are left out.
+/// Asks the other nodes that get a message for their recipients. Nodes that don't reply are left out.
 pub async fn on_other_nodes(call: &Call, plan: &RoutingPlan, topic: &str) -> Vec<Recipients> {
     let target = format!("/api/v1/recipients?topic={}", encode(topic));
     let request = NodeRequest::get(&call.caller, target);

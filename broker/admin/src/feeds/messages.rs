@@ -134,7 +134,7 @@ async fn export(
     }
 }
 
-/// Reads the next messages that the caller may see. A node of 0.3.0 doesn't know the consumer's tenant, and sends all.
+/// Reads the next messages that the caller may see.
 async fn read_own(
     caller: &Caller,
     reader: &mut HistoryReader,

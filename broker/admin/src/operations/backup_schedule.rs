@@ -137,7 +137,6 @@ async fn ask_other_nodes(admin: &Admin, preferred: Option<&str>) -> OtherNodes {
             others.is_any_unready = true;
             continue;
         };
-        // Nodes of version 0.3 lack these gauges, and count as nodes without a schedule.
         let gauge = |name: &str| {
             stats
                 .gauges

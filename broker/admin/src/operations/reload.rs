@@ -11,7 +11,6 @@ use crate::peers::replies::NodeReplies;
 use crate::route::Route;
 
 pub fn routes() -> Vec<Route> {
-    // The check has its own route, because nodes of release 0.3.0 would ignore a parameter and reload.
     let routes = [
         Route::post("reload", "Reload the configuration", reload),
         Route::post("reload/check", "Show what a reload would change", check),

@@ -2,7 +2,7 @@
 
 use dunlin_api::overview::Problem;
 use dunlin_codec::Qos;
-use dunlin_queues::{Catalog, FeedKind, FeedStatus, QueueSettings, Settings};
+use dunlin_queues::{FeedKind, FeedStatus, QueueSettings, Settings};
 use dunlin_router::admission::{Shortage, Verdict};
 use dunlin_subsystems::partitions;
 use dunlin_text::display::{capitalize, format_thousands};
@@ -20,8 +20,7 @@ pub async fn current(admin: &Admin) -> Vec<Problem> {
     let hosted = feed_state::statuses_on_this_node(admin, |_| true).await;
     let catalog = admin.feeds.feeds.catalog();
     if !catalog.is_empty() && !admin.router.supports_feeds() {
-        let text = "They take no messages on this node until all nodes of the cluster run a release that has them, \
-                    and this node has store = \"disk\".";
+        let text = "They take no messages on this node until it has store = \"disk\".";
         let title = "Queues and streams cannot start";
         return vec![Problem::new(
             "queues_unsupported",
@@ -31,7 +30,7 @@ pub async fn current(admin: &Admin) -> Vec<Problem> {
             &["cluster"],
         )];
     }
-    let mut problems = partition_problems(admin, &catalog);
+    let mut problems = partition_problems(admin);
     let is_same_feed = |one: &FeedStatus, other: &FeedStatus| {
         one.id.whole() == other.id.whole() && one.id.partitioning() == other.id.partitioning()
     };
@@ -41,7 +40,7 @@ pub async fn current(admin: &Admin) -> Vec<Problem> {
     problems
 }
 
-fn partition_problems(admin: &Admin, catalog: &Catalog) -> Vec<Problem> {
+fn partition_problems(admin: &Admin) -> Vec<Problem> {
     let running = admin.config.running();
     let config = &running.current.config;
     let mut problems = Vec::new();
@@ -58,23 +57,6 @@ fn partition_problems(admin: &Admin, catalog: &Catalog) -> Vec<Problem> {
             title,
             text,
             &["settings"],
-        ));
-    }
-    let of_systems = config
-        .remote_systems
-        .iter()
-        .flat_map(|(_, system)| system.partitioning());
-    let mut all = of_systems.chain(catalog.values().map(|feed| feed.partitioning.clone()));
-    if !admin.router.supports_partitions() && all.any(|partitioning| partitioning.is_partitioned())
-    {
-        let text =
-            "They take no messages until all nodes of the cluster run release 0.4.0 or later.";
-        problems.push(Problem::new(
-            "queues_unsupported",
-            &admin.name,
-            "Partitions cannot start",
-            text,
-            &["cluster"],
         ));
     }
     problems
@@ -126,7 +108,7 @@ fn queue_problems(
     if status.is_blocked {
         let text = format!(
             "Idle workers get no messages, because the queue's share of the memory is used up by messages that other workers \
-             have, or that wait for their key, a retry or a permission, or because the cluster still has nodes of release 0.3.0. \
+             have, or that wait for their key, a retry or a permission. \
              `dunlin queues show {name}` lists the workers with their filters and overdue messages."
         );
         add("work_queue_blocked", "is blocked", text);

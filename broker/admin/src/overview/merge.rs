@@ -65,8 +65,7 @@ fn extend_without_duplicates<T>(all: &mut Vec<T>, more: Vec<T>, is_same: fn(&T, 
     }
 }
 
-/// Returns whether two entries describe the same problem. Nodes may word it differently, and those of version 0.1
-/// don't report its kind and subject.
+/// Returns whether two entries describe the same problem. Nodes may word it differently.
 fn is_same(one: &Problem, other: &Problem) -> bool {
     one == other || one.kind.is_some() && (&one.kind, &one.subject) == (&other.kind, &other.subject)
 }

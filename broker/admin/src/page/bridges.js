@@ -40,7 +40,7 @@ export async function bridges(signal) {
   ] };
 }
 
-/** Describes a remote system. Nodes of version 0.1 report no kind, state, queue or time of the last success. */
+/** Describes a remote system. */
 function bridge(one, rates) {
   const isWebhook = one.kind === "webhook", isConnector = one.kind === "connector", { name, last_success_at: success } = one;
   const [shape, state] = condition(one);
@@ -56,7 +56,7 @@ function bridge(one, rates) {
       ["Queue size", one.queue_limit_bytes ? `${bytes(one.queued_bytes)} of ${bytes(one.queue_limit_bytes)}`
         : one.queued_bytes >= 0 ? bytes(one.queued_bytes) : null],
       ...queueForecast(one),
-      ["Dropped", count(one.dropped ?? one.out.dropped + one.in.dropped)],
+      ["Dropped", count(one.dropped)],
       ["Last success", success ? since(success) + "\u00a0ago" : success === null ? "never" : null],
     ]),
     more: one.when_full && one.queued_messages > 0 && h("p", h("button", { onclick: () => purge(one) }, "Purge queue")),

@@ -149,11 +149,8 @@ function clientFacts(one, isConnected) {
   ]);
 }
 
-/** Returns a client's subscriptions as objects. Nodes of version 0.1 return the objects in `subscriptions`. */
-const details = (one) => one.subscription_details ?? one.subscriptions;
-
 function lists(one) {
-  const { client_id: id, will, disconnects } = one, subscriptions = details(one);
+  const { client_id: id, will, disconnects } = one, subscriptions = one.subscription_details;
   const after = will?.delay_seconds > 0 && " after " + span(will.delay_seconds);
   const entry = ({ cause, at }) => h("li", cause, h("small", since(at) + " ago"));
   return [
@@ -173,7 +170,7 @@ const subscription = ({ filter, qos, shared, no_local: others }) => h("li",
  * filled in.
  */
 function explainLink(one) {
-  const { client_id: id } = one, single = details(one).find(({ filter }) => !/[+#]/.test(filter));
+  const { client_id: id } = one, single = one.subscription_details.find(({ filter }) => !/[+#]/.test(filter));
   return single ? link("explain", id, single.filter, "receive") : link("explain", id);
 }
 

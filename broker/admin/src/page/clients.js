@@ -54,10 +54,8 @@ export async function clients(signal) {
   let isComplete = false;
 
   const update = poll(signal, 5, () => {
-    // Nodes of version 0.1 reject `sort` and `order`, so the default order is requested without them.
-    const isDefault = order.sort === "client_id" && order.order === "asc";
     return "clients" + query({ limit: ROWS, after: cursors.at(-1), search: text.value, node: node.value,
-      state: STATES[chosen(state)], ...(!isDefault && order) });
+      state: STATES[chosen(state)], ...order });
   }, show);
   function restart() {
     cursors = [];
@@ -69,16 +67,14 @@ export async function clients(signal) {
   }
   function show(answer) {
     page = answer;
-    const { clients, total, missing = [], cannot_sort: outdated = [] } = page;
-    const silent = missing.filter((name) => !outdated.includes(name));
+    const { clients, total, missing = [] } = page;
     fill(rows, clients.map(row));
     fill(found, total ? some(total, "client") : nothingFound(),
-      silent.length > 0 && [" ", icon("warn"), `Not included: ${nodeList(silent)} (no response).`],
-      outdated.length > 0 && [" ", icon("warn"), `Not included: ${nodeList(outdated)} (version too old to sort).`],
+      missing.length > 0 && [" ", icon("warn"), `Not included: ${nodeList(missing)} (no response).`],
       text.value && [total ? " · " : " ", h("a", { href: refusalsLink(text.value) }, "Search refused clients")]);
     back.disabled = !cursors.length;
     next.disabled = !page.next;
-    isComplete = !text.value && !node.value && chosen(state) === "All" && !outdated.length;
+    isComplete = !text.value && !node.value && chosen(state) === "All";
     updateSummary();
   }
   function nothingFound() {

@@ -35,7 +35,7 @@ export const clientLink = (id) => h("a", { href: link("clients", id), "data-row"
   title: shortened(id) === visibleName(id) ? null : shortened(id, TOOLTIP_LENGTH) }, shortened(id));
 
 /**
- * Formats messages per second. Nodes of version 0.1 report no rates.
+ * Formats messages per second.
  * @param {number | undefined} rate
  */
 export const messageRate = (rate) => (rate ? (rate < 10 ? rate.toFixed(1) : count(rate)) + "/s" : "–");

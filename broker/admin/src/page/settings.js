@@ -61,7 +61,6 @@ export async function settings(signal) {
   ] };
 }
 
-/** Nodes of version 0.3 report no `error`, `plugins` and `pending_restart`. */
 const reloadResults = ({ nodes, missing = [] }) => nodeResults([
   ...nodes.map(({ node, error, changed, plugins = [], changes_at_restart: atRestart, pending_restart: pending = atRestart }) =>
     ({ node, error, state: error ? "failed" : "reloaded", notes: [...changed, ...plugins], pending_restart: pending })),

@@ -63,7 +63,7 @@ impl NodeReply {
 }
 
 impl NodeReplies {
-    /// Counts other nodes as missing if they refuse the caller, as release 0.3.0 does for the callers of tenants.
+    /// Counts other nodes as missing if they refuse the caller.
     ///
     /// # Errors
     /// The first reply, if it refuses the caller.

@@ -46,7 +46,7 @@ pub type BoxError = Box<dyn Error + Send + Sync>;
 
 impl NodeRequest {
     /// Copies an API request, to send it to other nodes. The copy leaves out the parameter `node`, and unknown
-    /// parameters, which nodes of earlier versions reject.
+    /// parameters.
     pub fn new(
         caller: &Caller,
         head: &Parts,
@@ -258,7 +258,6 @@ mod tests {
     use crate::http::parameter::{AFTER, Parameter, ParameterType};
     use crate::http::query;
 
-    /// Nodes of version 0.1 reject unknown or empty parameters with 400.
     #[test]
     fn other_nodes_get_no_unknown_or_empty_parameters() {
         const KNOWN: &[Parameter] = &[

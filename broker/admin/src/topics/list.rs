@@ -146,7 +146,6 @@ async fn respond(
     let request = NodeRequest::get(&call.caller, node_target);
     let (replies, missing) = request.send_to_all(&admin.cluster).await;
     let limit = selection.limit;
-    // Nodes of version 0.1 have no topic history, and return an error.
     let (mut nodes, missing) = NodeReplies {
         replies,
         missing,

@@ -60,7 +60,6 @@ async fn values(call: &Call) -> Answer<TopicValues> {
 
 fn merge(answers: NodeReplies) -> Answer<TopicValues> {
     let limit = answers.limit;
-    // Nodes of version 0.1 have no topic history, and return an error.
     let (parts, missing) = answers.parts_or_missing::<TopicValues>();
     let mut parts = parts.into_iter();
     let mut whole = parts.next().unwrap_or_default();

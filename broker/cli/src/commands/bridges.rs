@@ -15,7 +15,7 @@ use crate::commands::output::{age, cell, missing_nodes, node_cell, print, show};
 use crate::commands::table::{Column, format_items};
 use crate::error::Result;
 
-/// Columns of `dunlin bridges`. Nodes of version 0.1 report no kind, state, queue or time.
+/// Columns of `dunlin bridges`.
 const COLUMNS: [Column<Bridge>; 11] = [
     ("NAME", |it| cell(&it.name)),
     ("KIND", |it| cell(&it.kind)),

@@ -3,7 +3,7 @@
 use std::iter;
 use std::time::SystemTime;
 
-use dunlin_api::clients::{Client, ClientDetails, Clients, NodeClientDetails};
+use dunlin_api::clients::{Client, ClientDetails, Clients};
 use dunlin_text::percent::encode;
 use dunlin_text::timestamps::{format_utc, unix_millis};
 use serde_json::Value;
@@ -36,16 +36,14 @@ pub fn list(options: &ApiOptions, filter: &ClientFilter) -> Result<()> {
     let (sort, is_descending) = sort_field(filter.sort.unwrap_or(ClientColumn::Client));
     let is_ascending = is_descending == filter.reverse;
     let order = if is_ascending { "asc" } else { "desc" };
-    // Brokers of version 0.1 reject the parameters, so the default order is requested without them.
-    let is_sorted = (sort, order) != ("client_id", "asc");
     let state = filter.state.as_deref();
     let state = state.map(|state| if state == "offline" { "away" } else { state });
     let parameters = [
         ("search", filter.search.as_deref()),
         ("state", state),
         ("node", filter.node.as_deref()),
-        ("sort", is_sorted.then_some(sort)),
-        ("order", is_sorted.then_some(order)),
+        ("sort", Some(sort)),
+        ("order", Some(order)),
     ];
     let answer = ApiClient::new(options)?.pages("clients", &parameters, "clients", filter.limit)?;
     show(options, &answer, describe_list)
@@ -59,12 +57,7 @@ fn describe_list(answer: Clients) -> String {
             &format!("{shown} of {total} shown; use --limit to show more or --search to filter\n");
     }
     for node in &answer.missing {
-        let name = node_cell(node);
-        out += &if answer.cannot_sort.contains(node) {
-            format!("Without the clients of {name}, whose version cannot sort them.\n")
-        } else {
-            format!("No response from {name}.\n")
-        };
+        out += &format!("No response from {}.\n", node_cell(node));
     }
     out
 }
@@ -100,9 +93,7 @@ pub fn details(options: &ApiOptions, client_id: &str) -> Result<()> {
             (name, value) => line(&name.replace('_', " "), cell(value)),
         };
     }
-    // Brokers of version 0.1 return the subscription details in `subscriptions`.
-    let details: ClientDetails =
-        parse(&client).or_else(|_| parse::<NodeClientDetails>(&client).map(Into::into))?;
+    let details: ClientDetails = parse(&client)?;
     if let Some(will) = details.session.will {
         out += &line("will", cell(will.topic));
     }

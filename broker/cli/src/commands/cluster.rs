@@ -33,8 +33,7 @@ const COLUMNS: [Column<Member>; 9] = [
         cell(it.round_trip_us.map(|us| format!("{us} us")))
     }),
     ("COPY AT", |it| match it.replicas.len() {
-        // Nodes of version 0.2.0 report their replica in the field `copy` instead of `replicas`.
-        0 => it.copy.as_deref().unwrap_or("-").into(),
+        0 => "-".into(),
         _ => it.replicas.join(","),
     }),
     ("ADDRESS", |it| {
@@ -81,11 +80,7 @@ pub fn cluster(command: ClusterCommand) -> Result<()> {
             return show(&api, &status, describe);
         }
         ClusterCommand::Token { token_options, api } => {
-            // Nodes of version 0.1.0 do not support the parameter `nodes`.
-            let path = match token_options.nodes {
-                1 => "cluster/token".into(),
-                nodes => format!("cluster/token?nodes={nodes}"),
-            };
+            let path = format!("cluster/token?nodes={}", token_options.nodes);
             let Token { token } = parse(&ApiClient::new(&api)?.post(&path)?)?;
             token + "\n"
         }

@@ -85,7 +85,7 @@ pub fn node_cell(value: impl Serialize) -> String {
     Vec::from_iter(cell(value).split(", ").map(node_label)).join(", ")
 }
 
-/// Formats the state of a node with the words of `dunlin cluster status`. Brokers of version 0.1 have only `state`.
+/// Formats the state of a node with the words of `dunlin cluster status`.
 pub fn node_state_cell(node: &Node) -> String {
     cell(node.status.as_ref().unwrap_or(&node.state))
 }

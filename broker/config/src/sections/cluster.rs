@@ -47,7 +47,7 @@ section! {
         /// Time for which this node serves clients without contact to a majority of the cluster. If
         /// its machine is lost, the other nodes wait slightly longer before they replace it. Raise
         /// it if the network, the disk or the machine can stall for several seconds. Nodes may have
-        /// different values. Until all nodes run 0.3.0 or later, the lease is 10 seconds.
+        /// different values.
         pub lease: Duration = Duration::from_secs(5); 3_000..=60_000,
         /// Time after which a persistent session moves to this node, if its client is connected
         /// here and another node has the session. With `"0s"`, sessions, queues, streams and

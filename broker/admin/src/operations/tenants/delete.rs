@@ -154,9 +154,7 @@ async fn run_deletion_pass(call: &Call, name: &str) -> Result<TenantDeleted, Str
     }
     // A queue or stream that is moving between nodes can be missing from all replies, so check each declared one.
     for feed in admin.feeds.feeds.catalog().values() {
-        let may_exist = admin.router.supports_feeds()
-            && (admin.router.supports_partitions() || !feed.partitioning.is_partitioned());
-        if may_exist
+        if admin.router.supports_feeds()
             && (feed.partitioning.is_partitioned() || !feeds.contains_key(&feed.id.to_string()))
         {
             let erased = erase::in_feed(admin, &feed.id, name).await?;
