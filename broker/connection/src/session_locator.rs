@@ -83,8 +83,7 @@ impl PreAuthenticated {
     /// Returns the address of the client, and whether it runs on the same machine as the node that accepted it.
     pub fn client_address_and_is_local(&self) -> (Option<SocketAddr>, bool) {
         match self.address {
-            // A loopback address with port 0 means that the client is remote and its address unknown. Earlier versions
-            // also send such an address for clients behind a trusted HTTP proxy.
+            // A loopback address with port 0 means that the client is remote and its address unknown.
             Some(address) if address.ip().is_loopback() && address.port() == 0 => (None, false),
             address => (
                 address,
@@ -153,11 +152,6 @@ pub enum LocateError {
          to another node, or its node is slow; check `dunlin cluster status` if this continues"
     )]
     TimedOut,
-    #[error(
-        "cannot relay a tenant's client to the node that has its session, refusing the client: upgrade all nodes to \
-         release 0.3.0 or later"
-    )]
-    TenantsUnsupported,
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ use crate::output::Output;
 use crate::publisher::back_pressure::BackPressure;
 use crate::worker::turn::{MAX_TURN_BYTES, Turn};
 use feeds::ACCESS_RETRY_INTERVAL;
-use node_refusals::{NodeRefusals, report_dropped};
+use node_refusals::report_dropped;
 
 /// Maximum number of messages that are taken from a session's queue at once.
 const MAX_BATCH: usize = 128;
@@ -40,8 +40,6 @@ pub(crate) struct Subscriber {
     connected_at_us: u64,
     /// Time until which delivery is paused for the reason in `wait`.
     wait_until: Monotonic,
-    /// Messages to send again, if the client is another cluster node and has refused them for lack of disk space.
-    pub refusals: NodeRefusals,
     /// Number of messages sent to the client on this connection.
     pub messages: u64,
     /// After the access rules have changed, every message is authorized again before it is sent. That ends when this
@@ -81,7 +79,6 @@ impl Subscriber {
         Subscriber {
             connected_at_us,
             wait_until: Monotonic(0),
-            refusals: NodeRefusals::default(),
             messages: 0,
             recheck_until: None,
             // The session's previous connection may have ended before all retained messages for its subscriptions were
@@ -93,10 +90,7 @@ impl Subscriber {
 
     /// Returns the time at which [`Subscriber::deliver`] must be called even if there are no new messages.
     pub fn deadline(&self) -> Option<Monotonic> {
-        [self.wait.map(|_| self.wait_until), self.refusals.deadline()]
-            .into_iter()
-            .flatten()
-            .min()
+        self.wait.map(|_| self.wait_until)
     }
 
     /// Sends queued messages as far as the client's Receive Maximum and the socket permit.
@@ -118,11 +112,8 @@ impl Subscriber {
         if self.wait.take_if(|_| self.wait_until <= turn.now.monotonic) == Some(Wait::Release) {
             releases::stop_waiting_for_pubcomp(client, worker);
         }
-        let waits_for_node =
-            output.accepts_messages() && self.refusals.must_wait(client, output, turn);
         loop {
-            let accepts =
-                output.accepts_messages() && self.wait != Some(Wait::Access) && !waits_for_node;
+            let accepts = output.accepts_messages() && self.wait != Some(Wait::Access);
             let bytes = client.room_for_inflight(&worker.router).min(MAX_TURN_BYTES);
             let limit = if accepts && bytes > 0 && !turn.is_output_full() {
                 client.mqtt.send_quota().min(MAX_BATCH)

@@ -201,18 +201,6 @@ impl Log {
         }
     }
 
-    /// Returns whether any segment has the header flag that
-    /// [forbids appending records after a reopen](Log::end_new_segments_on_reopen). Reads the headers of all segments
-    /// with records.
-    pub fn has_segments_that_end_on_reopen(&self) -> bool {
-        let segments = self
-            .segments
-            .replayed_segment_numbers_and_lengths()
-            .into_iter();
-        let mut headers = segments.filter_map(|(number, _)| header_of(&*self.disk, number).ok()?);
-        headers.any(|header| header.ends_on_reopen)
-    }
-
     /// Makes the result of an append visible to other threads.
     fn finish_append(
         &self,

@@ -56,9 +56,6 @@ pub(crate) async fn run<P: Placement>(context: Rc<HostContext<P>>, id: FeedId) {
     let is_wanted = || feeds.definition_of(&id).is_some() || router.session(&client_id).is_some();
     // A session on another node may be moving here, although it has lost its definition.
     while placement.is_session_on_other_node(&client_id) || is_wanted() {
-        if !router.supports_feeds() {
-            placement.enable_queues_and_streams_in_cluster().await;
-        }
         let mut is_claimed = false;
         let may_claim = placement.is_session_on_other_node(&client_id)
             || !would_change_partitioning(router, &id);

@@ -137,7 +137,7 @@ impl Feeds {
             .await
     }
 
-    /// Deletes the messages and dead letters of a tenant, and returns their number. All nodes must have cluster version 5.
+    /// Deletes the messages and dead letters of a tenant, and returns their number.
     pub async fn delete_messages_of_tenant(
         &self,
         id: &FeedId,

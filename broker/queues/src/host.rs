@@ -184,11 +184,6 @@ impl<P: Placement> Host<P> {
         // and the recreated stream would be mistaken for the successor of a lost one, whose offsets don't start at 0.
         let router = &self.context.router;
         router.commit_now(router.last_recorded_log_position()).await;
-        // Recording a name needs the cluster version that also introduced gaps in stream offsets. Wait until the
-        // store's record format supports such gaps, which is cheaper to poll than the cluster version.
-        while !router.record_format().supports_stream_offset_gaps() {
-            sleep(4 * CHECK_INTERVAL).await;
-        }
         let name = StreamName::of(&self.id.client_id());
         self.context
             .placement

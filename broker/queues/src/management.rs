@@ -21,7 +21,7 @@ pub enum Command {
     },
     RetryDeadLetters(Selection),
     DeleteDeadLetters(Selection),
-    /// Deletes the messages and dead letters of a tenant. Needs cluster version 5.
+    /// Deletes the messages and dead letters of a tenant.
     DeleteTenant(String),
 }
 

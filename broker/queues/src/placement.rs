@@ -24,10 +24,6 @@ pub enum MoveRequest {
 pub trait Placement: 'static {
     type Stream: AsyncRead + AsyncWrite + Unpin + 'static;
 
-    /// Raises the cluster version to one that supports queues and streams, if all nodes can run it. A cluster of one
-    /// node needs this call, because it doesn't raise its version automatically.
-    fn enable_queues_and_streams_in_cluster(&self) -> impl Future<Output = ()>;
-
     /// Returns whether this node has the session or may create it. The session then stays until [`Placement::unclaim`].
     fn claim(&self, client_id: &str) -> impl Future<Output = bool>;
 
@@ -85,8 +81,6 @@ pub struct SingleNode;
 
 impl Placement for SingleNode {
     type Stream = Empty;
-
-    async fn enable_queues_and_streams_in_cluster(&self) {}
 
     async fn claim(&self, _: &str) -> bool {
         true

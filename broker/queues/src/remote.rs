@@ -76,11 +76,6 @@ fn time_until_heartbeat(router: &Router) -> Duration {
 
 /// Appends a frame with its length.
 pub(crate) fn encode(router: &Router, frame: &impl Frame, out: &mut Vec<u8>) {
-    let mut older = None;
-    if router.cluster_version() <= 4 {
-        older = frame.downgrade_for_cluster_version_4();
-    }
-    let frame = older.as_ref().unwrap_or(frame);
     append_frame(out, |out| frame.put(router.now().wall, out));
 }
 

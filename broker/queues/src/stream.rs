@@ -246,7 +246,7 @@ impl Stream {
         if opened.has_last_values {
             selection = Some(Box::pin(self.index_last_values(opened.end)).await?);
         }
-        let mut batches = Batches::new(self.session().router().cluster_version() > 4);
+        let mut batches = Batches::new();
         let mut next = opened.from;
         let mut reported = next;
         // Size of the next message, if it needs memory from the pool.

@@ -1,4 +1,4 @@
-//! Encoding of the frames of a link between two nodes, since cluster version 4.
+//! Encoding of the frames of a link between two nodes.
 //!
 //! A frame starts with its kind. Numbers are big-endian. Texts and byte strings follow their length in four bytes. Rare frames
 //! contain JSON.
@@ -24,7 +24,7 @@ use crate::link::{
 /// Publisher of messages from another node. It matches no session.
 const REMOTE_PUBLISHER: SessionId = SessionId::new(u16::MAX, 0);
 
-/// Kind of frame with [`Consumer::tenant`], followed by the consumer's request. Since cluster version 5.
+/// Kind of frame with [`Consumer::tenant`], followed by the consumer's request.
 const TENANT_REQUEST: u8 = 6;
 
 /// Error for bytes that this release cannot decode as a frame.
@@ -44,11 +44,6 @@ impl From<TryGetError> for InvalidFrame {
 pub(crate) trait Frame: Sized {
     fn put(&self, now: WallTime, out: &mut Vec<u8>);
     fn get(now: WallTime, input: &mut &[u8]) -> Result<Self, InvalidFrame>;
-
-    /// Returns the frame to send instead while the cluster has version 4, or `None` if this one needs no change.
-    fn downgrade_for_cluster_version_4(&self) -> Option<Self> {
-        None
-    }
 }
 
 impl Frame for (FeedId, Request) {
@@ -126,14 +121,6 @@ impl Frame for (FeedId, Request) {
         };
         let id = FeedId::from_client_id(get_text(input)?).ok_or(InvalidFrame)?;
         Ok((id, request))
-    }
-
-    fn downgrade_for_cluster_version_4(&self) -> Option<Self> {
-        let mut frame = self.clone();
-        if let Request::Consume(consumer, _) | Request::Read(consumer, _) = &mut frame.1 {
-            consumer.tenant = None;
-        }
-        Some(frame)
     }
 }
 
@@ -287,20 +274,6 @@ impl Frame for Answer {
             }),
             _ => return Err(InvalidFrame),
         })
-    }
-
-    fn downgrade_for_cluster_version_4(&self) -> Option<Self> {
-        let convert = |&(number, outcome): &(u64, Outcome)| match outcome {
-            Outcome::TooLarge => (number, Outcome::Unreadable),
-            _ => (number, outcome),
-        };
-        match self {
-            Answer::Settled(outcomes) => {
-                Some(Answer::Settled(outcomes.iter().map(convert).collect()))
-            }
-            Answer::Renew(_) => Some(Answer::Settled(Vec::new())),
-            _ => None,
-        }
     }
 }
 

@@ -95,9 +95,7 @@ pub use listing::Listing;
 pub use memory::{MemoryBudget, MemoryPressure};
 pub use orphaned_backlogs::OrphanedBacklog;
 pub use paging::Paging;
-pub use partitions::{
-    InvalidKey, Key, MAX_PARTITIONS, PARTITIONS_VERSION, Partition, PartitionCache, Partitioning,
-};
+pub use partitions::{InvalidKey, Key, MAX_PARTITIONS, Partition, PartitionCache, Partitioning};
 pub use ports::recipients::Recipients;
 pub use presence::details::{EventDetails, MAX_EVENT_DETAILS_BYTES};
 pub use presence::record::PresenceRecord;

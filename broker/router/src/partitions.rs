@@ -20,9 +20,6 @@ use crate::subscriptions::strategy::mix;
 /// Maximum number of partitions. Each consumer has a link to every partition.
 pub const MAX_PARTITIONS: u16 = 64;
 
-/// First cluster version with partitions.
-pub const PARTITIONS_VERSION: u16 = 5;
-
 /// Text that stands for a missing key in a client ID.
 const NO_KEY: &str = "any";
 

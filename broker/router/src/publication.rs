@@ -282,7 +282,7 @@ impl Published {
 
     /// Sets [`Published::full`] to 0 if another node had queued the message and has now sent it here, so that this
     /// node's PUBACK or PUBREC reports success. An error would not reach the original publisher, which already has its
-    /// acknowledgement, and would only make the sending node retry.
+    /// acknowledgement, and would only make the sending node report a drop.
     #[inline]
     pub(crate) fn ignore_full_queues_for(&mut self, origin: Origin) {
         if matches!(origin, Origin::Node { .. }) {

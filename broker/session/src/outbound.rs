@@ -165,20 +165,6 @@ impl Outbound {
         self.bytes as usize
     }
 
-    /// Sends a message again that the peer has refused. The refusal must not have been passed to [`Outbound::puback`]
-    /// or [`Outbound::pubrec`]. The refusal has freed the packet ID, so this is a new PUBLISH without DUP.
-    pub fn resend_refused(
-        &self,
-        packet_id: PacketId,
-        mut context: SendContext<'_>,
-        out: &mut Vec<u8>,
-    ) {
-        if let Some(delivery) = self.inflight_delivery(packet_id) {
-            let size = PacketFit::of(delivery, &context);
-            write_publish(delivery, Some(packet_id), false, size, &mut context, out);
-        }
-    }
-
     /// Returns the messages that the peer hasn't acknowledged, oldest first.
     pub fn deliveries(&self) -> impl Iterator<Item = &Delivery> {
         let entries = self.inflight.messages.iter();

@@ -211,12 +211,6 @@ impl Server {
         self.outbound.deliveries()
     }
 
-    /// Sends a message again that the client has refused.
-    pub fn resend_refused(&mut self, wall: WallTime, packet_id: PacketId, out: &mut Vec<u8>) {
-        let (outbound, context) = self.outbound_and_send_context(wall);
-        outbound.resend_refused(packet_id, context, out);
-    }
-
     /// Removes matching unacknowledged messages, so that they aren't sent to the client again. On a new connection,
     /// call it before [`Server::resume`].
     pub fn remove_deliveries(

@@ -1,8 +1,7 @@
 //! Timestamp of a message as releases before 0.3.0 encode it: in two Subscription Identifiers of its delivery.
 //!
-//! Stores of these releases contain such timestamps. A cluster also writes them until all its nodes support the
-//! [`Provenance`](crate::Provenance) of messages. Only the broker's own bridges, webhooks and connectors can request
-//! them.
+//! Stores of these releases contain such timestamps. They are also written for messages without a
+//! [`Provenance`](crate::Provenance). Only the broker's own bridges, webhooks and connectors can request them.
 
 use std::num::NonZeroU32;
 

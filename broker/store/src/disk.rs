@@ -168,16 +168,6 @@ impl DiskStore {
         self.journal.lock().state.format
     }
 
-    /// Returns the oldest format version that can read the records and the headers of the segments.
-    pub fn needed_format(&self) -> FormatVersion {
-        if self.log.has_segments_that_end_on_reopen() {
-            self.format()
-                .max(FormatVersion::FIRST_WITH_SINGLE_WRITER_SEGMENT_MARK)
-        } else {
-            self.format()
-        }
-    }
-
     /// Returns the latest clock reading that was saved with [`DiskStore::record_clock`], by this process or before a
     /// restart.
     pub fn clock(&self) -> Option<ClockReading> {

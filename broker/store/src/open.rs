@@ -131,7 +131,7 @@ fn skip_lost_offsets(
     if format.supports_stream_offset_gaps() {
         return Some(ProgressChange::GapsSet(gaps));
     }
-    // Older nodes require consecutive offsets, so renumber the stored messages too, starting after the skipped range.
+    // Older formats require consecutive offsets, so renumber the stored messages too, starting after the skipped range.
     // The saved positions of readers then lie before all stored messages, so readers get duplicates but miss nothing.
     Some(ProgressChange::Numbered {
         epoch: now_ms.max(stored.epoch + 1),
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn an_outdated_stream_gets_new_offsets_while_older_nodes_must_read_it() {
+    fn an_outdated_stream_gets_new_offsets_in_a_store_of_format_4() {
         let (progress, format) = outdated_stream(4);
         let offsets = progress.offsets.unwrap();
         assert!(offsets.epoch > 1 && offsets.first > 1 << 40, "{offsets:?}");

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dunlin_codec::Qos;
 use dunlin_journal::{
-    Change, EncodedDeliveries, EntryKey, FormatVersion, QueuedDelivery, RetainedChange, StoreState,
+    Change, EncodedDeliveries, EntryKey, QueuedDelivery, RetainedChange, StoreState,
     SubscriptionFlags, SubscriptionState,
 };
 use dunlin_log::{FaultyDisk, MemoryDisk, Options};
@@ -123,23 +123,6 @@ fn queue<'a>(session: SessionId, delivery: &'a Delivery) -> Change<'a> {
         message: Cow::Borrowed(&delivery.message),
         retained: RetainedChange::Untouched,
         queued: vec![QueuedDelivery::new(session, delivery)].into(),
-    }
-}
-
-#[test]
-fn segments_that_release_0_3_cannot_read_raise_the_needed_format() {
-    let files = MemoryDisk::default();
-    for (version, needed) in [(4, 1), (4, 1), (5, 5), (4, 5)] {
-        let options = Options {
-            has_copies: true,
-            low_space_bytes: 0,
-            ..Options::default()
-        };
-        let disk = DiskStore::open(Arc::new(files.clone()), options, &mut |_| ()).unwrap();
-        disk.allow_format(FormatVersion::for_cluster_version(version));
-        begin(&disk, 1);
-        commit(&disk);
-        assert_eq!(open(&files.copy()).needed_format().number(), needed);
     }
 }
 

@@ -125,14 +125,6 @@ impl Storage {
         }
     }
 
-    /// Returns the oldest format version that can read the stored data.
-    pub fn format(&self) -> FormatVersion {
-        match self {
-            Storage::Memory => FormatVersion::OLDEST,
-            Storage::Disk(disk) => disk.needed_format(),
-        }
-    }
-
     /// Returns the time for which the broker was down before this start, if it was so long that the system clock may be
     /// wrong. Sessions, messages and bans only age by this time when `clock_grace` has passed, so that an operator can
     /// correct the clock first.

@@ -86,9 +86,6 @@ pub(crate) struct Plan {
 /// State of the replication to one other node.
 #[derive(Default)]
 struct Peer {
-    /// Whether the node is or was a follower. Before cluster version 4, the metadata log doesn't record former
-    /// followers.
-    had_copy: bool,
     /// Time since which the node is unreachable, or has not responded after a failure.
     absent_since: Option<Instant>,
     /// Time since which the node is down, although its stream has caught up and still runs.
@@ -178,11 +175,6 @@ impl Followers {
             .preferred_owner(id)
             .map(|owner| owner.node.id)
             .filter(|node| *node != view.me);
-        let limit = if state.has_replica_sets() {
-            usize::MAX
-        } else {
-            1
-        };
         // Two nodes keep their copies even while they are leaving the cluster: the node on this machine and, during a
         // failover, the store's original owner. A copy on a leaving node will disappear, so the store gets one extra
         // follower for each of these two that is leaving.
@@ -190,9 +182,7 @@ impl Followers {
         let fixed = returning.into_iter().chain([machine]);
         let leaving = fixed.filter(|node| state.is_leaving(*node)).count();
         // A failover instance always replicates to the node whose store it serves, so that the node can take it back.
-        let wanted = (self.settings.copies - 1 + leaving)
-            .max(usize::from(returning.is_some()))
-            .min(limit);
+        let wanted = (self.settings.copies - 1 + leaving).max(usize::from(returning.is_some()));
         let needed = (self.settings.min_copies - 1).min(wanted);
         let ranked = self.rank(situation, returning);
         self.peers.retain(|node, _| ranked.contains(node));
@@ -212,10 +202,7 @@ impl Followers {
         for &node in &ranked {
             let peer = self.peers.entry(node).or_default();
             let is_named = store.followers.contains(&node);
-            peer.had_copy = is_named
-                || peer.had_copy && store.followers.is_empty() && !state.has_replica_sets();
-            let has_copy =
-                peer.had_copy || store.outdated_on(node).is_some() || returning == Some(node);
+            let has_copy = is_named || store.outdated_on(node).is_some() || returning == Some(node);
             let status = state.member(node).ok().map(|member| member.status);
             let is_ready = status == Some(MemberStatus::Ready);
             // A returning node is down until it has its store back, and must stay a follower for that.

@@ -27,8 +27,6 @@ use tokio::time::{sleep, timeout};
 /// Listener name of streams over which a stopping node hands its session store over.
 pub const HANDOVER_LISTENER: &str = "$handover";
 
-/// Cluster version that introduces handovers.
-const HANDOVER_VERSION: u16 = 2;
 /// Maximum time for the last changes of the owner to reach the replica.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum time for the follower to make its failover instance the owner.
@@ -101,9 +99,6 @@ pub(crate) fn handover_target(
     let store = own.ok_or(Impossible("this node is not ready"))?.store;
     if !state.sessions().any(|(_, session)| session.store == store) {
         return Err(NoSessions);
-    }
-    if state.version() < HANDOVER_VERSION {
-        return Err(Impossible("not all nodes are updated yet"));
     }
     let machine = state.failover_parent(me).unwrap_or(me);
     let is_other = |node| node != machine && state.failover_parent(node).is_none();

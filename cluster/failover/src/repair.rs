@@ -16,7 +16,6 @@ use tokio::time::{Instant, sleep};
 
 pub use check::CheckDepth;
 use check::CopyCheck;
-pub(crate) use holders::MIN_CLUSTER_VERSION_FOR_REPAIR;
 use holders::NodesWithCopy;
 pub(crate) use open_log::serve_repair_requests;
 

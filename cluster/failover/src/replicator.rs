@@ -16,7 +16,7 @@ use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::followers::{Followers, OwnerContext, Plan, ReplicationSettings, StreamEvent};
-use crate::repair::{MIN_CLUSTER_VERSION_FOR_REPAIR, serve_repair_requests};
+use crate::repair::serve_repair_requests;
 use crate::{placement, removal};
 
 /// Interval between checks whether this node needs another follower for its log.
@@ -84,7 +84,7 @@ pub async fn replicate(
 
 async fn place_replicas(node: Arc<Node>, followers: usize) {
     while let Some(view) = node.view().await {
-        if view.is_up && view.leader == Some(view.me) && view.state.has_replica_sets() {
+        if view.is_up && view.leader == Some(view.me) {
             for (store, nodes) in placement::plan_replica_moves(&view, followers) {
                 // A refused change is decided again at the next check.
                 let _ = node.propose(Command::PlaceReplicas { store, nodes }).await;
@@ -123,9 +123,6 @@ impl Replicator {
             }
             return None;
         };
-        if view.state.version() >= MIN_CLUSTER_VERSION_FOR_REPAIR {
-            self.sources.replication.enable_end_marks();
-        }
         let situation = OwnerContext {
             view,
             store: (id, store),
@@ -147,24 +144,17 @@ impl Replicator {
 
         let incarnation = store.incarnation;
         let syncs = self.syncs;
-        let begin = if view.state.has_replica_sets() {
-            ReplicationRequest::BeginIncarnation {
-                store: id,
-                incarnation,
-                syncs,
-            }
-        } else {
-            ReplicationRequest::Begin {
-                store: id,
-                syncs: syncs.into(),
-            }
+        let begin = ReplicationRequest::BeginIncarnation {
+            store: id,
+            incarnation,
+            syncs,
         };
         for &to in &plan.streams {
             let start = || spawn_local(self.sources.clone().replicate_to(to, begin.clone()));
             self.streams.entry(to).or_insert_with(start);
         }
         let count = self.copies;
-        if view.state.has_planned_removals() && store.wanted_copies != Some(count) {
+        if store.wanted_copies != Some(count) {
             return Some(Command::WantCopies { store: id, count });
         }
         if plan.followers == store.followers {
@@ -184,11 +174,7 @@ impl Replicator {
     }
 
     fn set_followers_command(&self, situation: &OwnerContext<'_>, plan: Plan) -> Command {
-        let OwnerContext {
-            view,
-            store: (id, store),
-            ..
-        } = situation;
+        let (id, store) = &situation.store;
         let followers = plan.followers;
         let are_enough = followers.len() >= plan.wanted;
         for node in followers
@@ -215,24 +201,15 @@ impl Replicator {
             );
         }
         let incarnation = store.incarnation;
-        if view.state.has_replica_sets() {
-            let now = self.sources.node.unix_time();
-            Command::SetFollowers {
-                store: *id,
-                incarnation,
-                followers,
-                // If the command says that the store has enough followers, outdated replicas are deleted. They must be
-                // kept during a repair, because they may have the only intact copy of a damaged file.
-                are_enough: are_enough && self.sources.log.repairs().pending().is_empty(),
-                now,
-            }
-        } else {
-            Command::AssignStore {
-                store: *id,
-                incarnation,
-                owner: view.me,
-                follower: followers.first().copied(),
-            }
+        let now = self.sources.node.unix_time();
+        Command::SetFollowers {
+            store: *id,
+            incarnation,
+            followers,
+            // If the command says that the store has enough followers, outdated replicas are deleted. They must be
+            // kept during a repair, because they may have the only intact copy of a damaged file.
+            are_enough: are_enough && self.sources.log.repairs().pending().is_empty(),
+            now,
         }
     }
 

@@ -52,7 +52,6 @@ impl Cluster {
         loaded: &LoadedConfig,
         _: &Arc<Router>,
         _: Clock,
-        _: FormatVersion,
         _: bool,
     ) -> Result<Self, ClusterError> {
         if loaded.config.cluster.join.is_empty() {

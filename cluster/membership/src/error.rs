@@ -108,8 +108,6 @@ pub enum CommandError {
     AmbiguousNode(String),
     #[error("this node is not ready ({0}); ask another node with --admin")]
     NotReady(&'static str),
-    #[error("some nodes run a release before 0.3.0; update them first")]
-    OlderNodes,
     #[error(
         "no node serves the sessions of {0}; try again when that node is ready or has failed over, see `dunlin cluster \
          status`"

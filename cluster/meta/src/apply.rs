@@ -65,6 +65,10 @@ impl ClusterState {
                 let refusal = transition.remove_lost_node(node, command).err();
                 Ok(Vec::from_iter(refusal.map(|refusal| (0, refusal))))
             }
+            Proposal::ForceVersion { version } => {
+                transition.force_version(version);
+                Ok(vec![])
+            }
         };
         let has_left = |change: &_| matches!(change, Change::Down { .. } | Change::Removed { .. });
         if transition.made.iter().any(has_left) {

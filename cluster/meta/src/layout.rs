@@ -35,6 +35,7 @@ wire_enum! {
         3 Batch { node epoch sequence commands }
         4 Expire { node epoch lease_ms } since 4
         5 RemoveLost { node process command } since 5
+        6 ForceVersion { version } since 6
     }
     Command {
         1 Join { node token now }

@@ -68,6 +68,12 @@ pub enum Proposal {
         /// [`Command::Remove`] or [`Command::Replace`]. Others are refused.
         command: Command,
     },
+    /// Raises the cluster version, whatever versions the members have declared. The leader appends this entry if the
+    /// version is so old that no running node can come up. A member that doesn't support the new version stays down.
+    ForceVersion {
+        /// The new cluster version. The entry does nothing if the cluster already has it.
+        version: u16,
+    },
 }
 
 impl Proposal {
@@ -76,7 +82,10 @@ impl Proposal {
         match self {
             Proposal::Batch { commands, .. } => commands,
             Proposal::RemoveLost { command, .. } => std::slice::from_ref(command),
-            Proposal::Bootstrap { .. } | Proposal::Up { .. } | Proposal::Expire { .. } => &[],
+            Proposal::Bootstrap { .. }
+            | Proposal::Up { .. }
+            | Proposal::Expire { .. }
+            | Proposal::ForceVersion { .. } => &[],
         }
     }
 }

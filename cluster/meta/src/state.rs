@@ -33,8 +33,6 @@ pub(crate) const AUTOMATIC_VOTERS_VERSION: u16 = 2;
 
 /// First cluster version with several followers per session store, outdated replicas and their placement.
 const REPLICA_SETS_VERSION: u16 = 4;
-/// First cluster version in which the data of a node is copied before its removal.
-const PLANNED_REMOVALS_VERSION: u16 = 5;
 
 /// Maximum number of stream names that a cluster remembers. At this limit, every name counts as already used.
 const MAX_STREAM_NAMES: usize = 65_536;
@@ -83,14 +81,8 @@ impl ClusterState {
 
     /// Returns whether the cluster version supports replica sets: several followers per session store, a list of
     /// outdated replicas, and a planned placement of replicas.
-    pub fn has_replica_sets(&self) -> bool {
+    pub(crate) fn has_replica_sets(&self) -> bool {
         self.version >= REPLICA_SETS_VERSION
-    }
-
-    /// Returns whether the cluster version supports planned removals, in which a node's data is copied to other nodes
-    /// before the node is removed.
-    pub fn has_planned_removals(&self) -> bool {
-        self.version >= PLANNED_REMOVALS_VERSION
     }
 
     /// Returns whether a stream whose name has this hash may have existed in this cluster. Clients may remember offsets

@@ -9,7 +9,6 @@ use dunlin_journal::StreamName;
 use dunlin_meta::Command;
 use dunlin_peer::LinkStream;
 use dunlin_queues::{FEED_LISTENER, MoveRequest, Placement};
-use dunlin_router::PARTITIONS_VERSION;
 use dunlin_topic::SubscriptionBuf;
 use tokio::time::{sleep, timeout};
 
@@ -18,12 +17,6 @@ use crate::messages::interests::route_name;
 use crate::moving::planning::BRIDGE_DELAY;
 use crate::node::Node;
 use crate::serving::relay::send_description;
-
-/// Cluster version from which stores can keep queues and streams.
-const FEEDS_VERSION: u16 = 4;
-
-/// Cluster version from which the metadata has the names of streams.
-const STREAM_NAMES_VERSION: u16 = 5;
 
 /// Interval between attempts to record the name of a stream.
 const STREAM_NAME_RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,10 +33,6 @@ pub struct ClusterPlacement(pub Arc<Node>);
 impl Placement for ClusterPlacement {
     type Stream = LinkStream;
 
-    async fn enable_queues_and_streams_in_cluster(&self) {
-        self.0.try_raise_cluster_version(FEEDS_VERSION).await;
-    }
-
     async fn claim(&self, client_id: &str) -> bool {
         self.0.not_ready_reason().is_none() && self.0.claim_bridge(client_id).await
     }
@@ -58,9 +47,7 @@ impl Placement for ClusterPlacement {
             if view.state.knows_stream(name) {
                 return;
             }
-            if view.state.version() >= STREAM_NAMES_VERSION
-                && self.0.propose(Command::NameStream { name }).await.is_ok()
-            {
+            if self.0.propose(Command::NameStream { name }).await.is_ok() {
                 return;
             }
             sleep(STREAM_NAME_RETRY_INTERVAL).await;
@@ -150,7 +137,7 @@ impl Placement for ClusterPlacement {
 /// Waits until the session of a bridge, queue or stream that was stopped for a move has left this node, or the move has
 /// failed.
 pub async fn wait_until_session_moved_away(node: &Node, client_id: &str) {
-    if is_spread(client_id) && node.cluster_version() >= PARTITIONS_VERSION {
+    if is_spread(client_id) {
         while node.moves().spread.is_stopping(client_id) {
             sleep(MOVE_CHECK_INTERVAL / 4).await;
         }
@@ -179,6 +166,6 @@ pub async fn is_permanent_owner_of_local_sessions(node: &Node) -> bool {
         .unwrap_or_default();
     let is_in_demand = time_movable_after_node_removal < 3 * BRIDGE_DELAY
         || node.moves().spread.had_departure_within(2 * BRIDGE_DELAY);
-    let may_move = is_instance && view.state.version() >= 4 && is_in_demand;
+    let may_move = is_instance && is_in_demand;
     !may_return && !may_move && node.not_ready_reason().is_none()
 }

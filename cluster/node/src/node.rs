@@ -25,7 +25,7 @@ use dunlin_meta::{Command, Incarnation, NodeId, StoreId, UnixTime};
 use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_peer::{JoinToken, LinkStream, PeerStatus, Transport};
 use dunlin_replication::ReplicaStreams;
-use dunlin_router::{NODE_ISOLATED, PARTITIONS_VERSION, Partition, Router};
+use dunlin_router::{NODE_ISOLATED, Router};
 use dunlin_time::Monotonic;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
@@ -230,14 +230,11 @@ impl Node {
         self.routing.version()
     }
 
-    /// Sends a frame on the channel for messages to all nodes that are up, if the cluster has version 4. It may be
-    /// lost.
-    pub(crate) fn broadcast_if_version_4(&self, frame: &[u8]) {
-        if self.routing.is_cluster_version_at_least_4() {
-            for (node, _) in self.live_peers() {
-                let frame = frame.to_vec().into();
-                let _ = (self.transport).send(node, dunlin_peer::Channel::Messages, 1, frame);
-            }
+    /// Sends a frame on the channel for messages to all nodes that are up. It may be lost.
+    pub(crate) fn broadcast(&self, frame: &[u8]) {
+        for (node, _) in self.live_peers() {
+            let frame = frame.to_vec().into();
+            let _ = (self.transport).send(node, dunlin_peer::Channel::Messages, 1, frame);
         }
     }
 
@@ -314,18 +311,6 @@ impl Node {
     /// or webhook configured, it runs on the first [ready](Self::wait_until_ready) node that asks, until that node
     /// calls [`let_other_nodes_run_bridge`](Self::let_other_nodes_run_bridge).
     pub async fn claim_bridge(&self, client_id: &str) -> bool {
-        if self.cluster_version() < PARTITIONS_VERSION
-            && Partition::from_client_id(client_id).is_some()
-        {
-            self.try_raise_cluster_version(PARTITIONS_VERSION).await;
-            if self
-                .view()
-                .await
-                .is_none_or(|view| view.state.version() < PARTITIONS_VERSION)
-            {
-                return false;
-            }
-        }
         self.placer.claim_bridge(client_id).await
     }
 
@@ -333,21 +318,6 @@ impl Node {
     pub(crate) fn is_store_abandoned(&self) -> bool {
         let movable_for = |store| self.moves().time_movable_after_node_removal(store);
         self.store_id().and_then(movable_for).is_some()
-    }
-
-    /// Raises the cluster version if all nodes support it. A cluster of one node doesn't do this by itself.
-    pub(crate) async fn try_raise_cluster_version(&self, version: u16) {
-        let Some(view) = self.view().await else {
-            return;
-        };
-        if view
-            .state
-            .members()
-            .all(|member| member.node.versions.contains(version))
-        {
-            // Errors are ignored, because the caller repeats the request.
-            let _ = self.propose(Command::Version { version }).await;
-        }
     }
 
     /// Lets another node run a bridge or webhook, after its session here has ended.

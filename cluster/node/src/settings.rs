@@ -21,17 +21,13 @@ pub struct Settings {
     pub addresses: Vec<String>,
     /// Number of the broker's worker threads.
     pub threads: u16,
-    /// Time for which the node serves clients without contact to a majority. Applies from cluster version 4.
+    /// Time for which the node serves clients without contact to a majority.
     pub lease: Duration,
     /// Value of `cluster.secret`, if configured. Nodes with the same secret can join without
     /// another join token, see [`join_or_bootstrap`](crate::join_or_bootstrap).
     pub secret: Option<Vec<u8>>,
     /// Version of the software, shown by other nodes.
     pub software: String,
-    /// Lowest cluster version that this node can join, because nodes of older versions cannot read the format of its
-    /// store and so could not serve its replica. It is above 1 if the store was written in a newer format, by a single
-    /// broker or in a newer cluster.
-    pub oldest_version: u16,
     /// Whether the node stays down until [`Node::announce_node_as_up`](crate::Node::announce_node_as_up), so that it
     /// can check its session store first.
     pub checks_store: bool,
@@ -50,10 +46,7 @@ impl Settings {
             name: self.name.clone(),
             addresses: self.addresses.clone(),
             zone: self.zone.clone(),
-            versions: Versions {
-                oldest: self.oldest_version,
-                ..Versions::SUPPORTED
-            },
+            versions: Versions::SUPPORTED,
         }
     }
 }

@@ -10,11 +10,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 /// Request from the owner of a log to its follower.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplicationRequest {
-    /// Starts the replication of a session store. `syncs` is 1 if the replica must survive a power
-    /// loss, or else 0.
-    Begin { store: StoreId, syncs: u16 },
-    /// Starts the replication like `Begin`. The follower refuses it if it knows a later incarnation of the store, so
-    /// that a previous owner cannot change the replica.
+    /// Starts the replication of a store. With `syncs`, the follower syncs its replica before it confirms writes. It refuses
+    /// the request if it knows a later incarnation of the store, so that a previous owner cannot change the replica.
     BeginIncarnation {
         store: StoreId,
         incarnation: Incarnation,
@@ -35,10 +32,7 @@ pub enum ReplicationRequest {
     /// Deletes one log segment of the replica. Used instead of `DropBefore` if an older segment must stay because it is
     /// an attachment: a file with queued messages, which outlives the segments around it.
     Remove { segment: u64 },
-    /// Requests the next part of a log segment in the replica, because the owner's file is damaged. Only release 0.3.0
-    /// sends it.
-    Read { segment: u64, offset: u64 },
-    /// Requests a response once all previous writes are stored, and synced if `Begin` has requested
+    /// Requests a response once all previous writes are stored, and synced if `BeginIncarnation` has requested
     /// this.
     Sync {},
     /// Requests a response like `Sync`, and states that the writes end with a whole batch at this offset. The follower
@@ -63,7 +57,7 @@ impl Wire for LogBytes {
 /// Response from the follower to the owner of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ReplicationResponse {
-    /// Response to `Begin`: the segments of the existing replica.
+    /// Response to `BeginIncarnation`: the segments of the existing replica.
     Segments { extents: Vec<Extent> },
     /// Response to `Check`: the checksum of the requested bytes.
     Checksum { checksum: u64 },
@@ -72,8 +66,6 @@ pub(crate) enum ReplicationResponse {
     /// Final response, sent after `Write` or `Sync`: there is no space for the replica, because the
     /// free disk space is reserved for the follower's own sessions.
     NoRoom {},
-    /// Response to `Read`. It is empty at the end of the segment, and if the follower can't read it.
-    Data { bytes: LogBytes },
 }
 
 /// Number and size of a log segment.
@@ -85,7 +77,6 @@ pub(crate) struct Extent {
 
 wire_enum! {
     ReplicationRequest {
-        1 Begin { store syncs }
         2 Check { segment bytes }
         3 Truncate { segment bytes }
         4 Write { segment offset bytes }
@@ -93,7 +84,6 @@ wire_enum! {
         6 Sync {}
         41 BeginIncarnation { store incarnation syncs } since 4
         42 Remove { segment } since 4
-        43 Read { segment offset } since 4
         51 SyncUntil { segment offset } since 5
     }
     ReplicationResponse {
@@ -101,7 +91,6 @@ wire_enum! {
         2 Checksum { checksum }
         3 Synced {}
         4 NoRoom {}
-        41 Data { bytes } since 4
     }
 }
 
@@ -147,7 +136,6 @@ mod tests {
         let store = StoreId::new(2).expect("not 0");
         let (segment, bytes) = (3, 200);
         expect_kinds(&[
-            (ReplicationRequest::Begin { store, syncs: 1 }, "01 02 01"),
             (ReplicationRequest::Check { segment, bytes }, "02 03 c8 01"),
             (
                 ReplicationRequest::Truncate { segment, bytes: 0 },
@@ -173,13 +161,6 @@ mod tests {
             ),
             (ReplicationRequest::Remove { segment }, "2a 03"),
             (
-                ReplicationRequest::Read {
-                    segment,
-                    offset: 48,
-                },
-                "2b 03 30",
-            ),
-            (
                 ReplicationRequest::SyncUntil {
                     segment,
                     offset: 48,
@@ -195,12 +176,6 @@ mod tests {
             (ReplicationResponse::Checksum { checksum: 5 }, "02 05"),
             (ReplicationResponse::Synced {}, "03"),
             (ReplicationResponse::NoRoom {}, "04"),
-            (
-                ReplicationResponse::Data {
-                    bytes: LogBytes(vec![7, 8]),
-                },
-                "29 02 07 08",
-            ),
         ]);
     }
 }

@@ -1,7 +1,6 @@
 //! Progress of replicating this node's log to its followers.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use dunlin_log::{LogOffset, Replicator};
 use dunlin_meta::NodeId;
@@ -19,7 +18,6 @@ pub struct Replication {
     awaited: Mutex<LogOffset>,
     required: Mutex<RequiredFollowers>,
     caught_up: Condvar,
-    has_end_marks: AtomicBool,
 }
 
 /// Followers (nodes with a replica of the log) that must store each change before it is committed.
@@ -67,17 +65,6 @@ impl Replication {
     /// Returns whether all required followers have stored the log up to `end`.
     pub fn has_replicated(&self, end: LogOffset) -> bool {
         self.required.lock().have_stored(end)
-    }
-
-    /// Makes followers record the end of their replicas, once the cluster version allows it.
-    pub fn enable_end_marks(&self) {
-        if !self.has_end_marks.swap(true, Ordering::Relaxed) {
-            self.grown.notify_waiters();
-        }
-    }
-
-    pub(crate) fn followers_record_replica_end(&self) -> bool {
-        self.has_end_marks.load(Ordering::Relaxed)
     }
 
     /// Returns the offset up to which followers have to sync their replicas.

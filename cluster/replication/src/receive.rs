@@ -13,9 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{OwnedMutexGuard, oneshot};
 use tokio::time::timeout;
 
-use crate::frame::{
-    Extent, LogBytes, PIECE_BYTES, ReplicationRequest, ReplicationResponse, read_frame, write_frame,
-};
+use crate::frame::{Extent, ReplicationRequest, ReplicationResponse, read_frame, write_frame};
 use crate::space::{Allowance, FullDiskSpaceShare, ReserveUse};
 
 /// Listener name of streams over which another node replicates its log to this one.
@@ -116,12 +114,11 @@ impl ReplicaStreams {
         open: impl AsyncFnOnce(StoreId) -> io::Result<D>,
     ) -> io::Result<()> {
         let (store, incarnation, syncs) = match read_frame(&mut stream).await {
-            Ok(ReplicationRequest::Begin { store, syncs }) => (store, None, syncs != 0),
             Ok(ReplicationRequest::BeginIncarnation {
                 store,
                 incarnation,
                 syncs,
-            }) => (store, Some(incarnation), syncs),
+            }) => (store, incarnation, syncs),
             Ok(_) => {
                 return Err(io::Error::other(
                     "replication stream does not start with a store",
@@ -148,13 +145,13 @@ impl ReplicaStreams {
     fn register(
         &self,
         store: StoreId,
-        incarnation: Option<Incarnation>,
+        incarnation: Incarnation,
         logged: Option<Incarnation>,
     ) -> io::Result<oneshot::Receiver<()>> {
         let mut streams = self.by_store.lock();
         let (latest, sender) = streams.entry(store).or_default();
-        *latest = logged.max(incarnation).unwrap_or_default().max(*latest);
-        if incarnation.is_some_and(|incarnation| incarnation < *latest) {
+        *latest = logged.unwrap_or_default().max(incarnation).max(*latest);
+        if incarnation < *latest {
             return Err(io::Error::other("the sender no longer owns these sessions"));
         }
         let (replace, replaced) = oneshot::channel();
@@ -212,7 +209,7 @@ impl ReplicaStreams {
                 }
             }
             match request {
-                ReplicationRequest::Begin { .. } | ReplicationRequest::BeginIncarnation { .. } => {
+                ReplicationRequest::BeginIncarnation { .. } => {
                     return Err(io::Error::other("replication has already started"));
                 }
                 ReplicationRequest::Check { segment, bytes } => {
@@ -242,12 +239,6 @@ impl ReplicaStreams {
                     let freed = replica.remove(segment)?;
                     self.reserve_use.release(store, freed);
                 }
-                ReplicationRequest::Read { segment, offset } => {
-                    let bytes = replica.read(segment, offset, PIECE_BYTES as u64);
-                    // A read error gives an empty response. The owner then reports that the copy is unusable.
-                    let bytes = LogBytes(bytes.unwrap_or_default());
-                    respond(&mut stream, &ReplicationResponse::Data { bytes }).await;
-                }
                 ReplicationRequest::Sync {} | ReplicationRequest::SyncUntil { .. } => {
                     if syncs {
                         replica.sync()?;
@@ -276,9 +267,8 @@ mod tests {
     #[test]
     fn a_previous_owner_cannot_replace_the_stream_of_the_current_one() {
         let (streams, store) = (ReplicaStreams::default(), StoreId::new(1).expect("not 0"));
-        let register = |sent, logged| {
-            streams.register(store, Some(Incarnation(sent)), Some(Incarnation(logged)))
-        };
+        let register =
+            |sent, logged| streams.register(store, Incarnation(sent), Some(Incarnation(logged)));
         assert!(register(4, 5).is_err());
         let mut first = register(5, 5).expect("the current owner");
         let _second = register(7, 5).expect("the metadata log of this node is behind");

@@ -55,9 +55,6 @@ pub struct ReplicaSender<'a, S> {
     file: Option<(u64, Box<dyn DiskFile>)>,
     /// Whether the follower has caught up, so that it gets only data that was just written.
     is_following: bool,
-    /// Whether the follower was told to write an end mark: a file that records how far its replica reaches, so that a
-    /// later loss of data can be detected.
-    has_end_mark: bool,
 }
 
 impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
@@ -81,7 +78,6 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
             stored: LogOffset::default(),
             file: None,
             is_following: false,
-            has_end_mark: false,
         };
         let ReplicationResponse::Segments { extents } =
             sending.request_response(begin, READ_TIMEOUT).await?
@@ -125,13 +121,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
         let segments = written.segment.saturating_sub(self.stored.segment);
         let batches = segments.clamp(1, Log::MAX_SEGMENTS_PER_COMMIT.into()) as u32;
         self.send_until(written).await?;
-        self.has_end_mark = self.replication.followers_record_replica_end();
         let LogOffset { segment, offset } = written;
-        let request = if self.has_end_mark {
-            ReplicationRequest::SyncUntil { segment, offset }
-        } else {
-            ReplicationRequest::Sync {}
-        };
+        let request = ReplicationRequest::SyncUntil { segment, offset };
         self.sync(request, BATCH_TIMEOUT * batches).await?;
         self.report_stored();
         Ok(())
@@ -165,7 +156,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
             let grown = self.replication.grown.notified();
             let is_awaited = self.replication.awaited() > self.stored;
             let written = self.log.end();
-            if is_awaited || self.has_end_mark != self.replication.followers_record_replica_end() {
+            if is_awaited {
                 self.send_written(written).await?;
             } else if written > self.sent {
                 self.send_until(written).await?;
@@ -276,8 +267,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
         for segment in removed {
             self.segments.remove(&segment);
             // `Remove` is only needed if an older segment stays, which is only the case for attachments (files with
-            // queued messages). They exist from cluster version 4 on, so nodes that are too old to know `Remove` never
-            // get it.
+            // queued messages).
             if segment > first {
                 write_frame(&mut self.stream, &ReplicationRequest::Remove { segment }).await?;
             }

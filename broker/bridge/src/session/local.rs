@@ -45,7 +45,7 @@ pub(crate) struct LocalSession {
     qos_0: Qos0Admission,
     /// Whether `LocalBroker::on_subscribed` was called, which happens once all SUBSCRIBE packets are answered.
     is_subscribed: bool,
-    /// Whether the subscriptions request [timestamps](dunlin_session::timestamp), which clusters with older nodes need.
+    /// Whether the subscriptions request [timestamps](dunlin_session::timestamp), which messages without a provenance need.
     has_timestamps: bool,
 }
 

@@ -106,11 +106,6 @@ impl ConnectingClient {
         let connect_packet = std::mem::take(&mut self.connect_packet);
         let to_relay = if self.is_relayed {
             Err(LocateError::Moved)
-        } else if pre_authenticated.tenant.is_some()
-            && !self.worker.router.all_nodes_support_message_provenance()
-        {
-            // A node with a release that doesn't support tenants would serve the client outside its tenant.
-            Err(LocateError::TenantsUnsupported)
         } else {
             Ok(&connect_packet[..])
         };

@@ -15,7 +15,6 @@ use crate::close_reason::{CloseReason, limit_counter};
 use crate::connection::Connection;
 use crate::connection::partial_packet::PartialPacket;
 use crate::output::socket::close;
-use crate::subscriber::node_refusals::remove_disk_space_probe;
 use crate::worker::Worker;
 
 /// Units of [work](crate::worker::budget) for closing a socket.
@@ -90,7 +89,6 @@ pub(crate) async fn finish(mut connection: Connection, reason: CloseReason) {
         ..
     } = connection;
     let will = publisher.take_due_will(&mut client, &worker, &reason);
-    remove_disk_space_probe(&mut client);
     if let Some(consumers) = client.consumers.take() {
         consumers.close(&worker.router, &client.session, &mut client.mqtt, &reason);
     }

@@ -18,6 +18,7 @@ use crate::connection::Connection;
 use crate::connection::packet_memory::PacketMemory;
 use crate::listener::ClientKind;
 use crate::publisher::burst;
+use crate::subscriber::node_refusals::report_if_refused;
 use crate::subscriber::subscribe::budget_cost_of_topic_filters;
 use crate::worker::turn::Turn;
 
@@ -468,12 +469,8 @@ impl Connection {
             subscriber,
             ..
         } = self;
-        if client.is_node()
-            && subscriber
-                .refusals
-                .keep_refused_message_for_retry(client, turn, &packet)
-        {
-            return Ok(());
+        if client.is_node() {
+            report_if_refused(client, turn.worker, &packet);
         }
         let back_pressure = &mut publisher.back_pressure;
         let disconnect_properties = match &packet {

@@ -1,7 +1,5 @@
 //! Messages between cluster nodes while a disk is low on space. Packets are encoded as MQTT 5.
 
-use std::time::Duration;
-
 use dunlin_codec::Qos;
 use dunlin_connection::ConnectionLimits;
 use dunlin_metrics::Counter;
@@ -12,8 +10,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::task::LocalSet;
 
-use crate::broker::{Broker, assert_nothing_received, read};
-use crate::unread_input::wake;
+use crate::broker::{Broker, read};
 
 /// Client ID of the simulated other node. It contains the ID of that node's session store.
 const NODE: &str = "$node.2";
@@ -74,40 +71,9 @@ async fn expect_message(node: &mut TcpStream, packet_id: u8, payload: u8) {
     assert_eq!(read(node, publish.len()).await, publish);
 }
 
-async fn expect_probe(node: &mut TcpStream, packet_id: u8) {
-    let probe = [b"\x32\x0f\0\x0a$node/room\0", &[packet_id, 0][..]].concat();
-    assert_eq!(read(node, probe.len()).await, probe);
-}
-
 async fn puback(node: &mut TcpStream, packet_id: u8, reason: u8) {
     let puback = [0x40, 3, 0, packet_id, reason];
     node.write_all(&puback).await.unwrap();
-}
-
-#[tokio::test]
-async fn a_message_refused_for_lack_of_disk_space_blocks_later_ones() {
-    let run = async {
-        let (broker, clock) = Broker::with_manual_clock();
-        let mut node = connect(&broker).await;
-        queue(&broker, b"ab");
-        expect_message(&mut node, 1, b'a').await;
-        puback(&mut node, 1, REFUSED).await;
-        for packet_id in 2..5 {
-            expect_probe(&mut node, packet_id).await;
-            puback(&mut node, packet_id, REFUSED).await;
-            assert_nothing_received(&mut node).await;
-            clock.advance(Duration::from_secs(5));
-            wake(&broker, NODE).await;
-        }
-        expect_probe(&mut node, 5).await;
-        puback(&mut node, 5, NO_SUBSCRIBERS).await;
-        expect_message(&mut node, 1, b'a').await;
-        assert_nothing_received(&mut node).await;
-        node.write_all(&[0x40, 2, 0, 1]).await.unwrap();
-        expect_message(&mut node, 6, b'b').await;
-        assert_eq!(broker.metrics.total(Counter::DroppedByNode), 0);
-    };
-    LocalSet::new().run_until(run).await;
 }
 
 #[tokio::test]
@@ -117,19 +83,12 @@ async fn a_message_that_a_node_can_never_accept_is_dropped() {
         let mut node = connect(&broker).await;
         queue(&broker, b"abc");
         expect_message(&mut node, 1, b'a').await;
-        // The message is dropped after reason code 0x87 (Not authorized), because more disk space wouldn't help.
+        // The message is dropped after reason code 0x87 (Not authorized).
         puback(&mut node, 1, 0x87).await;
         expect_message(&mut node, 2, b'b').await;
         assert_eq!(broker.metrics.total(Counter::DroppedByNode), 1);
-        // The node accepts the test message for free disk space, but refuses message "b" again, so "b" is dropped.
         puback(&mut node, 2, REFUSED).await;
-        expect_probe(&mut node, 3).await;
-        puback(&mut node, 3, NO_SUBSCRIBERS).await;
-        expect_message(&mut node, 2, b'b').await;
-        puback(&mut node, 2, REFUSED).await;
-        expect_probe(&mut node, 4).await;
-        puback(&mut node, 4, NO_SUBSCRIBERS).await;
-        expect_message(&mut node, 5, b'c').await;
+        expect_message(&mut node, 3, b'c').await;
         assert_eq!(broker.metrics.total(Counter::DroppedByNode), 2);
         let incidents = broker.metrics.incidents().recent(0);
         let incidents = incidents.iter().map(|entry| &entry.incident);
@@ -137,23 +96,6 @@ async fn a_message_that_a_node_can_never_accept_is_dropped() {
             assert_eq!(incident.topic.as_deref(), Some("t"));
             assert!(incident.cause.contains(NODE), "{}", incident.cause);
         }
-    };
-    LocalSet::new().run_until(run).await;
-}
-
-#[tokio::test]
-async fn an_unanswered_probe_is_not_retransmitted() {
-    let run = async {
-        let (broker, _) = Broker::with_manual_clock();
-        let mut node = connect(&broker).await;
-        queue(&broker, b"a");
-        expect_message(&mut node, 1, b'a').await;
-        puback(&mut node, 1, REFUSED).await;
-        expect_probe(&mut node, 2).await;
-        let session = broker.router.session(NODE).unwrap();
-        drop(node);
-        crate::turns::yield_until(|| !session.is_connected()).await;
-        assert!(broker.router.pending_messages(NODE) <= 1);
     };
     LocalSet::new().run_until(run).await;
 }

@@ -31,8 +31,6 @@ struct Elsewhere {
 impl Placement for Elsewhere {
     type Stream = DuplexStream;
 
-    async fn enable_queues_and_streams_in_cluster(&self) {}
-
     async fn claim(&self, _: &str) -> bool {
         false
     }

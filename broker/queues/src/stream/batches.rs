@@ -26,8 +26,6 @@ pub(super) struct Batches {
     /// Whether delivery is paused because the reader had to drop its prefetched batches. The pause ends when the reader
     /// has requested [`MAX_PREFETCHED_BATCHES`] new batches, each with one [`Answer::Next`].
     is_paused: bool,
-    /// Whether the reader's node understands [`FrameToConsumer::Recall`].
-    can_recall: bool,
 }
 
 /// Result of waiting for a reader.
@@ -39,13 +37,12 @@ pub(super) enum Event {
 }
 
 impl Batches {
-    pub fn new(can_recall: bool) -> Self {
+    pub fn new() -> Self {
         Batches {
             credit: MAX_PREFETCHED_BATCHES,
             unsent: VecDeque::new(),
             is_recalled: false,
             is_paused: false,
-            can_recall,
         }
     }
 
@@ -106,10 +103,8 @@ impl Batches {
     /// Recalls the unsent batches. Releases their memory at once, so that a reader that doesn't answer can't block others.
     fn make_reader_drop_unsent_batches(&mut self, peer: &Peer) {
         self.unsent.clear();
-        if self.can_recall {
-            self.credit = 0;
-            self.is_recalled = true;
-            peer.offer(FrameToConsumer::Recall);
-        }
+        self.credit = 0;
+        self.is_recalled = true;
+        peer.offer(FrameToConsumer::Recall);
     }
 }

@@ -161,7 +161,7 @@ fn answers_keep_their_bytes() {
 }
 
 #[test]
-fn nodes_with_cluster_version_4_get_only_frames_that_they_know() {
+fn a_request_starts_with_the_tenant_of_its_consumer() {
     let consumer = Consumer {
         client_id: "c".into(),
         filter: Some("f".into()),
@@ -172,19 +172,6 @@ fn nodes_with_cluster_version_4_get_only_frames_that_they_know() {
         Request::Consume(consumer, 10),
     );
     check(&request, r#"06 't 02 '["c","f"] 000a '$queue.q"#);
-    check(
-        &request.downgrade_for_cluster_version_4().unwrap(),
-        r#"02 '["c","f"] 000a '$queue.q"#,
-    );
-    let too_large = Answer::Settled(vec![(1, Outcome::TooLarge)]);
-    check(
-        &too_large.downgrade_for_cluster_version_4().unwrap(),
-        "01 0000000000000001 0300",
-    );
-    check(
-        &Answer::Renew(1).downgrade_for_cluster_version_4().unwrap(),
-        "01",
-    );
 }
 
 /// Checks that a frame in arbitrary bytes has an encoding that can be read again.

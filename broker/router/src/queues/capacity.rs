@@ -8,7 +8,7 @@ mod reports;
 mod shortages;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 
 use dunlin_codec::Qos;
 use dunlin_time::Clock;
@@ -47,8 +47,6 @@ pub(crate) struct Capacity {
     pub clock: Clock,
     store: StoreLog,
     tenants: Arc<Tenants>,
-    /// Whether the store and the other nodes keep the provenance of messages.
-    all_nodes_support_message_provenance: AtomicBool,
 }
 
 impl Capacity {
@@ -67,18 +65,7 @@ impl Capacity {
             clock,
             store,
             tenants,
-            all_nodes_support_message_provenance: AtomicBool::new(true),
         }
-    }
-
-    pub fn all_nodes_support_message_provenance(&self) -> bool {
-        self.all_nodes_support_message_provenance
-            .load(Ordering::Relaxed)
-    }
-
-    pub fn set_keeps_provenance(&self, keeps: bool) {
-        self.all_nodes_support_message_provenance
-            .store(keeps, Ordering::Relaxed);
     }
 
     pub fn is_store_busy(&self) -> bool {

@@ -193,8 +193,7 @@ fn is_stored(capacity: &Capacity, session: &Session, delivery: &Delivery) -> boo
 
 /// Attaches the time at which a message was accepted to its delivery, if the subscription of a connector or webhook
 /// requests it. Normally that time is stored in the message's provenance (acceptance time, serial number and
-/// publisher), so this is only needed without a provenance, or while older nodes of the cluster can't read it. Call it
-/// before the delivery is queued or stored.
+/// publisher), so this is only needed without a provenance. Call it before the delivery is queued or stored.
 #[inline]
 pub fn add_timestamp_if_requested(session: &Session, delivery: &mut Delivery, capacity: &Capacity) {
     if delivery.identifiers.as_slice().first()
@@ -212,8 +211,7 @@ fn add_timestamp(session: &Session, delivery: &mut Delivery, capacity: &Capacity
         return;
     }
     delivery.identifiers = match Provenance::decode(delivery.message.provenance()) {
-        Some(_) if capacity.all_nodes_support_message_provenance() => Identifiers::None,
-        Some(provenance) => timestamp::encode(provenance.accepted_ms),
+        Some(_) => Identifiers::None,
         None => timestamp::encode(capacity.clock.system_ms()),
     };
 }

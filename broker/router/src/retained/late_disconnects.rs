@@ -19,7 +19,7 @@ use crate::ports::Urgency;
 use crate::presence::record::{NODE_DOWN, PresenceRecord, SEQS_PER_MILLISECOND};
 use crate::presence::topics;
 
-/// Time after which a retained event expires. A node of 0.3.0 that takes over the store doesn't remove it.
+/// Time after which a retained event expires.
 const LIFETIME: Duration = Duration::from_hours(7 * 24);
 
 impl Retained {

@@ -51,15 +51,6 @@ impl Router {
             return;
         }
         self.store.allow_format(format);
-        self.queues
-            .capacity
-            .set_keeps_provenance(format.has_provenance());
-    }
-
-    /// Returns whether messages keep their provenance (acceptance time, serial number and publisher) when they are
-    /// stored or sent to other nodes. That is the case unless the cluster has older nodes that can't read it.
-    pub fn all_nodes_support_message_provenance(&self) -> bool {
-        self.queues.capacity.all_nodes_support_message_provenance()
     }
 
     /// Wakes `waker` once all other nodes have applied this node's announcements of subscriptions up to `barrier`.

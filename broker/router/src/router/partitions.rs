@@ -3,14 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::Router;
-use crate::partitions::{PARTITIONS_VERSION, Partition, Partitioning};
+use crate::partitions::{Partition, Partitioning};
 
 impl Router {
-    /// Returns whether all nodes can route messages to partitions.
-    pub fn supports_partitions(&self) -> bool {
-        self.cluster_version() >= PARTITIONS_VERSION
-    }
-
     /// Returns the partitions that have sessions, and `None` if there is an unpartitioned session. `owner` is the client ID
     /// without a partition, such as `$queue.jobs`.
     pub fn stored_partitions(&self, owner: &str) -> BTreeSet<Option<Partition>> {

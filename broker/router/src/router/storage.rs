@@ -58,7 +58,7 @@ impl Router {
         self.store.record_format()
     }
 
-    /// Returns whether the store can keep declared queues and streams. It needs a disk, and cluster version 4.
+    /// Returns whether the store can keep declared queues and streams. It needs a disk.
     pub fn supports_feeds(&self) -> bool {
         self.store.has_backlogs()
     }

@@ -345,25 +345,9 @@ async fn mqtt_4_8_2_reassigned_messages_survive_a_crash() {
 
 #[tokio::test]
 async fn timestamps_of_remote_systems_are_stored() {
-    check_stored_timestamps(4, |delivery| {
-        assert_eq!(delivery.identifiers, Identifiers::None);
-        Provenance::decode(delivery.message.provenance()).map(|it| it.accepted_ms)
-    })
-    .await;
-}
-
-#[tokio::test]
-async fn timestamps_are_stored_as_identifiers_while_the_cluster_has_old_nodes() {
-    check_stored_timestamps(3, |delivery| {
-        timestamp::decode(delivery.identifiers.as_slice().iter().map(|it| it.get()))
-    })
-    .await;
-}
-
-async fn check_stored_timestamps(cluster_version: u16, time: impl Fn(&Delivery) -> Option<u64>) {
     let (files, clock) = (MemoryDisk::default(), Clock::start());
     let broker = Broker::on(&files);
-    broker.router.set_cluster_version(cluster_version);
+    broker.router.set_cluster_version(5);
     let earliest = clock.system_ms();
     let topic = TopicName::new("t").unwrap();
     let retained = Publication::from_server(topic, Qos::AtLeastOnce, true, b"retained");
@@ -410,7 +394,9 @@ async fn check_stored_timestamps(cluster_version: u16, time: impl Fn(&Delivery) 
                     Identifiers::One(timestamp::SUBSCRIPTION_ID_REQUESTING_TIMESTAMPS)
                 );
             } else {
-                assert!((earliest..=latest).contains(&time(&delivery).unwrap()));
+                assert_eq!(delivery.identifiers, Identifiers::None);
+                let provenance = Provenance::decode(delivery.message.provenance()).unwrap();
+                assert!((earliest..=latest).contains(&provenance.accepted_ms));
             }
         }
     }

@@ -35,7 +35,6 @@ mod moves;
 mod moving_clients;
 mod networks;
 mod nodes;
-mod older_members;
 mod one_machine;
 mod presence;
 mod real_clients;

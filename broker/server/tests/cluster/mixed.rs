@@ -141,7 +141,7 @@ impl Update<'_> {
     }
 }
 
-pub fn connect_client(address: SocketAddr) -> (Client, ReasonCode, bool) {
+fn connect_client(address: SocketAddr) -> (Client, ReasonCode, bool) {
     let expiry = properties(&[Property::SessionExpiryInterval(3600)]);
     let connect = Connect {
         version: Version::Mqtt5,
@@ -155,7 +155,7 @@ pub fn connect_client(address: SocketAddr) -> (Client, ReasonCode, bool) {
 }
 
 /// Waits until the client [`CLIENT`] can resume its session through this node, whichever node stores the session.
-pub fn expect_session(address: SocketAddr) {
+fn expect_session(address: SocketAddr) {
     Wait::up_to(TIMEOUT).every_ms(50).ok(|| {
         let (client, reason, present) = connect_client(address);
         if reason == ReasonCode::Success {
@@ -288,24 +288,22 @@ fn a_rolling_update_and_its_rollback_lose_no_messages() {
 }
 
 #[test]
-fn nodes_of_both_releases_join_each_others_clusters() {
+fn nodes_of_both_releases_join_a_cluster_of_the_earlier_one() {
     let (old, new) = (reference_binary(), current_binary());
-    for binaries in [[&*old, &*new], [&*new, &*old]] {
-        let nodes = cluster_of(binaries, free_port(), "");
-        let mut subscriber = nodes[1].client("subscriber");
-        subscriber.subscribe("t", Qos::ExactlyOnce);
-        nodes[0]
-            .client("publisher")
-            .publish("t", b"1", Qos::ExactlyOnce);
-        subscriber.expect_message("t", b"1");
-        // To answer this API request, each node requests data from the other one, which runs the other release.
-        for node in &nodes {
-            let (status, text) = node.http("GET", "/api/v1/clients", "");
-            assert_eq!(status, 200, "{text}");
-            let clients: serde_json::Value = serde_json::from_str(&text).expect("JSON");
-            assert_eq!(clients["missing"], serde_json::json!([]), "{text}");
-            assert!(text.contains("\"subscriber\""), "{text}");
-        }
+    let nodes = cluster_of([&*old, &*new, &*old], free_port(), "");
+    let mut subscriber = nodes[1].client("subscriber");
+    subscriber.subscribe("t", Qos::ExactlyOnce);
+    nodes[0]
+        .client("publisher")
+        .publish("t", b"1", Qos::ExactlyOnce);
+    subscriber.expect_message("t", b"1");
+    // To answer this API request, each node requests data from the other one, which runs the other release.
+    for node in &nodes {
+        let (status, text) = node.http("GET", "/api/v1/clients", "");
+        assert_eq!(status, 200, "{text}");
+        let clients: serde_json::Value = serde_json::from_str(&text).expect("JSON");
+        assert_eq!(clients["missing"], serde_json::json!([]), "{text}");
+        assert!(text.contains("\"subscriber\""), "{text}");
     }
 }
 
@@ -324,7 +322,7 @@ fn a_node_can_be_removed_during_an_update() {
 }
 
 /// Returns a stopped single broker whose store has format 5.
-pub fn single_broker_with_format_5() -> Daemon {
+fn single_broker_with_format_5() -> Daemon {
     let mut single = Daemon::with("streams = [{ name = 'log', topics = ['r'] }]\n");
     single
         .client("publisher")

@@ -53,7 +53,7 @@ fn tar(arguments: &[&str], archive: &Path, directory: &Path) {
 }
 
 /// Unpacks an archived data directory of the earlier release into a temporary directory.
-pub fn unpacked(release: &str, name: &str) -> TempDir {
+fn unpacked(release: &str, name: &str) -> TempDir {
     let directory = TempDir::new().expect("a directory");
     tar(&["-xzf"], &archive(release, name), directory.path());
     directory
@@ -374,7 +374,7 @@ const SESSIONS: [&str; 2] = ["own", "replicated"];
 
 /// Opens the lock file for the archived clusters. A test that listens on [`PORT`] locks it exclusively, because the
 /// nodes of other tests from the same archive would connect to its processes. Those other tests take a shared lock.
-pub fn archive_lock() -> File {
+fn archive_lock() -> File {
     let path = std::env::temp_dir().join("dunlin-test-archives.lock");
     File::create(path).expect("a file")
 }

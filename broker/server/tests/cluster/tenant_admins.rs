@@ -72,8 +72,8 @@ fn other_nodes_answer_only_for_the_tenant() {
 
 #[test]
 fn a_node_of_the_earlier_release_answers_for_the_tenant_or_is_missing() {
-    let binaries = [current_binary(), reference_binary()];
-    let [new, mut old] = cluster_of([&*binaries[0], &*binaries[1]], free_port(), TENANTS);
+    let binaries = [reference_binary(), current_binary()];
+    let [mut old, new] = cluster_of([&*binaries[0], &*binaries[1]], free_port(), TENANTS);
     add_token(&new);
     let _clients = ["ada@acme2", "ada@acme"].map(|user| Device::new("pump", user).connect(&old));
     let expect_lists = |missing: &str| {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dunlin_connection::PreAuthenticated;
 use dunlin_log::segment_name;
-use dunlin_meta::{MemberStatus, NodeId, StoreId};
+use dunlin_meta::{NodeId, StoreId};
 use dunlin_node::{ClusterView, FailoverRecord, Node, send_description};
 use dunlin_peer::LinkStream;
 use dunlin_replication::{REPAIR_LISTENER, RemoteCopy, Repair};
@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 /// Cluster version from which nodes let others read their copies, and each replica has an end mark: a file that records
 /// how far its log was synced.
-pub(crate) const MIN_CLUSTER_VERSION_FOR_REPAIR: u16 = 5;
+const MIN_CLUSTER_VERSION_FOR_REPAIR: u16 = 5;
 /// Timeout for another node to describe its copy, if the local copy is known to need a repair.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which absent nodes are looked for.
@@ -73,8 +73,11 @@ impl<'a> NodesWithCopy<'a> {
         [&*self.current, &self.outdated].concat()
     }
 
+    /// Returns whether the copies of the store should have end marks. They have none until an owner has been up in cluster
+    /// version 5 or later, where it also announces the wanted number of copies.
     pub fn cluster_version_records_log_ends(&self) -> bool {
-        self.view.state.version() >= MIN_CLUSTER_VERSION_FOR_REPAIR
+        let record = self.view.state.store(self.store);
+        record.is_none_or(|record| record.wanted_copies.is_some())
     }
 
     /// Returns a record of the failover if another member owns the store.
@@ -93,7 +96,7 @@ impl<'a> NodesWithCopy<'a> {
         nodes: &[NodeId],
         limit: Duration,
     ) {
-        for &node in nodes.iter().filter(|node| self.can_ask(**node)) {
+        for &node in nodes.iter().filter(|node| self.node.is_connected(**node)) {
             match timeout(limit, self.open(node))
                 .await
                 .map_err(io::Error::from)
@@ -116,36 +119,23 @@ impl<'a> NodesWithCopy<'a> {
         RemoteCopy::open(stream, self.store, self.current.contains(&node)).await
     }
 
-    fn can_ask(&self, node: NodeId) -> bool {
-        // A node reports its software version only when it comes up, so the recorded version of a node that is down may
-        // be stale. Such a node is therefore asked for its copy even if that version doesn't support repairs.
-        let member = self.view.state.member(node);
-        let is_down = member.is_ok_and(|member| member.status == MemberStatus::Down);
-        (is_down || self.supports_repair(node)) && self.node.is_connected(node)
-    }
-
-    /// Returns whether a node runs a release that lets other nodes read its copies of stores.
+    /// Returns whether a node was last up with a release that lets other nodes read its copies of stores.
     pub fn supports_repair(&self, node: NodeId) -> bool {
         let member = self.view.state.member(node);
-        member.is_ok_and(|member| {
-            member
-                .node
-                .versions
-                .contains(MIN_CLUSTER_VERSION_FOR_REPAIR)
-        })
+        member.is_ok_and(|member| member.node.versions.newest >= MIN_CLUSTER_VERSION_FOR_REPAIR)
     }
 
     /// Waits until it is worth retrying a repair, because one of the `absent` nodes is back or the copies have changed,
     /// or until `is_over` returns `true`.
     pub async fn wait_for_any(&self, absent: &[NodeId], is_over: impl Fn() -> bool) {
-        if absent.iter().any(|node| self.can_ask(*node)) {
+        if absent.iter().any(|node| self.node.is_connected(*node)) {
             return sleep(RETRY_INTERVAL).await;
         }
         while !is_over()
             && let Ok(now) = NodesWithCopy::find(self.node, self.store).await
             && (now.all(), now.failover_record_if_owned_elsewhere())
                 == (self.all(), self.failover_record_if_owned_elsewhere())
-            && !absent.iter().any(|node| now.can_ask(*node))
+            && !absent.iter().any(|node| self.node.is_connected(*node))
         {
             sleep(POLL_INTERVAL).await;
         }

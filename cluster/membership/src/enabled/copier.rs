@@ -17,7 +17,6 @@ use std::time::Duration;
 use dunlin_config::{ByteSize, Config, LoadedConfig, StoreKind};
 use dunlin_connection::PreAuthenticated;
 use dunlin_failover::{CheckDepth, ReturnStep, Returning, StoreCheck, repair_returned_log};
-use dunlin_journal::FormatVersion;
 use dunlin_node::{FailoverRecord, Node, accept_relayed_clients};
 use dunlin_os::machine;
 use dunlin_replication::REPLICATION_LISTENER;
@@ -174,14 +173,7 @@ async fn copy(
     let config = &loaded.config;
     let record = FailoverRecord::load(&directory(config))?;
     let empty = restore(loaded, &Arc::default(), &Arc::default(), Preload::default()).await?;
-    let node = start::start(
-        loaded,
-        &empty.router,
-        empty.clock,
-        FormatVersion::OLDEST,
-        record.is_none(),
-    )
-    .await?;
+    let node = start::start(loaded, &empty.router, empty.clock, record.is_none()).await?;
     let node = node.ok_or("this broker belongs to no cluster")?;
     member.get_or_init(|| node.clone());
     // If the parent process has exited, `run` ends the copier.

@@ -68,14 +68,6 @@ impl<'a> Removal<'a> {
         if view.state.failover_parent(self.id).is_some() || view.state.members().count() == 1 {
             return self.remove().await;
         }
-        if !view.state.has_planned_removals() {
-            tracing::warn!(
-                node = %self.id,
-                "cannot copy the data of a node before its removal, because some nodes run a release before 0.4.0; \
-                 the node is removed now, and its data has one copy less until the cluster has replicated it again"
-            );
-            return self.remove().await;
-        }
         if !view.state.is_leaving(self.id) {
             self.set_leaving(true).await?;
             tracing::info!(node = %self.id, "copying the data of a node to the remaining nodes before its removal");

@@ -50,10 +50,9 @@ impl Cluster {
         loaded: &LoadedConfig,
         router: &Arc<Router>,
         clock: Clock,
-        stored: FormatVersion,
         checks_store: bool,
     ) -> Result<Self, ClusterError> {
-        start::start(loaded, router, clock, stored, checks_store)
+        start::start(loaded, router, clock, checks_store)
             .await
             .map(Cluster)
     }

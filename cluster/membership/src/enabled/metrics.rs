@@ -318,7 +318,7 @@ fn node_queue_metrics(view: &ClusterView, own: NodeId, router: &Router) -> Vec<M
         let queue = router.node_queue(member.store.get());
         let (count, size) = queue.as_ref().map_or((0, 0), |queue| queue.queue_usage());
         let age_us = queue.map_or(0, |queue| {
-            // Messages have no acceptance timestamp while the cluster has nodes of release 0.2.0. The age is then
+            // Messages that release 0.2.0 has stored have no acceptance timestamp. The age is then
             // measured from their arrival in this process, and messages from before a restart count as having arrived
             // at its start.
             let arrival = queue

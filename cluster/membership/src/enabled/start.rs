@@ -25,13 +25,12 @@ use crate::view::StartupWaitReason;
 const PORT_RETRIES: usize = 3;
 
 const _: () = assert!(
-    FormatVersion::NEWEST.number() <= Versions::SUPPORTED.newest,
-    "a new format of the store needs a new cluster version"
+    FormatVersion::NEWEST.number() <= Versions::SUPPORTED.oldest,
+    "a node whose store has a newer format must declare that format as its oldest cluster version"
 );
 
 /// Joins the configured cluster, or reconnects to the one that the data directory belongs to. Returns `None` without
-/// either. `stored` is the format version of the data in the store. With `checks_store`, the node stays down until
-/// [`Node::announce_node_as_up`] is called.
+/// either. With `checks_store`, the node stays down until [`Node::announce_node_as_up`] is called.
 ///
 /// # Errors
 /// The cluster refused this node, or the system refused a resource. The error message names the fix.
@@ -39,7 +38,6 @@ pub async fn start(
     loaded: &LoadedConfig,
     router: &Arc<Router>,
     clock: Clock,
-    stored: FormatVersion,
     checks_store: bool,
 ) -> Result<Option<Arc<Node>>, ClusterError> {
     let config = &loaded.config;
@@ -70,7 +68,6 @@ pub async fn start(
         directory,
         secret: secret(config),
         software: version::TEXT.into(),
-        oldest_version: stored.number(),
         checks_store,
         has_access_document: restored::has_access_document(&config.data_dir),
         restart: if loaded.is_failover {

@@ -16,8 +16,6 @@ use super::members::Member;
 use super::membership::Cluster;
 use crate::error::CommandError;
 
-/// Cluster version from which nodes send their stores for backups.
-const BACKUP_VERSION: u16 = 4;
 /// Time for which a backup waits for the failover instance that serves the store of a removed node.
 const REMOVED_STORE_TIMEOUT: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -34,9 +32,6 @@ impl ClusterStores for Cluster {
             return Err(CommandError::NotReady(reason));
         }
         let state = state_after_removals(node).await?;
-        if state.version() < BACKUP_VERSION && state.members().count() > 1 {
-            return Err(CommandError::OlderNodes);
-        }
         let stores = state.stores().map(|(id, store)| {
             let owner = state.member(store.owner).ok();
             let owner = owner.filter(|_| is_served(&state, id)).ok_or_else(|| {

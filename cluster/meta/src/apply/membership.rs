@@ -140,11 +140,15 @@ impl Transition<'_> {
             let by = member.node.id;
             return Err(Refusal::UnsupportedVersion { by, version });
         }
+        self.force_version(version);
+        Ok(())
+    }
+
+    pub fn force_version(&mut self, version: u16) {
         if version > self.state.version {
             self.state.version = version;
             self.made.push(Change::Version { version });
         }
-        Ok(())
     }
 
     pub fn check_version(&self, node: &NodeInfo) -> Result<(), Refusal> {

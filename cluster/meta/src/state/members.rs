@@ -31,9 +31,10 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// Cluster versions that this build supports.
+    /// Cluster versions in which a node of this build can be up: those of the previous release and of this one. Entries
+    /// of older versions are still applied, see [`Proposal::ForceVersion`](crate::Proposal::ForceVersion).
     pub const SUPPORTED: Versions = Versions {
-        oldest: 1,
+        oldest: 5,
         newest: 6,
     };
 

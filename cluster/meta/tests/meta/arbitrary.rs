@@ -71,7 +71,7 @@ fn times() -> impl Strategy<Value = UnixTime> {
 
 fn descriptions() -> impl Strategy<Value = NodeInfo> {
     let versions = prop_oneof![
-        9 => Just(Versions::SUPPORTED),
+        9 => Just(Versions { oldest: 1, ..Versions::SUPPORTED }),
         1 => any::<(u16, u16)>().prop_map(|(oldest, newest)| Versions { oldest, newest }),
     ];
     (nodes(), ".{0,9}", vec(".{0,9}", 0..3), ".{0,3}", versions).prop_map(

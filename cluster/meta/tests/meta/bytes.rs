@@ -52,6 +52,8 @@ fn proposals_have_the_bytes_of_version_1() {
             },
             "01 05 01 07 04 02".into(),
         ),
+        // Since version 6.
+        (Proposal::ForceVersion { version: 6 }, "01 06 06".into()),
     ];
     let batches = commands().into_iter().map(|(command, written)| {
         let batch = Proposal::Batch {

@@ -360,6 +360,21 @@ fn the_cluster_version_requires_support_by_all_members() {
 }
 
 #[test]
+fn a_forced_version_ignores_older_members_and_keeps_them_down() {
+    let mut log = Log::with(2);
+    for version in [6, 5] {
+        log.write(Proposal::ForceVersion { version })
+            .expect("it is never refused");
+        assert_eq!(log.state.version(), 6);
+    }
+    let (by, version) = (node_id(2), 6);
+    assert_eq!(
+        log.up(2).err(),
+        Some(Refusal::UnsupportedVersion { by, version })
+    );
+}
+
+#[test]
 fn a_cluster_is_bootstrapped_once() {
     let mut log = Log::with(1);
     let (cluster, first_node) = (cluster(), node(2));

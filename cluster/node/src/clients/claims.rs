@@ -19,12 +19,10 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use dunlin_meta::NodeId;
-use dunlin_meta::wire::Versioned;
 use dunlin_peer::{Channel, SendError, Transport};
 use dunlin_session::SessionId;
 use parking_lot::Mutex;
@@ -62,9 +60,6 @@ pub(crate) struct Claims {
     requests: Mutex<ClaimRequests>,
     pub attaching: Arc<AttachingClients>,
     pub queued: Arc<QueuedClients>,
-    /// Cluster version, which determines the frames that other nodes understand. Version 2 added `Contested` and
-    /// `Kept`, version 4 `Follow`, and version 5 `Overruled`.
-    version: AtomicU16,
 }
 
 impl Claims {
@@ -89,30 +84,14 @@ impl Claims {
             requests: Mutex::default(),
             attaching: Arc::new(AttachingClients::new(evictions)),
             queued: Arc::default(),
-            version: AtomicU16::new(0),
         }
-    }
-
-    /// Sets the cluster version, which decides what frames other nodes understand.
-    pub fn set_version(&self, version: u16) {
-        self.version.store(version, Ordering::Relaxed);
-    }
-
-    pub fn is_cluster_version_at_least_2(&self) -> bool {
-        self.version.load(Ordering::Relaxed) >= 2
-    }
-
-    pub fn is_cluster_version_at_least_4(&self) -> bool {
-        self.version.load(Ordering::Relaxed) >= 4
     }
 
     /// Keeps this node the owner of a client ID while messages of the session `publisher` wait in the queues for other
     /// nodes, so that the client can't overtake them by publishing on another node.
     pub fn keep_client_id_while_queued(&self, client_id: &Arc<str>, publisher: SessionId) {
-        if self.is_cluster_version_at_least_2() {
-            self.queued
-                .keep_client_id_until_delivered(client_id, publisher);
-        }
+        self.queued
+            .keep_client_id_until_delivered(client_id, publisher);
     }
 
     /// Returns whether this node coordinates a client ID, and knows no owner.
@@ -314,11 +293,7 @@ impl Claims {
     }
 
     fn send_replies(&self, replies: Replies) {
-        let version = self.version.load(Ordering::Relaxed);
         for (node, frame) in replies {
-            if matches!(frame, ClaimFrame::Overruled { .. }) && frame.introduced_in() > version {
-                continue;
-            }
             // If a response to a claim is lost, the claiming node repeats the claim.
             let _ = self.send(node, frame);
         }

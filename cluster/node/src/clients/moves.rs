@@ -87,11 +87,11 @@ impl SessionMoves {
     }
 
     /// Recomputes which nodes serve session stores and which stores belong to removed nodes. Call it after a change of
-    /// the cluster's members or version.
+    /// the cluster's members.
     pub(crate) fn update_stores(&self, cluster: &ClusterState) {
         let stores = &mut self.state.lock().stores;
         let before = std::mem::take(stores);
-        let mut are_all_served = cluster.version() >= 4;
+        let mut are_all_served = true;
         for (id, store) in cluster.stores() {
             let owner = cluster.member(store.owner).ok();
             let is_served =

@@ -132,7 +132,7 @@ impl SessionPlacer {
             // this node gives up instead of closing that connection.
             let contest = if is_relayed && sessions.session(client).is_none() {
                 ConflictPolicy::GiveUp
-            } else if may_be_foreign && !is_relayed && self.claims.is_cluster_version_at_least_4() {
+            } else if may_be_foreign && !is_relayed {
                 ConflictPolicy::Follow
             } else {
                 ConflictPolicy::Insist

@@ -34,13 +34,6 @@ pub(crate) use crate::clients::wills::own::{DueWill, WillEvent};
 use crate::clients::wills::own::{Milestone, OwnWills};
 use crate::frames::clients::{NodeEpoch, WillFrame, WillId};
 
-/// Cluster version from which the backup of a will also contains the client's identity, and the list of nodes that come
-/// after the receiver in the will's order of backup nodes.
-const IDENTITY_IN_BACKUPS_SINCE_VERSION: u16 = 4;
-/// Cluster version from which a will gets an extra backup node if the client's node has no link to any of the will's
-/// existing backup nodes.
-const EXTRA_BACKUPS_SINCE_VERSION: u16 = 5;
-
 pub(crate) struct Wills {
     state: Mutex<WillState>,
 }
@@ -232,17 +225,6 @@ impl Wills {
         }
     }
 
-    /// Enables the features that this cluster version allows.
-    pub fn set_version(&self, version: u16) {
-        let own = &mut self.state.lock().own;
-        own.nodes.allow_extra_backups = version >= EXTRA_BACKUPS_SINCE_VERSION;
-        if version >= IDENTITY_IN_BACKUPS_SINCE_VERSION && !own.nodes.are_version_4 {
-            own.nodes.are_version_4 = true;
-            own.update_backups();
-            own.renew_backups();
-        }
-    }
-
     /// Handles that the link to a node has come up.
     pub fn peer_connected(&self, node: NodeId) {
         let own = &mut self.state.lock().own;
@@ -265,16 +247,6 @@ impl Wills {
     pub fn receive(&self, from: NodeId, frame: WillFrame) {
         let WillState { own, backups, .. } = &mut *self.state.lock();
         let response = match frame {
-            WillFrame::Store { request } => {
-                let sender = request.id.owner;
-                backups.store(
-                    request.map(|it| Content::Will(it.into())),
-                    sender,
-                    None,
-                    None,
-                    &own.nodes,
-                )
-            }
             WillFrame::StoreForAdoption {
                 request,
                 identity,
@@ -283,7 +255,7 @@ impl Wills {
             } => {
                 let identity = (!identity.is_empty()).then(|| identity.into());
                 let request = request.map(|it| Content::Will(it.into()));
-                backups.store(request, sender, identity, Some(later_backups), &own.nodes)
+                backups.store(request, sender, identity, later_backups, &own.nodes)
             }
             WillFrame::StorePresence {
                 request,
@@ -293,7 +265,7 @@ impl Wills {
                 request.map(Content::Presence),
                 sender,
                 None,
-                Some(later_backups),
+                later_backups,
                 &own.nodes,
             ),
             WillFrame::Remove { id } => backups.remove(from, id, &own.nodes),
@@ -301,8 +273,6 @@ impl Wills {
                 return own.handle_backup_confirmation(id, NodeEpoch { node: from, epoch });
             }
             WillFrame::Forgotten { id } => return own.handle_removal_confirmation(id, from),
-            // Only older nodes in a cluster of version 1 send these frames.
-            WillFrame::Will { .. } | WillFrame::Removed { .. } | WillFrame::Reset { .. } => return,
         };
         if let Some(response) = response {
             // If the response is lost, the other node repeats its request.

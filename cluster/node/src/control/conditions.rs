@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use dunlin_meta::wire::Versioned;
 use dunlin_meta::{ClusterState, NodeId};
 
 use crate::control::channel::ControlChannel;
@@ -55,18 +54,14 @@ impl Conditions {
     pub fn report_memory(&mut self, memory: NodeMemory, state: &ClusterState) {
         self.memory.insert(self.me, memory);
         let frame = ControlFrame::Memory { memory };
-        if frame.introduced_in() <= state.version() {
-            self.channel.send_to_all(state, &frame);
-        }
+        self.channel.send_to_all(state, &frame);
     }
 
     /// Records the damage of this node, and sends it to the other members if all of them can read it.
     pub fn report_damage(&mut self, text: String, state: &ClusterState) {
         self.damage.insert(self.me, text.clone());
         let frame = ControlFrame::Damage { text };
-        if frame.introduced_in() <= state.version() {
-            self.channel.send_to_all(state, &frame);
-        }
+        self.channel.send_to_all(state, &frame);
     }
 
     /// Causes this node's condition to be sent at the next tick, because there is a new link.
@@ -97,9 +92,7 @@ impl Conditions {
             return;
         };
         let frame = ControlFrame::Condition { condition };
-        if frame.introduced_in() <= state.version() {
-            self.channel.send_to_all(state, &frame);
-            self.sent_at = Some(now);
-        }
+        self.channel.send_to_all(state, &frame);
+        self.sent_at = Some(now);
     }
 }

@@ -55,9 +55,8 @@ impl Effects {
             )
         };
         let have_members_changed = changes.iter().any(changes_members);
-        let changes_stores =
-            |it: &Change| matches!(it, Change::Joined { .. } | Change::Version { .. });
-        let have_stores_changed = have_members_changed || changes.iter().any(changes_stores);
+        let has_joined = |change: &Change| matches!(change, Change::Joined { .. });
+        let have_stores_changed = have_members_changed || changes.iter().any(has_joined);
         for change in changes {
             self.perform_one(change, state, proposals);
         }
@@ -67,8 +66,6 @@ impl Effects {
             self.update_members(state, proposals.is_up);
         }
         self.peers.set_version(state.version());
-        self.claims.set_version(state.version());
-        self.wills.set_version(state.version());
         if have_stores_changed {
             self.moves.update_stores(state);
         }
@@ -97,13 +94,6 @@ impl Effects {
                 self.peers.handle_node_up(node, epoch, state);
                 let is_independent = state.failover_parent(node).is_none()
                     && state.failover_parent(self.me) != Some(node);
-                // Release 0.1.0, which has only cluster version 1, would never confirm the backup of a will.
-                if state
-                    .member(node)
-                    .is_ok_and(|member| member.node.versions.newest == 1)
-                {
-                    return;
-                }
                 self.wills
                     .node_up(NodeEpoch { node, epoch }, is_independent);
             }
@@ -145,6 +135,8 @@ impl Effects {
                 self.sessions.drop_queue(store);
             }
             Change::StoreAssigned { store } => self.peers.update_owner(store, state),
+            // The earlier version may have refused this node's `Up` proposal.
+            Change::Version { .. } if !proposals.is_up => proposals.resend(),
             Change::SessionBegan {
                 client,
                 store,

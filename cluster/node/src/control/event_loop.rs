@@ -3,6 +3,7 @@
 mod frames;
 mod leases;
 mod links;
+mod old_log;
 mod store_check;
 
 use std::sync::Arc;
@@ -214,6 +215,7 @@ impl Metadata {
             self.request_lease();
             self.consensus.run(&mut self.member)?;
         }
+        self.upgrade_old_log()?;
         self.poll_during_store_check(now);
         self.member
             .sync_retained(|node| self.conditions.is_disk_full(node), now);
@@ -329,8 +331,7 @@ impl Metadata {
                 }
                 self.consensus.process_exited(node);
                 // Close the link to the exited node now, so that clients relayed to it needn't wait for a timeout. Skip
-                // this for a planned shutdown: that node closes its links itself, and in release 0.2.0 it announces its
-                // exit before it has finished handing over its sessions.
+                // this for a planned shutdown: that node closes its links itself.
                 let (member, directory) =
                     (self.state().member(node), &self.member.effects.directory);
                 if !member.is_ok_and(|member| directory.has_shut_down_gracefully(member)) {

@@ -11,11 +11,10 @@ use std::time::{Duration, Instant};
 use dunlin_codec::ReasonCode;
 use dunlin_entries::Versioned;
 use dunlin_meta::{
-    Change, ClusterState, Command, DecodeError, MemberStatus, NodeId, Proposal, Refusal, RouteName,
-    StoreId, UnixTime,
+    Change, ClusterState, Command, DecodeError, MemberStatus, NodeId, Proposal, RouteName, StoreId,
 };
 use dunlin_peer::{REMOVED_MESSAGE, Transport};
-use dunlin_router::{NODE_ISOLATED, PARTITIONS_VERSION, Router};
+use dunlin_router::{NODE_ISOLATED, Router};
 use dunlin_time::{ClockSample, Monotonic};
 use tokio::sync::watch;
 
@@ -24,7 +23,6 @@ use crate::control::effects::{Effects, live_peers};
 use crate::control::pauses::PauseDetector;
 use crate::control::service::{NodeStatePublisher, ServiceChange};
 use crate::frames::control::ControlFrame;
-use crate::joining::tokens::{admitted_nodes, commands_to_count_token_uses_of_release_0_1};
 use crate::messages::barriers::SubscriptionBarriers;
 use crate::messages::retained::RetainedSync;
 use crate::messages::retained::stores::reliable_own_store;
@@ -38,7 +36,6 @@ use crate::metadata::reports::AppliedReports;
 use crate::metadata::snapshots::SnapshotTransfers;
 use crate::metadata::state_machine::StateMachine;
 use crate::names;
-use crate::problems::settings::may_publish_digest;
 use crate::problems::unreachable_members;
 
 pub(crate) struct LocalMember {
@@ -67,8 +64,6 @@ pub(crate) struct LocalMember {
     pub confirmed_rounds: Vec<u64>,
     /// Index of the last log entry that this node has reported to other nodes as applied.
     reported_index: u64,
-    /// Whether routes wait for the cluster version. A store with partitions can become the first node of a new cluster.
-    has_withheld_partitions: bool,
 }
 
 impl LocalMember {
@@ -99,7 +94,6 @@ impl LocalMember {
             digests: BTreeMap::new(),
             confirmed_rounds: Vec::new(),
             reported_index: 0,
-            has_withheld_partitions: false,
         }
     }
 
@@ -208,10 +202,6 @@ impl LocalMember {
                     };
                     return self.lost_members.push(proposal, reply);
                 }
-                // This node is running but not marked as up yet, and the cluster version only allows nodes that are up
-                // to propose a replacement. So the command is queued until this node is up.
-                Err(Refusal::RequiresNewerVersion { .. })
-                    if matches!(command, Command::Replace { .. }) => {}
                 // Refuse the removal now instead of queueing it. Queued commands are only proposed once this node is
                 // up, and it may be unable to come up until the member is removed.
                 Err(refusal) => {
@@ -236,20 +226,9 @@ impl LocalMember {
             return;
         };
         let store = member.store;
-        let digests = self
-            .digests
-            .iter()
-            .filter(|(name, _)| may_publish_digest(name, state));
-        if member.digests.iter().ne(digests.clone()) {
-            let digests = digests
-                .map(|(name, digest)| (name.clone(), *digest))
-                .collect();
+        if member.digests != self.digests {
+            let digests = self.digests.clone();
             self.proposals.push(Command::Digests { digests }, None);
-        }
-        let has_partitions = state.version() >= PARTITIONS_VERSION;
-        if has_partitions && self.has_withheld_partitions {
-            self.has_withheld_partitions = false;
-            self.effects.interests.announce_all();
         }
         let (barrier, changed) = self.effects.interests.take_changes(MAX_FILTERS);
         if !changed.is_empty() {
@@ -262,16 +241,12 @@ impl LocalMember {
                         filter,
                         interest,
                     },
-                    Some(partition) if has_partitions => Command::PartitionRoute {
+                    Some(partition) => Command::PartitionRoute {
                         store,
                         partition,
                         filter,
                         interest,
                     },
-                    Some(_) => {
-                        self.has_withheld_partitions = true;
-                        continue;
-                    }
                 };
                 self.proposals.push(route, None);
             }
@@ -345,8 +320,7 @@ impl LocalMember {
     }
 
     /// Stops serving clients if another node refuses a link because this node was removed. The links of a removed node
-    /// often end before the node gets the log entry with its removal, and a leader before release 0.4.0 doesn't wait
-    /// for the node's lease to end.
+    /// often end before the node gets the log entry with its removal.
     pub fn stop_serving_if_removed(&self) {
         // A failover instance hands over its clients before it is removed.
         let is_instance = self
@@ -443,7 +417,6 @@ impl ConsensusHandler for LocalMember {
         // from them.
         let proposal = Proposal::decode(&bytes)
             .map_err(|cause| self.unreadable(format!("entry {index}"), cause))?;
-        let admitted = admitted_nodes(&proposal);
         let directory = &self.effects.directory;
         directory.note_planned_stop(&proposal, self.state_machine.state());
         let sole_copies = UnreplicatedStores::of(self.state_machine.state());
@@ -471,16 +444,6 @@ impl ConsensusHandler for LocalMember {
             let refusal = applied.refused.first().map(|(_, refusal)| *refusal);
             // The caller may have stopped waiting, so errors are ignored.
             let _ = reply.send(refusal.map_or(Ok(()), Err));
-        }
-        if self.proposals.is_up && !admitted.is_empty() {
-            let now = UnixTime(self.effects.routing.clock.read().system_ms / 1_000);
-            for command in commands_to_count_token_uses_of_release_0_1(
-                self.state_machine.state(),
-                &admitted,
-                now,
-            ) {
-                self.proposals.push(command, None);
-            }
         }
         Ok(())
     }

@@ -116,7 +116,6 @@ fn control_frames_have_the_bytes_of_version_1() {
 
 #[test]
 fn bulk_frames_have_fixed_bytes() {
-    let (after, messages) = ("t/1".to_owned(), vec![7, 8]);
     expect_kinds(&[
         (
             BulkFrame::SnapshotChunk { chunk: vec![7, 8] },
@@ -125,18 +124,10 @@ fn bulk_frames_have_fixed_bytes() {
         (BulkFrame::SnapshotEnd { message: vec![9] }, "02 01 09"),
         (
             BulkFrame::RequestRetained {
-                after: after.clone(),
+                after: "t/1".into(),
             },
             "03 't/1'",
         ),
-        (
-            BulkFrame::Retained {
-                after,
-                messages: messages.clone(),
-            },
-            "04 't/1' 02 07 08",
-        ),
-        (BulkFrame::OfferRetained { messages }, "05 02 07 08"),
         (BulkFrame::MissedRetained {}, "06"),
         // Only from version 5.
         (
@@ -279,26 +270,10 @@ fn frames_about_wills_have_the_bytes_of_their_versions() {
         id,
         receiver_epoch: Epoch(4),
         earlier_backups: vec![node(3)],
-        client_id: client_id.clone(),
-        will: will.clone(),
+        client_id,
+        will,
     };
     expect_kinds(&[
-        (
-            WillFrame::Will {
-                epoch,
-                client_id: client_id.clone(),
-                will,
-            },
-            "18 ac 02 'c' 05 0a 'w' 02 01 01 'gone'",
-        ),
-        (WillFrame::Removed { client_id }, "19 'c'"),
-        (WillFrame::Reset { epoch }, "1a ac 02"),
-        (
-            WillFrame::Store {
-                request: request.clone(),
-            },
-            "1b 02 ac 02 07 04 01 03 ac 02 'c' 05 0a 'w' 02 01 01 'gone'",
-        ),
         (
             WillFrame::Stored {
                 id,

@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use super::golden::{expect_numbers, golden};
 use crate::frames::messages::{
     BatchHeader, Envelope, MessageFrame, encode_busy, encode_confirmed, encode_pause, put_message,
-    put_message_before_version_4, read_message, read_message_frame,
+    read_message, read_message_frame,
 };
 use crate::serving::queues::connect_servers;
 
@@ -116,28 +116,6 @@ fn messages_between_nodes_have_fixed_bytes() {
 }
 
 #[test]
-fn older_nodes_get_no_retain_flag_that_would_make_them_store_an_unretained_message() {
-    let (plain, none, _) = messages()[0];
-    let message = MessageParts {
-        retain: true,
-        ..plain
-    };
-    let (stamp, shared) = (Some(7), Some(("$share/g/t", 2)));
-    for (envelope, written) in [
-        (none, "00 03 't/1' 00 'on'"),
-        (Envelope { stamp, ..none }, "04 03 07 't/1' 00 'on'"),
-        (
-            Envelope { shared, ..none },
-            "14 03 00 02 '$share/g/t' 't/1' 00 'on'",
-        ),
-    ] {
-        let mut bytes = Vec::new();
-        put_message_before_version_4(&message, envelope, NOW, &mut bytes);
-        assert_eq!(bytes, golden(written), "{envelope:?}");
-    }
-}
-
-#[test]
 fn batches_and_their_answers_have_the_bytes_of_version_1() {
     let header = BatchHeader {
         epoch: Epoch(300),
@@ -233,8 +211,7 @@ fn numbers_of_members_have_the_bytes_of_version_4() {
     assert!(matches!(read, Ok(MessageFrame::Members(read)) if read == groups));
 }
 
-/// Nodes deliver queued messages to each other over MQTT 5. They only exchange the provenance of messages if the other
-/// node confirms the request for it, which nodes before version 4 don't do.
+/// Nodes deliver queued messages to each other over MQTT 5. Both servers are asked for the provenance of messages.
 #[tokio::test]
 async fn nodes_connect_to_each_other_with_fixed_bytes() {
     const PROVENANCE: &[u8] = b"\x26\x00\x11dunlin-provenance\x00\x00";
@@ -265,21 +242,19 @@ async fn nodes_connect_to_each_other_with_fixed_bytes() {
         .concat()
     };
     let store = |number| StoreId::new(number).expect("not 0");
-    for confirmation in [&[][..], PROVENANCE] {
-        let (mut remote, there) = duplex(1_024);
-        let (here, mut local) = duplex(1_024);
-        let _joining = tokio::spawn(connect_servers(here, store(2), there, store(3)));
-        let length = confirmation.len() as u8;
-        let connack = [&[0x20, 3 + length, 0, 0, length][..], confirmation].concat();
-        for (server, expected) in [
-            (&mut remote, connect(PROVENANCE, b'2')),
-            (&mut local, connect(confirmation, b'3')),
-        ] {
-            let mut received = vec![0; expected.len()];
-            server.read_exact(&mut received).await.expect("a CONNECT");
-            assert_eq!(received, expected);
-            server.write_all(&connack).await.expect("a CONNACK");
-        }
+    let (mut remote, there) = duplex(1_024);
+    let (here, mut local) = duplex(1_024);
+    let _joining = tokio::spawn(connect_servers(here, store(2), there, store(3)));
+    let length = PROVENANCE.len() as u8;
+    let connack = [&[0x20, 3 + length, 0, 0, length][..], PROVENANCE].concat();
+    for (server, expected) in [
+        (&mut remote, connect(PROVENANCE, b'2')),
+        (&mut local, connect(PROVENANCE, b'3')),
+    ] {
+        let mut received = vec![0; expected.len()];
+        server.read_exact(&mut received).await.expect("a CONNECT");
+        assert_eq!(received, expected);
+        server.write_all(&connack).await.expect("a CONNACK");
     }
 }
 

@@ -35,16 +35,9 @@ fn move_frames_have_fixed_bytes() {
     expect_kinds(&[
         (MoveFrame::Flush { index: 300 }, "32 ac 02"),
         (
-            MoveFrame::Hold {
-                request: request.clone(),
-            },
-            "33 ac 02 01 07 09 02 01 'b'",
-        ),
-        (
             MoveFrame::Session { session },
             "34 01 12 ac 02 07 09 01 02 't'",
         ),
-        (MoveFrame::LeaveGroups {}, "35"),
         (MoveFrame::Export {}, "36"),
         (
             MoveFrame::Queue {
@@ -101,7 +94,7 @@ fn move_frames_have_fixed_bytes() {
 }
 
 #[test]
-fn queue_entries_have_the_bytes_of_versions_4_and_5() {
+fn queue_entries_have_fixed_bytes() {
     let parts = MessageParts {
         publisher: SessionId::new(0, 5),
         qos: Qos::ExactlyOnce,
@@ -124,7 +117,6 @@ fn queue_entries_have_the_bytes_of_versions_4_and_5() {
     let mut bytes = Vec::new();
     put_entry(
         &MovedEntry::Pending(delivery.clone()),
-        5,
         WallTime(1_000),
         &mut bytes,
     );
@@ -140,9 +132,9 @@ fn queue_entries_have_the_bytes_of_versions_4_and_5() {
         MovedEntry::Sent(PacketId::new(9).expect("not 0"), None),
         MovedEntry::Pending(delivery),
     ] {
-        put_entry(&entry, 4, WallTime(1_000), &mut bytes);
+        put_entry(&entry, WallTime(1_000), &mut bytes);
     }
-    assert_eq!(bytes, golden("09 00 00 3d 01 01 0a 05 ac 02 't' 00 'p'"));
+    assert_eq!(bytes, golden("09 00 00 7d 01 01 01 0a 05 ac 02 't' 00 'p'"));
     let entries = read_entries(&bytes, WallTime(5_000)).expect("valid entries");
     let [MovedEntry::Sent(packet_id, None), MovedEntry::Pending(read)] = &entries[..] else {
         panic!("{entries:?}");

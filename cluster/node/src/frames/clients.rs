@@ -93,20 +93,8 @@ wire_enum! {
 /// Frame between nodes about the wills of their clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum WillFrame {
-    /// Sets the will of a client in a cluster of version 1. This release neither sends nor handles it.
-    Will {
-        epoch: Epoch,
-        client_id: String,
-        will: WillContent,
-    },
-    /// Removes a will that was set by `Will`. This release neither sends nor handles it.
-    Removed { client_id: String },
-    /// Obsolete frame of cluster version 1, which removed all wills that the sender had stored on the receiver. This
-    /// release never sends it, and ignores it.
-    Reset { epoch: Epoch },
-    /// Requests that the receiver keep a backup of a will.
-    Store { request: StoreWill },
-    /// Like `Store`, but includes everything that the receiver needs to adopt the will if the sender fails.
+    /// Requests that the receiver keep a backup of a will, with everything that it needs to adopt the will if the sender
+    /// fails.
     StoreForAdoption {
         request: StoreWill,
         /// Encoded identity of the client, against which the receiver checks the will. Empty if it is unknown.
@@ -123,7 +111,7 @@ pub(crate) enum WillFrame {
         sender: NodeEpoch,
         later_backups: Vec<NodeEpoch>,
     },
-    /// Response to `Store`, with the epoch of the node that has the backup.
+    /// Response to `StoreForAdoption` and `StorePresence`, with the epoch of the node that has the backup.
     Stored { id: WillId, epoch: Epoch },
     /// Requests that the receiver delete its backup of a will, if it has one.
     Remove { id: WillId },
@@ -216,10 +204,6 @@ impl From<WillContent> for Will {
 
 wire_enum! {
     WillFrame {
-        24 Will { epoch client_id will }
-        25 Removed { client_id }
-        26 Reset { epoch }
-        27 Store { request } since 2
         28 Stored { id epoch } since 2
         29 Remove { id } since 2
         30 Forgotten { id } since 2
@@ -237,4 +221,4 @@ wire_struct! {
 }
 
 /// Variant numbers in the encoding of [`WillFrame`].
-pub(crate) const WILL_KINDS: [u8; 9] = [24, 25, 26, 27, 28, 29, 30, 31, 37];
+pub(crate) const WILL_KINDS: [u8; 5] = [28, 29, 30, 31, 37];

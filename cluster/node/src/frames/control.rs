@@ -104,8 +104,7 @@ pub(crate) enum ControlFrame {
     LeaderSilence { term: u64, silent_ms: u64 },
     /// Current memory use of the sender.
     Memory { memory: NodeMemory },
-    /// Requests the status of the receiver's metadata log, because the sender may have lost entries. Such a node may not
-    /// know the cluster version, so older nodes also get this frame, and ignore it.
+    /// Requests the status of the receiver's metadata log, because the sender may have lost entries.
     RequestLogStatus {},
     /// Response to `RequestLogStatus`.
     LogStatus { status: LogStatus },
@@ -143,29 +142,19 @@ pub(crate) enum BulkFrame {
     RequestRetained {
         after: String,
     },
-    /// Response to `RequestRetained`: the next retained messages, encoded by
-    /// [`put_message`](crate::frames::messages::put_message). `messages` is empty if there are no
-    /// more.
-    Retained {
-        after: String,
-        messages: Vec<u8>,
-    },
-    /// Retained messages that the receiver may be missing.
-    OfferRetained {
-        messages: Vec<u8>,
-    },
     /// Reports that the sender dropped retained messages for the receiver because too many were
     /// waiting.
     MissedRetained {},
-    /// Replaces `Retained` from cluster version 5. `is_complete` says whether the sender has the retained messages of all
-    /// stores.
+    /// Response to `RequestRetained`: the next retained messages, encoded by
+    /// [`put_message`](crate::frames::messages::put_message). `messages` is empty if there are no more. `is_complete` says
+    /// whether the sender has the retained messages of all stores.
     RetainedPage {
         after: String,
         messages: Vec<u8>,
         is_complete: bool,
     },
-    /// Replaces `OfferRetained` from cluster version 5, and is repeated until it is confirmed. With `is_last`, the
-    /// receiver first commits what it has recorded.
+    /// Retained messages that the receiver may be missing, repeated until they are confirmed. With `is_last`, the receiver
+    /// first commits what it has recorded.
     PushRetained {
         number: u64,
         messages: Vec<u8>,
@@ -212,8 +201,6 @@ wire_enum! {
         1 SnapshotChunk { chunk }
         2 SnapshotEnd { message }
         3 RequestRetained { after }
-        4 Retained { after messages }
-        5 OfferRetained { messages }
         6 MissedRetained {}
         7 RetainedPage { after messages is_complete } since 5
         8 PushRetained { number messages is_last } since 5

@@ -30,26 +30,26 @@ pub(crate) struct BatchHeader {
 const KIND_BATCH: u8 = 1;
 const KIND_CONFIRMED: u8 = 2;
 const KIND_BUSY: u8 = 3;
-/// First byte of [`MessageFrame::Pause`]. Used since cluster version 4.
+/// First byte of [`MessageFrame::Pause`].
 const KIND_PAUSE: u8 = 4;
-/// First byte of [`MessageFrame::Refuse`]. Used since cluster version 4.
+/// First byte of [`MessageFrame::Refuse`].
 const KIND_REFUSE: u8 = 5;
-/// First byte of [`MessageFrame::Members`]. Used since cluster version 4.
+/// First byte of [`MessageFrame::Members`].
 const KIND_MEMBERS: u8 = 6;
-/// First byte of [`MessageFrame::Usage`]. Used since cluster version 4.
+/// First byte of [`MessageFrame::Usage`].
 const KIND_USAGE: u8 = 7;
-/// First byte of a [`MessageFrame::Refuse`] with a partition. Used since cluster version 5.
+/// First byte of a [`MessageFrame::Refuse`] with a partition.
 const KIND_REFUSE_PARTITION: u8 = 8;
 const HAS_EXPIRY: u8 = 8;
 const RETAIN: u8 = 4;
 const HAS_SHARED_SUBSCRIPTION: u8 = 16;
-/// Flag of a message whose encoding includes its provenance. Used since cluster version 4.
+/// Flag of a message whose encoding includes its provenance.
 const HAS_PROVENANCE: u8 = 32;
 const RETAINED_ONLY: u8 = 64;
 /// Flag of a message that is delivered with RETAIN set, but that the receiving node doesn't store as a retained
-/// message. Used since cluster version 4.
+/// message.
 const RETAIN_FLAG_ONLY: u8 = 128;
-/// Flags of a retained message whose stamp is followed by its store. Used since cluster version 5.
+/// Flags of a retained message whose stamp is followed by its store.
 const RETAIN_WITH_STORE: u8 = RETAIN | RETAIN_FLAG_ONLY;
 
 /// Store number in the session IDs of publishers on other nodes, so that these IDs match no session
@@ -251,8 +251,7 @@ pub(crate) struct Envelope<'f> {
 }
 
 /// Appends a message to a batch for another node. The batch contains the remaining time until expiry instead of the
-/// absolute time, because the nodes' clocks differ. Before cluster version 4, the message must have no provenance (data
-/// about its publisher), and if its RETAIN flag is set, it needs the stamp that orders retained messages.
+/// absolute time, because the nodes' clocks differ.
 pub(crate) fn put_message(
     message: &MessageParts<'_>,
     envelope: Envelope<'_>,
@@ -289,33 +288,6 @@ pub(crate) fn put_message(
     put_bytes(message.topic.as_bytes(), out);
     put_bytes(message.forwarded, out);
     put_bytes(message.payload, out);
-}
-
-/// Appends a message like [`put_message`], without what nodes before cluster version 4 cannot read.
-pub(crate) fn put_message_before_version_4(
-    message: &MessageParts<'_>,
-    mut envelope: Envelope<'_>,
-    now: WallTime,
-    out: &mut Vec<u8>,
-) {
-    // Nodes before cluster version 4 store every message with the RETAIN flag, except messages for a shared
-    // subscription. So only those can keep the flag without being stored. The flag requires a stamp, so they get 0.
-    if message.retain && envelope.shared.is_some() {
-        envelope.stamp = Some(0);
-    }
-    let message = MessageParts {
-        retain: envelope.stamp.is_some(),
-        ..without_provenance(message)
-    };
-    put_message(&message, envelope, now, out);
-}
-
-/// Returns a message without its provenance, so that nodes before cluster version 4 can read it.
-pub(crate) fn without_provenance<'m>(message: &MessageParts<'m>) -> MessageParts<'m> {
-    MessageParts {
-        provenance: &[],
-        ..*message
-    }
 }
 
 /// Reads a message and its additional data from a batch of another node.

@@ -18,12 +18,8 @@ pub(crate) enum MoveFrame {
     Flush {
         index: u64,
     },
-    /// Asks the source to hold sessions for a move. The source responds with a `Session` for each session that can
-    /// move.
-    Hold {
-        request: FreezeSessionsRequest,
-    },
-    /// Like `Hold`, and allows the source to send the backlogs of sessions by pages, up to `free_bytes` in total.
+    /// Asks the source to hold sessions for a move. The source responds with a `Session` for each session that can move. It
+    /// may send their backlogs by pages, up to `free_bytes` in total.
     HoldWithBacklogs {
         request: FreezeSessionsRequest,
         free_bytes: u64,
@@ -34,9 +30,6 @@ pub(crate) enum MoveFrame {
     Session {
         session: FrozenSessionState,
     },
-    /// Asks a source with release 0.3.0 to take the sessions out of their shared subscriptions, which it needs for the
-    /// export. Later releases ignore the request.
-    LeaveGroups {},
     /// Asks the node that the sessions are leaving for their message queues. After this request, the target node may
     /// assign the sessions to itself in the metadata log.
     Export {},
@@ -143,9 +136,7 @@ pub(crate) struct TopicAlias {
 wire_enum! {
     MoveFrame {
         50 Flush { index } since 4
-        51 Hold { request } since 4
         52 Session { session } since 4
-        53 LeaveGroups {} since 4
         54 Export {} since 4
         55 Queue { session entries is_last } since 4
         56 Finish {} since 4
@@ -180,12 +171,10 @@ const STORED: u8 = 16;
 const HAS_MESSAGE: u8 = 32;
 /// The identifier of the shared subscription follows the flags.
 const HAS_GROUP: u8 = 64;
-/// First cluster version with [`HAS_GROUP`].
-const GROUP_VERSION: u16 = 5;
 
 /// Appends a queue entry: its packet ID or 0, flags, and possibly a shared subscription, subscription identifiers and
-/// a message. `version` is the cluster version.
-pub(crate) fn put_entry(entry: &MovedEntry, version: u16, now: WallTime, out: &mut Vec<u8>) {
+/// a message.
+pub(crate) fn put_entry(entry: &MovedEntry, now: WallTime, out: &mut Vec<u8>) {
     match entry {
         MovedEntry::Pending(_) => 0,
         MovedEntry::Sent(packet_id, _) => packet_id.get(),
@@ -194,13 +183,11 @@ pub(crate) fn put_entry(entry: &MovedEntry, version: u16, now: WallTime, out: &m
     let Some(delivery) = entry.delivery() else {
         return out.push(0);
     };
-    let group = delivery.group.filter(|_| version >= GROUP_VERSION);
     let flags = (u8::from(delivery.retain) * RETAIN)
-        | (u8::from(group.is_some()) * HAS_GROUP)
-        | (u8::from(delivery.group.is_some()) * SHARED)
+        | (u8::from(delivery.group.is_some()) * (SHARED | HAS_GROUP))
         | (u8::from(delivery.stored) * STORED);
     out.push(HAS_MESSAGE | flags | delivery.qos as u8);
-    if let Some(group) = group {
+    if let Some(group) = delivery.group {
         u64::from(group.get()).put(out);
     }
     let identifiers = delivery.identifiers.as_slice().iter();

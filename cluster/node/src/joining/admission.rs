@@ -162,14 +162,6 @@ async fn add_member(
         // The metadata log would refuse some invalid requests too, but nodes that are not admitted
         // must not cause log entries.
         let token_match = look_up(&state, token, now)?;
-        let version = node.versions.oldest;
-        if state.version() < version && state.members().all(|it| it.node.versions.contains(version))
-        {
-            // A cluster of one node stays at its old cluster version until another node joins. Raise it now to the
-            // oldest version that the joining node supports.
-            metadata.propose(Command::Version { version }).await?;
-            continue;
-        }
         check_version(&state, node.versions)?;
         let mut replaced_members = match token_match {
             TokenMatch::Permanent => members_to_replace(&state, &node.name)?.into_iter(),

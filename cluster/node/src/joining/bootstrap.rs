@@ -40,7 +40,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const NEW_NODE_RESPONSE: &str = "in no cluster yet: ";
 
 /// Separator in [`NEW_NODE_RESPONSE`] between the node's temporary ID and the discriminant of its [`DataBeforeJoining`],
-/// which says whether the node already has data. Releases before 0.3.0 send neither separator nor discriminant.
+/// which says whether the node already has data.
 const NEW_NODE_RESPONSE_DATA_SEPARATOR: &str = ", data ";
 
 /// Kind of data that a node's directory contains before the node is in a cluster. A node with data is preferred as the
@@ -141,20 +141,18 @@ fn needs_dns(address: &str) -> bool {
 enum SeedResponse {
     /// The seed is in no cluster yet. Contains its temporary ID, and the discriminant of the [`DataBeforeJoining`] variant
     /// that says whether it already has sessions or users.
-    NewNode(String, Option<u8>),
+    NewNode(String, u8),
     /// The seed refused this node or does not respond. Contains the reason.
     Failed(String),
 }
 
 impl SeedResponse {
     fn from_join_error_text(error: String) -> Self {
-        match error.split_once(NEW_NODE_RESPONSE) {
-            Some((_, text)) => match text.split_once(NEW_NODE_RESPONSE_DATA_SEPARATOR) {
-                Some((id, data)) => SeedResponse::NewNode(id.into(), data.parse().ok()),
-                None => SeedResponse::NewNode(text.into(), None),
-            },
-            None => SeedResponse::Failed(error),
-        }
+        let new_node = error.split_once(NEW_NODE_RESPONSE).and_then(|(_, text)| {
+            let (id, data) = text.split_once(NEW_NODE_RESPONSE_DATA_SEPARATOR)?;
+            Some(SeedResponse::NewNode(id.into(), data.parse().ok()?))
+        });
+        new_node.unwrap_or(SeedResponse::Failed(error))
     }
 
     fn temporary_node_id(&self) -> Option<&str> {
@@ -178,17 +176,15 @@ fn is_first_of_new_nodes(id: NodeId, responses: &BTreeMap<&str, SeedResponse>) -
 }
 
 /// Returns the seed that creates the cluster: the first one among those with the lowest [`DataBeforeJoining`] value, which
-/// prefers seeds that already have sessions and users. If any seed doesn't report that value, returns the first of all
-/// seeds, because releases before 0.3.0 always choose that one and all nodes must agree.
+/// prefers seeds that already have sessions and users.
 fn bootstrap_seed<'a>(responses: &BTreeMap<&'a str, SeedResponse>) -> Option<&'a str> {
-    let ranked = responses.iter().map(|(seed, response)| match response {
-        SeedResponse::NewNode(_, data) => Some(((*data)?, *seed)),
-        SeedResponse::Failed(_) => None,
-    });
-    match ranked.collect::<Option<BTreeSet<_>>>() {
-        Some(ranked) => ranked.first().map(|(_, seed)| *seed),
-        None => responses.keys().next().copied(),
-    }
+    let ranked = responses
+        .iter()
+        .filter_map(|(seed, response)| match response {
+            SeedResponse::NewNode(_, data) => Some((*data, *seed)),
+            SeedResponse::Failed(_) => None,
+        });
+    ranked.min().map(|(_, seed)| seed)
 }
 
 /// Returns what this node is waiting for, as text for the log: the errors of seeds, a hint that two
@@ -254,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_with_data_bootstraps_unless_a_seed_is_too_old_to_know_this() {
+    fn a_node_with_data_bootstraps_the_cluster() {
         let new = |number, data| {
             SeedResponse::from_join_error_text(format!("in no cluster yet: {}{data}", id(number)))
         };
@@ -262,14 +258,15 @@ mod tests {
         assert!(is_first_of_new_nodes(id(5), &all) && !is_first_of_new_nodes(id(7), &all));
         all.insert("c:1", new(6, ", data 0"));
         assert!(is_first_of_new_nodes(id(6), &all));
-        all.insert("d:1", new(8, ""));
-        assert!(is_first_of_new_nodes(id(7), &all) && !is_first_of_new_nodes(id(6), &all));
     }
 
     #[test]
     fn only_the_first_node_bootstraps_and_only_if_all_are_new() {
         let new = |number| {
-            SeedResponse::from_join_error_text(format!("seed: {NEW_NODE_RESPONSE}{}", id(number)))
+            SeedResponse::from_join_error_text(format!(
+                "seed: {NEW_NODE_RESPONSE}{}, data 2",
+                id(number)
+            ))
         };
         let all = BTreeMap::from([("a:1", new(7)), ("b:1", new(5))]);
         assert!(is_first_of_new_nodes(id(7), &all));

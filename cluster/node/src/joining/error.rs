@@ -76,9 +76,11 @@ impl From<ProposeError> for AdmissionError {
 fn describe_versions(cluster: u16, oldest: u16, newest: u16) -> String {
     if oldest > cluster {
         return format!(
-            "the cluster uses version {cluster}, and cannot read the data of the new node, which needs version {oldest}: \
-             update all nodes first, or join with an empty data_dir"
+            "the cluster uses version {cluster}, and the new node needs at least version {oldest}: update all nodes first"
         );
+    }
+    if newest < Versions::SUPPORTED.oldest {
+        return "the new node runs a release before 0.4.0: install the release that the other nodes have".into();
     }
     format!(
         "the cluster uses version {cluster} of the metadata log, and the new node supports versions {oldest} to \

@@ -10,14 +10,10 @@
 //!  a second node joins                Join with seat 0 · RevokeToken seat 0 · AddToken mark
 //!  a third node is refused            no seat is left, and the mark shows that the token was used
 //! ```
-//!
-//! These commands exist since version 0.1.0, which only knows seat 0 and does not revoke it. So
-//! seat 0 is used last, and newer members revoke a seat for each node that a member of version
-//! 0.1.0 admits.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use dunlin_meta::{ClusterState, Command, NodeId, Proposal, Refusal, TokenHash, UnixTime};
+use dunlin_meta::{ClusterState, Command, NodeId, Refusal, TokenHash, UnixTime};
 use dunlin_peer::{JoinToken, MAX_CLOCK_SKEW};
 use sha2::{Digest, Sha256};
 
@@ -151,37 +147,6 @@ pub(crate) fn consume_token_commands(
     [Command::RevokeToken { token: seat }, mark]
 }
 
-/// Returns the nodes that a log entry admits to the cluster, each with the join token hash that admitted it.
-pub(crate) fn admitted_nodes(proposal: &Proposal) -> Vec<(NodeId, TokenHash)> {
-    let commands = proposal.commands().iter();
-    let admitted = commands.filter_map(|command| match command {
-        Command::Join { node, token, .. } | Command::Replace { node, token, .. } => {
-            Some((node.id, *token))
-        }
-        _ => None,
-    });
-    admitted.collect()
-}
-
-/// Returns commands that reduce a join token's remaining uses by one for each node that was admitted by a member
-/// running release 0.1.0, because that release doesn't count uses. `state` is the cluster state after the log entry
-/// that admitted these nodes.
-pub(crate) fn commands_to_count_token_uses_of_release_0_1(
-    state: &ClusterState,
-    admitted: &[(NodeId, TokenHash)],
-    now: UnixTime,
-) -> Vec<Command> {
-    let is_unrevoked = |(node, token): &&(NodeId, TokenHash)| {
-        state.member(*node).is_ok() && state.token_expiry(*token).is_some()
-    };
-    let left = admitted.iter().filter(is_unrevoked);
-    let commands = left.filter_map(|(_, token)| match look_up(state, *token, now) {
-        Ok(TokenMatch::Seat(seat)) => Some(consume_token_commands(state, *token, seat, now)),
-        _ => None,
-    });
-    commands.flatten().collect()
-}
-
 pub(crate) fn unix_time(time: SystemTime) -> UnixTime {
     let since = time.duration_since(UNIX_EPOCH);
     UnixTime(since.unwrap_or_default().as_secs())
@@ -197,7 +162,7 @@ pub(crate) fn derive_node_id(token: TokenHash, applicant: NodeId) -> NodeId {
 }
 
 /// Returns the hash that stands in the metadata log for use `number` of a join token. Each such hash (a seat) admits
-/// one node. Use 0 has the hash of the token itself, the only one that release 0.1.0 knows.
+/// one node. Use 0 has the hash of the token itself.
 fn hash_for_nth_token_use(token: TokenHash, number: u16) -> TokenHash {
     match number {
         0 => token,
@@ -223,7 +188,7 @@ fn derive_hash(purpose: &str, token: TokenHash, number: u64) -> TokenHash {
 mod tests {
     use std::num::NonZeroU64;
 
-    use dunlin_meta::{ClusterIdentity, Epoch, NodeInfo, Versions};
+    use dunlin_meta::{ClusterIdentity, Epoch, NodeInfo, Proposal, Versions};
 
     use super::*;
     use crate::metadata::handle::MetadataEvent;
@@ -331,50 +296,6 @@ mod tests {
     }
 
     #[test]
-    fn a_node_admitted_by_an_older_member_uses_up_a_seat() {
-        let mut log = Log::with_token(2);
-        for number in [2, 3] {
-            let join = Command::Join {
-                node: node(number),
-                token: TOKEN,
-                now: NOW,
-            };
-            let batch = Proposal::Batch {
-                node: id(1),
-                epoch: Epoch(2),
-                sequence: 0,
-                commands: vec![join.clone()],
-            };
-            assert_eq!(log.write(vec![join]), []);
-            // Every member newer than version 0.1.0 proposes the commands that use up the seat.
-            // Repeated commands have no effect.
-            let commands =
-                commands_to_count_token_uses_of_release_0_1(&log.0, &admitted_nodes(&batch), NOW);
-            assert_eq!(commands.len(), 2);
-            log.write(commands.clone());
-            log.write(commands);
-        }
-        assert_eq!(look_up(&log.0, TOKEN, NOW), Err(TokenError::Used));
-    }
-
-    #[test]
-    fn an_entry_of_this_version_uses_up_its_seat() {
-        let mut log = Log::with_token(2);
-        let commands = join(&log.0, 2);
-        let batch = Proposal::Batch {
-            node: id(1),
-            epoch: Epoch(2),
-            sequence: 0,
-            commands: commands.clone(),
-        };
-        log.write(commands);
-        assert_eq!(
-            commands_to_count_token_uses_of_release_0_1(&log.0, &admitted_nodes(&batch), NOW),
-            []
-        );
-    }
-
-    #[test]
     fn a_clock_that_is_behind_revives_no_token() {
         let mut log = Log::with_token(0);
         log.write(vec![Command::AddToken {
@@ -417,16 +338,6 @@ mod tests {
             expires: NO_EXPIRY,
         }]);
         assert_eq!(look_up(&log.0, TOKEN, NOW), Ok(TokenMatch::Permanent));
-        let join = Command::Join {
-            node: node(2),
-            token: TOKEN,
-            now: NOW,
-        };
-        log.write(vec![join]);
-        assert_eq!(
-            commands_to_count_token_uses_of_release_0_1(&log.0, &[(id(2), TOKEN)], NOW),
-            []
-        );
     }
 
     /// Members of different versions must derive the same hashes from a join token.

@@ -13,7 +13,7 @@ use dunlin_router::ports::{
 use dunlin_session::{MessageParts, SessionId};
 use dunlin_topic::{CacheLimits, MatchCache};
 
-use crate::frames::messages::{BatchHeader, Envelope, put_message, put_message_before_version_4};
+use crate::frames::messages::{BatchHeader, Envelope, put_message};
 use crate::messages::groups::RemoteGroup;
 use crate::messages::link::{DeliveryClass, LaneKey, Link};
 use crate::messages::planning::{self, offline_destination};
@@ -96,20 +96,16 @@ impl Forwarder {
             None => Default::default(),
         };
         let put = |out: &mut Vec<u8>| {
-            if self.routing.is_cluster_version_at_least_4() {
-                let stored_in = envelope.stamp.and_then(|_| self.routing.retained_store());
-                put_message(
-                    message,
-                    Envelope {
-                        stored_in,
-                        ..envelope
-                    },
-                    now,
-                    out,
-                );
-            } else {
-                put_message_before_version_4(message, envelope, now, out);
-            }
+            let stored_in = envelope.stamp.and_then(|_| self.routing.retained_store());
+            put_message(
+                message,
+                Envelope {
+                    stored_in,
+                    ..envelope
+                },
+                now,
+                out,
+            );
         };
         let key = LaneKey {
             publisher: message.publisher,

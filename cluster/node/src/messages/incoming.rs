@@ -237,10 +237,9 @@ impl Incoming {
     /// Pauses a publisher on another node if its message has filled the queue of a client that makes progress.
     fn pause_if_full(&self, session: Arc<Session>, node: NodeId, publisher: u64) {
         let queue = FullQueue::Local(session.clone());
-        if self.routing.is_cluster_version_at_least_4()
-            && queue
-                .wait_until(&self.router, QueueFillLevel::Full, None)
-                .is_some()
+        if queue
+            .wait_until(&self.router, QueueFillLevel::Full, None)
+            .is_some()
         {
             // Sending fails only during shutdown.
             let _ = self.filled_queues.send(QueueFilledByRemotePublisher {

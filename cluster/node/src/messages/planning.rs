@@ -157,9 +157,6 @@ fn plan_group(
         {
             return None;
         }
-        // Before cluster version 4, nodes don't announce how many members they have, so a connected local member gets
-        // the message.
-        LocalMembers::Connected(_) if !routing.is_cluster_version_at_least_4() => return None,
         LocalMembers::Connected(counts) if strategy == ShareStrategy::Local && counts.ready > 0 => {
             return None;
         }

@@ -28,7 +28,7 @@ use dunlin_router::{MergedRetained, Presence, RetainedCopy, Router};
 
 use self::offers::Offers;
 use self::pages::{PAGE_BYTES, PageChannel};
-use self::stores::{Adoption, Handover, SINGLE_STORE_VERSION, reliable_own_store, unserved_stores};
+use self::stores::{Adoption, Handover, reliable_own_store, unserved_stores};
 use crate::frames::control::BulkFrame;
 
 /// Timeout for a requested page of retained messages. Afterwards, another node is asked if there is
@@ -101,7 +101,6 @@ impl RetainedSync {
             channel: PageChannel {
                 router: router.clone(),
                 transport,
-                names_stores: false,
                 own_store: None,
             },
             router,
@@ -150,19 +149,16 @@ impl RetainedSync {
         self.proposed_state = self
             .proposed_state
             .filter(|proposed_state| *proposed_state != known);
-        self.channel.names_stores = state.version() >= SINGLE_STORE_VERSION;
         self.channel.own_store = reliable_own_store(state, me, &self.router);
         self.answer_requests();
         self.adoption.poll(state, member.store, &self.router, now);
-        if self.channel.names_stores {
-            self.handover.poll(
-                state,
-                member.store,
-                &self.router,
-                is_disk_full,
-                &mut self.offers,
-            );
-        }
+        self.handover.poll(
+            state,
+            member.store,
+            &self.router,
+            is_disk_full,
+            &mut self.offers,
+        );
         self.offers
             .poll(&self.channel, |node| state.is_up(*node), now);
         self.begin_due_repeats();
@@ -184,8 +180,7 @@ impl RetainedSync {
         if !self.is_complete && waited > MISSING_STORE_TIMEOUT {
             self.stop_waiting(state);
         }
-        let may_lack_store = self.channel.names_stores && !self.is_complete;
-        if is_done || waited > NO_SOURCE_TIMEOUT && !may_lack_store {
+        if is_done || waited > NO_SOURCE_TIMEOUT && self.is_complete {
             self.may_serve = true;
         }
         if is_done && known != RetainedState::Ready {
@@ -198,8 +193,7 @@ impl RetainedSync {
     /// Returns whether this node's store can be deleted without losing retained messages. Only valid if the store's node
     /// was removed.
     pub fn has_handed_over(&self) -> bool {
-        let has_offered_all = !self.channel.names_stores || self.handover.has_offered_all();
-        self.may_serve && has_offered_all && self.offers.is_empty()
+        self.may_serve && self.handover.has_offered_all() && self.offers.is_empty()
     }
 
     /// Lets this node accept clients although it may lack retained messages.
@@ -241,16 +235,12 @@ impl RetainedSync {
             for copy in &self.router.retained_after(&after, PAGE_BYTES) {
                 self.channel.put(copy, &mut messages);
             }
-            let frame = if self.channel.names_stores {
-                let has_gaps = !self.missed.is_empty() || !self.repeats.is_empty();
-                let is_complete = self.is_complete && !self.is_preliminary && !has_gaps;
-                BulkFrame::RetainedPage {
-                    after,
-                    messages,
-                    is_complete,
-                }
-            } else {
-                BulkFrame::Retained { after, messages }
+            let has_gaps = !self.missed.is_empty() || !self.repeats.is_empty();
+            let is_complete = self.is_complete && !self.is_preliminary && !has_gaps;
+            let frame = BulkFrame::RetainedPage {
+                after,
+                messages,
+                is_complete,
             };
             // If the response is lost, the requesting node starts again, with another node if
             // possible.
@@ -272,8 +262,8 @@ impl RetainedSync {
         applied: &HashMap<NodeId, u64>,
         now: Instant,
     ) -> bool {
-        let members = || state.members().filter(|member| member.node.id != me);
-        let others = members().filter(|member| member.status != MemberStatus::Down);
+        let members = state.members().filter(|member| member.node.id != me);
+        let others = members.filter(|member| member.status != MemberStatus::Down);
         let mut others: Vec<_> = others
             .map(|member| {
                 let store = state.store(member.store);
@@ -298,15 +288,7 @@ impl RetainedSync {
         let has_copied_all = others
             .iter()
             .all(|(node, _)| self.copied_nodes.contains(node));
-        let has_all = if self.channel.names_stores {
-            has_copied_all && !self.is_preliminary && unserved_stores(state).next().is_none()
-        } else {
-            // Every node records every message, so one that is ready is enough, or a majority. `+ 1` counts this node.
-            let is_majority = (self.copied_nodes.len() + 1) * 2 > members().count() + 1;
-            let mut ready = others.iter().filter(|(_, is_ready)| *is_ready);
-            is_majority || ready.any(|(node, _)| self.copied_nodes.contains(node))
-        };
-        if has_all {
+        if has_copied_all && !self.is_preliminary && unserved_stores(state).next().is_none() {
             self.is_complete = true;
         }
         if self.is_complete && !self.is_preliminary && self.missed.is_empty() {
@@ -382,9 +364,6 @@ impl RetainedSync {
                 // retained messages since.
                 self.requests.insert(from, after);
             }
-            BulkFrame::Retained { after, messages } => {
-                self.handle_page(from, &after, &self.channel.read(&messages)?, false, now)
-            }
             BulkFrame::RetainedPage {
                 after,
                 messages,
@@ -410,9 +389,6 @@ impl RetainedSync {
                 self.offers.confirm_after(from, number, commit);
             }
             BulkFrame::ConfirmRetained { number } => self.offers.handle_confirmation(from, number),
-            BulkFrame::OfferRetained { messages } => {
-                self.router.apply_retained(&self.channel.read(&messages)?);
-            }
             BulkFrame::MissedRetained {} => {
                 let is_source = (self.source.as_ref()).is_some_and(|source| source.node == from);
                 if is_source || self.copied_nodes.contains(&from) {

@@ -58,13 +58,6 @@ impl RoutingTable {
         self.version.load(Ordering::Relaxed)
     }
 
-    /// Returns whether the cluster version is at least 4, from which all nodes support requests to pause publishers and
-    /// messages that carry data about their publisher (provenance).
-    #[inline]
-    pub fn is_cluster_version_at_least_4(&self) -> bool {
-        self.version() >= 4
-    }
-
     /// Returns this node's store, if other nodes can rely on it to keep the retained messages that are published here.
     pub fn retained_store(&self) -> Option<NonZeroU16> {
         NonZeroU16::new(self.retained_store.load(Ordering::SeqCst))

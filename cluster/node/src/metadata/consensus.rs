@@ -312,7 +312,7 @@ impl Consensus {
     }
 
     /// Requests that the current leader transfer leadership to another voter, which the leader
-    /// chooses. Leaders of version 0.1.0 choose this node.
+    /// chooses.
     pub fn request_leadership_transfer(&mut self) {
         if !self.is_leader() {
             self.raw.transfer_leader(self.raw.raft.id);

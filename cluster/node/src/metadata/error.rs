@@ -19,6 +19,18 @@ pub enum MetadataError {
     /// This version cannot decode data of a newer version.
     #[error("{0}")]
     Unreadable(Unreadable),
+    /// The cluster's version is too old for this release, and nodes of the previous release still use it.
+    #[error(
+        "the cluster has version {version}, which this release can't serve, and {node} runs release 0.4.0: install \
+         0.4.0 on this node and on all older ones, and remove the nodes that won't return. Then update again. Or stop \
+         all nodes, and start them with this release"
+    )]
+    OldCluster {
+        /// The cluster version.
+        version: u16,
+        /// Name of a node that runs the previous release.
+        node: String,
+    },
     /// This node has committed entries that the leader's log lacks.
     #[error(
         "the metadata log of this node has entries that the cluster's log lacks, because a majority of the nodes was \
@@ -62,7 +74,9 @@ impl MetadataError {
     pub fn exit_code(&self) -> i32 {
         match self {
             MetadataError::Disk(_) => DISK_ERROR_CODE,
-            MetadataError::Unreadable(_) | MetadataError::Diverged { .. } => OUTDATED_CODE,
+            MetadataError::Unreadable(_)
+            | MetadataError::OldCluster { .. }
+            | MetadataError::Diverged { .. } => OUTDATED_CODE,
         }
     }
 }

@@ -7,7 +7,6 @@ use dunlin_meta::{ClusterState, Command, NodeId, Proposal};
 
 use crate::metadata::consensus::Consensus;
 use crate::metadata::expiry::{ExpiredLease, LeaseExpiry, down_timeout};
-use crate::metadata::lease::CONFIGURABLE_SINCE_VERSION;
 use crate::metadata::proposals::Proposals;
 use crate::metadata::revocations::{Revocations, members_to_revoke};
 use crate::metadata::slow_disks::SlowDisks;
@@ -204,7 +203,7 @@ impl LeaderTasks {
         let leader_since = *self.leader_since.get_or_insert(now);
         let me = proposals.node_id();
         for expired in self.expiry.take_expired(state, me, leader_since, now) {
-            mark_down(expired, consensus, state, proposals, slow_disks);
+            mark_down(expired, consensus, slow_disks);
         }
         self.leaving
             .retain(|_, since| now.saturating_duration_since(*since) < REMOVAL_TIMEOUT);
@@ -240,23 +239,15 @@ impl LeaderTasks {
 fn mark_down(
     ExpiredLease { node, epoch, lease }: ExpiredLease,
     consensus: &mut Consensus,
-    state: &ClusterState,
-    proposals: &mut Proposals,
     slow_disks: &SlowDisks,
 ) {
-    if state.version() >= CONFIGURABLE_SINCE_VERSION {
-        let lease_ms = lease.as_millis() as u64;
-        let expire = Proposal::Expire {
-            node,
-            epoch,
-            lease_ms,
-        };
-        consensus.propose(expire.encode());
-    } else if proposals.is_up {
-        proposals.push(Command::Down { node, epoch }, None);
-    } else {
-        return;
-    }
+    let lease_ms = lease.as_millis() as u64;
+    let expire = Proposal::Expire {
+        node,
+        epoch,
+        lease_ms,
+    };
+    consensus.propose(expire.encode());
     if slow_disks.is_excluded(node) {
         tracing::warn!(%node, "the disk of a node is too slow, marking the node as down");
     } else {
@@ -276,14 +267,12 @@ fn nodes_removed_by(proposal: &Proposal) -> impl Iterator<Item = NodeId> {
         })
 }
 
-/// Raises the version of the metadata log that the cluster uses, once all members support a higher one. A single
-/// node keeps its version, so that a node of the previous release can join it.
+/// Raises the version of the metadata log that the cluster uses, once all members support a higher one.
 fn raise_version(state: &ClusterState, proposals: &mut Proposals) {
     let members = state.members();
     let newest = members.map(|member| member.node.versions.newest);
     if let Some(version) = newest.min()
         && version > state.version()
-        && state.members().nth(1).is_some()
         && proposals.can_propose()
     {
         proposals.push(Command::Version { version }, None);
@@ -311,8 +300,8 @@ mod tests {
             let known = known.expect("a member");
             let (mut node, previous_epoch) = (known.node.clone(), known.epoch);
             node.versions = Versions {
-                oldest: 1,
                 newest: Versions::SUPPORTED.newest + 1,
+                ..Versions::SUPPORTED
             };
             let process = 0;
             let up = Proposal::Up {

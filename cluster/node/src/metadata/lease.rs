@@ -26,8 +26,6 @@ use dunlin_time::{ClockSample, Monotonic};
 
 use crate::metadata::consensus::Consensus;
 
-/// Cluster version from which nodes announce the duration of their leases.
-pub(crate) const CONFIGURABLE_SINCE_VERSION: u16 = 4;
 /// Difference between the clocks of two nodes that is tolerated over the duration of any lease.
 pub(crate) const MIN_CLOCK_MARGIN: Duration = Duration::from_millis(500);
 /// Number of requests to renew a lease within its duration. A node therefore survives a stall or an interruption of
@@ -110,11 +108,7 @@ impl Lease {
 
     /// Updates the duration from the metadata log. The new duration also applies to the current lease.
     pub fn update_duration(&mut self, state: &ClusterState, me: NodeId) {
-        self.duration = if state.version() < CONFIGURABLE_SINCE_VERSION {
-            DEFAULT_MEMBER_LEASE_DURATION
-        } else {
-            self.configured.min(state.lease(me))
-        };
+        self.duration = self.configured.min(state.lease(me));
     }
 
     /// Returns the command that writes this node's `cluster.lease` to the metadata log, if the log has a different
@@ -127,9 +121,8 @@ impl Lease {
         me: NodeId,
         epoch: Epoch,
     ) -> Option<Command> {
-        let is_due = state.version() >= CONFIGURABLE_SINCE_VERSION
-            && state.lease(me) != self.configured
-            && self.announced_in.replace(epoch) != Some(epoch);
+        let is_due =
+            state.lease(me) != self.configured && self.announced_in.replace(epoch) != Some(epoch);
         debug_assert!(
             !is_due || self.duration <= self.configured,
             "a node must shorten its own lease before it announces the shorter duration to the leader"
@@ -318,16 +311,9 @@ mod tests {
     #[test]
     fn a_node_never_serves_for_longer_than_the_leader_waits() {
         let seconds = Duration::from_secs;
-        // Cluster version, configured duration, and the durations before and after the announcement.
-        for (version, configured, before, after) in [
-            (3, 5, 10, None),
-            (3, 30, 10, None),
-            (4, 5, 5, Some(5)),
-            (4, 10, 10, None),
-            (4, 30, 10, Some(30)),
-        ] {
-            let (mut state, mut lease) =
-                (cluster_of_version(version), Lease::new(seconds(configured)));
+        // Configured duration, and the durations before and after the announcement.
+        for (configured, before, after) in [(5, 5, Some(5)), (10, 10, None), (30, 10, Some(30))] {
+            let (mut state, mut lease) = (cluster_of_version(5), Lease::new(seconds(configured)));
             lease.update_duration(&state, id(1));
             assert_eq!(lease.duration(), seconds(before));
             let announcement = lease.command_to_announce_lease_duration(&state, id(1), Epoch(2));

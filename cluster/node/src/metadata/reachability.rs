@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Only nodes that serve clients send reports. A node that gets one while it serves no clients goes down, whatever its
-//! links. Nodes of release 0.3.0 never report. Without a report, longer timeouts select the node by its number of links.
+//! links. Without a report, longer timeouts select the node by its number of links.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

@@ -9,8 +9,6 @@ use std::time::{Duration, Instant};
 use dunlin_log::DiskState;
 use dunlin_meta::{ClusterState, MemberStatus, NodeId};
 
-/// Cluster version from which nodes report their disks to each other.
-pub(crate) const REPORTED_SINCE_VERSION: u16 = 5;
 /// Time after which a report is forgotten. Nodes repeat their reports until their disks are healthy.
 const REPORT_LIFETIME: Duration = Duration::from_secs(4);
 

@@ -21,7 +21,6 @@ const MAX_OFFSET: u64 = u64::MAX / 2;
 /// Answers a [`MoveFrame::Fetch`], except for its `Done`.
 pub(super) async fn send_part(
     router: &Router,
-    cluster_version: u16,
     export: &mut BacklogExport,
     stream: &mut MoveStream,
 ) -> Result<(), MoveError> {
@@ -30,12 +29,7 @@ pub(super) async fn send_part(
     };
     let (mut entries, now, first_offset) = (Vec::new(), router.now().wall, part.first_offset);
     for delivery in part.deliveries {
-        put_entry(
-            &MovedEntry::Pending(delivery),
-            cluster_version,
-            now,
-            &mut entries,
-        );
+        put_entry(&MovedEntry::Pending(delivery), now, &mut entries);
     }
     if !part.damaged.is_empty() {
         let numbers = part.damaged;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_meta::{ClusterState, NodeId, StoreId};
-use dunlin_router::{Dispatch, PARTITIONS_VERSION, Session};
+use dunlin_router::{Dispatch, Session};
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
@@ -115,9 +115,7 @@ async fn choose_sessions_to_move_here(
     let (node, moves) = (&target.node, target.node.moves());
     let stores = moves.cluster_session_stores();
     let mut bridges = moves.take_bridges_to_move_here();
-    if node.cluster_version() >= PARTITIONS_VERSION {
-        bridges.retain(|client_id| !is_spread(client_id));
-    }
+    bridges.retain(|client_id| !is_spread(client_id));
     let mut batches = BTreeMap::<_, SessionsToMoveHere>::new();
     let Some(own) = node.store_id().filter(|it| stores.permanent.contains(it)) else {
         return batches;

@@ -114,12 +114,7 @@ impl<'n> Reserved<'n> {
             let now = router.now().wall;
             let mut entries = Vec::new();
             for delivery in page {
-                put_entry(
-                    &MovedEntry::Pending(delivery),
-                    self.node.cluster_version(),
-                    now,
-                    &mut entries,
-                );
+                put_entry(&MovedEntry::Pending(delivery), now, &mut entries);
             }
             stream.send(MoveFrame::Page { entries }).await?;
         }

@@ -57,9 +57,6 @@ async fn serve(
                 let reserved = reserved.as_ref().ok_or(MoveError::UnexpectedFrame)?;
                 reserved.stop(&router).await?;
             }
-            MoveFrame::Hold { request } => {
-                return give_sessions(node, dispatch, stream, request, 0, None).await;
-            }
             MoveFrame::HoldWithBacklogs {
                 request,
                 free_bytes,

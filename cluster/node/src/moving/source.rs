@@ -71,7 +71,7 @@ struct FrozenSession {
     guard: MoveGuard,
 }
 
-/// Serves a move from [`MoveFrame::Hold`] to its end. `free_bytes` is the disk space that the target has for backlogs
+/// Serves a move from [`MoveFrame::HoldWithBacklogs`] to its end. `free_bytes` is the disk space that the target has for backlogs
 /// that are streamed from disk to disk in parts.
 pub(super) async fn give_sessions(
     node: &Node,
@@ -361,14 +361,13 @@ impl Source<'_> {
         loop {
             stream.send(MoveFrame::Done {}).await?;
             match stream.receive(TARGET_TIMEOUT).await? {
-                MoveFrame::LeaveGroups {} => {}
                 MoveFrame::Export {} if !self.has_exported => self.export(stream).await?,
                 MoveFrame::Fetch { session } => {
                     let export = self
                         .backlogs
                         .get_mut(&session)
                         .ok_or(MoveError::UnexpectedFrame)?;
-                    send_part(&self.router, self.node.cluster_version(), export, stream).await?;
+                    send_part(&self.router, export, stream).await?;
                 }
                 MoveFrame::Finish {} => return Ok(()),
                 _ => return Err(MoveError::UnexpectedFrame),
@@ -417,7 +416,7 @@ impl Source<'_> {
                 while entries.len() < FRAME_BYTES
                     && let Some(entry) = queue.next()
                 {
-                    put_entry(&entry, self.node.cluster_version(), now, &mut entries);
+                    put_entry(&entry, now, &mut entries);
                 }
                 is_last = queue.as_slice().is_empty();
                 stream
@@ -496,17 +495,15 @@ fn describe(held: &FrozenSession, router: &Router) -> Option<FrozenSessionState>
         .connection
         .is_none()
         .then(|| record.disconnected_at.unwrap_or(now));
-    // Encode the session in at least the format of cluster version 4, which every move target can read. The store may
-    // still use an older format, if it has not learned the current cluster version yet.
-    let format = router
-        .record_format()
-        .max(FormatVersion::for_cluster_version(4));
     let snapshot = Change::SessionSnapshot {
         session: held.departing.session().id,
         record: Cow::Owned(record),
     };
     let mut record = Vec::new();
-    snapshot.write(format, &mut record);
+    snapshot.write(
+        FormatVersion::for_cluster_version(router.cluster_version()),
+        &mut record,
+    );
     let state = held
         .connection
         .as_ref()

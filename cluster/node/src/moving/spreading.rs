@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_meta::StoreId;
-use dunlin_router::{DEAD_LETTERS_CLIENT_ID_PREFIX, PARTITIONS_VERSION};
+use dunlin_router::DEAD_LETTERS_CLIENT_ID_PREFIX;
 use tokio::time::{Instant, sleep};
 
 use super::shares::{Shares, Source};
@@ -57,7 +57,7 @@ pub(super) async fn take_share(target: &Rc<Target>, may_balance: impl Fn() -> bo
     loop {
         sleep(pause).await;
         pause = CHECK_INTERVAL;
-        if node.cluster_version() < PARTITIONS_VERSION || !target.has_room() {
+        if !target.has_room() {
             continue;
         }
         let may_balance = may_balance() || node.moves().is_move_delay_suspended();

@@ -35,12 +35,6 @@ const RELAY_PAUSE_TIMEOUT: Duration = Duration::from_millis(200);
 /// without the confirmation, the target disconnects the sessions' clients.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// First cluster version with [`MoveFrame::HoldWithBacklogs`].
-const PAGED_SESSIONS_VERSION: u16 = 5;
-
-/// Last cluster version in which a source may need [`MoveFrame::LeaveGroups`].
-const LEAVE_GROUPS_VERSION: u16 = 4;
-
 /// Function that applies the access rules of this node to the copy of a session.
 type Prepare = dyn Fn(&Arc<Session>);
 
@@ -284,14 +278,10 @@ impl Batch<'_> {
             spare: wanted.spare,
             bridges: wanted.bridges,
         };
-        let hold = if node.cluster_version() >= PAGED_SESSIONS_VERSION {
-            let free_bytes = router.remaining_backlog_budget_bytes();
-            MoveFrame::HoldWithBacklogs {
-                request,
-                free_bytes,
-            }
-        } else {
-            MoveFrame::Hold { request }
+        let free_bytes = router.remaining_backlog_budget_bytes();
+        let hold = MoveFrame::HoldWithBacklogs {
+            request,
+            free_bytes,
         };
         self.source.send(hold).await?;
         let mut offers = Vec::new();
@@ -400,10 +390,6 @@ impl Batch<'_> {
         // From now on, all nodes send new messages to the copies, and the original sessions on the source have all
         // earlier messages.
         self.flush().await?;
-        if self.has_shared_subscriptions() && node.cluster_version() <= LEAVE_GROUPS_VERSION {
-            self.source.call(MoveFrame::LeaveGroups {}).await?;
-            self.flush().await?;
-        }
         self.import().await?;
         self.flush().await?;
         let mut clients = Vec::new();
@@ -487,8 +473,6 @@ impl Batch<'_> {
     /// Ends the move. Activates this node's copies of the sessions that the metadata log has `assigned` to it, and
     /// deletes the copies of all other sessions.
     async fn finish(mut self, target: &Rc<Target>, assigned: &HashSet<ClientHash>) {
-        // This node also has copies of the sessions whose move has failed. With release 0.3.0, the originals must rejoin
-        // their shared subscriptions before these copies are deleted, so that the subscriptions always have a member.
         let has_source_finished = self.finish_move_on_source_node(assigned).await.is_ok();
         let mut guards = Vec::new();
         for (_, copy) in self

@@ -170,12 +170,9 @@ impl NodeBuilder {
         if is_bootstrap {
             consensus.bootstrap()?;
             consensus.run(&mut member)?;
-            let (cluster, mut first_node) = (self.new_cluster, self.info);
-            // The cluster starts with the oldest version. The node declares its newer ones when it comes up.
-            first_node.versions.newest = first_node.versions.oldest;
             let bootstrap = Proposal::Bootstrap {
-                cluster,
-                first_node,
+                cluster: self.new_cluster,
+                first_node: self.info,
             };
             consensus.propose(bootstrap.encode());
         } else if let Some(recovery_reason) = recovery_reason {
@@ -246,7 +243,7 @@ pub(crate) mod tests {
     use std::time::SystemTime;
 
     use dunlin_log::MemoryDisk;
-    use dunlin_meta::{Epoch, StoreId, Versions};
+    use dunlin_meta::{Epoch, Incarnation, StoreId, Versions};
     use dunlin_peer::{Authority, Channel, ClusterId, Identity};
     use dunlin_replication::{ReplicationRequest, write_frame};
     use dunlin_router::ports::NoStore;
@@ -307,7 +304,11 @@ pub(crate) mod tests {
             assert_eq!(follower.store_id(), None);
 
             let (mut sender, stream) = tokio::io::duplex(1024);
-            let begin = ReplicationRequest::Begin { store, syncs: 1 };
+            let begin = ReplicationRequest::BeginIncarnation {
+                store,
+                incarnation: Incarnation(1),
+                syncs: true,
+            };
             write_frame(&mut sender, &begin)
                 .await
                 .expect("an open stream");

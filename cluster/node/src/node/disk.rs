@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use dunlin_codec::ReasonCode;
 use dunlin_log::DiskState;
-use dunlin_meta::wire::Versioned;
 use dunlin_peer::Channel;
 use dunlin_router::{NODE_ISOLATED, ServiceState};
 use tokio::time::timeout;
@@ -35,13 +34,11 @@ impl Node {
             is_slow,
             is_stalled,
         };
-        if frame.introduced_in() <= self.routing.version() {
-            for peer in self.peers() {
-                // Errors are ignored, because the next report of the disk's state replaces a lost one.
-                let _ = self
-                    .transport
-                    .send(peer.node, Channel::Control, 0, encode(&frame));
-            }
+        for peer in self.peers() {
+            // Errors are ignored, because the next report of the disk's state replaces a lost one.
+            let _ = self
+                .transport
+                .send(peer.node, Channel::Control, 0, encode(&frame));
         }
         self.disconnect_clients_if_lease_expired();
     }

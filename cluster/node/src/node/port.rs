@@ -200,13 +200,12 @@ impl ports::Cluster for Node {
 
     fn remote_counts(&self, subscription: &str) -> MemberCounts {
         let group = self.routing.groups.get(subscription);
-        let group = group.filter(|_| self.routing.is_cluster_version_at_least_4());
         group.map_or_else(MemberCounts::default, |it| self.routing.groups.counts(&it))
     }
 
     fn announce_members(&self, groups: &[(&str, MemberCounts)]) {
         for part in groups.chunks(MAX_GROUPS_PER_FRAME) {
-            self.broadcast_if_version_4(&encode_members(part));
+            self.broadcast(&encode_members(part));
         }
     }
 

@@ -9,15 +9,8 @@ use super::problem::{ClusterProblem, ClusterProblemKind};
 /// Prefix of the name of a digest that stands for a setting, not for a file. The key of the setting follows. The prefix
 /// alone marks a node that reports its settings, even if all have their defaults.
 pub const SETTING_DIGEST_PREFIX: &str = "setting ";
-/// Cluster version from which nodes report their settings. Older nodes would take them for files that they lack.
-const SETTING_DIGESTS_VERSION: u16 = 5;
 /// Maximum number of keys that the problem names.
 const MAX_KEYS_LISTED: usize = 10;
-
-/// Returns whether all nodes of the cluster understand the digest with this name.
-pub(crate) fn may_publish_digest(name: &str, state: &ClusterState) -> bool {
-    state.version() >= SETTING_DIGESTS_VERSION || !name.starts_with(SETTING_DIGEST_PREFIX)
-}
 
 pub(super) fn find_differences(state: &ClusterState) -> Option<ClusterProblem> {
     let up = state

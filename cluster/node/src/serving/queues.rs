@@ -37,30 +37,26 @@ pub async fn connect_servers(
     mut remote: impl AsyncRead + AsyncWrite + Unpin,
     other: StoreId,
 ) -> io::Result<()> {
-    // Both servers must agree on whether messages carry their provenance. The remote server is asked first, because it
-    // may not support provenance.
-    let (from_remote, has_provenance) = connect(&mut remote, own, true).await?;
-    let (from_local, _) = connect(&mut local, other, has_provenance).await?;
+    let from_remote = connect(&mut remote, own).await?;
+    let from_local = connect(&mut local, other).await?;
     local.write_all(&from_remote).await?;
     remote.write_all(&from_local).await?;
     copy_bidirectional(&mut local, &mut remote).await.map(drop)
 }
 
 /// Sends a CONNECT packet to a node's MQTT server on behalf of another node, whose client ID is derived from its store
-/// ID `client`. Returns the bytes that follow the CONNACK, and whether the server has agreed to exchange data about
-/// each message's publisher (provenance).
+/// ID `client`. Returns the bytes that follow the CONNACK.
 async fn connect(
     server: &mut (impl AsyncRead + AsyncWrite + Unpin),
     client: StoreId,
-    wants_provenance: bool,
-) -> io::Result<(Vec<u8>, bool)> {
+) -> io::Result<Vec<u8>> {
     let mut properties = PropertiesBuf::new();
     let terms = [
         Property::SessionExpiryInterval(u32::MAX),
         Property::ReceiveMaximum(PEER_RECEIVE_MAXIMUM),
+        Property::UserProperty(PROVENANCE_PROPERTY, ""),
     ];
-    let provenance = wants_provenance.then_some(Property::UserProperty(PROVENANCE_PROPERTY, ""));
-    for property in terms.into_iter().chain(provenance) {
+    for property in terms {
         properties.push(property).map_err(io::Error::other)?;
     }
     let connect = Packet::Connect(Connect {
@@ -83,9 +79,7 @@ async fn connect(
                 packet: Packet::Connack(connack),
                 length,
             }) if connack.reason == ReasonCode::Success => {
-                let mut properties = connack.properties.user_properties();
-                let has_provenance = properties.any(|(name, _)| name == PROVENANCE_PROPERTY);
-                return Ok((bytes[length..].to_vec(), has_provenance));
+                return Ok(bytes[length..].to_vec());
             }
             other => {
                 return Err(io::Error::other(format!(

@@ -28,8 +28,7 @@ pub(super) async fn announce_refusals(node: Arc<Node>, router: Arc<Router>) {
         let groups = filters.chunk_by(|one, other| one.partition == other.partition);
         for part in groups.flat_map(|group| group.chunks(MAX_FILTERS_PER_FRAME)) {
             let filters = Vec::from_iter(part.iter().map(|refused| refused.filter.clone()));
-            // Partitions only exist from cluster version 5.
-            node.broadcast_if_version_4(&encode_refusal(&filters, part[0].partition.as_ref()));
+            node.broadcast(&encode_refusal(&filters, part[0].partition.as_ref()));
         }
         // The delay lets many new filters share one announcement.
         sleep(PAUSE_RENEWAL_INTERVAL / 10).await;

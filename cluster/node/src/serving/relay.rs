@@ -105,7 +105,7 @@ async fn open_client_relay(
 ) -> io::Result<LinkStream> {
     let mut stream = node.open_stream(to).await?;
     let description = ClientDescription {
-        confirm: node.claims().is_cluster_version_at_least_2(),
+        confirm: true,
         ..ClientDescription::from_client(client)
     };
     description.write(&mut stream).await?;

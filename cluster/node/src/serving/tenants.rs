@@ -42,7 +42,7 @@ pub(super) async fn report_usage(node: Arc<Node>, router: Arc<Router>) {
         let mut due = Vec::from_iter(changed.map(|(name, usage)| (&**name, *usage)));
         due.extend(gone.map(|name| (&**name, TenantUsage::default())));
         for part in due.chunks(MAX_TENANTS_PER_FRAME) {
-            node.broadcast_if_version_4(&encode_usage(store.get(), part));
+            node.broadcast(&encode_usage(store.get(), part));
         }
         reported = current;
     }

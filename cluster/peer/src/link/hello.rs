@@ -29,6 +29,10 @@ pub(crate) const MAX_HELLO_BYTES: usize = 1024;
 
 const MAX_SOFTWARE_BYTES: usize = 64;
 
+/// Starts of the software versions that this release can't form a cluster with. They have the same link protocol as the
+/// previous release, so only this text identifies them.
+const UNSUPPORTED_RELEASES: [&str; 3] = ["0.1.", "0.2.", "0.3."];
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Hello {
     pub versions: RangeInclusive<u8>,
@@ -38,7 +42,7 @@ pub(crate) struct Hello {
     pub process: u64,
     pub link: u64,
     pub clock_ms: u64,
-    /// Software version of the sending node, for display.
+    /// Software version of the sending node.
     pub software: String,
 }
 
@@ -86,6 +90,13 @@ impl Hello {
         })
     }
 
+    /// Returns whether the sender runs a release before 0.4.0.
+    pub fn is_from_unsupported_release(&self) -> bool {
+        UNSUPPORTED_RELEASES
+            .iter()
+            .any(|start| self.software.starts_with(start))
+    }
+
     /// Returns whether the sender of the hello and this node have a protocol version in common.
     pub fn is_compatible(&self) -> bool {
         self.versions.start() <= SUPPORTED_VERSIONS.end()
@@ -128,6 +139,22 @@ mod tests {
         assert_eq!(Hello::decode(&longer), Some(hello()));
         for length in 0..VERSION_1.len() - 2 {
             assert_eq!(Hello::decode(&VERSION_1[2..2 + length]), None);
+        }
+    }
+
+    #[test]
+    fn releases_before_0_4_are_unsupported() {
+        for (software, expected) in [
+            ("0.1.0", true),
+            ("0.3.0 (92f258fe)", true),
+            ("0.4.0", false),
+            ("0.30.0", false),
+        ] {
+            let hello = Hello {
+                software: software.into(),
+                ..hello()
+            };
+            assert_eq!(hello.is_from_unsupported_release(), expected, "{software}");
         }
     }
 

@@ -81,6 +81,15 @@ impl LinkConnection {
             CloseReason::ProtocolViolation.close(&connection);
             return Err("peer sent an invalid hello".into());
         };
+        if hello.is_from_unsupported_release() {
+            CloseReason::IncompatibleVersion.close(&connection);
+            return Err(format!(
+                "peer runs Dunlin {}, which can't be in a cluster with version {}: update all nodes to 0.4.0 first",
+                hello.software,
+                env!("CARGO_PKG_VERSION")
+            )
+            .into());
+        }
         if !hello.is_compatible() {
             CloseReason::IncompatibleVersion.close(&connection);
             return Err(format!(

@@ -216,7 +216,7 @@ impl LinkHandler for EventSender {
 }
 
 /// Software version reported by all test nodes.
-pub const SOFTWARE: &str = "0.2.0 (5baadb12ac2c 2026-12-24)";
+pub const SOFTWARE: &str = "0.5.0 (5baadb12ac2c 2026-12-24)";
 
 /// Test nodes never answer a certificate request with these details.
 pub const NO_ANSWER: &[u8] = b"no answer";

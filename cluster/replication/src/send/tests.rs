@@ -10,9 +10,10 @@ use super::*;
 use crate::receive::ReplicaStreams;
 use crate::space::FullDiskSpaceShare;
 
-const BEGIN: ReplicationRequest = ReplicationRequest::Begin {
+const BEGIN: ReplicationRequest = ReplicationRequest::BeginIncarnation {
     store: dunlin_meta::StoreId::new(1).expect("not 0"),
-    syncs: 1,
+    incarnation: dunlin_meta::Incarnation(1),
+    syncs: true,
 };
 const FOLLOWER: NodeId = NodeId(std::num::NonZeroU64::MIN);
 

@@ -10,7 +10,10 @@ use crate::golden::golden;
 
 fn updated(number: u64) -> NodeInfo {
     NodeInfo {
-        versions: Versions::SUPPORTED,
+        versions: Versions {
+            oldest: 1,
+            ..Versions::SUPPORTED
+        },
         ..node(number)
     }
 }

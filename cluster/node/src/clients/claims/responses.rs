@@ -24,12 +24,7 @@ impl Claims {
                 request,
                 members_id,
                 client_id,
-            } => {
-                // In cluster version 1, a node can't be asked whether its client still waits for the client ID.
-                // `u64::MAX` makes the claim count as confirmed after every other claim, so it always wins.
-                let confirmed_as_of = (!self.is_cluster_version_at_least_2()).then_some(u64::MAX);
-                claim(members_id, request, client_id, confirmed_as_of)
-            }
+            } => claim(members_id, request, client_id, None),
             ClaimFrame::Insist {
                 request,
                 as_of,
@@ -60,7 +55,7 @@ impl Claims {
                 client_id,
                 ends_session,
             } => self.handle_client_id_conflict(from, request, as_of, client_id, ends_session),
-            ClaimFrame::End { request, client_id } if self.is_cluster_version_at_least_2() => {
+            ClaimFrame::End { request, client_id } => {
                 let ends_session = true;
                 vec![(
                     from,
@@ -72,8 +67,7 @@ impl Claims {
                     },
                 )]
             }
-            ClaimFrame::End { request, client_id }
-            | ClaimFrame::Insist {
+            ClaimFrame::Insist {
                 request, client_id, ..
             } => {
                 return self.evict(

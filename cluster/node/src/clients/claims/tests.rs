@@ -39,7 +39,6 @@ async fn a_client_id_has_one_owner_with_any_coordinator() {
         .map(|me| {
             let transport = Arc::new(MockTransport::default());
             let claims = Claims::new(*me, transport.clone(), evictions.clone());
-            claims.set_version(2);
             claims.set_members(members.clone(), Vec::new);
             (claims, transport)
         })
@@ -167,7 +166,7 @@ async fn a_claim_is_repeated_after_members_change() {
     assert!(matches!(claim.await, Ok(ClaimOutcome::Granted(Some(_)))));
 }
 
-/// Returns three nodes of cluster version 2, a client ID whose coordinator is the third one, and the nodes' evictions.
+/// Returns three nodes, a client ID whose coordinator is the third one, and the nodes' evictions.
 fn three_nodes() -> (Vec<TestNode>, String, mpsc::UnboundedReceiver<Eviction>) {
     let members = LiveMembers {
         nodes: (1..4).map(node).collect(),
@@ -177,7 +176,6 @@ fn three_nodes() -> (Vec<TestNode>, String, mpsc::UnboundedReceiver<Eviction>) {
     let start = |me: &NodeId| {
         let transport = Arc::new(MockTransport::default());
         let claims = Claims::new(*me, transport.clone(), evictions.clone());
-        claims.set_version(2);
         claims.set_members(members.clone(), Vec::new);
         (claims, transport)
     };
@@ -255,20 +253,17 @@ async fn a_client_is_sent_to_the_node_that_has_its_queued_messages() {
 
 #[test]
 fn an_extra_holder_with_queued_messages_forgets_the_client_id() {
-    for (version, forgets) in [(4, false), (5, true)] {
-        let (nodes, client_id, mut evicted) = three_nodes();
-        let (id, publisher) = (Arc::<str>::from(client_id), SessionId::new(1, 1));
-        let extra = &nodes[1].0;
-        extra.queued.message_queued(3, publisher);
-        extra.keep_client_id_while_queued(&id, publisher);
-        nodes[2].0.set_version(version);
-        nodes[0].0.peer_connected(node(3), || vec![id.clone()]);
-        extra.peer_connected(node(3), Vec::new);
-        deliver(&nodes);
-        extra.confirm_eviction(&evicted.try_recv().expect("a request"), true);
-        deliver(&nodes);
-        assert_eq!(extra.queued.contains(&id), !forgets);
-    }
+    let (nodes, client_id, mut evicted) = three_nodes();
+    let (id, publisher) = (Arc::<str>::from(client_id), SessionId::new(1, 1));
+    let extra = &nodes[1].0;
+    extra.queued.message_queued(3, publisher);
+    extra.keep_client_id_while_queued(&id, publisher);
+    nodes[0].0.peer_connected(node(3), || vec![id.clone()]);
+    extra.peer_connected(node(3), Vec::new);
+    deliver(&nodes);
+    extra.confirm_eviction(&evicted.try_recv().expect("a request"), true);
+    deliver(&nodes);
+    assert!(!extra.queued.contains(&id));
 }
 
 #[test]

@@ -21,12 +21,6 @@ pub(super) struct BackupNodes {
     /// Epoch of this process, or `None` while it is not up.
     own_epoch: Option<Epoch>,
     peers: BTreeMap<NodeId, Candidate>,
-    /// Whether the cluster version is at least 4, so that all nodes can read [`WillFrame::StoreForAdoption`], the frame
-    /// with everything that a backup node needs to take over a will.
-    pub are_version_4: bool,
-    /// Whether a will may get an extra backup node that its existing backup nodes don't know of. If so, a node that
-    /// publishes the will of a failed node afterwards asks all nodes to delete it, not only the known backup nodes.
-    pub allow_extra_backups: bool,
 }
 
 struct Candidate {
@@ -43,8 +37,6 @@ impl BackupNodes {
             transport,
             own_epoch: None,
             peers: BTreeMap::new(),
-            are_version_4: false,
-            allow_extra_backups: false,
         }
     }
 
@@ -91,9 +83,7 @@ impl BackupNodes {
                 .get(&backup.node)
                 .is_some_and(|peer| peer.is_connected)
         };
-        self.allow_extra_backups
-            && !backups.iter().any(is_connected)
-            && self.peers.values().any(|peer| peer.is_connected)
+        !backups.iter().any(is_connected) && self.peers.values().any(|peer| peer.is_connected)
     }
 
     /// Returns all other nodes that are up.

@@ -18,8 +18,8 @@ pub(super) struct Backup {
     pub will: Content,
     /// Encoded identity of the client.
     pub identity: Option<Arc<str>>,
-    /// Nodes that get a backup after this one. `None` before cluster version 4, where they are unknown.
-    pub successors: Option<Vec<NodeEpoch>>,
+    /// Nodes that get a backup after this one.
+    pub successors: Vec<NodeEpoch>,
     /// Nodes that are up and would publish the will before this one: the sender and earlier backup nodes.
     predecessors: Vec<NodeId>,
 }
@@ -33,7 +33,7 @@ impl Backups {
         request: StoreWill<Content>,
         sender: NodeEpoch,
         identity: Option<Arc<str>>,
-        successors: Option<Vec<NodeEpoch>>,
+        successors: Vec<NodeEpoch>,
         nodes: &BackupNodes,
     ) -> Option<WillFrame> {
         let (id, epoch) = (request.id, nodes.me()?.epoch);

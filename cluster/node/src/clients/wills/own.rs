@@ -39,7 +39,7 @@ pub(crate) struct DueWill {
     pub client_id: Arc<str>,
     pub publisher: SessionId,
     pub will: Content,
-    /// Encoded identity of the client. `None` if its node couldn't send it.
+    /// Encoded identity of the client, if it is known.
     pub identity: Option<Arc<str>>,
     /// Completes when all other nodes have confirmed the messages that the client published before its connection
     /// ended. `None` for a will that this node took over from a failed node.
@@ -176,21 +176,22 @@ impl OwnWills {
     }
 
     /// Makes this node responsible for the will of a failed node's client. `successors` are the other nodes that may
-    /// have it, if they are known. They remain its backup nodes, and missing ones are added.
+    /// have it. They remain its backup nodes, and missing ones are added.
     pub fn adopt_will_of_failed_node(
         &mut self,
         id: WillId,
         client_id: Arc<str>,
         will: Content,
         identity: Option<Arc<str>>,
-        successors: Option<Vec<NodeEpoch>>,
+        successors: Vec<NodeEpoch>,
     ) {
-        let (stage, backups) = match successors {
-            Some(successors) => (Stage::Due, successors),
-            None => (Stage::AdoptedUnordered, self.nodes.all()),
-        };
-        let mut entry = OwnWill::new(client_id.clone(), will.clone(), identity.clone(), stage);
-        entry.backups = backups;
+        let mut entry = OwnWill::new(
+            client_id.clone(),
+            will.clone(),
+            identity.clone(),
+            Stage::Due,
+        );
+        entry.backups = successors;
         entry.update_backups(&self.nodes);
         self.wills.insert(id, entry);
         // All wills of a failed node are adopted at once, so the requests to their backup nodes are left to `retry`,
@@ -284,14 +285,6 @@ impl OwnWills {
         }
     }
 
-    /// Sends all wills to their backup nodes again, because the cluster version allows more complete backups.
-    pub fn renew_backups(&mut self) {
-        for (id, will) in &mut self.wills {
-            will.confirmed = 0;
-            self.unconfirmed.insert(*id, self.tick);
-        }
-    }
-
     pub fn request_backup_confirmations(&mut self, id: WillId) {
         if let Some(will) = self.wills.get_mut(&id) {
             will.confirmed = 0;
@@ -307,7 +300,7 @@ impl OwnWills {
         if let Some(will) = self.wills.get_mut(&id) {
             will.stage = Stage::Removing;
             let is_adopted = self.nodes.me() != Some(id.owner);
-            if is_adopted && self.nodes.allow_extra_backups {
+            if is_adopted {
                 // This node took over the will from the client's node, which has failed. Before failing, that node may
                 // have added a backup node that this node doesn't know of, so ask all nodes to delete the will.
                 let mut others = self.nodes.all();

@@ -43,7 +43,7 @@ fn will() -> Will {
 }
 
 impl Cluster {
-    fn new(size: usize, version: u16) -> Self {
+    fn new(size: usize) -> Self {
         let start = |index| {
             let transport = Arc::new(MockTransport::default());
             let attaching = Arc::new(AttachingClients::new(mpsc::unbounded_channel().0));
@@ -54,7 +54,6 @@ impl Cluster {
                 attaching.clone(),
                 sender,
             );
-            wills.set_version(version);
             wills.handle_own_node_up(EPOCH);
             let others = (0..size).filter(|other| *other != index);
             others.for_each(|other| wills.node_up(node(other), true));
@@ -138,7 +137,7 @@ impl Cluster {
 
 #[test]
 fn connack_waits_for_the_backup_even_if_frames_are_lost() {
-    let cluster = Cluster::new(3, 2);
+    let cluster = Cluster::new(3);
     assert!(
         cluster
             .first()
@@ -157,7 +156,7 @@ fn connack_waits_for_the_backup_even_if_frames_are_lost() {
 
 #[test]
 fn the_client_id_is_held_until_a_published_will_has_left_its_backup_nodes() {
-    let mut cluster = Cluster::new(5, 2);
+    let mut cluster = Cluster::new(5);
     cluster
         .first()
         .register_will_on_connect(&meter(), Some(will()), None);
@@ -181,7 +180,7 @@ fn the_client_id_is_held_until_a_published_will_has_left_its_backup_nodes() {
 
 #[test]
 fn a_discarded_will_is_not_published() {
-    let cluster = Cluster::new(5, 2);
+    let cluster = Cluster::new(5);
     cluster
         .first()
         .register_will_on_connect(&meter(), Some(will()), None);
@@ -194,7 +193,7 @@ fn a_discarded_will_is_not_published() {
 
 #[test]
 fn a_node_that_is_marked_as_down_leaves_its_wills_to_one_other_node() {
-    let mut cluster = Cluster::new(5, 2);
+    let mut cluster = Cluster::new(5);
     cluster
         .first()
         .register_will_on_connect(&meter(), Some(will()), None);
@@ -215,7 +214,7 @@ fn a_node_that_is_marked_as_down_leaves_its_wills_to_one_other_node() {
 fn a_will_survives_two_of_five_nodes_in_either_order() {
     for other in 1..5 {
         for order in [[0, other], [other, 0]] {
-            let mut cluster = Cluster::new(5, 2);
+            let mut cluster = Cluster::new(5);
             cluster
                 .first()
                 .register_will_on_connect(&meter(), Some(will()), None);
@@ -231,7 +230,7 @@ fn a_will_survives_two_of_five_nodes_in_either_order() {
 #[test]
 fn a_backup_node_that_is_down_is_replaced() {
     for other in 1..3 {
-        let mut cluster = Cluster::new(3, 2);
+        let mut cluster = Cluster::new(3);
         cluster
             .first()
             .register_will_on_connect(&meter(), Some(will()), None);
@@ -244,33 +243,13 @@ fn a_backup_node_that_is_down_is_replaced() {
 }
 
 #[test]
-fn wills_have_one_backup_before_and_after_an_update_of_the_cluster() {
-    for version in [1, 2] {
-        let mut cluster = Cluster::new(3, 1);
-        let confirmation = cluster
-            .first()
-            .register_will_on_connect(&meter(), Some(will()), None);
-        assert!(confirmation.is_some());
-        cluster.settle();
-        cluster
-            .0
-            .iter()
-            .for_each(|it| it.wills.set_version(version));
-        cluster.settle();
-        cluster.mark_down(0);
-        cluster.take_one_due();
-    }
-}
-
-#[test]
 fn an_adopted_will_survives_each_node_that_adopts_it() {
-    for (size, first_version) in [(3, 4), (5, 4), (5, 3)] {
-        let mut cluster = Cluster::new(size, first_version);
+    for size in [3, 5] {
+        let mut cluster = Cluster::new(size);
         cluster
             .first()
             .register_will_on_connect(&meter(), Some(will()), None);
         cluster.settle();
-        cluster.0.iter().for_each(|it| it.wills.set_version(4));
         let mut responsible = 0;
         for _ in 1..size {
             cluster.settle();
@@ -282,7 +261,7 @@ fn an_adopted_will_survives_each_node_that_adopts_it() {
 
 #[test]
 fn a_published_will_leaves_the_backups_that_its_adoption_has_added() {
-    let mut cluster = Cluster::new(5, 4);
+    let mut cluster = Cluster::new(5);
     cluster
         .first()
         .register_will_on_connect(&meter(), Some(will()), None);
@@ -299,7 +278,7 @@ fn a_published_will_leaves_the_backups_that_its_adoption_has_added() {
 #[test]
 fn only_one_node_adopts_a_will_whose_backup_node_was_replaced() {
     for replaced in 1..6 {
-        let mut cluster = Cluster::new(6, 4);
+        let mut cluster = Cluster::new(6);
         cluster
             .first()
             .register_will_on_connect(&meter(), Some(will()), None);
@@ -317,7 +296,7 @@ fn only_one_node_adopts_a_will_whose_backup_node_was_replaced() {
 #[test]
 fn a_will_survives_a_node_that_is_cut_off_in_two_steps() {
     for (other, is_due) in [(1, false), (2, false), (1, true), (2, true)] {
-        let mut cluster = Cluster::new(3, 5);
+        let mut cluster = Cluster::new(3);
         cluster
             .first()
             .register_will_on_connect(&meter(), Some(will()), None);
@@ -340,7 +319,7 @@ fn a_will_survives_a_node_that_is_cut_off_in_two_steps() {
 #[test]
 fn an_adopted_will_leaves_backup_nodes_that_its_adopter_does_not_know() {
     for reachable in 1..7 {
-        let mut cluster = Cluster::new(7, 5);
+        let mut cluster = Cluster::new(7);
         cluster
             .first()
             .register_will_on_connect(&meter(), Some(will()), None);

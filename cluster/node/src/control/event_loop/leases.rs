@@ -3,11 +3,9 @@
 use std::time::{Duration, Instant};
 
 use dunlin_meta::NodeId;
-use dunlin_meta::wire::Versioned;
 
 use super::Metadata;
 use crate::frames::control::ControlFrame;
-use crate::metadata::slow_disks::REPORTED_SINCE_VERSION;
 
 impl Metadata {
     /// Decides which nodes get no lease because of their disks, and gives up the leadership if this node is slow.
@@ -17,11 +15,6 @@ impl Metadata {
         let voters = self.consensus.active_voters();
         for node in self.slow_disks.update(state, &voters, now) {
             self.leader_tasks.record_contact(node, now);
-        }
-        // Before cluster version 5, nodes don't report slow disks. This node then can't tell whether another node has a
-        // faster disk, so it neither steps down as leader nor declares itself too slow.
-        if state.version() < REPORTED_SINCE_VERSION {
-            return;
         }
         self.member.proposals.is_too_slow = self.slow_disks.is_excluded(me);
         if self.consensus.is_leader()
@@ -108,10 +101,8 @@ impl Metadata {
             .revocations
             .unanswered_revocation_numbers(self.state())
         {
-            let frame = ControlFrame::Revoke { term, number };
-            if frame.introduced_in() <= self.state().version() {
-                self.channel.send(node, &frame);
-            }
+            self.channel
+                .send(node, &ControlFrame::Revoke { term, number });
         }
     }
 
@@ -158,7 +149,7 @@ impl Metadata {
         let frame = ControlFrame::LeaderSilence { term, silent_ms };
         if leader == me {
             self.receive_last_leader_contact_report(me, term, silent_ms, now);
-        } else if frame.introduced_in() <= self.state().version() {
+        } else {
             self.channel.send(leader, &frame);
         }
     }

@@ -3,7 +3,6 @@
 use std::time::Instant;
 
 use dunlin_meta::NodeId;
-use dunlin_meta::wire::Versioned;
 
 use super::Metadata;
 use crate::control::effects::live_peers;
@@ -28,9 +27,7 @@ impl Metadata {
             return;
         }
         for report in self.reachability.take_due_reports(me, now) {
-            if report.introduced_in() <= state.version() {
-                self.channel.send(leader, &report);
-            }
+            self.channel.send(leader, &report);
         }
     }
 

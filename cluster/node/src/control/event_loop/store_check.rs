@@ -2,10 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use dunlin_meta::{Command, MemberStatus, Proposal};
+use dunlin_meta::{MemberStatus, Proposal};
 
 use super::Metadata;
-use crate::metadata::lease::CONFIGURABLE_SINCE_VERSION;
 
 /// Time after which a restarted node that is still checking its session store has its previous process marked as down,
 /// which lets another node take over its sessions. A check that completes earlier causes no failover.
@@ -46,14 +45,6 @@ impl Metadata {
             return None;
         }
         let epoch = member.epoch;
-        if self.state().version() < CONFIGURABLE_SINCE_VERSION {
-            return Some(Proposal::Batch {
-                node,
-                epoch,
-                sequence: member.sequence + 1,
-                commands: vec![Command::Down { node, epoch }],
-            });
-        }
         Some(Proposal::Expire {
             node,
             epoch,

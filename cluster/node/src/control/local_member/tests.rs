@@ -3,7 +3,9 @@ use std::pin::Pin;
 use std::task::{Context, Wake, Waker};
 
 use dunlin_log::{MemoryDisk, Options};
-use dunlin_meta::{ClientHash, ClusterIdentity, Epoch, NodeInfo, StoreId, TokenHash, Versions};
+use dunlin_meta::{
+    ClientHash, ClusterIdentity, Epoch, NodeInfo, Refusal, StoreId, TokenHash, UnixTime, Versions,
+};
 use dunlin_metrics::Registry;
 use dunlin_router::ports::{Barrier, NoStore, Store};
 use dunlin_router::{AttachRequest, DetachRequest};
@@ -458,7 +460,13 @@ fn wills_of_nodes_that_failed_earlier_are_not_published() {
                 payload: Vec::new(),
             },
         };
-        wills.receive(node, WillFrame::Store { request });
+        let frame = WillFrame::StoreForAdoption {
+            sender: request.id.owner,
+            request,
+            identity: String::new(),
+            later_backups: Vec::new(),
+        };
+        wills.receive(node, frame);
         member.effects.wills = Arc::new(wills);
         command(member, 3, Command::Down { node, epoch });
         assert_eq!(published.try_recv().is_ok(), is_up);
@@ -511,9 +519,10 @@ fn retained_messages_are_copied_twice_if_a_node_learns_late_of_this_one() {
                 .into_iter()
                 .filter(|(_, frame)| *frame == request)
             {
-                let page = BulkFrame::Retained {
+                let page = BulkFrame::RetainedPage {
                     after: String::new(),
                     messages: Vec::new(),
+                    is_complete: false,
                 };
                 sync.receive(node, page, now).expect("a valid frame");
                 asked.push(node);

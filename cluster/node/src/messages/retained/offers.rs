@@ -72,11 +72,7 @@ impl Offers {
             if !is_up(node) {
                 return false;
             }
-            if channel.names_stores {
-                outgoing.send_page(*node, channel, &mut self.last_number, now);
-            } else {
-                outgoing.send_without_confirmations(*node, channel);
-            }
+            outgoing.send_page(*node, channel, &mut self.last_number, now);
             !outgoing.messages.is_empty()
         });
     }
@@ -134,17 +130,6 @@ impl Outgoing {
             count,
             retry_at: now + RETRY_INTERVAL,
         });
-    }
-
-    /// Sends as much as the connection accepts, in the frames of cluster version 4.
-    fn send_without_confirmations(&mut self, node: NodeId, channel: &PageChannel) {
-        while !self.messages.is_empty() {
-            let (messages, count) = self.encode_page(channel, usize::MAX);
-            if !channel.send(node, &BulkFrame::OfferRetained { messages }) {
-                return;
-            }
-            self.messages.drain(..count);
-        }
     }
 
     /// Returns the first messages in encoded form, and their number.

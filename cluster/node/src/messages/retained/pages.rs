@@ -11,7 +11,7 @@ use dunlin_session::Message;
 
 use crate::frames::control::BulkFrame;
 use crate::frames::encode;
-use crate::frames::messages::{Envelope, put_message, read_message, without_provenance};
+use crate::frames::messages::{Envelope, put_message, read_message};
 
 /// Approximate size of a page of retained messages, in bytes.
 pub(super) const PAGE_BYTES: usize = 64 << 10;
@@ -20,18 +20,14 @@ pub(super) const PAGE_BYTES: usize = 64 << 10;
 pub(super) struct PageChannel {
     pub router: Arc<Router>,
     pub transport: Arc<dyn Transport>,
-    /// Whether the cluster version lets a message name its store.
-    pub names_stores: bool,
     /// Store that is named for the messages that this node keeps. Without one, the receiver records them.
     pub own_store: Option<NonZeroU16>,
 }
 
 impl PageChannel {
-    /// Returns whether the connection has accepted the frame, which can still be lost.
-    pub fn send(&self, to: NodeId, frame: &BulkFrame) -> bool {
-        self.transport
-            .send(to, Channel::Bulk, 0, encode(frame))
-            .is_ok()
+    /// Sends a frame, which can be lost.
+    pub fn send(&self, to: NodeId, frame: &BulkFrame) {
+        let _ = self.transport.send(to, Channel::Bulk, 0, encode(frame));
     }
 
     pub fn put(&self, copy: &RetainedCopy, out: &mut Vec<u8>) {
@@ -40,10 +36,7 @@ impl PageChannel {
             stored_in: copy.stored_in.or(self.own_store),
             ..Envelope::default()
         };
-        let mut parts = copy.message.parts();
-        if !self.router.all_nodes_support_message_provenance() {
-            parts = without_provenance(&parts);
-        }
+        let parts = copy.message.parts();
         put_message(&parts, envelope, self.router.now().wall, out);
     }
 

@@ -10,8 +10,6 @@ use dunlin_router::{RetainedCopy, Router};
 use super::offers::Offers;
 use super::pages::PAGE_BYTES;
 
-/// First cluster version in which only one store keeps each retained message.
-pub(super) const SINGLE_STORE_VERSION: u16 = 5;
 /// Time after which a store that no node serves counts as lost. It is long enough for a restart or a takeover.
 const UNSERVED_TIMEOUT: Duration = Duration::from_secs(40);
 /// Replaces [`UNSERVED_TIMEOUT`] if no node could take the store over. It lets all nodes stop together without recording each
@@ -27,9 +25,7 @@ pub(crate) fn reliable_own_store(
     router: &Router,
 ) -> Option<NonZeroU16> {
     let store = state.member(me).ok()?.store;
-    let is_reliable = state.version() >= SINGLE_STORE_VERSION
-        && router.is_durable()
-        && state.preferred_owner(store).is_some();
+    let is_reliable = router.is_durable() && state.preferred_owner(store).is_some();
     is_reliable.then(|| store.into())
 }
 
@@ -213,7 +209,7 @@ mod tests {
 
     #[test]
     fn a_handover_avoids_full_disks() {
-        let mut state = cluster_of_version(SINGLE_STORE_VERSION);
+        let mut state = cluster_of_version(5);
         let mut handover = Handover::default();
         for node in [2, 3] {
             let &Member { epoch, store, .. } = state.member(id(node)).unwrap();

@@ -28,7 +28,7 @@ impl StartingNode {
         StartingNode {
             sync: RetainedSync::new(router, transport.clone()),
             transport,
-            state: cluster_of_version(SINGLE_STORE_VERSION),
+            state: cluster_of_version(5),
             now: Instant::now(),
         }
     }

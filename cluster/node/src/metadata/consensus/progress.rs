@@ -79,8 +79,8 @@ impl HeartbeatCheck {
         if *self.mismatch_ticks.get_or_insert(0) < LOG_MISMATCH_TICKS_BEFORE_ELECTION {
             retract_confirmations(raft, heartbeat.from);
         } else {
-            // The leader has ignored the requests to resend entries for too long. A leader of release 0.3.0 only resets
-            // its record of a follower's log after an election, so force one by raising the term.
+            // The leader has ignored the requests to resend entries for too long. An election resets its record of
+            // this node's log, so force one by raising the term.
             self.mismatch_ticks = None;
             raft.become_follower(heartbeat.term + 1, INVALID_ID);
         }

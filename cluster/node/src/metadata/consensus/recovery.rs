@@ -124,8 +124,7 @@ impl Recovery {
     ) -> bool {
         match message.get_msg_type() {
             MessageType::MsgRequestPreVote => {
-                // Nodes of release 0.3.0 send no `LogStatus`, so the end of their log is taken from their pre-vote
-                // request.
+                // The request shows the end of the sender's log, even if its `LogStatus` hasn't arrived.
                 self.logs.entry(from).or_insert(LogStatus {
                     term: message.term.saturating_sub(1),
                     last_term: message.log_term,

@@ -16,9 +16,6 @@ pub(super) enum Stage {
     Connected,
     /// The will is being published. Its client was connected to this node or to a failed one.
     Due,
-    /// The will was taken over from a failed node and is being published. The list and order of its backup nodes are
-    /// unknown, so it must be deleted on all nodes afterwards. Only occurs before cluster version 4.
-    AdoptedUnordered,
     /// The will was published or discarded, and is being removed from its backup nodes.
     Removing,
 }
@@ -78,7 +75,7 @@ impl OwnWill {
     }
 
     pub fn is_due(&self) -> bool {
-        matches!(self.stage, Stage::Due | Stage::AdoptedUnordered)
+        self.stage == Stage::Due
     }
 
     /// Returns whether all backup nodes have confirmed the will.
@@ -97,7 +94,6 @@ impl OwnWill {
         self.backups.retain(|node| nodes.is_up(*node));
         let mut has_changed = self.backups.len() < before;
         while matches!(self.stage, Stage::Connected | Stage::Due)
-            && (self.kind() == Kind::Will || nodes.are_version_4)
             && let Some(node) = nodes.choose(&self.client_id, &self.backups)
         {
             self.backups.reserve_exact(1);
@@ -105,9 +101,7 @@ impl OwnWill {
             has_changed = true;
             // Send the will to the existing backup nodes again, with the longer list of backup nodes. A node that takes
             // over the will must know every node that has a copy, so the new node gets its copy last.
-            if nodes.are_version_4 {
-                self.confirmed = 0;
-            }
+            self.confirmed = 0;
         }
         has_changed
     }
@@ -126,25 +120,22 @@ impl OwnWill {
                     will: (),
                 };
                 let later_backups = self.backups[position + 1..].to_vec();
-                let frame = match (&self.will, nodes.me().filter(|_| nodes.are_version_4)) {
-                    (Content::Will(will), Some(sender)) => WillFrame::StoreForAdoption {
+                let sender = nodes.me()?;
+                let frame = match &self.will {
+                    Content::Will(will) => WillFrame::StoreForAdoption {
                         request: request.map(|()| will.into()),
                         identity: self.identity.as_deref().unwrap_or_default().into(),
                         sender,
                         later_backups,
                     },
-                    (Content::Will(will), None) => WillFrame::Store {
-                        request: request.map(|()| will.into()),
-                    },
-                    (Content::Presence(record), sender) => WillFrame::StorePresence {
+                    Content::Presence(record) => WillFrame::StorePresence {
                         request: request.map(|()| record.clone()),
-                        sender: sender?,
+                        sender,
                         later_backups,
                     },
                 };
                 Some((receiver.node, frame))
             }
-            Stage::AdoptedUnordered => None,
             Stage::Removing => Some((self.backups.last()?.node, WillFrame::Remove { id })),
         }
     }
@@ -184,7 +175,7 @@ impl OwnWill {
         match (self.stage, milestone) {
             (Stage::Connected, Milestone::Accepted) => self.is_confirmed(),
             (Stage::Connected, Milestone::Removed) => true,
-            (Stage::Due | Stage::AdoptedUnordered | Stage::Removing, _) => false,
+            (Stage::Due | Stage::Removing, _) => false,
         }
     }
 
