@@ -1,6 +1,7 @@
 //! Decides when the copies of stores on this machine are compared with others, and when they may be served.
 //!
-//! All functions block on the disk. `check.rs` has the steps of one attempt, and `dunlin-replication` moves the data.
+//! All functions block on the disk. `check.rs` has the steps of one attempt, and `dunlin-replication` decides them and
+//! moves the data.
 
 mod check;
 mod holders;
@@ -12,6 +13,7 @@ use std::time::Duration;
 use dunlin_log::{Disk, EndState, LogEnd, OutdatedMark, damaged_segments, segment_numbers};
 use dunlin_meta::StoreId;
 use dunlin_node::{FailoverRecord, Node};
+use dunlin_replication::recovery::{Stage, Step};
 use tokio::time::{Instant, sleep};
 
 pub use check::CheckDepth;
@@ -90,21 +92,17 @@ pub async fn check_own_store(
             result = StoreCheck::Repaired;
         }
         let absent = check.absent();
-        if absent.is_empty() {
-            return Ok(result);
-        }
-        if !check.is_usable() {
-            report(format!(
-                "the store of this node {}",
-                check.describe_obstacle()
-            ));
-            holders.wait_for_any(&absent, || false).await;
-        } else if !check.is_end_known() && Instant::now() < grace_end {
-            holders
-                .wait_for_any(&absent, || Instant::now() >= grace_end)
-                .await;
-        } else {
-            return Ok(result);
+        match check.last_step() {
+            Step::Wait => {
+                let obstacle = check.describe_obstacle();
+                report(format!("the store of this node {obstacle}"));
+                holders.wait_for_any(&absent, || false).await;
+            }
+            Step::ServeAfterGrace if Instant::now() < grace_end => {
+                let is_over = || Instant::now() >= grace_end;
+                holders.wait_for_any(&absent, is_over).await;
+            }
+            _ => return Ok(result),
         }
     }
 }
@@ -140,21 +138,16 @@ pub async fn check_before_serving(
 ) -> io::Result<bool> {
     let holders = NodesWithCopy::find(node, store).await?;
     let mut check = CopyCheck::examine(&holders, disk, depth)?;
-    if !check.can_serve_without_asking_other_nodes() {
+    if check.step(Stage::Examined) != Step::Serve {
         check.compare_and_repair().await?;
     }
-    // A damaged but current replica on another machine than the owner's is not served. The store then stays with its
-    // owner, which tells the operator to repair it. In all other cases, an imperfect copy is served as a last resort
-    // once all other nodes have answered.
-    let is_last_resort =
-        check.damaged().is_empty() || holders.is_owner_here || !holders.is_own_current;
-    if check.is_usable() || check.absent().is_empty() && is_last_resort {
-        return Ok(check.is_usable());
+    match check.last_step() {
+        Step::Wait => Err(io::Error::other(format!(
+            "the replica on this node {}",
+            check.describe_obstacle()
+        ))),
+        step => Ok(step != Step::ServeImperfect),
     }
-    Err(io::Error::other(format!(
-        "the replica on this node {}",
-        check.describe_obstacle()
-    )))
 }
 
 /// Repairs the log of a returning node that has caught up. Returns when the log can be loaded, or when the node owns

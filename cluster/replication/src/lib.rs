@@ -10,7 +10,8 @@
 //! A follower receives only what its replica lacks, see `send/align.rs`. This crate opens no streams, and doesn't choose
 //! the followers: `dunlin-failover` does both.
 //!
-//! Start reading in `send.rs`. In the other direction, `repair.rs` fetches what a damaged copy lacks.
+//! Start reading in `send.rs`. In the other direction, `recovery.rs` decides what a damaged copy needs, and
+//! `repair.rs` fetches it.
 #![forbid(unsafe_code)]
 
 mod frame;
@@ -20,6 +21,7 @@ mod frame;
 mod golden;
 mod progress;
 mod receive;
+pub mod recovery;
 mod repair;
 mod send;
 mod space;

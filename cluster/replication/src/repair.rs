@@ -1,4 +1,4 @@
-//! Repairs a copy of a log with the data of other copies. Decision 079 explains the rules.
+//! Repairs a copy of a log with the data of other copies. [`recovery`] decides which steps run.
 
 mod frame;
 mod remote;
@@ -16,6 +16,7 @@ use dunlin_log::{
 use dunlin_meta::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use crate::recovery::{self, OwnCopy, Source, Stage, Step};
 pub use remote::RemoteCopy;
 pub use serve::{REPAIR_LISTENER, serve_copy};
 
@@ -264,40 +265,38 @@ impl LocalCopy<'_> {
     ) -> io::Result<()> {
         let own = LogEnd::examine(self.disk)?;
         let is_ahead = source.is_ahead_of(&own);
-        // `dunlin store repair` writes the data that it has salvaged into new segments, but gives its batches low
-        // positions (sequence numbers), so that intact copies win over it. Don't take data from a source that looks
-        // like this.
-        let yields = source.end.segment > own.valid.segment && source.position < own.position;
-        if yields && !source.has_all_acknowledged_changes() {
-            return Ok(());
-        }
-        // A remote copy reports its end at its first damaged batch. So even if it seems shorter than the local log, its
-        // files can contain valid batches after that damage.
-        let may_have_more = source.is_current
-            && !source.has_all_acknowledged_changes()
-            && own.state != EndState::Complete;
-        // `prevails` is set if the remote copy's data replaces local data that contradicts it. Two up-to-date copies
-        // only contradict each other in batches that were never committed, so either version is correct, unless a copy
-        // was rolled back to older files. A remote copy that is known to have all acknowledged changes is trusted most.
-        let prevails = if source.has_all_acknowledged_changes() {
-            is_ahead || own.is_copied
-        } else {
-            is_ahead && source.is_current && own.state != EndState::Complete
+        let copy = OwnCopy {
+            is_current: self.is_current,
+            is_damaged: own.is_torn,
+            end: (&own).into(),
         };
-        if !is_ahead && !may_have_more && !prevails {
+        let offer = Stage::Offered {
+            source: if source.has_all_acknowledged_changes() {
+                Source::Complete
+            } else if source.is_current {
+                Source::Current
+            } else {
+                Source::Outdated
+            },
+            is_ahead,
+            is_salvaged: source.end.segment > own.valid.segment && source.position < own.position,
+        };
+        let step = recovery::decide(copy, offer);
+        if step == Step::Skip {
             return Ok(());
         }
+        let prevails = step == Step::Replace;
         if is_ahead && source.has_all_acknowledged_changes() {
             LogEnd::expect(self.disk, source.end)?;
         }
-        let (first, is_same_history) = if is_ahead || prevails {
+        let (first, is_same_history) = if step == Step::Search {
+            (own.valid.segment, true)
+        } else {
             let common = self.compare_headers(source).await?;
             // Fetch from the newest segment whose header is equal in both copies. If a later segment header differs,
             // the copies have diverged, possibly within the data that the local copy lacks. An outdated remote copy
             // then doesn't count as having the same history.
             (common.newest, source.is_current || !common.has_fork)
-        } else {
-            (own.valid.segment, true)
         };
         let kept_until = acknowledged_end(&own, source).await;
         let patcher = LogPatcher(self.disk);

@@ -1,4 +1,5 @@
-//! One attempt to verify and repair a copy that is not open as a log.
+//! One attempt to verify and repair a copy that is not open as a log. It gathers the facts for [`decide`], and
+//! executes its steps.
 
 use std::io;
 use std::time::Duration;
@@ -7,6 +8,7 @@ use dunlin_log::{Disk, EndState, LogEnd, LogOffset, damaged_segments, segment_na
 use dunlin_meta::NodeId;
 use dunlin_peer::LinkStream;
 use dunlin_replication::Repair;
+use dunlin_replication::recovery::{End, OwnCopy, Stage, Step, decide};
 
 use super::holders::{ANSWER_TIMEOUT, NodesWithCopy, absent};
 
@@ -47,7 +49,7 @@ impl<'a> CopyCheck<'a> {
             damaged: Vec::new(),
             asked: Vec::new(),
         };
-        if depth == CheckDepth::Records || check.may_lack_latest_commits() {
+        if depth == CheckDepth::Records || !check.is_usable() {
             check.damaged = damaged_segments(disk, &check.end)?;
         }
         Ok(check)
@@ -91,36 +93,30 @@ impl<'a> CopyCheck<'a> {
 
     /// Returns whether nothing suggests that the copy lacks data.
     pub fn is_usable(&self) -> bool {
-        self.damaged.is_empty() && !self.may_lack_latest_commits()
+        matches!(self.step(Stage::Examined), Step::Serve | Step::Verify)
     }
 
-    /// Returns whether a replica can be served without comparing it with the copies on other nodes. It must show no
-    /// damage. If the cluster lists it as up to date, its end mark (the file that records how far the log was
-    /// committed) must also be exact, which is not guaranteed after a reboot. Older cluster versions have no end marks,
-    /// and skip that condition.
-    pub fn can_serve_without_asking_other_nodes(&self) -> bool {
-        self.is_usable()
-            && (self.end.is_exact
-                || !self.holders.cluster_version_records_log_ends()
-                || !self.holders.is_own_current)
-    }
-
-    fn may_lack_latest_commits(&self) -> bool {
-        let is_doubtful = match self.end.state {
-            EndState::Complete => false,
-            EndState::Unknown => {
-                self.holders.cluster_version_records_log_ends() || self.end.valid.segment == 0
-            }
-            EndState::Lost => true,
+    pub fn step(&self, stage: Stage) -> Step {
+        let mut end = End::from(&self.end);
+        // The releases before 0.4.0 wrote no end marks, so their absence is no sign of a loss.
+        if end == End::Unmarked && self.end.valid.segment > 0 && !self.holders.expects_end_marks() {
+            end = End::Exact;
+        }
+        let own = OwnCopy {
+            is_current: self.holders.is_own_current,
+            is_damaged: !self.damaged.is_empty(),
+            end,
         };
-        is_doubtful && self.holders.is_own_current
+        decide(own, stage)
     }
 
-    /// Returns whether the copy may have lost older data, for example because it was truncated or restored from a
-    /// backup. A power failure alone can only lose the most recent writes.
-    fn may_lack_more_than_unsynced_writes(&self) -> bool {
-        let has_own_mark = self.end.marked.is_some() && !self.end.is_copied;
-        self.may_lack_latest_commits() && (self.end.state == EndState::Lost || !has_own_mark)
+    /// Returns whether the copy may be served after this attempt.
+    pub fn last_step(&self) -> Step {
+        self.step(Stage::Finished {
+            is_end_known: self.is_end_known(),
+            have_answered: self.absent().is_empty(),
+            is_owner_here: self.holders.is_owner_here,
+        })
     }
 
     /// Compares the store's copy on this machine with the copies on the other nodes that answer, and repairs it by
@@ -145,26 +141,23 @@ impl<'a> CopyCheck<'a> {
             .valid
             .min(self.repair.known_end().unwrap_or(LogOffset::MAX));
         let is_end_damaged = self.damaged.last() >= Some(&end.segment);
-        if !holders.is_own_current {
-            // An outdated replica that is still catching up may refer to segments that all other copies have dropped,
-            // so a repair can't fetch them. Claiming the replica for exclusive access would end its replication stream
-            // and interrupt the catch-up. So it is only claimed if another copy has one of the damaged segments.
-            let can_fetch = self
-                .damaged
-                .iter()
-                .any(|segment| self.is_segment_on_another_node(*segment));
-            let _claim = if can_fetch {
-                Some(streams.claim(holders.store).await)
-            } else {
-                None
-            };
-            self.repair_segments().await?;
-        } else if is_behind || is_end_damaged || self.may_lack_latest_commits() {
-            let _claim = streams.claim(holders.store).await;
+        let step = self.step(Stage::Compared {
+            lacks_end: is_behind || is_end_damaged,
+        });
+        // A replica that is catching up may refer to segments that all other copies have dropped. A claim ends its
+        // replication stream, so it is only worthwhile if another copy has one of the damaged segments.
+        let can_fetch = |segment: &u64| self.is_segment_on_another_node(*segment);
+        let claim = match step {
+            Step::PatchExclusively if !self.damaged.iter().any(can_fetch) => None,
+            Step::PatchExclusively | Step::FetchEnd => Some(streams.claim(holders.store).await),
+            _ => None,
+        };
+        if step == Step::FetchEnd {
             self.fetch_log_tail_and_repair_segments().await?;
         } else {
             self.repair_segments().await?;
         }
+        drop(claim);
         holders.report(&self.repair, was_damaged);
         Ok(())
     }
@@ -172,14 +165,14 @@ impl<'a> CopyCheck<'a> {
     async fn connect(&mut self) {
         let holders = self.holders;
         self.asked = holders.current.clone();
-        if self.may_lack_more_than_unsynced_writes() || !self.damaged.is_empty() {
+        if self.step(Stage::Examined) == Step::AskAll {
             self.asked.extend(&holders.outdated);
         }
-        let mut limit = ANSWER_TIMEOUT;
-        if self.is_usable() {
-            self.asked.retain(|node| holders.supports_repair(*node));
-            limit = PEER_ANSWER_TIMEOUT_WITHOUT_DAMAGE;
-        }
+        let limit = if self.is_usable() {
+            PEER_ANSWER_TIMEOUT_WITHOUT_DAMAGE
+        } else {
+            ANSWER_TIMEOUT
+        };
         holders.connect(&mut self.repair, &self.asked, limit).await;
     }
 
@@ -192,8 +185,11 @@ impl<'a> CopyCheck<'a> {
         }
         self.repair.fetch_end().await?;
         self.end = LogEnd::examine(self.disk)?;
-        let have_all_answered = absent(&self.repair, &self.holders.current).is_empty();
-        if self.may_lack_more_than_unsynced_writes() && have_all_answered && !self.is_end_known() {
+        let extended = Stage::Extended {
+            is_end_known: self.is_end_known(),
+            have_answered: absent(&self.repair, &self.holders.current).is_empty(),
+        };
+        if self.step(extended) == Step::FetchOutdatedEnd {
             self.repair.fetch_end_from_outdated_copies().await?;
             self.end = LogEnd::examine(self.disk)?;
         }
@@ -209,14 +205,20 @@ impl<'a> CopyCheck<'a> {
             self.add_damaged(&damaged);
         }
         self.repair_segments().await?;
-        self.repair
-            .mark_log_complete_if_confirmed(&mut self.damaged)?;
-        if !self.is_end_known() && self.absent().is_empty() {
+        let step = self.step(Stage::Patched {
+            is_end_known: self.is_end_known(),
+            have_answered: self.absent().is_empty(),
+        });
+        if step == Step::Confirm {
+            self.repair
+                .mark_log_complete_if_confirmed(&mut self.damaged)?;
+        } else if step == Step::CutOff {
             self.repair
                 .cut_off_unreplicated_damaged_segments(&mut self.damaged)
                 .await?;
         }
-        if !self.damaged.is_empty() && self.absent().is_empty() {
+        let have_answered = self.absent().is_empty();
+        if self.step(Stage::Trimmed { have_answered }) == Step::GiveUpUnreadable {
             self.repair
                 .give_up_unreadable_end(&mut self.damaged)
                 .await?;
@@ -240,7 +242,7 @@ impl<'a> CopyCheck<'a> {
     }
 
     /// Returns whether the comparison with other copies has established where the acknowledged changes end.
-    pub fn is_end_known(&self) -> bool {
+    fn is_end_known(&self) -> bool {
         self.repair.known_end().is_some()
     }
 
@@ -275,16 +277,9 @@ impl<'a> CopyCheck<'a> {
         let names = self.holders.names(&absent).join(" or ");
         if absent.is_empty() {
             format!("{problem}, and no other node has that data")
-        } else if absent
-            .iter()
-            .any(|node| self.holders.supports_repair(*node))
-        {
-            format!(
-                "{problem}: waiting for {names}, which has a copy; start that node, or use `dunlin cluster remove` if it is lost"
-            )
         } else {
             format!(
-                "{problem}: waiting for {names}, which has a copy; update that node to this release"
+                "{problem}: waiting for {names}, which has a copy; start that node, or use `dunlin cluster remove` if it is lost"
             )
         }
     }

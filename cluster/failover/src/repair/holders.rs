@@ -75,7 +75,7 @@ impl<'a> NodesWithCopy<'a> {
 
     /// Returns whether the copies of the store should have end marks. They have none until an owner has been up in cluster
     /// version 5 or later, where it also announces the wanted number of copies.
-    pub fn cluster_version_records_log_ends(&self) -> bool {
+    pub fn expects_end_marks(&self) -> bool {
         let record = self.view.state.store(self.store);
         record.is_none_or(|record| record.wanted_copies.is_some())
     }
