@@ -23,7 +23,7 @@ jobs:
       - uses: ./.github/actions/prepare
       # Each run has its own range. Repeating a run repeats its seeds.
       - run: |
-          first=$((3000000 + GITHUB_RUN_NUMBER * 5000))
+          first=$((GITHUB_RUN_NUMBER * 5000))
           export DUNLIN_SIMULATOR_SEEDS="$first..$((first + 5000))"
           echo "Seeds: $DUNLIN_SIMULATOR_SEEDS" | tee -a "$GITHUB_STEP_SUMMARY"
           cargo simulate --locked delivery -- --nocapture

@@ -32,6 +32,8 @@ pub struct Checker {
     /// Last time at which at least half of the nodes were down, in a cluster of more than three. Nodes may then serve
     /// clients without having all retained messages.
     many_nodes_down_at: u64,
+    /// Last time at which a node has dropped a message for the shared subscription as a whole.
+    shared_dropped_at: u64,
     pub counts: EventCounts,
 }
 
@@ -125,6 +127,19 @@ impl Checker {
                         .subscriptions
                         .retain(|_, subscription| subscription.active_at < rollback.since);
                 }
+            }
+        }
+    }
+
+    /// Exempts the messages so far from the checks for loss, for a client ID or the topic of the shared subscription.
+    pub fn record_drop(&mut self, recipient: &str) {
+        if recipient == SHARED_TOPIC {
+            self.shared_dropped_at = self.event_count;
+        }
+        for session in &mut self.sessions {
+            if *session.client_id == *recipient {
+                session.dropped_at = self.event_count;
+                self.counts.add("drops for checked sessions");
             }
         }
     }

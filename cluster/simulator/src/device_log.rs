@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use dunlin_codec::Qos;
 
 use crate::incidents::{Incidents, NodeIndex};
-use crate::session_stores::{Loss, Rollback};
+use crate::session_stores::{ClientIds, Loss, Rollback};
 use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind, Violations};
 pub use records::{Connection, ConnectionIndex, Content, Ending};
@@ -94,6 +94,8 @@ impl DeviceLog {
             is_acknowledged: false,
             active_at: now,
             is_resent: false,
+            may_be_refused: false,
+            droppable_for: BTreeSet::new(),
             rolled_back_for: BTreeSet::new(),
             repeatable_for: BTreeSet::new(),
         });
@@ -105,6 +107,30 @@ impl DeviceLog {
         let message = &mut self.0.messages[number as usize];
         (message.is_acknowledged, message.active_at) = (true, now);
         message.is_resent = self.0.connections[message.connection].end.is_some();
+    }
+
+    /// Records that the unacknowledged messages of these clients may be refused.
+    pub fn record_refusable(&mut self, clients: &ClientIds) {
+        if clients.is_empty() {
+            return;
+        }
+        for message in &mut self.0.messages {
+            if !message.is_acknowledged && message.content != Content::Will {
+                let device = self.0.connections[message.connection].device;
+                message.may_be_refused |= clients.contains(&*format!("device-{device}"));
+            }
+        }
+    }
+
+    /// Exempts the messages so far from the checks for loss, if a node has dropped a message for a watcher.
+    pub fn record_drop(&mut self, recipient: &str, watchers: usize) {
+        let Some(watcher) = (0..watchers).find(|index| recipient == format!("watcher-{index}"))
+        else {
+            return;
+        };
+        for message in &mut self.0.messages {
+            message.droppable_for.insert(watcher);
+        }
     }
 
     /// Exempts recent messages from the checks, if they are from or to clients of a store that continues from an outdated

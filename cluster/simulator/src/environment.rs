@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use dunlin_failover::ReplicationSettings;
 use dunlin_log::FaultyDisk;
 use dunlin_meta::{NodeId, NodeInfo, StoreId, Versions};
+use dunlin_metrics::Registry;
 
 use crate::bug::Bug;
 use crate::features::Features;
@@ -30,8 +31,6 @@ pub struct Settings {
     /// Number of bytes that clients add to each message, so that stores grow.
     pub padding_bytes: usize,
     pub features: Features,
-    /// Whether files may be damaged, and clocks may be wrong.
-    pub has_bad_hardware: bool,
 }
 
 impl Settings {
@@ -47,7 +46,7 @@ impl Settings {
             (3, 1),
             (3, 2),
         ]);
-        let (mut segment_bytes, mut load_millis, padding_bytes) = match rng.below(8) {
+        let (mut segment_bytes, mut load_millis, mut padding_bytes) = match rng.below(8) {
             0..2 => (16 << 20, 20, 0),
             2..7 => (rng.pick(&[2 << 10, 8 << 10]), rng.pick(&[100, 30_000]), 0),
             _ => (rng.pick(&[256 << 10, 16 << 20]), 1_000, 24 << 10),
@@ -55,6 +54,10 @@ impl Settings {
         if features.exhausts_disk_or_memory_limits() {
             segment_bytes = segment_bytes.max(64 << 10);
             load_millis = load_millis.min(1_000);
+        }
+        if features.has_quotas {
+            // Ten padded messages would exceed the whole disk budget.
+            padding_bytes = 0;
         }
         Settings {
             replication: ReplicationSettings {
@@ -68,13 +71,14 @@ impl Settings {
             load_time_per_mib: Duration::from_millis(load_millis),
             padding_bytes,
             features,
-            has_bad_hardware: false,
         }
     }
 
     /// Returns the age at which messages expire. No run is that long, so only a wrong clock could make them expire.
     pub fn max_age(&self) -> Option<Duration> {
-        self.has_bad_hardware.then_some(Duration::from_secs(3600))
+        self.features
+            .has_bad_hardware
+            .then_some(Duration::from_secs(3600))
     }
 
     /// Returns the time that a process needs to load the session store on a disk.
@@ -82,6 +86,11 @@ impl Settings {
         self.load_time_per_mib * store.used_bytes().div_ceil(1024) as u32 / 1024
     }
 }
+
+/// Name of the step with which a replica begins to catch up.
+pub const REPLICA_STREAM_OPENED: &str = "replica streams opened";
+/// Name of the step in which a machine describes its copy of a store to one that checks or repairs its own.
+pub const COPY_REQUESTED: &str = "copies requested for a comparison";
 
 /// A step in the move of a session store or replica. Steps are short, so faults have to be aimed at them.
 pub struct StoreMoveStep {
@@ -106,6 +115,8 @@ pub struct Environment {
     /// Number of times that a stream's node has asked a reader on another node to give up batches of unsent messages,
     /// to free memory for other readers. Only used for statistics.
     pub recalls: Cell<u64>,
+    /// The metrics of all processes, including those that have ended.
+    pub metrics: RefCell<Vec<Arc<Registry>>>,
 }
 
 impl Environment {
@@ -125,6 +136,7 @@ impl Environment {
             steps: RefCell::default(),
             moves_sessions: Cell::new(true),
             recalls: Cell::new(0),
+            metrics: RefCell::default(),
         }
     }
 

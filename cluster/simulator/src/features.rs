@@ -2,12 +2,6 @@
 
 use crate::rng::Rng;
 
-pub const FIRST_SEED_WITH_FEEDS: u64 = 1_000_000;
-pub const FIRST_SEED_WITH_RANDOM_FEATURES: u64 = 2_000_000;
-pub const FIRST_SEED_WITH_BUDGETS: u64 = 2_300_000;
-
-pub const FIRST_SEED_WITH_PARTITIONS: u64 = 2_400_000;
-
 /// Names of the tenants, and of their listeners.
 pub const TENANTS: [&str; 2] = ["north", "south"];
 
@@ -20,75 +14,50 @@ pub const QUOTA_BYTES: [u64; TENANTS.len()] = [96 << 10, 32 << 10];
 /// Features that a run uses in addition to sessions, wills, retained messages and a shared subscription.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Features {
-    /// Whether all nodes declare a queue and a stream.
+    /// Whether all nodes declare a queue and a stream for jobs.
     pub has_feeds: bool,
-    /// Number of partitions of the queue and the stream, if they have partitions.
+    /// Number of partitions of all queues and streams, if they have partitions.
     pub partitions: Option<u16>,
+    /// Memory for queues and for the readers of streams, in runs where it is so small that a few messages use it up.
+    pub small_feed_bytes: Option<usize>,
     /// Whether all listeners publish client events.
     pub has_presence: bool,
+    /// Whether two tenants have the same client IDs and topics. See also [`Features::uses_tenants`].
     pub has_tenants: bool,
+    /// Whether the disk budget is small, tenants have quotas, and some clients use them up.
+    pub has_quotas: bool,
     pub has_backups: bool,
     /// Whether an operator removes running nodes.
     pub has_removals: bool,
-    /// Whether stores only sync when a task waits for it, as in the server. Otherwise, they sync each batch.
-    pub defers_syncs: bool,
-    /// Memory for queues and for the readers of streams, in runs where it is so small that a few messages use it up.
-    pub small_feed_bytes: Option<usize>,
-    /// Whether the disk budget is small, and tenants have quotas. Such runs use special clients instead of the regular
-    /// ones, whose delivery checks would fail, because a full budget may drop the messages of any client without a
-    /// tenant.
-    pub has_quotas: bool,
+    /// Whether files may be damaged, and clocks may be wrong.
+    pub has_bad_hardware: bool,
 }
 
 impl Features {
+    /// Chooses each feature independently. Most are off in most runs, because one feature can hide the bugs of another.
     pub fn of_seed(seed: u64) -> Self {
-        if seed < FIRST_SEED_WITH_RANDOM_FEATURES {
-            return Features {
-                has_feeds: seed >= FIRST_SEED_WITH_FEEDS,
-                ..Features::default()
-            };
-        }
-        // Most runs enable only a few features, because one feature can hide the bugs of another.
         let mut rng = Rng::new(seed.rotate_left(24));
-        let features = Features {
-            has_feeds: rng.one_in(3),
-            has_presence: rng.one_in(3),
-            has_tenants: rng.one_in(3),
-            has_backups: rng.one_in(3),
-            has_removals: rng.one_in(3),
-            defers_syncs: true,
-            ..Features::default()
-        };
-        if seed < FIRST_SEED_WITH_BUDGETS {
-            return features;
+        Features {
+            has_feeds: rng.one_in(2),
+            partitions: rng.one_in(3).then(|| rng.pick(&[2, 3, 5])),
+            small_feed_bytes: rng.one_in(2).then(|| rng.pick(&[2, 4, 16]) << 10),
+            has_presence: rng.one_in(4),
+            has_tenants: rng.one_in(4),
+            has_quotas: rng.one_in(4),
+            has_backups: rng.one_in(4),
+            has_removals: rng.one_in(4),
+            has_bad_hardware: rng.one_in(2),
         }
-        if seed >= FIRST_SEED_WITH_PARTITIONS {
-            return Features {
-                has_feeds: true,
-                partitions: Some(rng.pick(&[2, 3, 5])),
-                ..features
-            };
-        }
-        features.with_budgets(&mut Rng::new(seed.rotate_left(32)))
+    }
+
+    /// Returns whether the nodes have listeners for the [`TENANTS`].
+    pub fn uses_tenants(self) -> bool {
+        self.has_tenants || self.has_quotas
     }
 
     /// Returns whether the run writes enough messages to exhaust the disk budget or the memory of declared queues and
     /// streams. Its stores get large, so the run uses larger log segments and a shorter simulated load time.
     pub fn exhausts_disk_or_memory_limits(self) -> bool {
-        self.has_quotas || self.small_feed_bytes.is_some()
-    }
-
-    fn with_budgets(mut self, rng: &mut Rng) -> Self {
-        self.has_quotas = rng.one_in(3);
-        if rng.one_in(2) {
-            self.small_feed_bytes = Some(rng.pick(&[2 << 10, 4 << 10, 16 << 10]));
-            self.has_feeds = true;
-        }
-        if self.has_quotas {
-            self.has_tenants = true;
-            self.has_feeds = false;
-            self.has_backups = false;
-        }
-        self
+        self.has_quotas || self.has_feeds && self.small_feed_bytes.is_some()
     }
 }

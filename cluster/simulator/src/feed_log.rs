@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 use dunlin_codec::Qos;
-use dunlin_router::is_feed_client_id;
+use dunlin_router::{Partition, is_feed_client_id};
 
 use crate::session_stores::{ClientIds, Loss, Rollback};
 use crate::time::SimTime;
@@ -41,6 +41,10 @@ pub struct FeedLog {
     readers: BTreeMap<(&'static str, u16), ReaderLog>,
     /// Whether a store has continued from a replica that may be outdated, so that the offsets may have gaps.
     may_have_gaps: bool,
+    /// For each partition of the stream that has dropped messages, the number of jobs at its latest drop.
+    stream_dropped_below: BTreeMap<u16, u64>,
+    /// Number of jobs when a dead letter was last dropped. The queue itself refuses jobs, and never drops one.
+    letters_dropped_below: u64,
 }
 
 struct Job {
@@ -55,7 +59,7 @@ struct Job {
     may_be_repeated: bool,
     /// Whether the promotion of an outdated replica may have lost the job, or the record of its delivery.
     is_rolled_back: bool,
-    /// Whether the publisher's node had a full disk while the job was not acknowledged.
+    /// Whether a disk or the disk budget was full while the job was not acknowledged.
     may_be_refused: bool,
     /// Jobs that were published after this one, but have a number below this value, may be delivered before it. The
     /// broker may have refused this job just as the connection broke, so that the publisher sent it again after those
@@ -107,6 +111,20 @@ impl FeedLog {
     pub fn disk_full(&mut self, clients: &ClientIds) {
         for job in self.jobs.iter_mut().filter(|job| !job.is_acknowledged) {
             job.may_be_refused |= clients.contains(job.publisher);
+        }
+    }
+
+    /// Records that a node has dropped a message for the session with this client ID.
+    pub fn record_drop(&mut self, recipient: &str) {
+        let published = self.jobs.len() as u64;
+        match Partition::strip_from(recipient) {
+            "$stream.jobs" => {
+                let partition = Partition::from_client_id(recipient);
+                let index = partition.map_or(0, |partition| partition.index());
+                self.stream_dropped_below.insert(index, published);
+            }
+            "$dead.jobs" => self.letters_dropped_below = published,
+            _ => {}
         }
     }
 

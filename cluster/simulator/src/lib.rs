@@ -8,7 +8,7 @@
 //!             Network    Machine   ManualClock      simulated, with a seeded Rng
 //! ```
 //!
-//! A [`Plan`] bootstraps a cluster on 3 to 7 machines and connects MQTT clients. In three of four runs, it injects
+//! A [`Plan`] bootstraps a cluster on 3 to 7 machines and connects MQTT clients. In most runs, it injects
 //! faults into processes, disks and the network, and destroys whole machines. All nodes that have applied the same entries
 //! of the Raft log must always have the same cluster state. After all faults are repaired, all delivery guarantees must
 //! have been met. The seed also chooses the number of copies of each session store, and the size of the stores. Takeover,
@@ -25,7 +25,8 @@
 //! failovers and replicas. `run/full_disks.rs` and `cluster/planned_stop.rs` check how nodes behave during these two faults.
 //! `run/mix.rs` lists the faults. `run/damage.rs` damages files, and `run/integrity.rs` checks that they are repaired.
 //! `feed_log.rs` checks a declared queue and a stream, and `run/features.rs` the other features that a seed can choose.
-//! `run/accounts.rs` compares the accounts of tenants with the stored data.
+//! `run/accounts.rs` compares the accounts of tenants with the stored data, and `run/drops.rs` finds the losses that a full
+//! disk budget excuses. `features.rs` and `run/scenario.rs` have the choices of a seed.
 #![forbid(unsafe_code)]
 
 mod bug;

@@ -4,6 +4,7 @@ mod accounts;
 mod clients;
 mod damage;
 mod device;
+mod drops;
 mod faults;
 mod features;
 mod feed_clients;
@@ -11,6 +12,7 @@ mod full_disks;
 mod hardware;
 mod integrity;
 mod mix;
+mod scenario;
 mod stores;
 mod watchers;
 mod world;
@@ -23,13 +25,9 @@ use crate::checker::Checker;
 use crate::cluster::{Cluster, SimulatedNode};
 use crate::counts::{EventCounts, EventHash};
 use crate::device_log::DeviceLog;
-use crate::environment::{Environment, Settings};
-use crate::features::{
-    FIRST_SEED_WITH_BUDGETS, FIRST_SEED_WITH_FEEDS, FIRST_SEED_WITH_PARTITIONS,
-    FIRST_SEED_WITH_RANDOM_FEATURES, Features,
-};
+use crate::environment::Environment;
+use crate::features::Features;
 use crate::feed_log::FeedLog;
-use crate::network::NetworkConditions;
 use crate::panics;
 use crate::process::Process;
 use crate::rng::Rng;
@@ -39,10 +37,12 @@ use crate::violation::{Violation, ViolationKind, Violations};
 use accounts::TenantUsageChecker;
 use clients::{Clients, TOPICS};
 use device::Device;
+use drops::Drops;
 use faults::Faults;
 use features::Workloads;
 use feed_clients::FeedClient;
 use full_disks::FullDisks;
+use scenario::Scenario;
 use stores::Stores;
 use watchers::Watchers;
 use world::{WATCHER_COUNT, World};
@@ -53,6 +53,8 @@ pub struct Plan {
     pub seed: u64,
     /// Injected bug that the run should detect.
     pub bug: Option<Bug>,
+    /// Bug for which the features and faults are chosen, instead of independently.
+    pub suited_to: Option<Bug>,
     /// Whether to print all events of the run.
     pub verbose: bool,
 }
@@ -77,36 +79,22 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 const SETTLE_TIME: Duration = Duration::from_secs(5);
 
 impl Plan {
-    /// Seed from which runs also have a declared queue and a stream, with their clients.
-    pub const FIRST_SEED_WITH_FEEDS: u64 = FIRST_SEED_WITH_FEEDS;
-    /// First seed of the runs that choose a random mix of features and faults, including damaged files, slow disks and
-    /// wrong clocks. All higher seeds do so too.
-    pub const FIRST_MIXED_SEED: u64 = FIRST_SEED_WITH_RANDOM_FEATURES;
-    /// Seed from which runs can also have little memory for queues and streams, or a small disk budget and quotas.
-    pub const FIRST_SEED_WITH_BUDGETS: u64 = FIRST_SEED_WITH_BUDGETS;
-
-    /// First seed whose queue and stream have partitions.
-    pub const FIRST_SEED_WITH_PARTITIONS: u64 = FIRST_SEED_WITH_PARTITIONS;
-
     pub fn new(seed: u64) -> Self {
         Plan {
             seed,
             bug: None,
+            suited_to: None,
             verbose: false,
         }
     }
 
-    /// Returns whether the seed chooses the faults and features that the injected bug needs.
-    pub fn may_reveal_bug(self) -> bool {
-        let run = Run::new(self);
-        let settings = &run.world.cluster.environment.settings;
-        let faults = if run.has_faults {
-            &run.faults.mix[..]
-        } else {
-            &[]
-        };
-        self.bug
-            .is_some_and(|bug| mix::may_reveal(bug, faults, settings))
+    /// Plans a run with an injected bug, and with the features and faults that reveal it.
+    pub fn with_bug(seed: u64, bug: Bug) -> Self {
+        Plan {
+            bug: Some(bug),
+            suited_to: Some(bug),
+            ..Plan::new(seed)
+        }
     }
 
     /// Runs the simulation.
@@ -144,32 +132,25 @@ struct Run {
 impl Run {
     fn new(plan: Plan) -> Self {
         let mut rng = Rng::new(plan.seed);
-        let machines = rng.pick(&[3, 3, 3, 4, 5, 7]);
-        let is_mixed = plan.seed >= Plan::FIRST_MIXED_SEED;
-        let has_faults = !rng.one_in(if is_mixed { 10 } else { 4 });
-        let conditions = NetworkConditions {
-            delay: Duration::from_micros(rng.pick(&[50, 300, 3_000, 20_000])),
-            max_frames_in_flight: rng.pick(if has_faults {
-                &[2, 20, 10_000]
-            } else {
-                &[10_000]
-            }),
-            bulk_bytes_per_second: rng.pick(&[2 << 20, 10 << 20, 1 << 30]),
+        let scenario = match plan.suited_to {
+            Some(bug) => Scenario::revealing(&mut rng, bug),
+            None => Scenario::random(&mut rng, Features::of_seed(plan.seed)),
         };
-        let mut settings = Settings::random(&mut rng, Features::of_seed(plan.seed));
-        let mut mix = mix::BASIC_FAULTS.to_vec();
-        if is_mixed {
-            mix = mix::random_mix(&mut rng);
-            settings.has_bad_hardware = true;
-        }
+        let Scenario {
+            machines,
+            settings,
+            conditions,
+            ..
+        } = scenario;
+        let has_faults = !scenario.mix.is_empty();
         let mut cluster = Cluster::new(
             machines,
             Environment::new(plan.seed, settings, conditions, plan.bug),
         );
         cluster.verbose = plan.verbose;
-        cluster.log(|| format!("{machines} machines, {settings:?}, {conditions:?}, {mix:?}"));
+        cluster.log(|| format!("{scenario:?}"));
         let max_members = machines - usize::from(rng.one_in(3));
-        let faults = Faults::new(plan.seed, mix, has_faults, rng.one_in(2));
+        let faults = Faults::new(plan.seed, scenario.mix, scenario.may_overlap);
         let mut world = World {
             cluster,
             rng,
@@ -177,6 +158,7 @@ impl Run {
             devices: DeviceLog::default(),
             feeds: FeedLog::default(),
             full_disks: FullDisks::default(),
+            drops: Drops::default(),
             violations: Violations::default(),
             trace: EventHash::default(),
             max_members,
@@ -188,13 +170,8 @@ impl Run {
             rollbacks: Vec::new(),
             leaving: None,
         };
-        let devices = if settings.features.has_quotas {
-            0
-        } else {
-            DEVICE_COUNT
-        };
         Run {
-            devices: (0..devices)
+            devices: (0..DEVICE_COUNT)
                 .map(|index| Device::new(index, &mut world))
                 .collect(),
             world,
@@ -385,6 +362,7 @@ impl Run {
         let end = self.world.cluster.now + duration;
         loop {
             let has_advanced = self.world.cluster.step(end)?;
+            self.world.observe_drops();
             self.faults
                 .maybe_break_link_between_batch_confirmations(&mut self.world);
             self.faults.inject_during_store_moves(&mut self.world);
@@ -416,7 +394,10 @@ impl Run {
         if world.max_members > 3 && nodes_down * 2 >= world.max_members {
             world.checker.record_half_of_nodes_down();
         }
-        let refused = world.clients_with_full_disk();
+        let refused = world.clients_that_may_be_refused();
+        world
+            .devices
+            .record_refusable(&world.clients_with_full_budget());
         world.checker.disk_full(&refused);
         world.feeds.disk_full(&refused);
         let machines = nodes

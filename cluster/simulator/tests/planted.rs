@@ -1,5 +1,5 @@
 //! Tests that the simulator detects injected bugs: for each bug, there must be a seed that has a violation with
-//! the bug, but not without it.
+//! the bug, but not without it. Each run has the features and faults that its bug needs, so few seeds are tried.
 //!
 //! ```text
 //! cargo simulate all_bugs -- --ignored --nocapture
@@ -13,43 +13,14 @@ use dunlin_simulator::{Bug, Plan, Violation, ViolationKind};
 /// Number of seeds that are tried to detect an injected bug.
 const SEEDS: u64 = 2_000;
 
-/// Returns the seed at which the search starts. For a bug that few seeds detect, starting at one of them saves minutes.
-fn first_seed(bug: Bug) -> u64 {
-    match bug {
-        Bug::ReplicaNotAwaited => 20,
-        Bug::MinCopiesIgnored => 389,
-        Bug::StandbyNotFollowing => 270,
-        Bug::ReplicasNotListed => 66,
-        Bug::WholeStoreCopiedBack => 84,
-        Bug::StopNotAnnounced => 69,
-        Bug::EventsNotPublished
-        | Bug::TenantsMerged
-        | Bug::BackupLacksStore
-        | Bug::RemovalNotPrepared => Plan::FIRST_MIXED_SEED,
-        Bug::QueueKeyIgnored
-        | Bug::QueueDropsMessages
-        | Bug::PoisonRetriedForever
-        | Bug::StreamDropsMessages => Plan::FIRST_SEED_WITH_FEEDS,
-        Bug::QuotasIgnored | Bug::TenantOvercharged => Plan::FIRST_SEED_WITH_BUDGETS,
-        Bug::ShorterLogTrusted => 2_000_054,
-        Bug::DamagedReplicaTakesOver => 2_000_175,
-        Bug::NoScrub => 2_000_201,
-        Bug::SystemClockTrusted => 2_000_123,
-        _ => 0,
-    }
-}
-
 /// Returns the first seed that fails because of the injected bug, and the violated guarantee.
 fn find_failing_seed(bug: Bug) -> Option<(u64, Violation)> {
-    (first_seed(bug)..first_seed(bug) + SEEDS).find_map(|seed| {
-        let plan = Plan::new(seed);
-        let with_bug = Plan {
-            bug: Some(bug),
-            ..plan
+    (0..SEEDS).find_map(|seed| {
+        let with_bug = Plan::with_bug(seed, bug);
+        let plan = Plan {
+            bug: None,
+            ..with_bug
         };
-        if !with_bug.may_reveal_bug() {
-            return None;
-        }
         let mut violations = with_bug.run().violations.into_iter();
         let violation = violations.find(|it| is_symptom(bug, it.kind))?;
         let mut without_bug = plan.run().violations.into_iter();

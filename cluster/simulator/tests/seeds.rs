@@ -8,10 +8,8 @@
 //! DUNLIN_SIMULATOR_COMMIT=HASH cargo simulate commit                       the seeds of another commit
 //! ```
 //!
-//! Seeds from 1000000 on add a declared queue and a stream. Those from 2000000 on choose their own features and faults.
-//! Those from 2300000 on can also have small budgets and quotas.
-//! `DUNLIN_SIMULATOR_BUG=NoBarrier` injects a [`Bug`] into these runs. With one seed, `DUNLIN_SIMULATOR_FRAMES=1` also
-//! prints the frames between nodes.
+//! Each seed chooses its own features and faults. `DUNLIN_SIMULATOR_BUG=NoBarrier` instead injects a [`Bug`], with those
+//! that reveal it. With one seed, `DUNLIN_SIMULATOR_FRAMES=1` also prints the frames between nodes.
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use std::collections::BTreeMap;
@@ -21,28 +19,25 @@ use std::sync::Mutex;
 
 use dunlin_simulator::{Bug, Plan};
 
-/// The seeds of each kind of run, and how many of them are tested. Half of those are fixed, and half depend on the commit.
-const KINDS: [(Range<u64>, u64); 5] = [
-    (0..Plan::FIRST_SEED_WITH_FEEDS, 100),
-    (Plan::FIRST_SEED_WITH_FEEDS..Plan::FIRST_MIXED_SEED, 20),
-    (Plan::FIRST_MIXED_SEED..Plan::FIRST_SEED_WITH_BUDGETS, 16),
-    (
-        Plan::FIRST_SEED_WITH_BUDGETS..Plan::FIRST_SEED_WITH_PARTITIONS,
-        50,
-    ),
-    (Plan::FIRST_SEED_WITH_PARTITIONS..3_000_000, 8),
-];
+/// Number of fixed seeds, and of the seeds that depend on the commit.
+const SEEDS: u64 = 80;
 
-/// Counts that must be above 0 after the fixed seeds, because the checks of budgets would otherwise prove little.
-const EXPECTED_COUNTS: [&str; 14] = [
+/// Maximum number of fixed seeds that are run until each of [`EXPECTED_COUNTS`] is above 0.
+const MAX_FIXED_SEEDS: u64 = 400;
+
+/// Counts that must be above 0 after the fixed seeds, because the checks would otherwise prove little.
+const EXPECTED_COUNTS: &[&str] = &[
     "accounts compared: queues",
     "accounts compared: retained messages",
     "accounts compared: sessions",
     "accounts compared: states",
     "accounts compared: streams",
     "batches recalled from readers",
+    "damage during catch-ups",
+    "damage during repairs",
     "jobs larger than the queue's memory",
     "samples with a full disk budget",
+    "samples with a full disk budget and partitions",
     "samples with a full queue",
     "samples with a full tenant",
     "samples with a shortened session",
@@ -57,35 +52,12 @@ const SEEDS_PER_PROCESS: usize = 10;
 /// Environment variable with the range of seeds for a child process.
 const CHILD_SEEDS: &str = "DUNLIN_SIMULATOR_CHILD_SEEDS";
 
-/// Seeds that have had a violation. Changes to the broker alter the run of a seed, so each cause also needs its own test.
-///
-/// - 237: the will of a refused attempt waited on a stopped node, as the guarantees allow (`device_log/tests.rs`).
-/// - 1099, 1101, 1000244, 1000350: an outdated replica freed the packet ID of a QoS 2 message that another node then sent
-///   again, as the guarantees allow (`device_log/tests.rs`, `feed_log/stream.rs`).
-/// - 3713: the check for late messages ignored the backlog that a stuck disk had left (`checker/tests.rs`).
-/// - 1001261: each small backlog file cost two round trips to the replica, which delayed CONNACK (the log's `committing.rs`).
-/// - 2393578: a damaged header hid that an outdated replica had the same history (replication's `repair/tests.rs`).
-const REGRESSIONS: [u64; 74] = [
-    237, 1063, 1099, 1101, 3713, 4224, 5370, 5511, 1_000_244, 1_000_350, 1_001_261, 2_000_052,
-    2_000_113, 2_010_562, 2_010_788, 2_000_100, 2_011_922, 2_100_217, 2_100_299, 2_100_457,
-    2_100_722, 2_100_763, 2_100_916, 2_100_968, 2_100_973, 2_101_086, 2_101_102, 2_101_135,
-    2_101_284, 2_101_449, 2_101_888, 2_102_595, 2_103_177, 2_103_437, 2_103_663, 2_103_889,
-    2_104_277, 2_104_460, 2_104_724, 2_104_849, 2_105_147, 2_105_184, 2_200_349, 2_200_514,
-    2_201_071, 2_201_272, 2_201_417, 2_201_457, 2_201_724, 2_202_304, 2_202_363, 2_203_400,
-    2_204_091, 2_204_116, 2_204_728, 2_205_216, 2_205_495, 2_205_561, 2_206_074, 2_206_138,
-    2_206_294, 2_206_295, 2_207_170, 2_207_577, 2_208_162, 2_208_750, 2_209_176, 2_210_749,
-    2_210_784, 2_211_329, 2_211_346, 2_211_375, 2_212_284, 2_393_578,
-];
-
 /// Maximum number of seeds that are listed for each kind of violation.
 const MAX_LISTED_SEEDS: usize = 20;
 
 #[test]
 fn runs_are_reproducible() {
-    let with_feeds = (Plan::FIRST_SEED_WITH_FEEDS..).take(3);
-    let mixed = (Plan::FIRST_MIXED_SEED..).take(6);
-    let with_budgets = (Plan::FIRST_SEED_WITH_BUDGETS..).take(4);
-    for seed in (0..14).chain(with_feeds).chain(mixed).chain(with_budgets) {
+    for seed in 0..12 {
         let traces = [(); 2].map(|()| Plan::new(seed).run().trace);
         assert_eq!(traces[0], traces[1], "seed {seed}");
     }
@@ -100,41 +72,35 @@ fn delivery_guarantees_hold() {
         return trace(seed);
     }
     if let Some(seeds) = range("DUNLIN_SIMULATOR_SEEDS") {
-        return run_with_statistics(&[seeds]).expect_no_violations();
+        let summary = run_in_child_processes(seeds.clone(), Summary::default());
+        summary.print_counts(seeds);
+        return summary.expect_no_violations();
     }
-    // `few_seeds.rs` runs the first seed of each kind.
-    let fixed = KINDS.map(|(all, count)| all.start + 1..all.start + half_scaled(count));
-    let summary = run_with_statistics(&fixed);
+    let mut end = seed_count();
+    let mut summary = run_in_child_processes(0..end, Summary::default());
+    // Any change to the broker alters the runs, so a rare event may need more seeds.
+    while summary.missing_count().is_some() && end < MAX_FIXED_SEEDS {
+        let start = end;
+        end += 2 * SEEDS_PER_PROCESS as u64;
+        summary = run_in_child_processes(start..end, summary);
+    }
+    summary.print_counts(0..end);
     summary.expect_no_violations();
-    for what in EXPECTED_COUNTS {
-        let count = summary.counts.get(what).copied().unwrap_or(0);
-        assert!(count > 0, "the fixed seeds have no {what}");
-    }
+    assert_eq!(summary.missing_count(), None, "no fixed seed has this");
 }
 
 #[test]
 fn seeds_of_the_commit_pass() {
     let commit = commit();
     println!("to repeat: DUNLIN_SIMULATOR_COMMIT={commit} cargo simulate commit");
-    let hash = u64::from_str_radix(&commit, 16).expect("the hash of a commit");
-    let seeds = KINDS.map(|(all, count)| {
-        let count = half_scaled(count);
-        let starts = all.start + count..all.end - count;
-        let start = starts.start + hash % (starts.end - starts.start);
-        start..start + count
-    });
+    let start = u64::from_str_radix(&commit, 16).expect("the hash of a commit");
+    let seeds = start..start + seed_count();
     println!("seeds {seeds:?}");
-    run_in_child_processes(&seeds).expect_no_violations();
+    run_in_child_processes(seeds, Summary::default()).expect_no_violations();
 }
 
-#[test]
-fn seeds_that_have_failed_pass() {
-    run_in_child_processes(&REGRESSIONS.map(|seed| seed..seed + 1)).expect_no_violations();
-}
-
-/// Returns half of this number of seeds, multiplied by `DUNLIN_TEST_SCALE`.
-fn half_scaled(count: u64) -> u64 {
-    count / 2 * number("DUNLIN_TEST_SCALE").unwrap_or(1)
+fn seed_count() -> u64 {
+    SEEDS * number("DUNLIN_TEST_SCALE").unwrap_or(1)
 }
 
 /// Returns the first 12 digits of `DUNLIN_SIMULATOR_COMMIT`, or else of the commit that is checked out.
@@ -148,16 +114,6 @@ fn commit() -> String {
     assert!(commit.len() >= 12, "{commit}: use at least 12 digits");
     commit.truncate(12);
     commit
-}
-
-/// Runs the seeds, and prints their statistics.
-fn run_with_statistics(seeds: &[Range<u64>]) -> Summary {
-    let summary = run_in_child_processes(seeds);
-    println!("seeds {seeds:?}");
-    for (what, count) in &summary.counts {
-        println!("{count:>12} {what}");
-    }
-    summary
 }
 
 /// Results of many simulation runs.
@@ -185,6 +141,19 @@ impl Summary {
         }
     }
 
+    /// Returns the first of [`EXPECTED_COUNTS`] that is 0.
+    fn missing_count(&self) -> Option<&'static str> {
+        let mut expected = EXPECTED_COUNTS.iter().copied();
+        expected.find(|what| self.counts.get(*what).is_none_or(|count| *count == 0))
+    }
+
+    fn print_counts(&self, seeds: Range<u64>) {
+        println!("seeds {seeds:?}");
+        for (what, count) in &self.counts {
+            println!("{count:>12} {what}");
+        }
+    }
+
     fn expect_no_violations(&self) {
         for (kind, seeds) in &self.violations {
             let first: Vec<_> = seeds.keys().take(MAX_LISTED_SEEDS).collect();
@@ -200,14 +169,13 @@ impl Summary {
     }
 }
 
-/// Runs the seeds in child processes, with one process per core at a time.
-fn run_in_child_processes(seeds: &[Range<u64>]) -> Summary {
-    let parts = Mutex::new(seeds.iter().flat_map(|range| {
-        let starts = range.clone().step_by(SEEDS_PER_PROCESS);
-        starts.map(|start| start..range.end.min(start + SEEDS_PER_PROCESS as u64))
-    }));
+/// Runs the seeds in child processes, with one process per core at a time, and adds their results to `summary`.
+fn run_in_child_processes(seeds: Range<u64>, summary: Summary) -> Summary {
+    let starts = seeds.clone().step_by(SEEDS_PER_PROCESS);
+    let parts =
+        Mutex::new(starts.map(|start| start..seeds.end.min(start + SEEDS_PER_PROCESS as u64)));
     let next_part = || parts.lock().unwrap().next();
-    let summary = Mutex::new(Summary::default());
+    let summary = Mutex::new(summary);
     let work = || {
         while let Some(part) = next_part() {
             let output = Command::new(std::env::current_exe().unwrap())
@@ -274,10 +242,7 @@ fn plan(seed: u64) -> Plan {
         let bug = Bug::ALL.into_iter().find(|bug| format!("{bug:?}") == name);
         bug.expect("DUNLIN_SIMULATOR_BUG names a variant of Bug")
     });
-    Plan {
-        bug,
-        ..Plan::new(seed)
-    }
+    bug.map_or(Plan::new(seed), |bug| Plan::with_bug(seed, bug))
 }
 
 fn number(name: &str) -> Option<u64> {

@@ -41,7 +41,7 @@ pub struct Published {
     pub is_rolled_back: bool,
     /// Whether the publisher had no acknowledgement when an outdated replica of its store was promoted.
     pub may_be_repeated: bool,
-    /// Whether the disk with the publisher's session was full before the acknowledgement.
+    /// Whether a full disk, budget or quota may have refused the message before the acknowledgement.
     pub may_be_refused: bool,
     /// Whether the publisher has to send the message again, because its persistent session lost the connection before
     /// the message was acknowledged.
@@ -69,6 +69,8 @@ pub struct Session {
     /// the session's store when that store fell back to an outdated replica and forgot which packet IDs it had
     /// received.
     pub repeatable: BTreeSet<u64>,
+    /// Last time at which a node has dropped a message for this session. Earlier messages may be missing.
+    pub dropped_at: u64,
     pub memberships: Vec<Membership>,
     /// When the session last received each message of the shared subscription that was delivered with QoS 1.
     pub shared_with_qos_1: BTreeMap<u64, SimTime>,
@@ -121,6 +123,7 @@ impl Session {
         // them.
         if message.retain == Retain::Clear
             || message.is_rolled_back
+            || message.published_at <= self.dropped_at
             || self.rolled_back.contains(&number)
             || self.received.contains(&number)
         {

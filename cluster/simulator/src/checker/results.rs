@@ -108,6 +108,7 @@ impl Checker {
             let mut subscriptions = session.subscriptions.iter();
             let is_due = subscriptions.any(|(filter, subscription)| {
                 subscription.acknowledged_at.is_some()
+                    && subscription.requested_at > session.dropped_at
                     && subscription.qos > Qos::AtMostOnce
                     && message.acknowledged_at.is_some_and(|acknowledged_at| {
                         acknowledged_at < subscription.requested_at

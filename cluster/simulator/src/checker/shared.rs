@@ -48,6 +48,7 @@ impl Checker {
             let is_duplicated = receivers.clone().filter(is_final).count() > 1;
             let receivers = receivers.count();
             let is_lost = receivers == 0
+                && message.published_at > self.shared_dropped_at
                 && sessions().any(|session| was_member_until_end(session, message))
                 && !sessions().any(|session| may_have_lost(session, number, message, incidents));
             if is_lost || without_faults && is_duplicated && message.qos == Qos::ExactlyOnce {
@@ -86,6 +87,9 @@ fn may_have_lost(
     message: &Published,
     incidents: &Incidents,
 ) -> bool {
+    if !session.memberships.is_empty() && message.published_at <= session.dropped_at {
+        return true;
+    }
     let Some(end) = session.end else {
         // A message that was routed to this session may be lost if the session's store fell back to an outdated
         // replica. That also applies after the session has left the shared subscription, because the replica may lack

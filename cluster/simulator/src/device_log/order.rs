@@ -26,7 +26,9 @@ fn check_counts(records: &Records, received: &Received, violations: &mut Violati
     }) {
         let times = &received.times[number];
         let kind = match times.len() {
-            0 if message.is_acknowledged => ViolationKind::MessageLost,
+            0 if message.is_acknowledged && !message.droppable_for.contains(&received.watcher) => {
+                ViolationKind::MessageLost
+            }
             2.. if message.qos == Qos::ExactlyOnce
                 && !message.repeatable_for.contains(&received.watcher) =>
             {
@@ -60,12 +62,12 @@ fn check_order(
             let overtaken_at = received.times[newer][0];
             let is_same_session = connection.is_persistent
                 || records.messages[newer].connection == message.connection;
-            // A node with a full disk refuses a message. If the refusal is lost, a persistent session sends the message
+            // A node with a full disk or budget refuses a message. If the refusal is lost, a persistent session sends the message
             // again, after newer ones were accepted.
             let mut during = incidents.during(message.published_at, overtaken_at);
-            if message.is_resent
-                && during.any(|it| it.kind == IncidentKind::FullDisk && it.node == connection.owner)
-            {
+            let had_full_disk =
+                during.any(|it| it.kind == IncidentKind::FullDisk && it.node == connection.owner);
+            if message.is_resent && (had_full_disk || message.may_be_refused) {
                 continue;
             }
             // Messages that are stored on a node with an outage arrive when the node returns.

@@ -67,6 +67,10 @@ pub struct Message {
     pub active_at: SimTime,
     /// Whether the acknowledgement came on a later connection.
     pub is_resent: bool,
+    /// Whether a full disk budget may have refused the message.
+    pub may_be_refused: bool,
+    /// Indices of the watchers for which a node has dropped a message after this one was published.
+    pub droppable_for: BTreeSet<usize>,
     /// Indices of the watchers (subscribers to all device topics) that may miss this message or receive it twice,
     /// because a store fell back to an outdated replica.
     pub rolled_back_for: BTreeSet<usize>,

@@ -51,7 +51,10 @@ pub fn check(
         };
         match (end.how, times.is_empty()) {
             (Ending::Vanished | Ending::Closed, true)
-                if connection.is_accepted() && all_times.is_empty() && !will.may_be_lost() =>
+                if connection.is_accepted()
+                    && all_times.is_empty()
+                    && !will.may_be_lost()
+                    && !message.droppable_for.contains(&received.watcher) =>
             {
                 report(ViolationKind::WillLost, "");
             }

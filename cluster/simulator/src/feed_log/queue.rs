@@ -37,6 +37,11 @@ impl FeedLog {
         for (number, job) in self.jobs_that_must_be_delivered() {
             let letters = report.dead_letters.iter().filter(|it| **it == number);
             let letters = letters.count();
+            // A job can only be missing as a dropped dead letter, which it becomes after failed deliveries.
+            if letters == 0 && number < self.letters_dropped_below && (job.is_poison || has_faults)
+            {
+                continue;
+            }
             if letters == 0 && job.finished_in.is_none() && !job.is_poison {
                 return Err(ViolationKind::JobLost.because(format!(
                     "job {number} was acknowledged, but is neither finished nor a dead letter"

@@ -1,6 +1,6 @@
 //! Checks of the stream: each reader gets all jobs in order, and each offset always has the same job.
 
-use super::FeedLog;
+use super::{FeedLog, Job};
 use crate::violation::{Violation, ViolationKind};
 
 /// Minimum number of offsets that a stream skips when it falls back to an outdated replica, to avoid reusing offsets of
@@ -58,7 +58,9 @@ impl FeedLog {
         // also hides missed messages, `check_stream` reports them at the end of the run.
         let follows_gap =
             self.may_have_gaps && offset >= expected + MIN_OFFSETS_SKIPPED_AFTER_ROLLBACK;
-        let (kind, cause) = if offset > expected && !follows_gap {
+        // If this partition has dropped messages, `check_stream` verifies that no later job is missing.
+        let follows_drop = self.stream_dropped_below.contains_key(&partition);
+        let (kind, cause) = if offset > expected && !follows_gap && !follows_drop {
             (ViolationKind::StreamGap, format!("{expected} is next"))
         } else if offset < expected {
             (ViolationKind::StreamRepeats, format!("{expected} is next"))
@@ -78,7 +80,10 @@ impl FeedLog {
     pub fn check_stream(&self) -> Result<(), Violation> {
         for &(reader, _) in self.readers.keys().filter(|(_, partition)| *partition == 0) {
             let logs = self.readers.range((reader, 0)..=(reader, u16::MAX));
-            let mut numbers = self.jobs_that_must_be_delivered().map(|(number, _)| number);
+            let mut numbers = self
+                .jobs_that_must_be_delivered()
+                .filter(|(number, job)| !self.may_be_dropped_from_stream(*number, job))
+                .map(|(number, _)| number);
             if let Some(number) =
                 numbers.find(|number| !logs.clone().any(|(_, log)| log.jobs.contains(number)))
             {
@@ -88,6 +93,17 @@ impl FeedLog {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether the partition of a job has dropped messages after the job was published.
+    fn may_be_dropped_from_stream(&self, number: u64, job: &Job) -> bool {
+        // The partition of a key is known once a reader has received one of its jobs.
+        let mut same_key = self.jobs.iter().filter(|other| other.key == job.key);
+        let known = same_key.find_map(|other| other.offset);
+        let mut drops = self.stream_dropped_below.iter();
+        drops.any(|(partition, below)| {
+            number < *below && known.is_none_or(|(known, _)| known == *partition)
+        })
     }
 }
 

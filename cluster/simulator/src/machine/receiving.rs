@@ -15,6 +15,7 @@ use super::Machine;
 use super::disks::DISK_RESERVE_BYTES;
 use super::replicas::ReplicaDisk;
 use crate::bug::Bug;
+use crate::environment::REPLICA_STREAM_OPENED;
 
 /// Maximum time to wait until a failover instance has released the log of a store, as in the server.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(12);
@@ -42,14 +43,14 @@ pub async fn receive_replica(
             None => return Err(io::Error::other("this node has to restart first")),
         };
         opened.set(Some(store));
-        machine.begin_step("replica streams opened", store);
+        machine.begin_step(REPLICA_STREAM_OPENED, store);
         let replica = ReplicaDisk {
             disk,
             space: machine.data.borrow().own.store.clone(),
             transfer: Arc::default(),
             bug: machine.environment.bug,
         };
-        if machine.environment.settings.has_bad_hardware {
+        if machine.environment.settings.features.has_bad_hardware {
             replica.treat_damaged_files_as_empty()?;
         }
         machine

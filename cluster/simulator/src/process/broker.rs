@@ -158,6 +158,7 @@ impl Broker {
             None => Arc::new(NoStore),
         };
         let metrics = Arc::new(Registry::default());
+        environment.metrics.borrow_mut().push(metrics.clone());
         let features = environment.settings.features;
         let defaults = Settings::default();
         let settings = Settings {
@@ -177,7 +178,6 @@ impl Broker {
         // Half of the processes page their queues into backlogs on disk. The other processes only get backlogs through
         // failovers.
         let mut paging = match process as usize / LEASES.len() % 2 {
-            0 if features.has_quotas => small_pages(MESSAGE_BYTES),
             0 => small_pages(MESSAGE_BYTES + environment.settings.padding_bytes),
             _ if features.exhausts_disk_or_memory_limits() => MEDIUM_PAGES,
             _ => PagerOptions::for_memory(None),
@@ -273,13 +273,7 @@ impl Broker {
             return Ok(());
         };
         let mut pager = pager.borrow_mut();
-        let commit = || {
-            if self.machine.environment.settings.features.defers_syncs {
-                store.log().commit_or_defer()
-            } else {
-                store.commit()
-            }
-        };
+        let commit = || store.log().commit_or_defer();
         while (pager.step()? == NextStep::Now) | commit().map_err(io::Error::other)? {}
         Ok(())
     }

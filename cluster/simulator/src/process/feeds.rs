@@ -27,17 +27,11 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 pub async fn start(broker: &Broker) {
     let (feeds, environment) = (&broker.feeds, &broker.machine.environment);
     let features = environment.settings.features;
-    if features.has_quotas {
-        feeds.declare(feed_definitions_for_quota_runs());
-    } else if features.has_feeds {
-        feeds.declare(catalog(
-            features,
-            environment.settings.max_age(),
-            environment.bug,
-        ));
-    } else {
+    let declared = catalog(features, environment.settings.max_age(), environment.bug);
+    if declared.is_empty() {
         return;
     }
+    feeds.declare(declared);
     if broker.has_bug(Bug::SystemClockTrusted)
         && let Some(max_age) = environment.settings.max_age()
     {
@@ -78,6 +72,23 @@ async fn expire_messages_on_system_clock_jumps(
 }
 
 fn catalog(features: Features, max_age: Option<Duration>, bug: Option<Bug>) -> Catalog {
+    let partitioning = Partitioning::new(features.partitions.unwrap_or(1), Some(Key::Topic))
+        .expect("the count is valid");
+    let mut catalog = Catalog::new();
+    if features.has_feeds {
+        catalog.extend(feeds_for_jobs(&partitioning, max_age, bug));
+    }
+    if features.has_quotas {
+        catalog.extend(feeds_for_quotas(&partitioning));
+    }
+    catalog
+}
+
+fn feeds_for_jobs(
+    partitioning: &Partitioning,
+    max_age: Option<Duration>,
+    bug: Option<Bug>,
+) -> Catalog {
     let mut queue = QueueSettings {
         key: Some(Key::Topic),
         ack_timeout: Duration::from_secs(1),
@@ -102,8 +113,6 @@ fn catalog(features: Features, max_age: Option<Duration>, bug: Option<Bug>) -> C
         }
         _ => {}
     }
-    let partitioning = Partitioning::new(features.partitions.unwrap_or(1), Some(Key::Topic))
-        .expect("the count is valid");
     let declare = |(kind, settings)| {
         let definition = Definition {
             id: id(kind),
@@ -122,7 +131,7 @@ fn catalog(features: Features, max_age: Option<Duration>, bug: Option<Bug>) -> C
 
 /// Returns the queue and stream definitions for runs with tenant quotas: a queue and a stream that the tenants share,
 /// and a queue that never has a consumer.
-fn feed_definitions_for_quota_runs() -> Catalog {
+fn feeds_for_quotas(partitioning: &Partitioning) -> Catalog {
     let queue = || Settings::Queue(QueueSettings::default());
     let stream = Settings::Stream(Settings::DEFAULT_RETENTION);
     let log = ["$tenant/+/task", "$tenant/+/log", "$hog/log"];
@@ -139,7 +148,7 @@ fn feed_definitions_for_quota_runs() -> Catalog {
             id: id.clone(),
             topics: filters.iter().map(parse).collect(),
             settings,
-            partitioning: Partitioning::NONE,
+            partitioning: partitioning.clone(),
         };
         catalog.insert(id, Arc::new(definition));
     }

@@ -11,6 +11,7 @@ use dunlin_replication::{REPAIR_LISTENER, serve_copy};
 use tokio::task::spawn_local;
 
 use super::broker::Broker;
+use crate::environment::COPY_REQUESTED;
 
 /// Lets other nodes read the copies on the broker's machine.
 pub fn serve_copies(broker: &Rc<Broker>) {
@@ -18,6 +19,7 @@ pub fn serve_copies(broker: &Rc<Broker>) {
     route_peer_streams_of_listener(&broker.node, REPAIR_LISTENER, move |stream| {
         let broker = own.clone();
         let open = async move |store| {
+            broker.machine.begin_step(COPY_REQUESTED, store);
             let is_own = own_store(&broker.node).await? == store;
             let data = broker.machine.data.borrow();
             let disk = if is_own {

@@ -85,7 +85,7 @@ fn clients_listener(machine: &Machine, tenant: Option<&str>) -> Arc<ListenerCont
     let features = machine.environment.settings.features;
     let bug = machine.environment.bug;
     let mut access = AccessPolicy::allow_all();
-    if features.has_tenants {
+    if features.uses_tenants() {
         let assigned = match bug {
             Some(Bug::TenantsMerged) => tenant.and(Some(TENANTS[0])),
             _ => tenant,

@@ -107,7 +107,13 @@ async fn serve_until_stopped(broker: &Rc<Broker>) {
     }
     broker.has_started.set(true);
     serve_other_nodes(broker);
-    if broker.machine.environment.settings.has_bad_hardware {
+    if broker
+        .machine
+        .environment
+        .settings
+        .features
+        .has_bad_hardware
+    {
         spawn_hardware_fault_tasks(broker);
     }
     let failback = async {

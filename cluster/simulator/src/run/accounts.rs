@@ -147,7 +147,7 @@ impl UsageMetric {
 
 fn find_usage_counter_mismatches(cluster: &Cluster, counts: &mut EventCounts) -> Vec<Difference> {
     let mut differences = Vec::new();
-    if !cluster.environment.settings.features.has_tenants {
+    if !cluster.environment.settings.features.uses_tenants() {
         return differences;
     }
     for (node, member) in cluster.nodes.iter().enumerate() {

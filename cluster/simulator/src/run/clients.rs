@@ -218,9 +218,6 @@ impl Clients {
 
     /// Reconnects offline clients, then connects a new client or performs a random action of a connected one.
     pub fn random_action(&mut self, world: &mut World) {
-        if world.cluster.environment.settings.features.has_quotas {
-            return;
-        }
         self.note_removed_members(world);
         self.reconnect(world);
         let count = self.connected.len() + self.offline.len();

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use dunlin_log::{Disk, FaultyDisk, FileDamage, is_segment, segment_name, segment_numbers};
+use dunlin_log::{
+    Disk, FaultyDisk, FileDamage, is_segment, is_segment_intact, segment_name, segment_numbers,
+};
+use dunlin_meta::StoreId;
 
 use crate::cluster::{Cluster, LogId};
 use crate::incidents::MachineIndex;
@@ -120,6 +123,29 @@ impl DiskDamage {
         Some(log)
     }
 
+    /// Damages a machine's copy of a store while it is being repaired, or catches up. Does nothing if that is over.
+    pub fn inject_during_transfer(
+        &mut self,
+        world: &mut World,
+        machine: MachineIndex,
+        store: StoreId,
+        kind: DamageKind,
+    ) {
+        let log = LogId::Store(store);
+        let cluster = &world.cluster;
+        if cluster.machines[machine].damaged.contains(&log) {
+            if damage_again(world, (machine, log), kind).is_some() {
+                world.checker.counts.add("damage during repairs");
+            }
+        } else if !holders(cluster, log).contains(&machine)
+            && copy_on(cluster, machine, log).is_some()
+            && has_other_copy(cluster, self.voters, machine, log)
+            && self.inject(world, machine, kind, Some(log)) == Some(log)
+        {
+            world.checker.counts.add("damage during catch-ups");
+        }
+    }
+
     /// Replaces the data directory of a stopped machine, which has these logs, with an earlier copy.
     fn roll_back(
         &mut self,
@@ -166,6 +192,39 @@ impl DiskDamage {
             }
         }
     }
+}
+
+/// Adds damage to a file that is being repaired, if an undamaged current copy has all data of that file. Intact files are
+/// spared, because a node rightly fails to start if a file is damaged between its check and its loading.
+fn damage_again(
+    world: &mut World,
+    (machine, log): (MachineIndex, LogId),
+    kind: DamageKind,
+) -> Option<()> {
+    let World { cluster, rng, .. } = world;
+    if has_lost_member(cluster) || world.leaving.is_some() {
+        return None;
+    }
+    let disk = copy_on(cluster, machine, log)?;
+    let snapshot = disk.snapshot();
+    let mut segments = segment_numbers(&snapshot).ok()?.into_iter();
+    let segment =
+        segments.find(|segment| is_segment_intact(&snapshot, *segment).ok() == Some(false))?;
+    let place = FilePosition::in_file(&disk, segment_name(segment), rng)?;
+    let has_data = |holder: MachineIndex| {
+        let other =
+            copy_on(cluster, holder, log).and_then(|disk| FilePosition::data(&disk, &place.name));
+        !cluster.machines[holder].damaged.contains(&log)
+            && other.is_some_and(|content| content.len() >= place.content.len())
+    };
+    if !holders(cluster, log).into_iter().any(has_data)
+        || could_damage_only_copy(cluster, (machine, log), &place, kind)
+        || could_damage_unreplicated_log_end(cluster, (machine, log), &place)
+    {
+        return None;
+    }
+    damage(cluster, (machine, log), &place, place.damage(kind, rng));
+    Some(())
 }
 
 /// Returns whether a destroyed machine still counts as a member of the cluster.
@@ -272,8 +331,11 @@ impl FilePosition {
         let newest = names.iter().rfind(|name| is_segment(name))?;
         let any = &names[rng.below(names.len() as u64) as usize];
         let name = rng.pick(&[newest, any]).clone();
-        let mut content = disk.content(&name)?;
-        content.truncate(content.iter().rposition(|byte| *byte != 0)? + 1);
+        Self::in_file(disk, name, rng)
+    }
+
+    fn in_file(disk: &FaultyDisk, name: String, rng: &mut Rng) -> Option<Self> {
+        let content = Self::data(disk, &name)?;
         let bytes = content.len() as u64;
         let margin = rng.below(bytes.min(64));
         let offset = match rng.below(4) {
@@ -286,6 +348,13 @@ impl FilePosition {
             offset,
             content,
         })
+    }
+
+    /// Returns the content of a file without its preallocated space, or `None` if it has no data.
+    fn data(disk: &FaultyDisk, name: &str) -> Option<Vec<u8>> {
+        let mut content = disk.content(name)?;
+        content.truncate(content.iter().rposition(|byte| *byte != 0)? + 1);
+        Some(content)
     }
 
     /// Returns whether two places are in different blocks of segments, so that each copy has what the other one lacks.

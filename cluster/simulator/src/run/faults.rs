@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use dunlin_meta::StoreId;
+
 use crate::cluster::LogId;
-use crate::environment::StoreMoveStep;
+use crate::environment::{COPY_REQUESTED, REPLICA_STREAM_OPENED, StoreMoveStep};
 use crate::incidents::MachineIndex;
 use crate::machine::{ClockError, DISK_RESERVE_BYTES};
 use crate::rng::Rng;
@@ -33,6 +35,10 @@ pub struct Faults {
     repairs: Vec<(SimTime, Repair)>,
     /// Faults that are aimed at a step in the move of a store, with their time and their machine.
     aimed: Vec<(SimTime, MachineIndex)>,
+    /// Damage that is aimed at the catch-up or repair of a store's copy on a machine, with its time.
+    aimed_damage: Vec<(SimTime, MachineIndex, StoreId)>,
+    /// Whether a fault was injected. Until then, replicas only catch up because the cluster starts.
+    has_begun: bool,
     /// A planned fault: the time at which a machine's stalled replication resumes, and that machine. The machine is
     /// destroyed shortly after this time, while the replicas of its stores are still catching up.
     lose_while_catching_up: Option<(SimTime, MachineIndex)>,
@@ -63,14 +69,16 @@ enum Repair {
 }
 
 impl Faults {
-    pub fn new(seed: u64, mix: Vec<Fault>, are_enabled: bool, may_overlap: bool) -> Self {
+    pub fn new(seed: u64, mix: Vec<Fault>, may_overlap: bool) -> Self {
         Faults {
-            are_enabled,
+            are_enabled: !mix.is_empty(),
             may_overlap,
             mix,
             damage: DiskDamage::default(),
             repairs: Vec::new(),
             aimed: Vec::new(),
+            aimed_damage: Vec::new(),
+            has_begun: false,
             lose_while_catching_up: None,
             rng: Rng::new(seed ^ 2),
         }
@@ -88,6 +96,7 @@ impl Faults {
 
     /// Injects a random fault.
     pub fn inject(&mut self, world: &mut World) {
+        self.has_begun = true;
         let (node, other) = (world.random_machine(), world.random_machine());
         match world.rng.pick(&self.mix) {
             Fault::Crash => self.crash(world, node),
@@ -214,6 +223,16 @@ impl Faults {
         } in world.cluster.environment.steps.take()
         {
             world.checker.counts.add(name);
+            if name == REPLICA_STREAM_OPENED {
+                self.maybe_aim_damage(now, machine, store);
+            } else if name == COPY_REQUESTED {
+                // Each scrub compares its replicas. It is only a repair if a copy is damaged.
+                let mut machines = world.cluster.machines.iter();
+                match machines.position(|state| state.damaged.contains(&LogId::Store(store))) {
+                    Some(damaged) => self.maybe_aim_damage(now, damaged, store),
+                    None => continue,
+                }
+            }
             if FAILOVER_STEPS_THAT_USE_OUTDATED_REPLICA.contains(&name) {
                 let since = world
                     .cluster
@@ -235,6 +254,7 @@ impl Faults {
                     .push((now + self.rng.delay(delay), self.rng.pick(&machines)));
             }
         }
+        self.inject_aimed_damage(world);
         let is_due = |(at, _): &mut (SimTime, _)| *at <= now && self.rng.one_in(16);
         if let Some((_, machine)) = self.lose_while_catching_up.take_if(is_due) {
             self.lose_machine(world, machine);
@@ -256,6 +276,28 @@ impl Faults {
                 }
                 _ => self.crash(world, machine),
             }
+        }
+    }
+
+    /// Sometimes plans damage for a copy that has begun to catch up or to be repaired, if this run damages files.
+    fn maybe_aim_damage(&mut self, now: SimTime, machine: MachineIndex, store: StoreId) {
+        let has_damage = self
+            .mix
+            .iter()
+            .any(|fault| matches!(fault, Fault::Damage(_)));
+        if self.are_enabled && self.has_begun && has_damage && self.rng.one_in(2) {
+            let delay = Duration::from_micros(self.rng.pick(&[1, 100, 500, 10_000]));
+            self.aimed_damage
+                .push((now + self.rng.delay(delay), machine, store));
+        }
+    }
+
+    fn inject_aimed_damage(&mut self, world: &mut World) {
+        let now = world.cluster.now;
+        for (_, machine, store) in self.aimed_damage.extract_if(.., |(at, ..)| *at <= now) {
+            let kind = self.rng.pick(&DamageKind::LOCAL);
+            self.damage
+                .inject_during_transfer(world, machine, store, kind);
         }
     }
 
@@ -417,6 +459,7 @@ impl Faults {
     pub fn end(&mut self, world: &mut World) {
         self.are_enabled = false;
         self.aimed.clear();
+        self.aimed_damage.clear();
         self.lose_while_catching_up = None;
         let all = std::mem::take(&mut self.repairs);
         all.into_iter()

@@ -9,7 +9,7 @@ mod removals;
 mod roaming;
 mod workload;
 
-use crate::features::{Features, TENANTS};
+use crate::features::Features;
 use crate::rng::Rng;
 use crate::run::world::World;
 use crate::violation::Violation;
@@ -30,19 +30,19 @@ pub struct Workloads {
 impl Workloads {
     pub fn new(seed: u64, features: Features) -> Self {
         let mut all = Vec::<Box<dyn Workload>>::new();
-        if features.has_presence && !features.has_quotas {
+        if features.has_presence {
             all.push(Box::new(Presence::new()));
         }
-        if features.has_quotas {
+        if features.uses_tenants() {
             all.push(Box::new(PublisherSubscriberPair::of_tenant(0)));
+        }
+        if features.has_tenants {
+            all.push(Box::new(PublisherSubscriberPair::of_tenant(1)));
+        }
+        if features.has_quotas {
+            let mut rng = Rng::new(seed.rotate_left(36));
             all.push(Box::new(TenantWithinQuota::new()));
-            all.push(Box::new(BudgetFillingClients::new(&mut Rng::new(
-                seed.rotate_left(36),
-            ))));
-        } else if features.has_tenants {
-            for index in 0..TENANTS.len() {
-                all.push(Box::new(PublisherSubscriberPair::of_tenant(index)));
-            }
+            all.push(Box::new(BudgetFillingClients::new(&mut rng)));
         }
         if features.has_backups {
             all.push(Box::new(Backups::new()));

@@ -1,7 +1,5 @@
 //! The kinds of faults, and the mix of them in one run.
 
-use crate::bug::Bug;
-use crate::environment::Settings;
 use crate::rng::Rng;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +35,14 @@ pub enum DamageKind {
 }
 
 impl DamageKind {
+    /// The kinds that stay within one block.
+    pub const LOCAL: [Self; 4] = [
+        Self::FlippedBit,
+        Self::ZeroedBlock,
+        Self::MisplacedBlock,
+        Self::UnreadableBlock,
+    ];
+
     /// Returns the name in the statistics.
     pub fn name(self) -> &'static str {
         match self {
@@ -52,15 +58,11 @@ impl DamageKind {
 
     /// Returns whether the damage stays within one block.
     pub fn is_local(self) -> bool {
-        matches!(
-            self,
-            Self::FlippedBit | Self::ZeroedBlock | Self::MisplacedBlock | Self::UnreadableBlock
-        )
+        Self::LOCAL.contains(&self)
     }
 }
 
-/// The faults of all seeds without a mix of their own. A fault that is listed several times is more frequent. Any change of
-/// this list changes the runs of these seeds.
+/// The faults of runs without bad hardware. A fault that is listed several times is more frequent.
 pub const BASIC_FAULTS: [Fault; 17] = [
     Fault::Crash,
     Fault::Crash,
@@ -96,7 +98,7 @@ const HARDWARE_FAULTS: [Fault; 11] = [
 ];
 
 /// Chooses the kinds of faults for a run. A run with only a few kinds repeats and combines them in ways that would be rare
-/// in a run with all kinds. The first fault in the result is the most frequent one.
+/// in a run with all kinds.
 pub fn random_mix(rng: &mut Rng) -> Vec<Fault> {
     let mut mix = vec![rng.pick(&HARDWARE_FAULTS); 5];
     for faults in [&HARDWARE_FAULTS[..], &BASIC_FAULTS] {
@@ -104,26 +106,4 @@ pub fn random_mix(rng: &mut Rng) -> Vec<Fault> {
         mix.extend(faults.iter().filter(|_| rng.one_in(rarity)));
     }
     mix
-}
-
-/// Returns whether a bug is likely to have an effect in a run with these faults.
-pub fn may_reveal(bug: Bug, mix: &[Fault], settings: &Settings) -> bool {
-    let has_replicas = settings.replication.copies > 1;
-    let is_frequent = |fault| mix.first() == Some(&fault);
-    let has = |kind| has_replicas && is_frequent(Fault::Damage(kind));
-    match bug {
-        Bug::ShorterLogTrusted => {
-            has(DamageKind::TruncatedFile) || has(DamageKind::RolledBackDirectory)
-        }
-        Bug::DamagedReplicaTakesOver | Bug::NoScrub => {
-            has(DamageKind::FlippedBit) || has(DamageKind::ZeroedBlock)
-        }
-        Bug::SystemClockTrusted => settings.features.has_feeds && is_frequent(Fault::ClockStep),
-        Bug::EventsNotPublished => settings.features.has_presence,
-        Bug::TenantsMerged => settings.features.has_tenants,
-        Bug::QuotasIgnored | Bug::TenantOvercharged => settings.features.has_quotas,
-        Bug::BackupLacksStore => settings.features.has_backups,
-        Bug::RemovalNotPrepared => settings.features.has_removals,
-        _ => true,
-    }
 }

@@ -4,15 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use dunlin_meta::StoreId;
+use dunlin_topic::tenant;
 
 use crate::checker::Checker;
 use crate::client::{Client, ClientEvent};
 use crate::cluster::{Cluster, MachineLossEffect};
 use crate::counts::EventHash;
 use crate::device_log::DeviceLog;
+use crate::features::{QUOTA_BYTES, TENANTS};
 use crate::feed_log::FeedLog;
 use crate::incidents::{IncidentKind, MachineIndex};
 use crate::rng::Rng;
+use crate::run::drops::Drops;
 use crate::run::full_disks::FullDisks;
 use crate::session_stores::{ClientIds, Loss, Rollback, SessionStores};
 use crate::time::SimTime;
@@ -27,6 +30,7 @@ pub struct World {
     pub devices: DeviceLog,
     pub feeds: FeedLog,
     pub full_disks: FullDisks,
+    pub drops: Drops,
     /// Violations after which the run can continue.
     pub violations: Violations,
     /// Hash of all events that clients reported.
@@ -235,8 +239,50 @@ impl World {
         self.session_stores.update(sessions, self.cluster.now);
     }
 
+    /// Tells the checks whose messages the nodes have dropped. Without a small disk budget, no drop is excused.
+    pub fn observe_drops(&mut self) {
+        let environment = &self.cluster.environment;
+        if !environment.settings.features.has_quotas {
+            return;
+        }
+        for recipient in self.drops.observe(environment) {
+            self.cluster.log(|| format!("drop for {recipient}"));
+            self.checker.record_drop(&recipient);
+            self.devices.record_drop(&recipient, WATCHER_COUNT);
+            self.feeds.record_drop(&recipient);
+        }
+    }
+
+    /// Returns the clients whose messages may be refused now.
+    pub fn clients_that_may_be_refused(&self) -> ClientIds {
+        let mut clients = self.clients_with_full_disk();
+        clients.extend(self.clients_with_full_budget());
+        clients
+    }
+
+    /// Returns the clients whose messages may be refused because of the disk budget or a quota. Declared queues and the
+    /// queues for other nodes refuse messages when they reach the space that is promised to tenants.
+    pub fn clients_with_full_budget(&self) -> ClientIds {
+        if !self.cluster.environment.settings.features.has_quotas {
+            return ClientIds::new();
+        }
+        let nodes = self.cluster.nodes.iter();
+        let mut stores = nodes.filter_map(|node| node.process.as_ref()?.store());
+        let promised: u64 = QUOTA_BYTES.iter().sum();
+        let is_short = stores.any(|store| {
+            let space = store.backlog_space();
+            space.used + promised >= space.full_threshold_bytes()
+        });
+        let may_be_refused = |client_id: &&String| match tenant::of(client_id) {
+            Some(tenant) => tenant != TENANTS[0],
+            None => is_short,
+        };
+        let clients = self.accepted_at.keys().filter(may_be_refused);
+        clients.map(|client_id| client_id.as_str().into()).collect()
+    }
+
     /// Returns the clients whose messages are refused, because their session is on a full disk.
-    pub fn clients_with_full_disk(&self) -> ClientIds {
+    fn clients_with_full_disk(&self) -> ClientIds {
         let now = self.cluster.now;
         let incidents = self.cluster.incidents.during(now, now);
         let full = incidents.filter(|incident| incident.kind == IncidentKind::FullDisk);

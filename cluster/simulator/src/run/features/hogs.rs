@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use dunlin_codec::Qos;
 use dunlin_meta::StoreId;
+use dunlin_router::Partition;
 use dunlin_topic::tenant;
 
 use super::roaming::RoamingClient;
@@ -172,15 +173,21 @@ impl Workload for BudgetFillingClients {
 
 /// Returns the signs that a process has run out of disk budget or quota, such as a full queue, each as its label in the
 /// run's statistics and whether it applies now.
-fn budget_conditions(process: &Process) -> [(&'static str, bool); 5] {
+fn budget_conditions(process: &Process) -> [(&'static str, bool); 6] {
     let router = &process.router;
     let space = process.store().map(|store| store.backlog_space());
-    let unread = router.session("$queue.unread");
+    let is_full = space.is_some_and(|space| space.used >= space.full_threshold_bytes());
+    let partitions = |owner| {
+        let sessions = process.sessions();
+        sessions.filter(move |session| Partition::strip_from(&session.client_id) == owner)
+    };
     let tenants = router.tenants().all();
     [
+        ("samples with a full disk budget", is_full),
         (
-            "samples with a full disk budget",
-            space.is_some_and(|space| space.used >= space.full_threshold_bytes()),
+            "samples with a full disk budget and partitions",
+            is_full
+                && partitions("$stream.log").any(|session| &*session.client_id != "$stream.log"),
         ),
         (
             "samples with a full tenant",
@@ -188,7 +195,7 @@ fn budget_conditions(process: &Process) -> [(&'static str, bool); 5] {
         ),
         (
             "samples with a full queue",
-            unread.is_some_and(|queue| {
+            partitions("$queue.unread").any(|queue| {
                 router
                     .outcome_if_queue_is_full(&queue, Qos::AtLeastOnce)
                     .is_some()
@@ -196,7 +203,8 @@ fn budget_conditions(process: &Process) -> [(&'static str, bool); 5] {
         ),
         (
             "samples with a shortened stream",
-            router.dropped_message_count("$stream.log") > 0,
+            partitions("$stream.log")
+                .any(|stream| router.dropped_message_count(&stream.client_id) > 0),
         ),
         (
             "samples with a shortened session",

@@ -28,6 +28,8 @@ pub struct PublisherSubscriberPair {
     checker: Checker,
     /// Number of the run's rollbacks that have been applied to `checker`.
     rollbacks: usize,
+    /// Number of the run's reports of drops that have been applied to `checker`.
+    drops: usize,
 }
 
 impl PublisherSubscriberPair {
@@ -42,6 +44,7 @@ impl PublisherSubscriberPair {
             first_number: 0,
             checker,
             rollbacks: 0,
+            drops: 0,
         }
     }
 
@@ -141,7 +144,7 @@ impl Workload for PublisherSubscriberPair {
             12..15 => self.subscriber.reconnect(world, rng),
             _ => {}
         }
-        self.checker.disk_full(&world.clients_with_full_disk());
+        self.checker.disk_full(&world.clients_that_may_be_refused());
     }
 
     fn reconnect(&mut self, world: &World, rng: &mut Rng) {
@@ -154,6 +157,13 @@ impl Workload for PublisherSubscriberPair {
             self.checker.roll_back(rollback);
         }
         self.rollbacks = world.rollbacks.len();
+        for (_, recipient) in &world.drops.reports[self.drops..] {
+            // A tenant within its quota loses nothing.
+            if tenant::of(recipient) != Some(TENANTS[0]) {
+                self.checker.record_drop(recipient);
+            }
+        }
+        self.drops = world.drops.reports.len();
         let (has_published, of_publisher) = self.publisher.poll(world)?;
         let (has_received, of_subscriber) = self.subscriber.poll(world)?;
         for (session, events) in [(PUBLISHER, of_publisher), (SUBSCRIBER, of_subscriber)] {

@@ -88,7 +88,9 @@ impl Presence {
             }
             let mut absences = incidents
                 .outages_and_planned_stops(incidents.start_of_disruption_lasting_until(since), now);
-            if absences.next().is_none() {
+            let may_follow_drop = event.seq > previous.seq + 1
+                && world.drops.latest(&self.observer.client_id) >= Some(since);
+            if absences.next().is_none() && !may_follow_drop {
                 let description = format!("{event:?} follows {previous:?}");
                 return Err(ViolationKind::PresenceWrong.because(description));
             }
@@ -177,6 +179,7 @@ impl Workload for Presence {
             losses.map(|rollback| world.cluster.incidents.settled_after(rollback.since));
         let since = recovered
             .chain(self.subscribed_at)
+            .chain(world.drops.latest(&self.observer.client_id))
             .max()
             .unwrap_or_default();
         let since = since.min(world.cluster.now);
