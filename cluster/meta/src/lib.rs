@@ -142,4 +142,4 @@ pub use state::routes::{Interest, Routes};
 pub use state::sessions::PersistentSession;
 pub use state::stores::{OutdatedReplica, RetainedState, SessionStore};
 pub use state::{ClusterState, DEFAULT_MEMBER_LEASE_DURATION};
-pub use wire::DecodeError;
+pub use wire::{DecodeError, wire_enum, wire_struct};
