@@ -70,6 +70,5 @@ pub use context::{
     ActiveConfig, Admin, AdminTls, AdminTokens, AuditTrail, LiveStats, MqttEndpoint, ReloadError,
     ReloadRequest, Reloaded,
 };
-pub use peers::identity::is_api_request;
 pub use server::connections::{listen, serve_node};
 pub use server::startup::{Startup, StartupStage};

@@ -64,7 +64,7 @@ pub use link::{
 };
 pub use management::{ConsumerStatus, DeadLetter, FeedStatus, ManageError, Selection, Totals};
 pub use memory::MAX_READS;
-pub use placement::{FEED_LISTENER, MoveRequest, Placement, SingleNode};
+pub use placement::{MoveRequest, Placement, SingleNode};
 pub use queue::MAX_DRAIN_TIME;
 pub use start::{InvalidStart, START_PROPERTY, Start, Starts};
 pub use stream::MAX_PREFETCHED_BATCHES;

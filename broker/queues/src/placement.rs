@@ -7,10 +7,6 @@ use dunlin_journal::StreamName;
 use dunlin_topic::SubscriptionBuf;
 use tokio::io::{AsyncRead, AsyncWrite, Empty};
 
-/// Listener name with which a node labels a byte stream to another node that carries requests for a queue or stream.
-/// The receiving node uses the name to tell these byte streams from relayed MQTT connections.
-pub const FEED_LISTENER: &str = "$feed";
-
 /// Request of another node to take over the session of a feed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MoveRequest {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  this node                    each store, also this node's own
-//!  opens a stream ────────────▶ pins its log, and notes the begin
+//!  calls ─────────────────────▶ pins its log, and notes the begin
 //!            ◀───── Pinned ────
 //!  after all have replied: ───▶ notes the end of its log
 //!            ◀───── Cut ───────
@@ -16,13 +16,11 @@ mod directory;
 mod error;
 mod last_backup;
 mod output;
-mod protocol;
 mod schedule;
 mod store;
 
 pub use collect::Backup;
 pub use directory::{BackupDirectory, DEFAULT_DIRECTORY, SavedBackup};
 pub use error::BackupError;
-pub use protocol::is_backup_request;
 pub use schedule::BackupSchedule;
 pub use store::LocalStore;

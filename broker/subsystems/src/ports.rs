@@ -7,8 +7,7 @@ use std::path::{Path, PathBuf};
 use std::pin::Pin;
 
 use dunlin_api::scrub::ScrubPass;
-use dunlin_connection::PreAuthenticated;
-use dunlin_net::ByteStream;
+use dunlin_service::Call;
 
 /// Future that stays on the thread that has created it.
 pub type LocalFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
@@ -94,15 +93,11 @@ pub trait ClusterStores {
     /// node has left the cluster.
     fn find_member(&self, id: &str) -> impl Future<Output = Option<Self::Member>>;
 
-    /// Opens a stream to another node. `client` describes the request that the other node serves on the stream.
+    /// Asks another node for its store.
     ///
     /// # Errors
     /// There is no link to the node.
-    fn connect(
-        &self,
-        member: &Self::Member,
-        client: &PreAuthenticated,
-    ) -> impl Future<Output = io::Result<Box<dyn ByteStream>>>;
+    fn request_backup(&self, member: &Self::Member) -> impl Future<Output = io::Result<Call>>;
 }
 
 /// A session store, and the process that serves it.

@@ -6,6 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use dunlin_framing::FrameStream;
 use dunlin_meta::{MemberStatus, StoreId};
 use dunlin_node::{ClusterView, Node};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -289,7 +290,7 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
 
     /// Takes over the store of the stopping node that has opened this stream.
     pub async fn serve_handover(&self, stream: impl AsyncRead + AsyncWrite + Unpin) {
-        let mut handover = IncomingHandover(stream);
+        let mut handover = IncomingHandover(FrameStream(stream));
         if let Err(error) = self.receive_store(&mut handover).await {
             tracing::info!(
                 %error,

@@ -15,17 +15,14 @@
 use std::io;
 use std::time::Duration;
 
-use dunlin_connection::PreAuthenticated;
+use dunlin_framing::{Frame, FrameStream};
 use dunlin_meta::{Incarnation, Member, MemberStatus, NodeId, StoreId, wire_enum};
-use dunlin_node::{ClusterView, FailoverRecord, Node, send_description};
+use dunlin_node::{ClusterView, FailoverRecord, Node};
 use dunlin_peer::LinkStream;
-use dunlin_replication::{read_frame, write_frame};
 use dunlin_router::Router;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use dunlin_service::Request;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{sleep, timeout};
-
-/// Listener name of streams over which a stopping node hands its session store over.
-pub const HANDOVER_LISTENER: &str = "$handover";
 
 /// Maximum time for the last changes of the owner to reach the replica.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -66,6 +63,16 @@ wire_enum! {
         2 Moved { incarnation } since 2
         3 Refused { reason } since 2
     }
+}
+
+impl Frame for HandoverRequest {
+    const MAX_BYTES: u32 = 64;
+    const TIMEOUT: Duration = Duration::from_secs(5);
+}
+
+impl Frame for HandoverResponse {
+    const MAX_BYTES: u32 = 64 << 10;
+    const TIMEOUT: Duration = HandoverRequest::TIMEOUT;
 }
 
 /// Reason why a node cannot hand over its session store now.
@@ -135,7 +142,7 @@ pub(crate) fn handover_target(
 /// Handover as seen by the stopping owner of the store, after the follower has loaded the replica.
 pub struct OutgoingHandover {
     store: StoreId,
-    stream: LinkStream,
+    stream: FrameStream<LinkStream>,
 }
 
 impl OutgoingHandover {
@@ -145,11 +152,8 @@ impl OutgoingHandover {
     /// # Errors
     /// The follower refuses, or the link to it fails.
     pub(crate) async fn prepare(node: &Node, store: StoreId, follower: NodeId) -> io::Result<Self> {
-        let client = PreAuthenticated {
-            listener: HANDOVER_LISTENER.into(),
-            ..PreAuthenticated::default()
-        };
-        let stream = send_description(node.open_stream(follower).await?, &client).await?;
+        let call = node.call(follower, &Request::Handover {}).await?;
+        let stream = FrameStream(call.into_stream());
         let mut handover = OutgoingHandover { store, stream };
         match handover
             .request(&HandoverRequest::Prepare { store })
@@ -191,9 +195,9 @@ impl OutgoingHandover {
     }
 
     async fn request(&mut self, request: &HandoverRequest) -> io::Result<HandoverResponse> {
-        write_frame(&mut self.stream, request).await?;
-        self.stream.flush().await?;
-        match read_frame(&mut self.stream).await? {
+        self.stream.send(request).await?;
+        // The callers limit the time. Loading a replica may take most of `drain_timeout`.
+        match self.stream.receive_within(None).await? {
             HandoverResponse::Refused { reason } => Err(io::Error::other(reason)),
             response => Ok(response),
         }
@@ -201,7 +205,7 @@ impl OutgoingHandover {
 }
 
 /// Handover as seen by the follower. `S` is the stream from the stopping owner.
-pub(crate) struct IncomingHandover<S>(pub S);
+pub(crate) struct IncomingHandover<S>(pub FrameStream<S>);
 
 impl<S: AsyncRead + AsyncWrite + Unpin> IncomingHandover<S> {
     /// Reads the owner's request, and returns the store to take over.
@@ -209,7 +213,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> IncomingHandover<S> {
     /// # Errors
     /// The stream has ended, or this node is not a follower of the store.
     pub async fn receive(&mut self, node: &Node) -> io::Result<StoreId> {
-        let HandoverRequest::Prepare { store } = read_frame(&mut self.0).await? else {
+        let HandoverRequest::Prepare { store } = self.0.receive().await? else {
             return Err(io::ErrorKind::InvalidData.into());
         };
         let view = node.view().await.ok_or(io::ErrorKind::NotConnected)?;
@@ -231,11 +235,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> IncomingHandover<S> {
         let cancelled = || io::Error::other("the stopping node has cancelled the handover");
         tokio::select! {
             biased;
-            _ = read_frame::<HandoverRequest>(&mut self.0) => return Err(cancelled()),
+            _ = self.0.receive_within::<HandoverRequest>(None) => return Err(cancelled()),
             loaded = loaded => loaded?,
         }
         self.respond(&HandoverResponse::Prepared {}).await;
-        match read_frame(&mut self.0).await {
+        match self.0.receive_within(None).await {
             Ok(HandoverRequest::TakeOver {}) => Ok(()),
             _ => Err(cancelled()),
         }
@@ -266,8 +270,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> IncomingHandover<S> {
 
     async fn respond(&mut self, response: &HandoverResponse) {
         // If the stream has ended, the owner stops without the response.
-        let _ = write_frame(&mut self.0, response).await;
-        let _ = self.0.flush().await;
+        let _ = self.0.send(response).await;
     }
 }
 

@@ -46,7 +46,7 @@ mod upkeep;
 pub use coordinator::FailoverCoordinator;
 pub use failback::Failback;
 pub use followers::ReplicationSettings;
-pub use handover::{HANDOVER_LISTENER, OutgoingHandover};
+pub use handover::OutgoingHandover;
 pub use host::{FailoverHost, InstanceOptions, InstanceState, StandbyState};
 pub use removal::{RemovalObstacle, complete_removal, removal_obstacles};
 pub use repair::{

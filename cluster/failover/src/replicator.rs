@@ -6,11 +6,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_connection::PreAuthenticated;
 use dunlin_log::Log;
 use dunlin_meta::{Command, NodeId, SessionStore, StoreId};
-use dunlin_node::{ClusterView, Node, send_description};
-use dunlin_replication::{REPLICATION_LISTENER, ReplicaSender, Replication, ReplicationRequest};
+use dunlin_node::{ClusterView, Node};
+use dunlin_replication::{ReplicaSender, Replication, ReplicationRequest};
+use dunlin_service::Request;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
@@ -253,12 +253,8 @@ impl StreamContext {
 
     async fn stream_log(&self, to: NodeId, begin: &ReplicationRequest) -> io::Result<Infallible> {
         let caught_up = async {
-            let client = PreAuthenticated {
-                listener: REPLICATION_LISTENER.into(),
-                ..PreAuthenticated::default()
-            };
-            let stream = self.node.open_bulk_stream(to).await?;
-            let stream = send_description(stream, &client).await?;
+            let call = self.node.call(to, &Request::Replica {}).await?;
+            let stream = call.into_stream();
             let mut sender =
                 ReplicaSender::begin(&self.log, &self.replication, to, stream, begin).await?;
             self.report(to, StreamEvent::Responded);

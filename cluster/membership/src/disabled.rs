@@ -12,14 +12,15 @@ use dunlin_api::scrub::ScrubPass;
 use dunlin_catalog::SharedLog;
 use dunlin_config::managed::ManagedSettings;
 use dunlin_config::{Config, LoadedConfig};
-use dunlin_connection::{PreAuthenticated, SessionLocator};
+use dunlin_connection::SessionLocator;
 use dunlin_journal::FormatVersion;
 use dunlin_log::DiskState;
 use dunlin_net::ByteStream;
 use dunlin_queues::{Feeds, SingleNode, supervise};
 use dunlin_router::{Dispatch, Router};
+use dunlin_service::{Call, Dispatcher, Request};
 use dunlin_subsystems::internal_connections::ConnectorFactory;
-use dunlin_subsystems::listeners::{AcceptError, InheritedSockets};
+use dunlin_subsystems::listeners::InheritedSockets;
 use dunlin_subsystems::ports::{
     BridgePlacement, ClusterFiles, ClusterStores, LocalFuture, LocalReplica, RepairedAndRemaining,
     ServedStore,
@@ -134,8 +135,11 @@ impl Cluster {
         _: &Rc<RefCell<Dispatch>>,
         _: &ConnectorFactory,
         _: &Config,
-        _: impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> Result<(), AcceptError> + 'static,
     ) {
+    }
+
+    pub fn dispatcher(&self) -> Option<&Dispatcher> {
+        None
     }
 
     /// Allows the newest store format, because no other node needs to read the store.
@@ -259,12 +263,8 @@ impl ClusterStores for Cluster {
         None
     }
 
-    async fn connect(
-        &self,
-        member: &Member,
-        client: &PreAuthenticated,
-    ) -> io::Result<Box<dyn ByteStream>> {
-        self.open_stream(member, client).await
+    async fn request_backup(&self, member: &Member) -> io::Result<Call> {
+        self.call(member, &Request::Backup {}).await
     }
 }
 
@@ -286,11 +286,7 @@ impl Failover {
 
     pub fn reopen_logs(&self) {}
 
-    pub fn is_handover(&self, _: &PreAuthenticated) -> bool {
-        false
-    }
-
-    pub async fn take_over(self: Rc<Self>, _: Box<dyn ByteStream>) {}
+    pub async fn take_over(&self, _: Box<dyn ByteStream>) {}
 
     pub async fn prepare_stop(&self, _: &Config) -> Option<()> {
         None
@@ -354,11 +350,7 @@ impl Cluster {
         Vec::new()
     }
 
-    pub async fn open_stream(
-        &self,
-        _: &Member,
-        _: &PreAuthenticated,
-    ) -> io::Result<Box<dyn ByteStream>> {
+    pub async fn call(&self, _: &Member, _: &Request) -> io::Result<Call> {
         Err(io::Error::other(NOT_BUILT))
     }
 }

@@ -4,11 +4,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_connection::PreAuthenticated;
 use dunlin_journal::StreamName;
 use dunlin_meta::Command;
 use dunlin_peer::LinkStream;
-use dunlin_queues::{FEED_LISTENER, MoveRequest, Placement};
+use dunlin_queues::{MoveRequest, Placement};
+use dunlin_service::Request;
 use dunlin_topic::SubscriptionBuf;
 use tokio::time::{sleep, timeout};
 
@@ -16,7 +16,6 @@ use crate::clients::spread::is_spread;
 use crate::messages::interests::route_name;
 use crate::moving::planning::BRIDGE_DELAY;
 use crate::node::Node;
-use crate::serving::relay::send_description;
 
 /// Interval between attempts to record the name of a stream.
 const STREAM_NAME_RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -113,15 +112,9 @@ impl Placement for ClusterPlacement {
 
     async fn connect(&self, client_id: &str) -> io::Result<LinkStream> {
         let owner = self.0.directory().owner_of_client(client_id);
-        let stream = self
-            .0
-            .open_stream(owner.ok_or(io::ErrorKind::NotConnected)?)
-            .await?;
-        let client = PreAuthenticated {
-            listener: FEED_LISTENER.into(),
-            ..PreAuthenticated::default()
-        };
-        send_description(stream, &client).await
+        let owner = owner.ok_or(io::ErrorKind::NotConnected)?;
+        let call = self.0.call(owner, &Request::Feed {}).await?;
+        Ok(call.into_stream())
     }
 
     fn wait_for_new_owner(&self, client_id: &str) -> impl Future<Output = ()> {

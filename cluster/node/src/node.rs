@@ -1,6 +1,7 @@
 //! Public interface of a node.
 
 pub(crate) mod builder;
+mod calls;
 mod catalog_log;
 mod disk;
 pub(crate) mod enrolment;
@@ -9,10 +10,8 @@ mod port;
 mod replicas;
 pub(crate) mod scrub;
 mod start;
-pub(crate) mod streams;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::thread::JoinHandle;
@@ -26,6 +25,7 @@ use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_peer::{JoinToken, LinkStream, PeerStatus, Transport};
 use dunlin_replication::ReplicaStreams;
 use dunlin_router::{NODE_ISOLATED, Router};
+use dunlin_service::Dispatcher;
 use dunlin_time::Monotonic;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
@@ -74,7 +74,9 @@ pub struct Node {
     evictions: Mutex<Option<mpsc::UnboundedReceiver<Eviction>>>,
     // Queue of wills to publish. Taken once by the task that publishes them.
     will_events: Mutex<Option<mpsc::UnboundedReceiver<WillEvent>>>,
-    incoming_streams: streams::IncomingStreams,
+    /// Streams that other nodes have opened, until [`Node::accept_calls`] takes them. The links limit their number.
+    opened_streams: Mutex<Option<mpsc::UnboundedReceiver<LinkStream>>>,
+    dispatcher: Dispatcher,
     replica_streams: ReplicaStreams,
     threads: u16,
     forwarders: AtomicU16,
@@ -258,30 +260,9 @@ impl Node {
         !self.routing.groups.is_empty()
     }
 
-    /// Opens a byte stream to another node.
-    ///
-    /// # Errors
-    /// Returns an error if there is no link to the node.
-    pub async fn open_stream(&self, node: NodeId) -> io::Result<LinkStream> {
-        self.transport.open(node).await
-    }
-
-    /// Opens a byte stream to another node for bulk data, such as a replica.
-    ///
-    /// # Errors
-    /// Returns an error if there is no link to the node.
-    pub async fn open_bulk_stream(&self, node: NodeId) -> io::Result<LinkStream> {
-        self.transport.open_bulk(node).await
-    }
-
     /// Returns the streams over which other nodes replicate their logs to this one.
     pub fn replica_streams(&self) -> &ReplicaStreams {
         &self.replica_streams
-    }
-
-    /// Returns the streams that other nodes open with [`Node::open_stream`], for example to relay clients.
-    pub(crate) fn incoming_streams(&self) -> &streams::IncomingStreams {
-        &self.incoming_streams
     }
 }
 

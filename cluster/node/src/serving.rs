@@ -9,7 +9,6 @@ pub(crate) mod queues;
 mod refusals;
 pub(crate) mod relay;
 mod revocations;
-pub(crate) mod streams;
 pub(crate) mod tasks;
 mod tenants;
 mod wills;

@@ -121,7 +121,7 @@ pub async fn write_frame(
 ///
 /// # Errors
 /// The stream has failed or ended, or the frame is invalid.
-pub async fn read_frame<T: Wire>(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<T> {
+pub(crate) async fn read_frame<T: Wire>(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<T> {
     let frame = FRAMING.read(stream).await?;
     decode(&frame).map_err(io::Error::other)
 }

@@ -26,9 +26,9 @@ mod repair;
 mod send;
 mod space;
 
-pub use frame::{ReplicationRequest, read_frame, write_frame};
+pub use frame::{ReplicationRequest, write_frame};
 pub use progress::Replication;
-pub use receive::{REPLICATION_LISTENER, RepairCounts, ReplicaStreams};
-pub use repair::{REPAIR_LISTENER, RemoteCopy, Repair, serve_copy};
+pub use receive::{RepairCounts, ReplicaStreams};
+pub use repair::{RemoteCopy, Repair, serve_copy};
 pub use send::ReplicaSender;
 pub use space::FullDiskSpaceShare;

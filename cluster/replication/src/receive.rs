@@ -16,9 +16,6 @@ use tokio::time::timeout;
 use crate::frame::{Extent, ReplicationRequest, ReplicationResponse, read_frame, write_frame};
 use crate::space::{Allowance, FullDiskSpaceShare, ReserveUse};
 
-/// Listener name of streams over which another node replicates its log to this one.
-pub const REPLICATION_LISTENER: &str = "$copy";
-
 /// The streams over which other nodes replicate their logs to this process, at most one per session store.
 #[derive(Default)]
 pub struct ReplicaStreams {

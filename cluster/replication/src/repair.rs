@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::recovery::{self, OwnCopy, Source, Stage, Step};
 pub use remote::RemoteCopy;
-pub use serve::{REPAIR_LISTENER, serve_copy};
+pub use serve::serve_copy;
 
 /// Repair of the copy of a log on one disk. All methods block on that disk, and fail only if the disk fails. They can
 /// be repeated after any interruption.

@@ -132,6 +132,7 @@ impl Process {
         let exit = Rc::new(Cell::new(None));
         let (main, result) = (broker.clone(), exit.clone());
         tasks.spawn_local(async move {
+            tokio::task::spawn_local(main.node.clone().accept_calls());
             repair::serve_copies(&main);
             result.set(Some(match role {
                 Role::Copier(Some(record)) => copier::run(main, record).await,

@@ -212,9 +212,8 @@ impl NodeRequest {
         cluster: &Cluster,
         member: &Member,
     ) -> Result<Response<Incoming>, BoxError> {
-        let stream = cluster
-            .open_stream(member, &identity::describe(&self.caller))
-            .await?;
+        let request = identity::request(&self.caller);
+        let stream = cluster.call(member, &request).await?.into_stream();
         let (mut requests, connection) = http1::handshake(TokioIo::new(stream)).await?;
         // This task drives the connection until the response is complete. It doesn't handle errors, because reading the
         // response then fails too.

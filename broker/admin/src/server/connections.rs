@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use dunlin_connection::PreAuthenticated;
 use dunlin_net::{ByteStream, Stream, with_ipv4_fallback};
+use dunlin_service::ApiCaller;
 use dunlin_subsystems::process::accept_thread;
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HeaderValue};
@@ -184,14 +184,10 @@ fn refuse_stream(mut refusal: Reply) -> Reply {
     refusal
 }
 
-/// Handles API requests that another node sends over `stream`. `client` describes their caller: an API client of the
-/// other node, or the node itself.
-pub async fn serve_node(
-    stream: Box<dyn ByteStream>,
-    client: PreAuthenticated,
-    startup: Rc<Startup>,
-) {
-    let caller = identity::caller(client);
+/// Handles API requests that another node sends over `stream`. `caller` is an API client of the other node, or the
+/// node itself.
+pub async fn serve_node(stream: Box<dyn ByteStream>, caller: ApiCaller, startup: Rc<Startup>) {
+    let caller = identity::caller(caller);
     let answer = service_fn(|request: Request<Incoming>| async {
         let reply = match startup.admin() {
             Ok(admin) => dispatch::handle(admin.clone(), caller.clone(), request).await,

@@ -78,8 +78,7 @@ impl Core {
             is_unchecked || is_damaged && node_identity::is_clustered(&loaded.config);
         startup.set_stage(StartupStage::Connecting);
         let cluster = Cluster::start(loaded, &router, clock, checks_store).await?;
-        // Two starting nodes may each wait for a file that only the other one has. Don't await before this call:
-        // the task that sorts the streams of other nodes would run first.
+        // Two starting nodes may each wait for a file that only the other one has.
         cluster.serve_uploads(Uploads::new(&loaded.config.data_dir));
         startup.set_cluster(&cluster, &router);
         startup.set_stage(StartupStage::Configuring);

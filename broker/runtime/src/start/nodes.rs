@@ -1,23 +1,19 @@
 //! Fourth stage of a start: serves the other nodes of the cluster.
 
-use std::cell::RefCell;
+use std::io;
 use std::rc::Rc;
 
 use dunlin_admin::Startup;
 use dunlin_config::LoadedConfig;
-use dunlin_connection::PreAuthenticated;
-use dunlin_membership::Failover;
-use dunlin_net::{AcceptedConnection, ByteStream};
-use dunlin_queues::{FEED_LISTENER, Feeds};
-use dunlin_subsystems::backup::{LocalStore, is_backup_request};
-use dunlin_subsystems::listeners::{AcceptError, Listeners};
-use tokio::task::spawn_local;
+use dunlin_net::AcceptedConnection;
+use dunlin_service::Dispatcher;
+use dunlin_subsystems::backup::LocalStore;
 
 use super::core::Core;
 use super::parts::Parts;
 
-/// Starts to accept streams from other nodes, and sessions that move to this node. Does nothing if the broker belongs
-/// to no cluster.
+/// Starts to serve the calls of other nodes, and to accept sessions that move to this node. Does nothing if
+/// the broker belongs to no cluster.
 pub fn serve_nodes(parts: &Parts, loaded: &LoadedConfig, startup: &Rc<Startup>) {
     let config = &loaded.config;
     let Core {
@@ -26,18 +22,11 @@ pub fn serve_nodes(parts: &Parts, loaded: &LoadedConfig, startup: &Rc<Startup>) 
         dispatch,
         ..
     } = &parts.core;
-    let store = LocalStore {
-        storage: parts.core.storage.clone(),
-        router: router.clone(),
-    };
-    let accept = handler_for_connections_from_nodes(
-        parts.listeners.clone(),
-        startup.clone(),
-        parts.failover.clone(),
-        store,
-        parts.core.feeds.feeds.clone(),
-    );
-    cluster.serve_nodes(router, dispatch, &parts.node_connectors, config, accept);
+    cluster.serve_nodes(router, dispatch, &parts.node_connectors, config);
+    if let Some(dispatcher) = cluster.dispatcher() {
+        register_handlers(dispatcher, parts, startup.clone());
+        dispatcher.close_unserved();
+    }
     cluster.move_sessions_here(config, dispatch, {
         let router = router.clone();
         let listeners = parts.listeners.clone();
@@ -46,36 +35,36 @@ pub fn serve_nodes(parts: &Parts, loaded: &LoadedConfig, startup: &Rc<Startup>) 
     cluster.publish_file_digests(loaded);
 }
 
-/// Returns a function that serves the API requests, backups, consumers, relayed clients and handovers of other nodes.
-fn handler_for_connections_from_nodes(
-    listeners: Rc<RefCell<Listeners>>,
-    startup: Rc<Startup>,
-    failover: Option<Rc<Failover>>,
-    store: LocalStore,
-    feeds: Feeds,
-) -> impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> Result<(), AcceptError> + 'static {
-    move |stream, client| {
-        if dunlin_admin::is_api_request(&client) {
-            spawn_local(dunlin_admin::serve_node(stream, client, startup.clone()));
-            return Ok(());
-        }
-        if &*client.listener == FEED_LISTENER {
-            let feeds = feeds.clone();
-            let router = store.router.clone();
-            spawn_local(async move { feeds.serve(&router, stream).await });
-            return Ok(());
-        }
-        if is_backup_request(&client) {
-            spawn_local(store.clone().serve(stream));
-            return Ok(());
-        }
-        if let Some(failover) = &failover
-            && failover.is_handover(&client)
-        {
-            spawn_local(failover.clone().take_over(stream));
-            return Ok(());
-        }
+/// Serves the relayed clients, API requests, consumers, backups and handovers of other nodes.
+fn register_handlers(dispatcher: &Dispatcher, parts: &Parts, startup: Rc<Startup>) {
+    let listeners = parts.listeners.clone();
+    dispatcher.serve_relayed_clients(move |stream, client| {
         let accepted = AcceptedConnection::from_stream(stream);
-        listeners.borrow().accept_forwarded(accepted, client)
+        let forwarded = listeners.borrow().accept_forwarded(accepted, client);
+        forwarded.map_err(io::Error::other)
+    });
+    dispatcher.api.serve(async move |call, caller| {
+        dunlin_admin::serve_node(call.into_stream(), caller, startup.clone()).await;
+        Ok(())
+    });
+    let feeds = parts.core.feeds.feeds.clone();
+    let router = parts.core.router.clone();
+    dispatcher.feed.serve(async move |call, ()| {
+        feeds.serve(&router, call.into_stream()).await;
+        Ok(())
+    });
+    let store = LocalStore {
+        storage: parts.core.storage.clone(),
+        router: parts.core.router.clone(),
+    };
+    dispatcher.backup.serve(async move |call, ()| {
+        store.clone().serve(call).await;
+        Ok(())
+    });
+    if let Some(failover) = parts.failover.clone() {
+        dispatcher.handover.serve(async move |call, ()| {
+            failover.take_over(call.into_stream()).await;
+            Ok(())
+        });
     }
 }

@@ -5,21 +5,18 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use dunlin_backup::{CHUNK_BYTES, Encoder, Entry, LOCATIONS_ENTRY, Manifest, SavedStore, chunks};
-use dunlin_net::ByteStream;
+use dunlin_framing::{Frame, with_timeout};
+use dunlin_service::{BackupReply, BackupRequest, Call};
 use dunlin_text::timestamps::unix_millis;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+use tokio::io::{AsyncReadExt, duplex};
 use tokio::sync::mpsc::Sender;
 use tokio::task::spawn_local;
-use tokio::time::timeout;
 
 use super::error::BackupError;
-use super::protocol::{self, END_BACKUP_HERE, Reply, SEND};
 use super::store::LocalStore;
 use crate::ports::{ClusterStores, ServedStore};
 use crate::version;
 
-/// Time limit for each reply of a store, and for each chunk of its files.
-const STORE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time for which the reader of a backup may pause. The stores cannot reclaim disk space meanwhile.
 const READER_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -35,7 +32,7 @@ pub struct Backup {
 /// Stream to the process that serves a store.
 struct StoreStream {
     saved: SavedStore,
-    stream: Box<dyn ByteStream>,
+    call: Call,
     /// Number and length of the segments in the backup.
     segments: Vec<(u64, u64)>,
 }
@@ -76,7 +73,7 @@ impl Backup {
         let locations = cluster.session_locations().await;
         let locations = locations.map_err(BackupError::cluster)?;
         for store in &mut stores {
-            store.request(END_BACKUP_HERE).await?;
+            store.request(BackupRequest::EndHere {}).await?;
         }
         for store in &mut stores {
             store.receive_segment_list().await?;
@@ -146,10 +143,11 @@ impl Backup {
         }
         let mut buffer = vec![0; CHUNK_BYTES];
         for mut store in self.stores {
-            store.request(SEND).await?;
+            store.request(BackupRequest::Send {}).await?;
             for (_, length) in store.segments.iter().flat_map(|it| chunks(it.1)) {
-                let read = store.stream.read_exact(&mut buffer[..length]);
-                with_store_timeout(&store.saved.node, read).await?;
+                let read = store.call.stream().read_exact(&mut buffer[..length]);
+                let read = with_timeout(Some(BackupReply::TIMEOUT), read).await;
+                read.map_err(transfer_error(&store.saved.node))?;
                 emit(output, encoder.data(&buffer[..length])).await?;
             }
         }
@@ -163,18 +161,15 @@ impl StoreStream {
         cluster: &impl ClusterStores,
         local: &LocalStore,
     ) -> Result<Self, BackupError> {
-        let stream: Box<dyn ByteStream> = if let Some(id) = &store.other_node {
+        let call = if let Some(id) = &store.other_node {
             let member = cluster.find_member(id).await;
             let member = member.ok_or(BackupError::StoresChanged)?;
-            with_store_timeout(
-                &store.node,
-                cluster.connect(&member, &protocol::backup_stream_header()),
-            )
-            .await?
+            let call = cluster.request_backup(&member).await;
+            call.map_err(transfer_error(&store.node))?
         } else {
             let (near, far) = duplex(CHUNK_BYTES);
-            spawn_local(local.clone().serve(Box::new(far)));
-            Box::new(near)
+            spawn_local(local.clone().serve(Call::local(far)));
+            Call::local(near)
         };
         let saved = SavedStore {
             id: store.id,
@@ -183,54 +178,50 @@ impl StoreStream {
         };
         Ok(StoreStream {
             saved,
-            stream,
+            call,
             segments: Vec::new(),
         })
     }
 
     async fn wait_until_segments_are_protected(&mut self) -> Result<(), BackupError> {
-        match with_store_timeout(&self.saved.node, Reply::read(&mut *self.stream)).await? {
-            Reply::Pinned(begin) => self.saved.begin = Some(begin),
+        match self.receive().await? {
+            BackupReply::Pinned { newest } => self.saved.begin = Some(newest),
             other => return Err(self.unexpected(other)),
         }
         Ok(())
     }
 
     async fn receive_segment_list(&mut self) -> Result<(), BackupError> {
-        match with_store_timeout(&self.saved.node, Reply::read(&mut *self.stream)).await? {
-            Reply::Cut(segments) => self.segments = segments,
+        match self.receive().await? {
+            BackupReply::Cut { segments } => self.segments = segments,
             other => return Err(self.unexpected(other)),
         }
         Ok(())
     }
 
-    async fn request(&mut self, request: u8) -> Result<(), BackupError> {
-        let sent = async {
-            self.stream.write_all(&[request]).await?;
-            self.stream.flush().await
-        };
-        with_store_timeout(&self.saved.node, sent).await
+    async fn request(&mut self, request: BackupRequest) -> Result<(), BackupError> {
+        let sent = self.call.send(&request).await;
+        sent.map_err(transfer_error(&self.saved.node))
     }
 
-    fn unexpected(&self, reply: Reply) -> BackupError {
+    async fn receive(&mut self) -> Result<BackupReply, BackupError> {
+        let reply = self.call.receive().await;
+        reply.map_err(transfer_error(&self.saved.node))
+    }
+
+    fn unexpected(&self, reply: BackupReply) -> BackupError {
         let node = self.saved.node.clone();
         match reply {
-            Reply::Refused(reason) => BackupError::Refused(node, reason),
-            Reply::Pinned(_) | Reply::Cut(_) => {
+            BackupReply::Refused { reason } => BackupError::Refused(node, reason),
+            BackupReply::Pinned { .. } | BackupReply::Cut { .. } => {
                 BackupError::Transfer(node, ErrorKind::InvalidData.into())
             }
         }
     }
 }
 
-/// Limits the time of an operation on the stream to a node.
-async fn with_store_timeout<T>(
-    node: &str,
-    operation: impl Future<Output = io::Result<T>>,
-) -> Result<T, BackupError> {
-    let outcome = timeout(STORE_TIMEOUT, operation).await;
-    let outcome = outcome.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()));
-    outcome.map_err(|error| BackupError::Transfer(node.into(), error))
+fn transfer_error(node: &str) -> impl FnOnce(io::Error) -> BackupError {
+    move |error| BackupError::Transfer(node.into(), error)
 }
 
 async fn emit(output: &Sender<Bytes>, bytes: Vec<u8>) -> Result<(), BackupError> {

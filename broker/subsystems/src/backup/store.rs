@@ -6,15 +6,14 @@ use std::time::Duration;
 
 use dunlin_backup::chunks;
 use dunlin_log::{Log, RepairState, read_zeroing_unreadable_sectors, segment_name};
-use dunlin_net::ByteStream;
 use dunlin_router::Router;
+use dunlin_service::{BackupReply, BackupRequest, Call};
 use dunlin_store::{DiskStore, SegmentPin, scrub_file};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::error::StoreError;
-use super::protocol::{END_BACKUP_HERE, Reply, SEND};
 use crate::storage::Storage;
 
 /// Maximum time that a backup waits for the latest changes to be written. Acknowledged changes are already written.
@@ -30,14 +29,14 @@ pub struct LocalStore {
 }
 
 impl LocalStore {
-    /// Answers the requests on a stream until it ends. Files are read on other threads.
-    pub async fn serve(self, mut stream: Box<dyn ByteStream>) {
-        let stream = &mut *stream;
-        let outcome = match self.agree_on_backup_segments(stream).await {
-            Ok((disk, pin, segments)) => send(stream, disk, &pin, segments).await,
+    /// Answers the requests of a call until it ends. Files are read on other threads.
+    pub async fn serve(self, mut call: Call) {
+        let outcome = match self.agree_on_backup_segments(&mut call).await {
+            Ok((disk, pin, segments)) => send(&mut call, disk, &pin, segments).await,
             Err(StoreError::Io(error)) => Err(error.into()),
             Err(refusal) => {
-                let written = Reply::Refused(refusal.to_string()).write(stream).await;
+                let reason = refusal.to_string();
+                let written = call.send(&BackupReply::Refused { reason }).await;
                 written.map_err(StoreError::Io)
             }
         };
@@ -49,7 +48,7 @@ impl LocalStore {
             );
         }
         // The other node sends no further request, and closes the stream when it has read everything.
-        let _ = stream.read_u8().await;
+        let _ = call.stream().read_u8().await;
     }
 
     /// Agrees with the collecting node on the log segments of a backup. First protects the segments from deletion, and
@@ -58,7 +57,7 @@ impl LocalStore {
     /// and length of each segment.
     async fn agree_on_backup_segments(
         &self,
-        stream: &mut dyn ByteStream,
+        call: &mut Call,
     ) -> Result<(&Arc<DiskStore>, SegmentPin, Vec<(u64, u64)>), StoreError> {
         let Storage::Disk(disk) = &self.storage else {
             return Err(StoreError::InMemory);
@@ -67,10 +66,9 @@ impl LocalStore {
         let pin = spawn_blocking(move || pinned.pin_segments()).await;
         let pin = pin.map_err(io::Error::other)?;
         let (oldest, end) = (disk.log().segment_range().0, disk.log().end());
-        Reply::Pinned((end.segment, end.offset))
-            .write(stream)
-            .await?;
-        expect_request(stream, END_BACKUP_HERE).await?;
+        let newest = (end.segment, end.offset);
+        call.send(&BackupReply::Pinned { newest }).await?;
+        expect_request(call, BackupRequest::EndHere {}).await?;
         // Write the latest changes first. Otherwise, the backup would contain messages that were delivered a moment ago.
         let written = self
             .router
@@ -85,18 +83,22 @@ impl LocalStore {
         if disk.log().segment_range().0 != oldest {
             return Err(StoreError::Compacted);
         }
-        Reply::Cut(segments.clone()).write(stream).await?;
+        let cut = BackupReply::Cut {
+            segments: segments.clone(),
+        };
+        call.send(&cut).await?;
         Ok((disk, pin, segments))
     }
 }
 
 async fn send(
-    stream: &mut dyn ByteStream,
+    call: &mut Call,
     disk: &Arc<DiskStore>,
     pin: &SegmentPin,
     segments: Vec<(u64, u64)>,
 ) -> Result<(), StoreError> {
-    expect_request(stream, SEND).await?;
+    expect_request(call, BackupRequest::Send {}).await?;
+    let stream = call.stream();
     let newest = segments.last().map(|(segment, _)| *segment);
     for (segment, bytes) in segments {
         let full_bytes = (Some(segment) != newest).then_some(bytes);
@@ -182,8 +184,9 @@ fn read(log: &Log, segment: u64, offset: u64, length: usize) -> Result<Vec<u8>, 
     Ok(chunk)
 }
 
-async fn expect_request(stream: &mut dyn ByteStream, request: u8) -> io::Result<()> {
-    if stream.read_u8().await? == request {
+async fn expect_request(call: &mut Call, request: BackupRequest) -> io::Result<()> {
+    // The collecting node serves the other stores in between, which can take hours.
+    if call.receive_within::<BackupRequest>(None).await? == request {
         Ok(())
     } else {
         Err(ErrorKind::InvalidData.into())

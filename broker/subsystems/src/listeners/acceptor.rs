@@ -270,7 +270,7 @@ impl HandshakeLimiter {
     }
 }
 
-/// Reason why a stream from another node is not accepted.
+/// Reason why a client that another node relays is not accepted.
 #[derive(Debug, thiserror::Error)]
 pub enum AcceptError {
     #[error(
@@ -284,8 +284,6 @@ pub enum AcceptError {
     Closed,
     #[error("the connection limit is reached")]
     Full,
-    #[error(transparent)]
-    Io(std::io::Error),
 }
 
 #[cfg(test)]

@@ -3,12 +3,12 @@
 use std::io;
 use std::time::Duration;
 
-use dunlin_connection::PreAuthenticated;
 use dunlin_log::segment_name;
 use dunlin_meta::{NodeId, StoreId};
-use dunlin_node::{ClusterView, FailoverRecord, Node, send_description};
+use dunlin_node::{ClusterView, FailoverRecord, Node};
 use dunlin_peer::LinkStream;
-use dunlin_replication::{REPAIR_LISTENER, RemoteCopy, Repair};
+use dunlin_replication::{RemoteCopy, Repair};
+use dunlin_service::Request;
 use tokio::time::{sleep, timeout};
 
 /// Cluster version from which nodes let others read their copies, and each replica has an end mark: a file that records
@@ -111,11 +111,8 @@ impl<'a> NodesWithCopy<'a> {
     }
 
     async fn open(&self, node: NodeId) -> io::Result<RemoteCopy<LinkStream>> {
-        let client = PreAuthenticated {
-            listener: REPAIR_LISTENER.into(),
-            ..PreAuthenticated::default()
-        };
-        let stream = send_description(self.node.open_bulk_stream(node).await?, &client).await?;
+        let call = self.node.call(node, &Request::Repair {}).await?;
+        let stream = call.into_stream();
         RemoteCopy::open(stream, self.store, self.current.contains(&node)).await
     }
 

@@ -10,16 +10,13 @@ use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_config::{ByteSize, Config, LoadedConfig, StoreKind};
-use dunlin_connection::PreAuthenticated;
 use dunlin_failover::{CheckDepth, ReturnStep, Returning, StoreCheck, repair_returned_log};
-use dunlin_node::{FailoverRecord, Node, accept_relayed_clients};
+use dunlin_node::{FailoverRecord, Node};
 use dunlin_os::machine;
-use dunlin_replication::REPLICATION_LISTENER;
 use dunlin_store::Preload;
 use dunlin_subsystems::disk_watch::DiskWatch;
 use dunlin_subsystems::node_identity::directory;
@@ -32,7 +29,6 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::watch;
-use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
 use super::membership::Cluster;
@@ -189,6 +185,8 @@ async fn copy(
     let (checks, readiness) = watch::channel(Readiness::Checking);
     let own_log = record.log_directory(&config.data_dir)?;
     accept_replica(&node, config.clone(), own_log, readiness.clone());
+    // Other nodes repeat all other calls when this node is ready.
+    node.dispatcher().close_unserved();
     let activity = || match *readiness.borrow() {
         Readiness::Failed(_) => format!("{CANNOT_START}; see its log or `dunlin config status`"),
         _ => "copying its sessions back from another node".into(),
@@ -225,25 +223,15 @@ fn accept_replica(
     readiness: watch::Receiver<Readiness>,
 ) {
     let own = node.clone();
-    let receive = Rc::new(async move |stream| {
+    node.dispatcher().replica.serve(async move |call, ()| {
         let mut readiness = readiness.clone();
         let checked = readiness.wait_for(|state| *state != Readiness::Checking);
         let checked = timeout(READINESS_WAIT, checked).await;
-        if matches!(checked, Ok(Ok(state)) if *state == Readiness::Ready)
-            && let Err(error) = receive_replica(&own, stream, &config, Some(own_log.clone()))
-        {
-            tracing::warn!(%error, "cannot start the thread that receives a replica, waiting for its sender to retry");
+        if matches!(checked, Ok(Ok(state)) if *state == Readiness::Ready) {
+            receive_replica(&own, call.into_stream(), &config, Some(own_log.clone()))?;
         }
+        Ok(())
     });
-    let accept = move |stream, client: PreAuthenticated| {
-        // All other streams are dropped. Their senders retry when this node is ready.
-        if &*client.listener == REPLICATION_LISTENER {
-            let receive = receive.clone();
-            spawn_local(async move { receive(stream).await });
-        }
-        io::Result::Ok(())
-    };
-    spawn_local(accept_relayed_clients(node.clone(), Rc::new(accept)));
 }
 
 /// Waits until the node that took over this node's store has handed it back. Once the local copy has caught up, tells

@@ -5,8 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use dunlin_config::{Config, ConfigSnapshot, LoadedConfig, StoreKind};
-use dunlin_connection::PreAuthenticated;
-use dunlin_failover::{FailoverCoordinator, HANDOVER_LISTENER, SessionMove};
+use dunlin_failover::{FailoverCoordinator, SessionMove};
 use dunlin_net::ByteStream;
 use dunlin_node::Node;
 use dunlin_router::Router;
@@ -83,13 +82,8 @@ impl Failover {
         self.coordinator.host().reopen_logs();
     }
 
-    /// Returns whether another node has opened a stream with this description to hand over its sessions.
-    pub fn is_handover(&self, client: &PreAuthenticated) -> bool {
-        *client.listener == *HANDOVER_LISTENER
-    }
-
     /// Takes over the sessions of the stopping node that has opened this stream.
-    pub async fn take_over(self: Rc<Self>, stream: Box<dyn ByteStream>) {
+    pub async fn take_over(&self, stream: Box<dyn ByteStream>) {
         self.coordinator.serve_handover(stream).await;
     }
 

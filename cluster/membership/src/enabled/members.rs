@@ -1,16 +1,11 @@
-//! The other nodes of the cluster, and streams to them.
+//! The other nodes of the cluster.
 
-use std::io;
-
-use dunlin_connection::PreAuthenticated;
-use dunlin_net::ByteStream;
-use dunlin_node::{Node, NodeId, open_relay};
-use tokio::io::{join, split};
+use dunlin_node::{Node, NodeId};
 
 /// Another node of the cluster.
 pub struct Member {
     pub name: String,
-    id: NodeId,
+    pub(super) id: NodeId,
 }
 
 impl Member {
@@ -32,17 +27,4 @@ pub async fn other_members(node: &Node) -> Vec<Member> {
         id: member.id,
     });
     others.collect()
-}
-
-/// Opens a stream to another node. `client` describes the client that the other node serves on the stream.
-///
-/// # Errors
-/// There is no link to the node.
-pub async fn open_stream(
-    node: &Node,
-    member: &Member,
-    client: &PreAuthenticated,
-) -> io::Result<Box<dyn ByteStream>> {
-    let (reader, writer) = split(open_relay(node, member.id, client).await?);
-    Ok(Box::new(join(reader, writer)))
 }

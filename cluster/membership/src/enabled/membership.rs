@@ -8,19 +8,18 @@ use std::sync::Arc;
 use dunlin_api::cluster::Cluster as ClusterStatus;
 use dunlin_catalog::SharedLog;
 use dunlin_config::{Config, LoadedConfig};
-use dunlin_connection::{PreAuthenticated, SessionLocator};
+use dunlin_connection::SessionLocator;
 use dunlin_failover::Failback;
 use dunlin_journal::FormatVersion;
 use dunlin_log::DiskState;
-use dunlin_net::ByteStream;
 use dunlin_node::{
     ClusterHealth, ClusterPlacement, ClusterSessionLocator, Node, WaitingSessionLocator,
     run_evictions,
 };
 use dunlin_queues::{Feeds, SingleNode, supervise};
 use dunlin_router::{Dispatch, Router};
+use dunlin_service::{Call, Dispatcher, Request};
 use dunlin_subsystems::internal_connections::ConnectorFactory;
-use dunlin_subsystems::listeners::AcceptError;
 use dunlin_subsystems::storage::Storage;
 use dunlin_time::Clock;
 use prometheus::proto::MetricFamily;
@@ -204,19 +203,22 @@ impl Cluster {
         Some(Arc::new(WaitingSessionLocator(ClusterSessionLocator(node))))
     }
 
-    /// Serves the messages and replicas that other nodes send. Passes other connections to `accept`, with a description
-    /// of the client: relayed MQTT clients and API requests.
+    /// Serves the messages, replicas, moves and revocations of other nodes.
     pub fn serve_nodes(
         &self,
         router: &Arc<Router>,
         dispatch: &Rc<RefCell<Dispatch>>,
         connectors: &ConnectorFactory,
         config: &Config,
-        accept: impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> Result<(), AcceptError> + 'static,
     ) {
         if let Some(node) = &self.0 {
-            peers::serve(node, router, dispatch, connectors, config, accept);
+            peers::serve(node, router, dispatch, connectors, config);
         }
+    }
+
+    /// Returns the dispatcher for the calls of other nodes. `None` if the broker belongs to no cluster.
+    pub fn dispatcher(&self) -> Option<&Dispatcher> {
+        self.0.as_deref().map(Node::dispatcher)
     }
 
     /// Sends the other nodes digests of this node's own settings, and of the files that control client access. The nodes
@@ -313,17 +315,13 @@ impl Cluster {
         }
     }
 
-    /// Opens a stream to another node. `client` describes the client that the other node serves on the stream.
+    /// Sends a request to another node.
     ///
     /// # Errors
     /// There is no link to the node.
-    pub async fn open_stream(
-        &self,
-        member: &Member,
-        client: &PreAuthenticated,
-    ) -> io::Result<Box<dyn ByteStream>> {
+    pub async fn call(&self, member: &Member, request: &Request) -> io::Result<Call> {
         let node = self.0.as_ref().ok_or(io::ErrorKind::NotConnected)?;
-        members::open_stream(node, member, client).await
+        Ok(node.call(member.id, request).await?.boxed())
     }
 
     /// Describes this node and the other nodes of the cluster. Returns `None` if the broker belongs to no cluster.

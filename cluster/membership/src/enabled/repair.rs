@@ -7,8 +7,8 @@ use std::sync::Arc;
 use dunlin_config::Config;
 use dunlin_failover::{CheckDepth, StoreCheck, check_before_serving, check_own_store, own_store};
 use dunlin_log::{Directory, Disk};
-use dunlin_node::{FailoverDirectories, Node, StoreId, route_peer_streams_of_listener};
-use dunlin_replication::{REPAIR_LISTENER, serve_copy};
+use dunlin_node::{FailoverDirectories, Node, StoreId};
+use dunlin_replication::serve_copy;
 use dunlin_subsystems::storage::repair::mark_unrepairable;
 use tokio::sync::{oneshot, watch};
 
@@ -20,22 +20,19 @@ use crate::view::StartupWaitReason;
 /// Lets other nodes read the copies below a data directory from now on, also while this node is not ready.
 pub fn serve_copies(node: &Arc<Node>, data: PathBuf) {
     let own = node.clone();
-    route_peer_streams_of_listener(node, REPAIR_LISTENER, move |stream| {
+    node.dispatcher().repair.serve(async move |call, ()| {
         let node = own.clone();
         let data = data.clone();
-        let started = spawn_thread("repair", async move || {
+        spawn_thread("repair", async move || {
             let open = async |store| open_copy(&node, &data, store).await;
-            if let Err(error) = serve_copy(stream, open).await {
+            if let Err(error) = serve_copy(call.into_stream(), open).await {
                 tracing::info!(
                     %error,
                     "cannot answer another node's request for store data, which that node needs to check or repair \
                      its copy of the store; dropping the request"
                 );
             }
-        });
-        if let Err(error) = started {
-            tracing::warn!(%error, "cannot start a thread to serve the repair request of another node, dropping the request");
-        }
+        })
     });
 }
 

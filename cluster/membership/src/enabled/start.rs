@@ -98,6 +98,7 @@ pub async fn start(
         settings.addresses = advertised_addresses(loaded, settings.listen.port());
     };
     tracing::info!(node = %node.id(), port = settings.listen.port(), "listening for other nodes");
+    spawn_local(node.clone().accept_calls());
     if !loaded.is_failover {
         repair::serve_copies(&node, config.data_dir.clone());
     }

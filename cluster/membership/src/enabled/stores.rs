@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_backup::Locations;
-use dunlin_connection::PreAuthenticated;
-use dunlin_net::ByteStream;
 use dunlin_node::{ClusterState, MemberStatus, Node, StoreId};
+use dunlin_service::{Call, Request};
 use dunlin_subsystems::ports::{ClusterStores, ServedStore};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
@@ -62,12 +61,8 @@ impl ClusterStores for Cluster {
         members.into_iter().find(|member| member.matches(id))
     }
 
-    async fn connect(
-        &self,
-        member: &Member,
-        client: &PreAuthenticated,
-    ) -> io::Result<Box<dyn ByteStream>> {
-        self.open_stream(member, client).await
+    async fn request_backup(&self, member: &Member) -> io::Result<Call> {
+        self.call(member, &Request::Backup {}).await
     }
 }
 

@@ -4,22 +4,26 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use dunlin_peer::LinkStream;
+use dunlin_framing::FrameStream;
 use dunlin_router::Dispatch;
 
 use super::flush::wait_until_published_messages_delivered;
 use super::precopy::Reserved;
 use super::source::{TARGET_TIMEOUT, give_sessions};
-pub use super::stream::MOVE_LISTENER;
 use super::stream::{MoveError, MoveStream};
 use crate::frames::moves::MoveFrame;
 use crate::node::Node;
 
-/// Serves a stream that another node has opened for [`MOVE_LISTENER`], until it ends. Must run on the thread of
+/// From now on, takes part in the moves of sessions to other nodes. Must be called on the thread of
 /// [`serve_peers`](crate::serve_peers).
-pub async fn serve_move(node: Arc<Node>, dispatch: Rc<RefCell<Dispatch>>, stream: LinkStream) {
-    // The other node reports failed moves.
-    let _ = serve(&node, &dispatch, MoveStream(stream)).await;
+pub fn serve_moves(node: &Arc<Node>, dispatch: Rc<RefCell<Dispatch>>) {
+    let own = node.clone();
+    node.dispatcher().moves.serve(async move |call, ()| {
+        let stream = MoveStream(FrameStream(Box::new(call.into_stream())));
+        // The other node reports failed moves.
+        let _ = serve(&own, &dispatch, stream).await;
+        Ok(())
+    });
 }
 
 async fn serve(

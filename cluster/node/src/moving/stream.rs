@@ -3,29 +3,25 @@
 use std::io;
 use std::time::Duration;
 
-use dunlin_connection::PreAuthenticated;
-use dunlin_framing::Framing;
+use dunlin_framing::{Frame, FrameStream};
 use dunlin_meta::{DecodeError, NodeId};
 use dunlin_peer::LinkStream;
-use tokio::io::AsyncWriteExt;
+use dunlin_service::Request;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
 use crate::frames::moves::MoveFrame;
-use crate::frames::{decode, encode};
 use crate::metadata::handle::ProposeError;
 use crate::node::Node;
-use crate::serving::relay::send_description;
 
-/// Listener name of the streams with which sessions move between nodes.
-pub const MOVE_LISTENER: &str = "$move";
 /// Maximum time for one step of a move. Connected clients of the moving sessions wait meanwhile.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(2);
-/// Framing of the stream. A frame can contain a message of the largest size.
-const FRAMING: Framing = Framing {
-    max_bytes: 1 << 29,
-    stall_timeout: Some(STEP_TIMEOUT),
-};
+
+impl Frame for MoveFrame {
+    /// A frame can contain a message of the largest size.
+    const MAX_BYTES: u32 = 1 << 29;
+    const TIMEOUT: Duration = STEP_TIMEOUT;
+}
 
 /// Reason why a move is cancelled.
 #[derive(Debug, thiserror::Error)]
@@ -72,30 +68,23 @@ pub(super) enum MoveError {
     NoReplica,
 }
 
-pub(super) struct MoveStream(pub LinkStream);
+pub(super) struct MoveStream(pub FrameStream<LinkStream>);
 
 impl MoveStream {
     pub async fn open(node: &Node, to: NodeId) -> Result<Self, MoveError> {
-        let client = PreAuthenticated {
-            listener: MOVE_LISTENER.into(),
-            ..PreAuthenticated::default()
-        };
-        let open = async { send_description(node.open_stream(to).await?, &client).await };
-        Ok(MoveStream(timeout(STEP_TIMEOUT, open).await??))
+        let call = timeout(STEP_TIMEOUT, node.call(to, &Request::Move {})).await??;
+        Ok(MoveStream(FrameStream(call.into_stream())))
     }
 
     pub async fn send(&mut self, frame: MoveFrame) -> Result<(), MoveError> {
-        FRAMING
-            .write(&mut self.0, |out| out.extend(encode(&frame)))
-            .await?;
-        Ok(timeout(STEP_TIMEOUT, self.0.flush()).await??)
+        Ok(self.0.send(&frame).await?)
     }
 
     /// Receives a frame that must begin within `time`.
     pub async fn receive(&mut self, time: Duration) -> Result<MoveFrame, MoveError> {
-        match FRAMING.read_within(Some(time), &mut self.0).await {
+        match self.0.receive_within(Some(time)).await {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(MoveError::Cancelled),
-            bytes => Ok(decode(&bytes?)?),
+            frame => Ok(frame?),
         }
     }
 

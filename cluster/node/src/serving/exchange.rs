@@ -7,9 +7,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_connection::PreAuthenticated;
 use dunlin_meta::{NodeId, StoreId};
 use dunlin_router::{Router, Session};
+use dunlin_service::Request;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::spawn_local;
 use tokio::time::sleep;
@@ -17,9 +17,8 @@ use tokio::time::sleep;
 use crate::messages::link::{Link, LinkMode};
 use crate::node::Node;
 use crate::serving::queues::connect_servers;
-use crate::serving::relay;
 
-/// Listener name of connections that other nodes open to deliver queued messages.
+/// Name of the internal MQTT listener at which other nodes deliver and fetch queued messages.
 pub const NODE_LISTENER: &str = "$node";
 /// Interval between checks which nodes are up and whether the queues for them are empty.
 const TICK: Duration = Duration::from_millis(100);
@@ -104,10 +103,6 @@ async fn exchange_with<S: AsyncRead + AsyncWrite + Unpin>(
     connect: &impl Fn() -> io::Result<S>,
     (own, other, store): (StoreId, NodeId, StoreId),
 ) -> io::Result<()> {
-    let client = PreAuthenticated {
-        listener: NODE_LISTENER.into(),
-        ..PreAuthenticated::default()
-    };
-    let remote = relay::open_relay(node, other, &client).await?;
-    connect_servers(connect()?, own, remote, store).await
+    let call = node.call(other, &Request::QueuedMessages {}).await?;
+    connect_servers(connect()?, own, call.into_stream(), store).await
 }

@@ -1,12 +1,9 @@
-//! Tasks on behalf of other nodes: relayed clients, evictions, wills, and clients with queued messages.
+//! Tasks on behalf of other nodes: revocations, evictions, wills, and clients with queued messages.
 
 use std::cell::RefCell;
-use std::fmt::Display;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use dunlin_connection::PreAuthenticated;
-use dunlin_net::ByteStream;
 use dunlin_router::{Dispatch, Router};
 use tokio::task::spawn_local;
 
@@ -16,21 +13,12 @@ use crate::serving::orphans::end_orphans;
 use crate::serving::queued_clients::release_client_ids_after_queue_delivery;
 use crate::serving::refusals::announce_refusals;
 use crate::serving::revocations::serve_revocations;
-use crate::serving::streams::accept_relayed_clients;
 use crate::serving::tenants::report_usage;
 use crate::serving::wills::publish_wills;
 
-/// Starts tasks on this thread that serve other nodes while the node is running. `accept` receives
-/// each stream that another node has opened, with the description of its client. A stream can carry
-/// a relayed client, for example. Errors of `accept` are logged.
-pub fn serve_peers<E: Display + 'static>(
-    node: &Arc<Node>,
-    router: &Arc<Router>,
-    dispatch: &Rc<RefCell<Dispatch>>,
-    accept: impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> Result<(), E> + 'static,
-) {
+/// Starts tasks on this thread that serve other nodes while the node is running.
+pub fn serve_peers(node: &Arc<Node>, router: &Arc<Router>, dispatch: &Rc<RefCell<Dispatch>>) {
     serve_revocations(node, router.clone());
-    spawn_local(accept_relayed_clients(node.clone(), Rc::new(accept)));
     spawn_local(publish_wills(
         node.clone(),
         router.clone(),

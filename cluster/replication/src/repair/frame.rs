@@ -1,8 +1,11 @@
 //! Protocol with which a node reads another node's copy of a log.
 
+use std::time::Duration;
+
+use dunlin_framing::Frame;
 use dunlin_meta::{StoreId, wire_enum, wire_struct};
 
-use crate::frame::{Extent, LogBytes};
+use crate::frame::{Extent, LogBytes, PIECE_BYTES};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum RepairRequest {
@@ -60,6 +63,16 @@ wire_enum! {
 
 wire_struct! {
     CopyDescription { is_complete position oldest end_segment end_offset extents }
+}
+
+impl Frame for RepairRequest {
+    const MAX_BYTES: u32 = 64;
+    const TIMEOUT: Duration = RepairResponse::TIMEOUT;
+}
+
+impl Frame for RepairResponse {
+    const MAX_BYTES: u32 = 2 * PIECE_BYTES as u32;
+    const TIMEOUT: Duration = Duration::from_secs(10);
 }
 
 #[cfg(test)]

@@ -2,17 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::time::Duration;
 
+use dunlin_framing::FrameStream;
 use dunlin_log::{LogEnd, LogOffset, SegmentImage};
 use dunlin_meta::StoreId;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::time::timeout;
+use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::frame::{RepairRequest, RepairResponse};
-use crate::frame::{PIECE_BYTES, read_frame, write_frame};
-
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+use crate::frame::PIECE_BYTES;
 
 /// A copy of a log on another node.
 pub struct RemoteCopy<S> {
@@ -133,7 +130,7 @@ async fn request_from_remote_copy(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     request: &RepairRequest,
 ) -> io::Result<RepairResponse> {
-    write_frame(stream, request).await?;
-    stream.flush().await?;
-    timeout(RESPONSE_TIMEOUT, read_frame(stream)).await?
+    let mut stream = FrameStream(stream);
+    stream.send(request).await?;
+    stream.receive().await
 }

@@ -3,15 +3,13 @@
 use std::io;
 use std::sync::Arc;
 
+use dunlin_framing::FrameStream;
 use dunlin_log::{Disk, EndState, LogEnd, LogReplica};
 use dunlin_meta::StoreId;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::frame::{CopyDescription, RepairRequest, RepairResponse};
-use crate::frame::{Extent, LogBytes, PIECE_BYTES, read_frame, write_frame};
-
-/// Listener name of streams over which another node reads a copy of a log on this one.
-pub const REPAIR_LISTENER: &str = "$repair";
+use crate::frame::{Extent, LogBytes, PIECE_BYTES};
 
 /// Answers the requests of a [`RemoteCopy`](crate::RemoteCopy) until the stream ends. `open` returns the disk with this
 /// machine's copy of a store, if it has one. Blocks on disk access, and changes nothing.
@@ -19,18 +17,19 @@ pub const REPAIR_LISTENER: &str = "$repair";
 /// # Errors
 /// The disk or the stream has failed.
 pub async fn serve_copy(
-    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    stream: impl AsyncRead + AsyncWrite + Unpin,
     open: impl AsyncFnOnce(StoreId) -> io::Result<Option<Arc<dyn Disk>>>,
 ) -> io::Result<()> {
-    let RepairRequest::Describe { store } = read_frame(&mut stream).await? else {
+    let mut stream = FrameStream(stream);
+    let RepairRequest::Describe { store } = stream.receive().await? else {
         return Err(io::ErrorKind::InvalidData.into());
     };
     let disk = open(store).await?;
     let (copy, is_reached) = disk.as_ref().map(describe).transpose()?.unwrap_or_default();
-    write_frame(&mut stream, &RepairResponse::Described { copy }).await?;
-    stream.flush().await?;
+    stream.send(&RepairResponse::Described { copy }).await?;
     let files = disk.map(LogReplica::new);
-    while let Ok(request) = read_frame(&mut stream).await
+    // The other node checks its own files between two requests, which can take long.
+    while let Ok(request) = stream.receive_within(None).await
         && let Some(files) = &files
     {
         let response = match request {
@@ -46,8 +45,7 @@ pub async fn serve_copy(
             RepairRequest::CheckMark {} => RepairResponse::Mark { is_reached },
             RepairRequest::Describe { .. } => break,
         };
-        write_frame(&mut stream, &response).await?;
-        stream.flush().await?;
+        stream.send(&response).await?;
     }
     Ok(())
 }

@@ -4,14 +4,11 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use dunlin_connection::PreAuthenticated;
 use dunlin_failover::{
     CheckDepth, ReturnStep, Returning, StandbyState, StoreCheck, repair_returned_log,
 };
 use dunlin_log::{FaultyDisk, trim_replica};
-use dunlin_node::{FailoverRecord, NodeCondition, accept_relayed_clients};
-use dunlin_replication::REPLICATION_LISTENER;
-use tokio::task::spawn_local;
+use dunlin_node::{FailoverRecord, NodeCondition};
 use tokio::time::sleep;
 
 use super::broker::{Broker, Exit};
@@ -36,20 +33,13 @@ pub async fn run(broker: Rc<Broker>, record: FailoverRecord) -> io::Result<Exit>
         log.clone()
     };
     let (machine, node) = (broker.machine.clone(), broker.node.clone());
-    let accept = move |stream, client: PreAuthenticated| {
-        // Only replication streams are served. Other streams are dropped, and their senders try again when this node is
-        // ready.
-        if *client.listener == *REPLICATION_LISTENER {
-            spawn_local(receive_replica(
-                machine.clone(),
-                node.clone(),
-                stream,
-                Some(receiving.clone()),
-            ));
-        }
-        io::Result::Ok(())
-    };
-    spawn_local(accept_relayed_clients(broker.node.clone(), Rc::new(accept)));
+    let dispatcher = broker.node.dispatcher();
+    dispatcher.replica.serve(async move |call, ()| {
+        let own_log = Some(receiving.clone());
+        receive_replica(machine.clone(), node.clone(), call.into_stream(), own_log).await;
+        Ok(())
+    });
+    dispatcher.close_unserved();
     broker.machine.begin_step("copiers started", record.store);
     tokio::select! {
         biased;

@@ -6,9 +6,7 @@ use std::sync::Arc;
 
 use dunlin_failover::{CheckDepth, StoreCheck, check_own_store, own_store};
 use dunlin_log::Disk;
-use dunlin_node::route_peer_streams_of_listener;
-use dunlin_replication::{REPAIR_LISTENER, serve_copy};
-use tokio::task::spawn_local;
+use dunlin_replication::serve_copy;
 
 use super::broker::Broker;
 use crate::environment::COPY_REQUESTED;
@@ -16,7 +14,8 @@ use crate::environment::COPY_REQUESTED;
 /// Lets other nodes read the copies on the broker's machine.
 pub fn serve_copies(broker: &Rc<Broker>) {
     let own = broker.clone();
-    route_peer_streams_of_listener(&broker.node, REPAIR_LISTENER, move |stream| {
+    let repairs = &broker.node.dispatcher().repair;
+    repairs.serve(async move |call, ()| {
         let broker = own.clone();
         let open = async move |store| {
             broker.machine.begin_step(COPY_REQUESTED, store);
@@ -30,7 +29,8 @@ pub fn serve_copies(broker: &Rc<Broker>) {
             Ok(disk.map(|disk| Arc::new(disk) as Arc<dyn Disk>))
         };
         // After an error, the other node asks again.
-        spawn_local(serve_copy(stream, open));
+        let _ = serve_copy(call.into_stream(), open).await;
+        Ok(())
     });
 }
 

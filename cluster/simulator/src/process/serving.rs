@@ -6,14 +6,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_connection::{PreAuthenticated, serve};
-use dunlin_failover::{CheckDepth, Failback, HANDOVER_LISTENER, StoreCheck, replicate};
-use dunlin_net::ByteStream;
-use dunlin_node::{
-    MOVE_LISTENER, NODE_LISTENER, exchange_queues, run_evictions, serve_move, serve_peers,
-};
-use dunlin_queues::FEED_LISTENER;
-use dunlin_replication::{REPLICATION_LISTENER, Replication};
+use dunlin_connection::serve;
+use dunlin_failover::{CheckDepth, Failback, StoreCheck, replicate};
+use dunlin_node::{exchange_queues, run_evictions, serve_moves, serve_peers};
+use dunlin_replication::Replication;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 
@@ -180,10 +176,10 @@ fn serve_other_nodes(broker: &Rc<Broker>) {
         dispatch,
         ..
     } = &**broker;
-    let own = broker.clone();
-    serve_peers(node, router, dispatch, move |stream, client| {
-        accept(&own, stream, client)
-    });
+    serve_peers(node, router, dispatch);
+    serve_moves(node, dispatch.clone());
+    register_handlers(broker);
+    node.dispatcher().close_unserved();
     let own = broker.clone();
     let connect = move || {
         let (near, far) = tokio::io::duplex(PIPE_BYTES);
@@ -197,40 +193,44 @@ fn serve_other_nodes(broker: &Rc<Broker>) {
     spawn_local(async move { dunlin_router::balance_groups(&dispatch).await });
 }
 
-/// Serves a stream that another node has opened.
-fn accept(
-    broker: &Rc<Broker>,
-    stream: Box<dyn ByteStream>,
-    client: PreAuthenticated,
-) -> Result<(), &'static str> {
-    let Broker {
-        node,
-        server,
-        machine,
-        ..
-    } = &**broker;
-    let serve = |connection| spawn_local(serve(server.worker.clone(), connection));
-    match &*client.listener {
-        NODE_LISTENER => serve(server.new_connection_from_peer_node(stream)),
-        REPLICATION_LISTENER => {
-            spawn_local(receive_replica(machine.clone(), node.clone(), stream, None))
+/// Serves the calls of other nodes that need the simulated listeners, disks or processes.
+fn register_handlers(broker: &Rc<Broker>) {
+    let dispatcher = broker.node.dispatcher();
+    let own = broker.clone();
+    dispatcher.serve_relayed_clients(move |stream, client| {
+        if own.is_stopping.get() {
+            return Err(io::Error::other("the listener is closed"));
         }
-        MOVE_LISTENER => spawn_local(serve_move(
-            node.clone(),
-            broker.dispatch.clone(),
-            Box::new(stream),
-        )),
-        FEED_LISTENER => {
-            let broker = broker.clone();
-            let stream = RecallCounter::new(stream, machine.environment.clone());
-            spawn_local(async move { broker.feeds.serve(&broker.router, stream).await })
-        }
-        HANDOVER_LISTENER => {
-            let broker = broker.clone();
-            spawn_local(async move { broker.coordinator.serve_handover(stream).await })
-        }
-        _ if broker.is_stopping.get() => return Err("the listener is closed"),
-        _ => serve(server.connection(stream, Some(Box::new(client)))),
-    };
-    Ok(())
+        let connection = own.server.connection(stream, Some(Box::new(client)));
+        spawn_local(serve(own.server.worker.clone(), connection));
+        Ok(())
+    });
+    let own = broker.clone();
+    dispatcher.queued_messages.serve(async move |call, ()| {
+        let connection = own.server.new_connection_from_peer_node(call.into_stream());
+        spawn_local(serve(own.server.worker.clone(), connection));
+        Ok(())
+    });
+    let own = broker.clone();
+    dispatcher.replica.serve(async move |call, ()| {
+        receive_replica(
+            own.machine.clone(),
+            own.node.clone(),
+            call.into_stream(),
+            None,
+        )
+        .await;
+        Ok(())
+    });
+    let own = broker.clone();
+    dispatcher.feed.serve(async move |call, ()| {
+        let stream = RecallCounter::new(call.into_stream(), own.machine.environment.clone());
+        own.feeds.serve(&own.router, stream).await;
+        Ok(())
+    });
+    let own = broker.clone();
+    dispatcher.handover.serve(async move |call, ()| {
+        own.coordinator.serve_handover(call.into_stream()).await;
+        Ok(())
+    });
 }

@@ -1,0 +1,101 @@
+//! The first frame of a call.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use dunlin_framing::Frame;
+use dunlin_wire::{wire_enum, wire_struct};
+
+use crate::client::{RelayedClient, Serial};
+
+/// Job that one node asks of another. Each variant names what follows on the stream.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Request {
+    /// Serves an MQTT client whose session is on the called node. After a [`Confirmation`](crate::Confirmation), the
+    /// stream carries the client's packets, starting with CONNECT.
+    Relay { client: Box<RelayedClient> },
+    /// Ends a relayed client whose certificate the calling node's lists revoke. The reply is a
+    /// [`Confirmation`](crate::Confirmation).
+    Revocation { client_id: String, serial: Serial },
+    /// Answers a request of the admin API. The stream carries HTTP/1.1.
+    Api { caller: ApiCaller },
+    /// Exchanges the messages that both nodes have queued for each other. The stream carries MQTT.
+    QueuedMessages {},
+    /// Serves a consumer or another user of a queue or stream, with the frames of `dunlin-queues`.
+    Feed {},
+    /// Takes part in a move of sessions to the calling node, with the frames of `dunlin-node`.
+    Move {},
+    /// Stores a replica of the calling node's log, with the frames of `dunlin-replication`.
+    Replica {},
+    /// Lets the calling node read a copy of a log, with the frames of `dunlin-replication`.
+    Repair {},
+    /// Takes over the store of the calling node, which is stopping, with the frames of `dunlin-failover`.
+    Handover {},
+    /// Sends the called node's store for a backup, see [`BackupRequest`](crate::BackupRequest).
+    Backup {},
+    /// Sends the uploaded file with this SHA-256 digest, as [`FilePiece`](crate::FilePiece)s.
+    Upload { digest: [u8; 32] },
+}
+
+/// Sender of an API request: an API client of the calling node, or that node itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ApiCaller {
+    /// Name of the person or token.
+    pub name: Option<String>,
+    /// Name of the role, because a newer release may have more roles.
+    pub role: String,
+    /// Tenant to which the caller is limited.
+    pub tenant: Option<String>,
+    pub address: Option<SocketAddr>,
+}
+
+// Number 123 is reserved: it is the `{` with which a request of cluster version 5 starts.
+wire_enum! {
+    Request {
+        1 Relay { client } since 6
+        2 Revocation { client_id serial } since 6
+        3 Api { caller } since 6
+        4 QueuedMessages {} since 6
+        5 Feed {} since 6
+        6 Move {} since 6
+        7 Replica {} since 6
+        8 Repair {} since 6
+        9 Handover {} since 6
+        10 Backup {} since 6
+        11 Upload { digest } since 6
+    }
+}
+
+wire_struct! {
+    ApiCaller { name role tenant address }
+}
+
+impl Frame for Request {
+    /// A relayed client has the access rules that plugins have granted, which can be long.
+    const MAX_BYTES: u32 = 1 << 20;
+    const TIMEOUT: Duration = Duration::from_secs(5);
+}
+
+impl Request {
+    /// Returns whether the call uses the connection for bulk data, so that it doesn't delay clients.
+    pub fn is_bulk(&self) -> bool {
+        matches!(self, Request::Replica {} | Request::Repair {})
+    }
+
+    /// Returns the name of the request for logs, which must not contain a client's credentials.
+    pub(crate) fn name(&self) -> &'static str {
+        match self {
+            Request::Relay { .. } => "relay",
+            Request::Revocation { .. } => "revocation",
+            Request::Api { .. } => "api",
+            Request::QueuedMessages {} => "queued_messages",
+            Request::Feed {} => "queue_or_stream",
+            Request::Move {} => "move",
+            Request::Replica {} => "replica",
+            Request::Repair {} => "repair",
+            Request::Handover {} => "handover",
+            Request::Backup {} => "backup",
+            Request::Upload { .. } => "upload",
+        }
+    }
+}
