@@ -1,4 +1,4 @@
-//! Sign-in of people. A sign-in gives a bearer token, whose digest all nodes know from the managed document.
+//! Sign-in of people. A sign-in gives a bearer token, whose digest all nodes know from the catalog.
 
 mod current;
 pub mod steps;
