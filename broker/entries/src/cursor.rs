@@ -54,12 +54,12 @@ impl<'a> Cursor<'a> {
                 continue;
             }
             // The larger subtree may begin with the smaller one, so it is opened first.
-            let has_descended = if own.len >= others.len {
-                self.descend() || other.descend()
+            let (larger, smaller) = if own.len >= others.len {
+                (&mut *self, &mut *other)
             } else {
-                other.descend() || self.descend()
+                (&mut *other, &mut *self)
             };
-            if !has_descended {
+            if !larger.descend() && !smaller.descend() {
                 return;
             }
         }

@@ -19,7 +19,6 @@ use crate::cursor::LogCursor;
 use crate::disk::{Disk, DiskFile};
 use crate::error::{CommitError, OpenError};
 use crate::format::{MAX_BATCH_BYTES, SegmentKind, file_name, record_bytes};
-use crate::image::header_of;
 use crate::options::{CommitStage, MAX_SEGMENT_BYTES, Options};
 use crate::queue::{Appended, Position, Queue, Urgency};
 use crate::recovery::{self, RecoveryProgress, RecoveryReport, ReplayFn};

@@ -521,5 +521,5 @@ async fn a_node_with_rules_admits_others_only_after_their_import() {
         .unwrap();
     one.node.propose(import).await.unwrap();
     let (two, _) = Broker::start("two", Some((&one, &token))).await;
-    assert_eq!(two.node.access().borrow().version, 9);
+    assert_eq!(dunlin_entries::SharedLog::latest(&*two.node).version, 9);
 }

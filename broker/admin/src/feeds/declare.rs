@@ -133,7 +133,7 @@ async fn apply(call: &Call, id: &FeedId, edit: &Edit) -> Answer<Declared> {
         // The node that runs the queue or stream doesn't report when it has unsubscribed, so wait for a fixed time.
         sleep(2 * TOPIC_REMOVAL_DELAY).await;
     }
-    let was_declared = base.feeds.contains(id);
+    let was_declared = base.has_feed(id);
     let has_messages = stored != Some(0);
     Ok(Declared {
         created: !was_declared && !has_messages,

@@ -122,12 +122,20 @@ impl Entries {
 mod tests {
     use super::super::hash::PasswordHash;
     use super::*;
+    use std::borrow::Cow;
 
     const LIFETIME: Duration = Duration::from_secs(60);
 
     fn tag(cache: &VerifiedCache, user: &str, password: &str) -> CredentialsTag {
         let hash = &PasswordHash::dummy();
-        cache.tag(user, password.as_bytes(), &Candidate { hash, exists: true })
+        cache.tag(
+            user,
+            password.as_bytes(),
+            &Candidate {
+                hash: Cow::Borrowed(hash),
+                exists: true,
+            },
+        )
     }
 
     #[test]
@@ -181,12 +189,19 @@ mod tests {
             tag(&cache, "bobp", "w"),
             tag(&cache, "bo", "bpw"),
             tag(&other, "bob", "pw"),
-            cache.tag("bob", b"pw", &Candidate { hash, exists: true }),
             cache.tag(
                 "bob",
                 b"pw",
                 &Candidate {
-                    hash,
+                    hash: Cow::Borrowed(hash),
+                    exists: true,
+                },
+            ),
+            cache.tag(
+                "bob",
+                b"pw",
+                &Candidate {
+                    hash: Cow::Borrowed(hash),
                     exists: false,
                 },
             ),

@@ -113,7 +113,7 @@ fn unpack(
     let catalog = access.map_or(Ok(Catalog::default()), |bytes| json::read(&mut &bytes[..]));
     let mut catalog = catalog.context(path.join(ACCESS_ENTRY).display())?;
     let bans = archive.read(BANS_ENTRY).context(path.display())?;
-    let settings = catalog.settings.current();
+    let settings = catalog.settings().current();
     for name in settings.uploads().into_iter().map(backup_entry_name) {
         let content = archive.read(&name).context(path.display())?;
         match (content, target) {
@@ -183,8 +183,8 @@ fn unpack(
         count(merged.sessions, "session"),
         count(merged.queued, "queued message"),
         count(merged.retained, "retained message"),
-        count(catalog.users.len(), "managed user"),
-        count(catalog.rules.len(), "managed rule"),
+        count(catalog.user_count(), "managed user"),
+        count(catalog.rule_count(), "managed rule"),
     );
     Ok((content, tenants))
 }

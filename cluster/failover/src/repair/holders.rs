@@ -11,9 +11,6 @@ use dunlin_replication::{RemoteCopy, Repair};
 use dunlin_service::Request;
 use tokio::time::{sleep, timeout};
 
-/// Cluster version from which nodes let others read their copies, and each replica has an end mark: a file that records
-/// how far its log was synced.
-const MIN_CLUSTER_VERSION_FOR_REPAIR: u16 = 5;
 /// Timeout for another node to describe its copy, if the local copy is known to need a repair.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which absent nodes are looked for.
@@ -114,12 +111,6 @@ impl<'a> NodesWithCopy<'a> {
         let call = self.node.call(node, &Request::Repair {}).await?;
         let stream = call.into_stream();
         RemoteCopy::open(stream, self.store, self.current.contains(&node)).await
-    }
-
-    /// Returns whether a node was last up with a release that lets other nodes read its copies of stores.
-    pub fn supports_repair(&self, node: NodeId) -> bool {
-        let member = self.view.state.member(node);
-        member.is_ok_and(|member| member.node.versions.newest >= MIN_CLUSTER_VERSION_FOR_REPAIR)
     }
 
     /// Waits until it is worth retrying a repair, because one of the `absent` nodes is back or the copies have changed,

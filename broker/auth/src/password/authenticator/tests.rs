@@ -92,7 +92,12 @@ async fn full_queue_fails_at_once_except_for_cached_logins() {
         Ok(Some("slow".into()))
     );
 
-    let slot = passwords.pool.slot(None).await.expect("a free slot");
+    let slot = passwords
+        .hashing
+        .pool
+        .slot(None)
+        .await
+        .expect("a free slot");
     assert!(matches!(
         authenticate_request(&passwords, &wrong).await,
         Err(Denial::Unavailable(_))
@@ -117,7 +122,12 @@ async fn full_queue_fails_at_once_except_for_cached_logins() {
 #[tokio::test]
 async fn waiting_login_uses_result_cached_meanwhile() {
     let passwords = passwords(HashingPool::new(1, 1));
-    let slot = passwords.pool.slot(None).await.expect("a free slot");
+    let slot = passwords
+        .hashing
+        .pool
+        .slot(None)
+        .await
+        .expect("a free slot");
     let waiting = request("slow", "a password that no hash confirms");
     let mut answer = std::pin::pin!(authenticate_request(&passwords, &waiting));
     let first = std::future::poll_fn(|cx| Poll::Ready(answer.as_mut().poll(cx).is_ready())).await;
@@ -125,9 +135,10 @@ async fn waiting_login_uses_result_cached_meanwhile() {
 
     let password = waiting.password.as_deref().expect("it has one");
     let tag = passwords
+        .hashing
         .verified
         .tag("slow", password, &passwords.file.candidate("slow"));
-    passwords.verified.insert(tag, true, Instant::now());
+    passwords.hashing.verified.insert(tag, true, Instant::now());
     drop(slot);
     assert_eq!(answer.await, Ok(Some("slow".into())));
 }
@@ -147,7 +158,7 @@ async fn a_client_that_gives_up_gets_its_result_at_the_next_attempt() {
         // The first poll starts the hash, and dropping the future is what a closed connection does.
         drop(passwords.authenticate(request).as_mut().poll(&mut context));
         // The slot becomes free when the hash has ended. Holding it prevents another one.
-        let _slot = passwords.pool.slot(None).await.expect("a slot");
+        let _slot = passwords.hashing.pool.slot(None).await.expect("a slot");
         outcomes.push(passwords.authenticate(request).as_mut().poll(&mut context));
     }
     assert!(matches!(
@@ -163,7 +174,12 @@ async fn a_client_that_gives_up_gets_its_result_at_the_next_attempt() {
 #[tokio::test]
 async fn disconnected_client_frees_its_queue_slot() {
     let passwords = passwords(HashingPool::new(1, 1));
-    let slot = passwords.pool.slot(None).await.expect("a free slot");
+    let slot = passwords
+        .hashing
+        .pool
+        .slot(None)
+        .await
+        .expect("a free slot");
     let request = request("slow", "wrong");
     for _ in 0..3 {
         let mut answer = Box::pin(authenticate_request(&passwords, &request));

@@ -404,7 +404,7 @@ mod tests {
     #[test]
     fn entries_written_during_a_large_snapshot_survive_a_crash_at_any_step() {
         let node = crate::testing::id(1);
-        let mut state = crate::testing::states::cluster_of_version(6);
+        let mut state = crate::testing::cluster_of_version(6);
         let index = state.last_applied() + 1;
         let member = state.member(node).expect("a member").clone();
         let value = "x".repeat(4_000);
