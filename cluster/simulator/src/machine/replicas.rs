@@ -24,6 +24,13 @@ pub struct Transfer {
     discarded: BTreeMap<String, Vec<u8>>,
 }
 
+impl Transfer {
+    /// Excludes a damaged file from `repeated_bytes`, because the store's owner may send it in full.
+    pub fn treat_file_as_empty(&mut self, name: String) {
+        self.discarded.insert(name, Vec::new());
+    }
+}
+
 /// Disk of a replica while one stream writes it.
 #[derive(Clone)]
 pub struct ReplicaDisk {
@@ -58,8 +65,7 @@ impl ReplicaDisk {
             if !is_segment_intact(&self.disk, segment)? {
                 self.transfer
                     .lock()
-                    .discarded
-                    .insert(segment_name(segment), Vec::new());
+                    .treat_file_as_empty(segment_name(segment));
             }
         }
         Ok(())

@@ -313,6 +313,11 @@ fn damage(
 ) {
     let disk = copy_on(cluster, machine, log).expect("the place is in this copy");
     disk.damage(&place.name, &damage);
+    for (store, transfer) in &*cluster.machines[machine].machine.transfers.borrow() {
+        if LogId::Store(*store) == log {
+            transfer.lock().treat_file_as_empty(place.name.clone());
+        }
+    }
     cluster.record_damage(machine, log);
     cluster.log(|| {
         let damage = format!("{damage:?}");

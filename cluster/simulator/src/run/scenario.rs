@@ -83,6 +83,11 @@ fn features_revealing(bug: Bug) -> Features {
         Bug::ShorterLogTrusted | Bug::DamagedReplicaTakesOver | Bug::NoScrub => {
             features.has_bad_hardware = true;
         }
+        // A stream keeps its messages, so the old files of each store are still needed when it returns.
+        Bug::WholeStoreCopiedBack => {
+            features.has_feeds = true;
+            features.partitions = Some(3);
+        }
         Bug::SystemClockTrusted => {
             features.has_feeds = true;
             features.has_bad_hardware = true;
@@ -97,9 +102,10 @@ fn faults_revealing(bug: Bug) -> Option<&'static [Fault]> {
     Some(match bug {
         Bug::ReplicaNotAwaited | Bug::MinCopiesIgnored => &[Fault::StalledReplication],
         Bug::StandbyNotFollowing => &[Fault::PlannedStop, Fault::Partition],
-        Bug::ReplicasNotListed | Bug::WholeStoreCopiedBack | Bug::FailbackKeepsOldLog => {
-            &[Fault::Crash]
-        }
+        Bug::ReplicasNotListed
+        | Bug::InterruptedReplicaDeleted
+        | Bug::WholeStoreCopiedBack
+        | Bug::FailbackKeepsOldLog => &[Fault::Crash],
         Bug::FailoverNotNoticed => &[Fault::Suspension],
         Bug::StopNotAnnounced | Bug::ConnectNotHeld => &[Fault::PlannedStop],
         Bug::ShorterLogTrusted => &[Fault::Damage(DamageKind::TruncatedFile)],

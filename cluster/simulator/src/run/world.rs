@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use dunlin_meta::StoreId;
+use dunlin_router::Partition;
 use dunlin_topic::tenant;
 
 use crate::checker::Checker;
@@ -247,6 +248,9 @@ impl World {
         }
         for recipient in self.drops.observe(environment) {
             self.cluster.log(|| format!("drop for {recipient}"));
+            if Partition::strip_from(&recipient) == "$stream.jobs" {
+                self.checker.counts.add("drops for the stream of jobs");
+            }
             self.checker.record_drop(&recipient);
             self.devices.record_drop(&recipient, WATCHER_COUNT);
             self.feeds.record_drop(&recipient);
