@@ -133,7 +133,7 @@ async fn next_event(
         listeners,
         dispatch,
         bridges,
-        access,
+        catalog,
         ..
     } = &*broker.admin;
     let (config, restored) = (&broker.loaded.config, broker.restored_memory);
@@ -151,8 +151,8 @@ async fn next_event(
             SignalRequest::Stop => Event::Stop,
         },
         () = config_changed => Event::Reload(Trigger::ChangedFile),
-        () = access.settings.wait_for_change(), if applies_settings => Event::SettingsChanged,
-        () = sleep(SETTINGS_RETRY_INTERVAL), if applies_settings && access.settings.is_pending() => Event::SettingsChanged,
+        () = catalog.settings.wait_for_change(), if applies_settings => Event::SettingsChanged,
+        () = sleep(SETTINGS_RETRY_INTERVAL), if applies_settings && catalog.settings.is_pending() => Event::SettingsChanged,
         () = sleep(SETTINGS_RETRY_INTERVAL), if !applies_settings && has_failed_reload => Event::Reload(Trigger::Internal),
         error = cluster.wait_until_removed() => Event::Removed(error),
         Some(()) = failback => Event::Stop,
