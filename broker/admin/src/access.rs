@@ -1,9 +1,11 @@
 //! Routes for users and access rules: managed ones, which operators can change, and those of the configured files.
 
 pub mod change;
+mod export;
 mod listing;
 pub mod rules;
 pub mod status;
 mod tenant_checks;
 pub mod transfer;
+mod user_limits;
 pub mod users;

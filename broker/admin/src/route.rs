@@ -314,6 +314,15 @@ impl<E: JsonSchema + 'static> Response for Stream<E> {
     }
 }
 
+impl<T: JsonSchema + 'static> Response for stream::Json<T> {
+    const CONTENT: Option<(&str, Describe)> =
+        Some(("application/json", SchemaGenerator::subschema_for::<T>));
+
+    fn into_reply(self) -> Reply {
+        self.0
+    }
+}
+
 impl Response for Download {
     const CONTENT: Option<(&str, Describe)> =
         Some((stream::DOWNLOAD_MEDIA_TYPE, |_| Schema::default()));

@@ -17,6 +17,16 @@ pub struct UserRecords {
     pub users: Vec<UserRecord>,
 }
 
+/// Exported users, or a page of them.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ExportedUsers {
+    /// Users, sorted by name.
+    pub users: Vec<UserRecord>,
+    /// Value of `after` for the next page; missing on the last page.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}
+
 /// Managed user with its password hash.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

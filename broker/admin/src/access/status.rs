@@ -9,6 +9,7 @@ use dunlin_catalog::Catalog;
 use dunlin_subsystems::catalog::leftovers;
 
 use super::tenant_checks;
+use super::user_limits::count_own_users;
 use crate::call::Call;
 use crate::context::Admin;
 use crate::http::parameter::{NODE, Parameter, ParameterType};
@@ -46,7 +47,8 @@ async fn status(call: &Call) -> Answer<Access> {
     let catalog = admin.catalog.current();
     let scope = Scope::for_caller(call);
     if scope.is_for_tenant {
-        return Ok(tenant_status(call, &scope, &catalog));
+        let users = count_own_users(call, &catalog).await?;
+        return Ok(tenant_status(call, &scope, &catalog, users));
     }
     Ok(Access {
         version: catalog.version,
@@ -63,9 +65,8 @@ async fn status(call: &Call) -> Answer<Access> {
     })
 }
 
-fn tenant_status(call: &Call, scope: &Scope, catalog: &Catalog) -> Access {
+fn tenant_status(call: &Call, scope: &Scope, catalog: &Catalog, users: usize) -> Access {
     let own = OwnUsers::of(call);
-    let users = catalog.user_names().filter(|name| own.contains(name));
     let rules = catalog
         .rules()
         .into_values()
@@ -75,7 +76,7 @@ fn tenant_status(call: &Call, scope: &Scope, catalog: &Catalog) -> Access {
         .map(|_| FIRST_RULE);
     Access {
         version: catalog.version,
-        users: users.count(),
+        users,
         rules: rules.count(),
         cannot_create_users: scope.reason_users_cannot_be_created().map(Into::into),
         cannot_create_rules: scope

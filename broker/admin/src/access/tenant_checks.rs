@@ -3,7 +3,7 @@
 use dunlin_api::access::RuleRecord;
 use dunlin_auth::PasswordHash;
 use dunlin_catalog::Catalog;
-use dunlin_catalog::edit::{MAX_RULES, MAX_USERS};
+use dunlin_catalog::edit::MAX_RULES;
 use dunlin_catalog::rules::rule_record;
 use dunlin_topic::{TopicFilter, tenant};
 
@@ -20,28 +20,6 @@ pub fn check_hash_cost(caller: &Caller, hash: &str) -> Result<(), String> {
         );
     }
     Ok(())
-}
-
-/// Checks whether the caller may add this number of users.
-pub fn check_user_count(call: &Call, base: &Catalog, added: usize) -> Result<(), String> {
-    let users = OwnUsers::of(call);
-    if !users.is_limited() || added == 0 {
-        return Ok(());
-    }
-    // Counting the tenant's users reads all names, and is needless while all of them together fit into its share.
-    let own = if base.user_count() + added <= MAX_USERS / 10 {
-        0
-    } else {
-        base.user_names()
-            .filter(|name| users.contains(name))
-            .count()
-    };
-    shares::check_objects(
-        "managed users",
-        own + added,
-        base.user_count() + added,
-        MAX_USERS,
-    )
 }
 
 /// Returns whether the caller may see and delete a managed rule.

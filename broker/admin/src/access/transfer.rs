@@ -1,4 +1,4 @@
-//! `access/users`: imports and exports managed users with their password hashes.
+//! `access/users`: imports managed users with their password hashes.
 //!
 //! The routes are not below `users`, where each path is the name of a user. They take no passwords, because hashing
 //! thousands of them would take CPU time from clients for minutes.
@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_api::access::{User, UserCreated};
-use dunlin_api::user_transfer::{ImportCounts, ImportPlan, UserRecord, UserRecords, UsersImported};
+use dunlin_api::user_transfer::{ImportCounts, ImportPlan, UserRecords, UsersImported};
 use dunlin_catalog::Catalog;
-use dunlin_catalog::edit::{Edit, MAX_USERS_PER_IMPORT, check_hash, check_user_name};
+use dunlin_catalog::edit::{Edit, MAX_USERS, MAX_USERS_PER_IMPORT, check_hash, check_user_name};
 use dunlin_catalog::superusers::Superusers;
 use dunlin_config::AdminRole;
 use dunlin_subsystems::catalog::leftovers;
@@ -16,10 +16,11 @@ use dunlin_topic::tenant;
 
 use super::change::{self, VERSION};
 use super::status::Scope;
-use super::tenant_checks;
+use super::user_limits::{UserLimits, stored_bytes};
 use super::users::{
     generated_admin_token_if_caller_has_none, password_file_overriding_user, unknown_tenants,
 };
+use super::{export, tenant_checks};
 use crate::call::Call;
 use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
@@ -43,18 +44,11 @@ pub fn routes() -> Vec<Route> {
             "Preview an import of users, without changing anything",
             check,
         )
-        .with_parameters(&[VERSION])
+        .with_parameters(&[VERSION, TOTAL])
         .with_body_limits(BODY_LIMITS)
         .with_role(AdminRole::Admin)
         .open_to_tenants(),
-        Route::post(
-            "access/users/export",
-            "All managed users with their password hashes",
-            export,
-        )
-        .audited_as_export()
-        .with_role(AdminRole::Admin)
-        .open_to_tenants(),
+        export::route(),
     ]
 }
 
@@ -63,8 +57,13 @@ const REPLACE: Parameter = Parameter::new(
     ParameterType::Flag,
     "Change the passwords of existing users, instead of failing with 409",
 );
-/// Limits of an import request. Its bytes fit the maximum number of users with the longest names and hashes. Twice as many
-/// users still get the error that names their limit.
+const TOTAL: Parameter = Parameter::new(
+    "total",
+    ParameterType::Count(MAX_USERS as u64),
+    "Check the limits for this number of new users, of which the request has a sample",
+);
+/// Limits of an import request. Its bytes fit the maximum number of users with the longest names and hashes. Larger
+/// imports take several requests.
 const BODY_LIMITS: BodyLimits = BodyLimits {
     bytes: 32 << 20,
     values: 2 * MAX_USERS_PER_IMPORT * 4,
@@ -77,9 +76,10 @@ type Hashes = BTreeMap<String, String>;
 
 async fn import(call: &Call, records: UserRecords) -> Answer<UsersImported> {
     let scope = Scope::for_caller(call);
-    change::catalog_to_change(call, scope.reason_users_cannot_be_created()).await?;
+    let base = change::catalog_to_change(call, scope.reason_users_cannot_be_created()).await?;
     let superusers = superusers(call, &scope, &records)?;
     let users = validate(call, records)?;
+    let limits = UserLimits::of(call, &base, users.len()).await?;
     let edit = Edit::ImportUsers {
         users: users.clone(),
         may_replace: call.flag(REPLACE.name) == Some(true),
@@ -93,7 +93,7 @@ async fn import(call: &Call, records: UserRecords) -> Answer<UsersImported> {
                 file: Some(file),
                 ..
             }) => Err(format!("user {name:?} exists already in {file}")),
-            _ => tenant_checks::check_user_count(call, base, plan.counts.created),
+            _ => limits.check(base, plan.counts.created, average_bytes(&users)),
         };
         checked.map_err(|what| reply::conflict(&what))
     };
@@ -124,15 +124,17 @@ async fn check(call: &Call, records: UserRecords) -> Answer<ImportPlan> {
     plan.listed_in = tenants_that_list(call, &users);
     plan.tenants_with_listener = tenants_with_listener(call);
     plan.warnings.extend(unknown_tenants(call, users.keys()));
+    let added = call.count(TOTAL.name).unwrap_or(plan.counts.created);
+    let limits = UserLimits::of(call, &base, added).await?;
+    if let Err(what) = limits.check(&base, added, average_bytes(&users)) {
+        plan.obstacle = Some(what);
+        return Ok(plan);
+    }
     let edit = Edit::ImportUsers {
         users,
         may_replace: true,
         superusers,
     };
-    if let Err(what) = tenant_checks::check_user_count(call, &base, plan.counts.created) {
-        plan.obstacle = Some(what);
-        return Ok(plan);
-    }
     let obstacle = match edit.apply(&base) {
         Ok(next) => call
             .admin
@@ -145,25 +147,9 @@ async fn check(call: &Call, records: UserRecords) -> Answer<ImportPlan> {
     Ok(ImportPlan { obstacle, ..plan })
 }
 
-async fn export(call: &Call) -> Answer<UserRecords> {
-    let catalog = call.admin.catalog.current();
-    let own = OwnUsers::of(call);
-    let users = catalog.users().filter(|(name, _)| own.contains(name));
-    tracing::info!(
-        target: "audit",
-        caller = call.caller.name,
-        address = call.caller.address.map(tracing::field::display),
-        users = users.clone().count(),
-        version = catalog.version,
-        "password hashes exported"
-    );
-    let users = users.map(|(name, hash)| UserRecord {
-        name: name.into(),
-        password_hash: hash.into(),
-        is_superuser: false,
-    });
-    let users = users.collect();
-    Ok(UserRecords { users })
+fn average_bytes(users: &Hashes) -> usize {
+    let sizes = users.iter().map(|(name, hash)| stored_bytes(name, hash));
+    sizes.sum::<usize>().div_ceil(users.len().max(1))
 }
 
 fn validate(call: &Call, records: UserRecords) -> Answer<Hashes> {

@@ -21,6 +21,7 @@ use super::change::{self, VERSION};
 use super::listing::{self, Listing};
 use super::status::Scope;
 use super::tenant_checks;
+use super::user_limits::{UserLimits, stored_bytes};
 use crate::call::Call;
 use crate::http::reply::{self, Answer};
 use crate::route::Route;
@@ -131,7 +132,7 @@ async fn create(call: &Call, user: NewUser) -> Answer<UserCreated> {
     let name = user.name;
     OwnUsers::of(call).check(&name)?;
     let scope = Scope::for_caller(call);
-    change::catalog_to_change(call, scope.reason_users_cannot_be_created()).await?;
+    let base = change::catalog_to_change(call, scope.reason_users_cannot_be_created()).await?;
     let policies = scope.policies.iter().map(|(_, policy)| &**policy);
     if let Some(file) = password_file_overriding_user(policies, &name) {
         let file = scope.file_label(file);
@@ -139,12 +140,16 @@ async fn create(call: &Call, user: NewUser) -> Answer<UserCreated> {
         return Err(reply::conflict(&what));
     }
     let hash = new_hash(call, user.password, user.password_hash).await?;
+    let limits = UserLimits::of(call, &base, 1).await?;
+    let bytes = stored_bytes(&name, &hash);
     let edit = Edit::CreateUser {
         name: name.clone(),
         hash,
     };
     let check = |base: &Catalog| {
-        tenant_checks::check_user_count(call, base, 1).map_err(|what| reply::conflict(&what))
+        limits
+            .check(base, 1, bytes)
+            .map_err(|what| reply::conflict(&what))
     };
     let (base, change) = change::commit(call, &edit, check).await?;
     let managed = base.rules_of(&name).into_iter();

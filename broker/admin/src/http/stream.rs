@@ -29,6 +29,26 @@ pub struct Stream<E>(pub Reply, PhantomData<E>);
 /// Response that streams a file.
 pub struct Download(pub Reply);
 
+/// Response with the JSON of a `T`, which may be too large to keep in memory.
+pub struct Json<T>(pub Reply, PhantomData<T>);
+
+impl<T: Serialize> Json<T> {
+    /// Builds a response with all of `value`. Unlike [`reply::json`], it doesn't sort the keys, which is slow.
+    pub fn complete(value: &T) -> Self {
+        let text = serde_json::to_vec(value).expect("responses have only text keys");
+        let reply = reply::new(StatusCode::OK, "application/json", text);
+        Json(reply, PhantomData)
+    }
+
+    /// Builds a response with the text that `write` sends. `write` runs in a separate task.
+    pub fn streamed<W: Future<Output = ()> + 'static>(
+        write: impl FnOnce(mpsc::Sender<Bytes>) -> W,
+    ) -> Self {
+        let reply = streamed_file_response("application/json", EventSource::File, write);
+        Json(reply, PhantomData)
+    }
+}
+
 /// Sending end of an event stream.
 pub struct Sender<E>(mpsc::Sender<Bytes>, PhantomData<E>);
 

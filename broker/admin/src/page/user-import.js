@@ -6,12 +6,14 @@ import { caller } from "./caller.js";
 import { fill, h } from "./dom.js";
 import { field, formDialog, select, textArea, withCode } from "./forms.js";
 import { saveFile } from "./parts.js";
-import { credentials, formatPasswords, parseUsers } from "./user-sheet.js";
+import { TOO_LARGE, credentials, formatPasswords, parseUsers } from "./user-sheet.js";
 import { RequestError, count, nodeList, some } from "./words.js";
 
 /** @typedef {{ name: string, hash: string, generated?: string }} User */
 
 const PASSWORDS_FILE = "passwords.csv";
+/** Size of the largest request. A larger file would only freeze the page. */
+const MAX_FILE_BYTES = 32 << 20;
 
 /** @param {import("./user-dialogs.js").Editor} editor */
 export function importUsers(editor) {
@@ -74,7 +76,11 @@ export function importUsers(editor) {
     }),
   });
   form.addEventListener("input", reset);
-  file.onchange = async () => { csv.value = await file.files?.[0]?.text() ?? csv.value; };
+  file.onchange = async () => {
+    const chosen = file.files?.[0], isTooLarge = (chosen?.size ?? 0) > MAX_FILE_BYTES;
+    csv.value = isTooLarge ? "" : await chosen?.text() ?? csv.value;
+    if (isTooLarge) fill(effects, h("li", withCode(TOO_LARGE)));
+  };
 }
 
 /** @param {User[]} users */

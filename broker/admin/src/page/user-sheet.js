@@ -13,6 +13,9 @@ const SALT_BYTES = 12;
 /** Cost of the hash of a chosen password. Browsers have PBKDF2, but no Argon2. */
 const PBKDF2_ROUNDS = 210_000;
 const OTHER_FORMATS = "`dunlin users import` reads more formats.";
+/** Number of users that one request can import. */
+const MAX_USERS = 25_000;
+export const TOO_LARGE = "The dashboard imports up to 25,000 users at once. Import larger files with `dunlin users import FILE`.";
 const FROM_EMQX = "Import JSON files and files from EMQX with `dunlin users import FILE`, whose options name the hash algorithm.";
 
 export const generatePassword = () => Array.from(randomBytes(PASSWORD_LENGTH), (byte) => ALPHABET[byte % ALPHABET.length]).join("");
@@ -25,6 +28,7 @@ export function parseUsers(text) {
   if (!header.includes("name") || header.some((title) => !COLUMNS.includes(title)) || !records.length) {
     throw invalid(`The file needs a header with \`name\` and no columns other than ${COLUMNS.join(", ")}, and a row for each user. ${OTHER_FORMATS}`);
   }
+  if (records.length > MAX_USERS) throw invalid(TOO_LARGE);
   return records.map((cells, index) => {
     const [name, password, hash, tenant] = COLUMNS.map((column) => cells[header.indexOf(column)] ?? "");
     const problem = cells.length !== header.length ? `needs ${header.length} columns` : !name.trim() ? "has no name"

@@ -82,10 +82,12 @@ fn a_tenant_gets_neither_expensive_hashes_nor_all_users() {
     OPERATOR.expect(&broker, 200, "POST users", &slow);
     ACME.expect(&broker, 400, "POST users", &slow);
     ACME.expect(&broker, 400, IMPORT, &json!({ "users": [slow] }));
-    let users = Vec::from_iter((0..2500).map(|number| user(&format!("{number}@acme"))));
-    ACME.expect(&broker, 409, IMPORT, &json!({ "users": users }));
-    ACME.expect(&broker, 200, IMPORT, &json!({ "users": users[1..] }));
-    ACME.expect(&broker, 409, "POST users", &users[0]);
+    let sample = json!({ "users": [user("new@acme")] });
+    for (total, is_refused) in [(199_999, false), (200_000, true)] {
+        let request = format!("POST access/users/check?total={total}");
+        let plan = ACME.expect(&broker, 200, &request, &sample);
+        assert_eq!(plan["obstacle"].is_string(), is_refused, "{plan}");
+    }
     ACME2.expect(&broker, 200, "POST users", &user("ada@acme2"));
 }
 

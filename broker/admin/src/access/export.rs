@@ -1,0 +1,118 @@
+//! `access/users/export`: the managed users with their password hashes, in pages or as one stream.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dunlin_api::user_transfer::{ExportedUsers, UserRecord};
+use dunlin_catalog::Catalog;
+use dunlin_catalog::edit::MAX_USERS_PER_IMPORT;
+use dunlin_config::AdminRole;
+use hyper::StatusCode;
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+
+use super::user_limits::count_own_users;
+use crate::call::Call;
+use crate::http::parameter::{AFTER, Parameter, ParameterType};
+use crate::http::reply::{self, Answer};
+use crate::http::stream::Json;
+use crate::route::Route;
+use crate::tenant_scope::OwnUsers;
+
+pub fn route() -> Route {
+    Route::post(
+        "access/users/export",
+        "All managed users with their password hashes",
+        export,
+    )
+    .with_parameters(&[LIMIT, AFTER])
+    .audited_as_export()
+    .with_role(AdminRole::Admin)
+    .open_to_tenants()
+}
+
+const LIMIT: Parameter = Parameter::new(
+    "limit",
+    ParameterType::Count(MAX_USERS_PER_IMPORT as u64),
+    "Maximum number of users; without it, the response has all",
+);
+/// Number of users in each further piece of a streamed response.
+const USERS_PER_PIECE: usize = 1_000;
+
+/// Version of the catalog that a request exports, and the users in it that the caller may see.
+struct Source {
+    catalog: Catalog,
+    own: OwnUsers,
+}
+
+async fn export(call: &Call) -> Answer<Json<ExportedUsers>> {
+    let source = Arc::new(Source {
+        catalog: call.admin.catalog.current(),
+        own: OwnUsers::of(call),
+    });
+    let limit = call.count(LIMIT.name);
+    let after = call.text(AFTER.name).unwrap_or_default().to_owned();
+    let page = read_page(source.clone(), after, limit.unwrap_or(MAX_USERS_PER_IMPORT)).await?;
+    let is_complete = limit.is_some() || page.next.is_none();
+    let users = if is_complete {
+        page.users.len()
+    } else {
+        count_own_users(call, &source.catalog).await?
+    };
+    tracing::info!(
+        target: "audit",
+        caller = call.caller.name,
+        address = call.caller.address.map(tracing::field::display),
+        users,
+        after = call.text(AFTER.name),
+        version = source.catalog.version,
+        "password hashes exported"
+    );
+    if is_complete {
+        return Ok(Json::complete(&page));
+    }
+    Ok(Json::streamed(move |output| send_all(source, page, output)))
+}
+
+/// Sends `page` and all later users as one JSON object. After a failure the object has no end, so no parser accepts it.
+async fn send_all(source: Arc<Source>, mut page: ExportedUsers, output: mpsc::Sender<Bytes>) {
+    let mut separator = r#"{"users":["#;
+    loop {
+        let mut piece = Vec::<u8>::new();
+        for user in &page.users {
+            piece.extend_from_slice(separator.as_bytes());
+            serde_json::to_writer(&mut piece, user).expect("a struct of strings is valid JSON");
+            separator = ",";
+        }
+        if page.next.is_none() {
+            piece.extend_from_slice(b"]}");
+        }
+        let is_sent = output.send(piece.into()).await.is_ok();
+        let Some(after) = page.next.filter(|_| is_sent) else {
+            return;
+        };
+        let Ok(next) = read_page(source.clone(), after, USERS_PER_PIECE).await else {
+            return;
+        };
+        page = next;
+    }
+}
+
+/// Reads a page on another thread, because the users of a tenant can be far apart.
+async fn read_page(source: Arc<Source>, after: String, limit: usize) -> Answer<ExportedUsers> {
+    let read = move || {
+        let later = source.catalog.users_from(&after);
+        let mut later = later.filter(|(name, _)| *name != after && source.own.contains(name));
+        let users = later.by_ref().take(limit).map(|(name, hash)| UserRecord {
+            name: name.into(),
+            password_hash: hash.into(),
+            is_superuser: false,
+        });
+        let users = Vec::from_iter(users);
+        let last = later.next().and(users.last());
+        let next = last.map(|user| user.name.clone());
+        ExportedUsers { users, next }
+    };
+    let page = spawn_blocking(read).await;
+    page.map_err(|error| reply::error(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()))
+}
