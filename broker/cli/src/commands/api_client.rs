@@ -92,6 +92,11 @@ impl ApiClient {
         })
     }
 
+    /// Sends this admin token with all further requests.
+    pub fn set_token(&mut self, token: String) {
+        self.credentials = Credentials::new(Some(token), Default::default);
+    }
+
     /// Returns a link to the dashboard, which logs the browser in if necessary.
     ///
     /// # Errors
@@ -137,7 +142,23 @@ impl ApiClient {
         list: &str,
         limit: usize,
     ) -> Result<Value> {
-        let (mut entries, mut page) = (Vec::new(), Value::Null);
+        self.pages_after(path, parameters, list, limit, None)
+    }
+
+    /// Like [`pages`](Self::pages), but starts at the cursor `after`.
+    ///
+    /// # Errors
+    /// The broker cannot be reached or returned an error.
+    pub fn pages_after(
+        &self,
+        path: &str,
+        parameters: &[(&str, Option<&str>)],
+        list: &str,
+        limit: usize,
+        after: Option<&str>,
+    ) -> Result<Value> {
+        let mut entries = Vec::new();
+        let mut page = json!({ "next": after });
         while entries.len() < limit {
             let count = (limit - entries.len()).min(PAGE_MAX).to_string();
             let paging = [("limit", Some(&*count)), ("after", page["next"].as_str())];

@@ -31,13 +31,18 @@ impl ProgressBar {
             eprint!("\r{label} {}", format_bar(done, total));
         }
     }
+
+    /// Removes the bar until the next update, so that other output can use its line.
+    pub fn clear(&mut self) {
+        if self.drawn_at.take().is_some() {
+            eprint!("\r\x1b[K");
+        }
+    }
 }
 
 impl Drop for ProgressBar {
     fn drop(&mut self) {
-        if self.drawn_at.is_some() {
-            eprint!("\r\x1b[K");
-        }
+        self.clear();
     }
 }
 

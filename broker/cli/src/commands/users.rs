@@ -1,8 +1,10 @@
 //! `dunlin users`: manages the users of a running broker.
 
+mod batches;
 mod csv;
 mod export;
 mod import;
+mod parts;
 mod problems;
 mod secrets;
 mod sheet;
@@ -13,14 +15,15 @@ use dunlin_text::percent::encode;
 use dunlin_text::printable::printable;
 use serde_json::{Value, json};
 
+use self::parts::{for_each_part, table_piece};
 use self::secrets::SecretOutput;
 pub use self::sheet::parse_users;
-use crate::arguments::{PasswordOptions, UsersCommand};
+use crate::arguments::{ListOptions, PasswordOptions, UsersCommand};
 use crate::commands::api_client::ApiClient;
 use crate::commands::operator::access::{
-    describe_change, footer, list, report, send, url_path_for_access_change,
+    describe_change, footer, report, send, url_path_for_access_change,
 };
-use crate::commands::output::{cell, name_cell, parse};
+use crate::commands::output::{cell, name_cell, parse, print};
 use crate::commands::passwd::{prompt_for_password, read_password};
 use crate::commands::table::format_table;
 use crate::error::Result;
@@ -31,7 +34,7 @@ use crate::error::Result;
 /// A password or file cannot be read or written, or the broker cannot be reached or returned an error.
 pub fn users(command: &UsersCommand) -> Result<()> {
     match command {
-        UsersCommand::List(options) => list(options, "users", "users", user_table),
+        UsersCommand::List(options) => list(options),
         UsersCommand::Add(options) => {
             let done = format!("User {} created", printable(&options.name));
             set_password(options, "users", &done, |secret| {
@@ -119,7 +122,29 @@ fn credentials(options: &PasswordOptions) -> Result<NewPassword> {
     })
 }
 
-fn user_table(Users { users, page }: Users) -> String {
+/// Prints the users while it fetches them.
+fn list(options: &ListOptions) -> Result<()> {
+    let api = ApiClient::new(&options.api)?;
+    let search = [("search", options.search.as_deref())];
+    for_each_part(
+        options.limit as usize,
+        |after, size| api.pages_after("users", &search, "users", size, after),
+        |part| {
+            if options.api.json {
+                return print(&part.json());
+            }
+            let Users { users, page } = parse(&part.answer)?;
+            print(table_piece(&user_table(users), part.is_first))?;
+            if part.is_last {
+                print(&footer(part.end(), &page))?;
+            }
+            Ok(())
+        },
+    )?;
+    Ok(())
+}
+
+fn user_table(users: Vec<User>) -> String {
     let row = |user: User| {
         let source = match (user.file, user.overridden_by) {
             (None, None) => "managed".into(),
@@ -129,5 +154,5 @@ fn user_table(Users { users, page }: Users) -> String {
         [name_cell(user.name), source]
     };
     let rows: Vec<_> = users.into_iter().map(row).collect();
-    format_table(["USER", "SOURCE"], &rows) + &footer(rows.len(), &page)
+    format_table(["USER", "SOURCE"], &rows)
 }

@@ -66,15 +66,29 @@ fn a_fleet_is_one_change_and_survives_a_restart() {
     }
     log_in(&daemon, "ada");
     log_in(&daemon, "bob");
-    daemon.write(
-        "more.csv",
-        &format!("name;\n{}", devices.replace("pump", "valve")),
+}
+
+#[test]
+fn a_large_file_is_imported_in_batches_and_exported_in_pages() {
+    let daemon = Daemon::with("");
+    let generated = generate_password().expect("randomness");
+    let row = |number: usize| format!("pump-{number:05},\"{}\"\n", generated.hash);
+    let rows = String::from_iter((0..30_000).rev().map(row));
+    daemon.write("fleet.csv", &format!("name,password_hash\n{rows}"));
+    let done = users(&daemon, "import fleet.csv --if-version 0");
+    assert!(
+        done.starts_with("30000 users created (version 6)."),
+        "{done}"
     );
-    expect_errors(
-        &daemon,
-        "import more.csv --generate --dry-run",
-        &["limit of 25000"],
-    );
+    assert!(is_accepted(&daemon, "pump-29999", &generated.password));
+
+    let listed = users(&daemon, "list --limit 26000");
+    assert_eq!(listed.matches("managed\n").count(), 26_000);
+    assert!(listed.contains("pump-25999  managed\n26000 of 30000 shown"));
+    users(&daemon, "export all.csv");
+    let exported = read_private(&daemon, "all.csv").replace('"', "");
+    let sorted = String::from_iter((0..30_000).map(row)).replace('"', "");
+    assert!(exported.strip_prefix("name,password_hash\n") == Some(sorted.as_str()));
 }
 
 #[test]

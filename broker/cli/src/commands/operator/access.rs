@@ -1,10 +1,9 @@
 //! `dunlin acl`, and the requests and output that `dunlin users` shares with it.
 
 use dunlin_api::access::{AccessPage, Rule, RuleCreated, RuleRecord, Rules, UserCreated};
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::arguments::{AclCommand, ChangeOptions, ListOptions};
+use crate::arguments::{AclCommand, ChangeOptions};
 use crate::commands::api_client::{ApiClient, with_query};
 use crate::commands::output::{cell, name_cell, node_names, parse, print, show, topic_cell};
 use crate::commands::table::format_table;
@@ -16,7 +15,12 @@ use crate::error::Result;
 /// The broker cannot be reached or returned an error.
 pub fn acl(command: &AclCommand) -> Result<()> {
     match command {
-        AclCommand::List(options) => list(options, "acl", "rules", rule_table),
+        AclCommand::List(options) => {
+            let search = [("search", options.search.as_deref())];
+            let api = ApiClient::new(&options.api)?;
+            let answer = api.pages("acl", &search, "rules", options.limit as usize)?;
+            show(&options.api, &answer, rule_table)
+        }
         AclCommand::Add {
             access,
             topic,
@@ -99,18 +103,6 @@ pub fn describe_change(options: &ChangeOptions, mut answer: Value, done: &str) -
         ));
     }
     Ok(lines.join("\n") + "\n")
-}
-
-/// Prints the list `field` of the API path `path`.
-pub fn list<T: DeserializeOwned>(
-    options: &ListOptions,
-    path: &str,
-    field: &str,
-    table: fn(T) -> String,
-) -> Result<()> {
-    let (search, limit) = (options.search.as_deref(), options.limit as usize);
-    let answer = ApiClient::new(&options.api)?.pages(path, &[("search", search)], field, limit)?;
-    show(&options.api, &answer, table)
 }
 
 /// Returns the footer of a list of users or access rules.

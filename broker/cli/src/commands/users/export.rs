@@ -1,14 +1,16 @@
 //! `dunlin users export`: writes the managed users in the format that `dunlin users import` reads.
 
-use dunlin_api::access::Users;
-use dunlin_api::user_transfer::UserRecords;
-use serde_json::json;
+use dunlin_api::access::{Access, Users};
+use dunlin_api::user_transfer::ExportedUsers;
+use serde_json::{Value, json};
 
 use super::csv;
+use super::parts::{Part, for_each_part, table_piece};
 use super::secrets::SecretOutput;
 use crate::arguments::UserExportOptions;
-use crate::commands::api_client::ApiClient;
+use crate::commands::api_client::{ApiClient, with_query};
 use crate::commands::output::{count, parse, print};
+use crate::commands::progress::ProgressBar;
 use crate::error::Result;
 
 /// Runs `dunlin users export`.
@@ -18,27 +20,63 @@ use crate::error::Result;
 pub fn export(options: &UserExportOptions) -> Result<()> {
     let output = SecretOutput::new(options.file.as_deref())?;
     let api = ApiClient::new(&options.api)?;
-    let (total, table, answer) = if options.no_hashes {
-        let Users { mut users, .. } = parse(&api.pages("users", &[], "users", usize::MAX)?)?;
-        users.retain(|user| user.managed);
-        let table = csv::format(["name"], users.iter().map(|user| [&*user.name]));
-        (users.len(), table, json!({ "users": users }))
+    let Access { users: total, .. } = parse(&api.get("access")?)?;
+    let mut progress = ProgressBar::new(&format!("Exporting {}", count(total, "user")));
+    let exported = for_each_part(
+        usize::MAX,
+        |after, size| fetch(&api, options, after, size),
+        |part| {
+            let text = format_part(options, part)?;
+            if output.file.is_some() {
+                output.write(&text)?;
+            } else {
+                progress.clear();
+                print(&text)?;
+            }
+            progress.set(part.end() as u64, total as u64);
+            Ok(())
+        },
+    );
+    drop(progress);
+    // An incomplete file would look like a complete one.
+    let users = count(exported.inspect_err(|_| output.discard())?, "user");
+    match output.file {
+        Some(file) => print(&format!("{users} exported to {}.\n", file.display())),
+        None => Ok(()),
+    }
+}
+
+fn fetch(
+    api: &ApiClient,
+    options: &UserExportOptions,
+    after: Option<&str>,
+    size: usize,
+) -> Result<Value> {
+    if !options.no_hashes {
+        let limit = size.to_string();
+        let paging = [("limit", Some(limit.as_str())), ("after", after)];
+        return api.post(&with_query("access/users/export", &paging));
+    }
+    let Users { mut users, page } = parse(&api.pages_after("users", &[], "users", size, after)?)?;
+    users.retain(|user| user.managed);
+    let mut answer = json!({ "users": users });
+    if let Some(next) = page.next {
+        answer["next"] = next.into();
+    }
+    Ok(answer)
+}
+
+fn format_part(options: &UserExportOptions, part: &Part) -> Result<String> {
+    if options.api.json {
+        return Ok(part.json());
+    }
+    let table = if options.no_hashes {
+        let Users { users, .. } = parse(&part.answer)?;
+        csv::format(["name"], users.iter().map(|user| [&*user.name]))
     } else {
-        let answer = api.post("access/users/export")?;
-        let UserRecords { users } = parse(&answer)?;
-        let rows = users.iter().map(|it| [&*it.name, &*it.password_hash]);
-        let table = csv::format(["name", "password_hash"], rows);
-        (users.len(), table, answer)
+        let ExportedUsers { users, .. } = parse(&part.answer)?;
+        let rows = users.iter().map(|user| [&*user.name, &*user.password_hash]);
+        csv::format(["name", "password_hash"], rows)
     };
-    let text = if options.api.json {
-        format!("{answer}\n")
-    } else {
-        table
-    };
-    let Some(file) = output.file else {
-        return print(&text);
-    };
-    output.write(&text)?;
-    let users = count(total, "user");
-    print(&format!("{users} exported to {}.\n", file.display()))
+    Ok(table_piece(&table, part.is_first).into())
 }

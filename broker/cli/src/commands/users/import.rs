@@ -1,32 +1,27 @@
-//! `dunlin users import`: checks a file, hashes its passwords, and sends all users as one change.
+//! `dunlin users import`: checks a file, compares it with the users of the broker, and imports it.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
-use std::sync::mpsc;
-use std::thread;
 
 use dunlin_api::access::Access;
 use dunlin_api::tenants::Tenants;
-use dunlin_api::user_transfer::{ImportCounts, ImportPlan, UserRecord, UserRecords};
-use dunlin_auth::{HashError, PasswordHash, generate_password, hash_password};
-use serde_json::{Value, json};
+use dunlin_api::user_transfer::{ImportCounts, ImportPlan};
+use dunlin_auth::PasswordHash;
+use serde_json::json;
 
-use super::csv;
+use super::batches::{Batches, describe_hashing_time, has_changes};
 use super::secrets::SecretOutput;
 use super::sheet::{Algorithm, Row, Secret, Sheet};
 use crate::arguments::UserImportOptions;
 use crate::commands::api_client::ApiClient;
-use crate::commands::operator::access::{describe_change, url_path_for_access_change};
+use crate::commands::operator::access::describe_change;
 use crate::commands::output::{cell, count, parse, print};
 use crate::commands::passwd::{prompt_for_password, read_password};
-use crate::commands::progress::ProgressBar;
 use crate::error::{Context, Result, bail};
 
-const MAX_FILE_BYTES: u64 = 32 << 20;
-/// Maximum number of passwords to hash at a time. Each takes 19 MiB, possibly in the broker's container.
-const MAX_THREADS: usize = 8;
+const MAX_FILE_BYTES: u64 = 1 << 30;
 
 /// Runs `dunlin users import`.
 ///
@@ -41,6 +36,7 @@ pub fn import(options: &UserImportOptions) -> Result<()> {
     }
     let bytes = read(file).context(file.display())?;
     let mut sheet = Sheet::parse(&bytes, algorithm).context(file.display())?;
+    drop(bytes);
     for warning in sheet.notes.iter().chain(&sheet.warnings.messages()) {
         eprintln!("Warning: {}: {warning}", file.display());
     }
@@ -50,9 +46,9 @@ pub fn import(options: &UserImportOptions) -> Result<()> {
     {
         check_password(options, &sheet.rows, name)?;
     }
-    let api = ApiClient::new(&change.api)?;
     let listed = sheet.rows.len();
-    let plan = check(&api, options, &mut sheet)?;
+    let mut batches = Batches::new(ApiClient::new(&change.api)?, options, listed);
+    let plan = check(&mut batches, options, &mut sheet)?;
     let skipped = listed - sheet.rows.len();
     if let Some(warning) = sheet.warning_about_namespaces(plan.tenants_with_listener.as_ref()) {
         eprintln!("Warning: {}: {warning}", file.display());
@@ -65,22 +61,13 @@ pub fn import(options: &UserImportOptions) -> Result<()> {
             print(text)
         }
     };
-    let changes = plan.counts.created + plan.counts.replaced + plan.counts.rules.unwrap_or(0);
-    if options.dry_run || changes == 0 {
+    if let Some(note) = describe_hashing_time(&sheet.rows) {
+        eprintln!("{note}");
+    }
+    if options.dry_run || !has_changes(&plan.counts) {
         return report(&describe_plan(options, &plan, skipped));
     }
-    hash_passwords(&mut sheet.rows)?;
-    let (body, generated) = request_body(&sheet.rows)?;
-    let path = url_path_for_access_change(
-        change,
-        "access/users/import",
-        options.replace.then_some("replace"),
-    );
-    let commit = || api.change(&path, &body);
-    let mut answer = match generated {
-        Some(passwords) => output.save_passwords_then_apply_change(&passwords, commit)?,
-        None => commit()?,
-    };
+    let mut answer = batches.import(&mut sheet.rows, &output)?;
     let done = describe_counts(&parse(&answer)?, skipped, "created");
     answer["skipped"] = skipped.into();
     report(&describe_change(change, answer, &done)?)
@@ -130,8 +117,12 @@ fn check_password(options: &UserImportOptions, rows: &[Row], name: &str) -> Resu
 }
 
 /// Returns what the import will do, or all reasons why it would fail.
-fn check(api: &ApiClient, options: &UserImportOptions, sheet: &mut Sheet) -> Result<ImportPlan> {
-    let plan = compare_with_broker(api, options, sheet);
+fn check(
+    batches: &mut Batches<'_>,
+    options: &UserImportOptions,
+    sheet: &mut Sheet,
+) -> Result<ImportPlan> {
+    let plan = compare_with_broker(batches, options, sheet);
     let column = sheet.password_column();
     for row in &sheet.rows {
         if row.secret == Secret::Missing && !options.generation.generate {
@@ -152,33 +143,29 @@ fn check(api: &ApiClient, options: &UserImportOptions, sheet: &mut Sheet) -> Res
 
 /// Adds an error to the sheet for each unknown tenant and existing user. `--skip-existing` removes such users instead.
 fn compare_with_broker(
-    api: &ApiClient,
+    batches: &mut Batches<'_>,
     options: &UserImportOptions,
     sheet: &mut Sheet,
 ) -> Result<ImportPlan> {
     // Checks the token with a small request first. The broker refuses a wrong token without reading the body, so a
     // large request would fail with a broken connection instead of a clear error.
-    let Access { role, .. } = parse(&api.get("access")?)?;
+    let Access { role, .. } = parse(&batches.api.get("access")?)?;
     if role != "admin" {
         bail!("an import needs a token with the role admin, but this one has the role {role}");
     }
     if sheet.rows.iter().any(|row| row.tenant.is_some()) {
-        let Tenants { mut tenants, .. } = parse(&api.get("tenants")?)?;
+        let Tenants { mut tenants, .. } = parse(&batches.api.get("tenants")?)?;
         tenants.retain(|tenant| tenant.configured);
         sheet.check_tenants(&tenants.into_iter().map(|tenant| tenant.name).collect());
     }
-    let path = url_path_for_access_change(&options.change, "access/users/check", None);
-    let ask = |rows: &[Row]| {
-        parse::<ImportPlan>(&api.request("POST", &path, Some(&request_body(rows)?.0))?)
-    };
-    let mut plan = ask(&sheet.rows)?;
+    let mut plan = batches.preview(&mut sheet.rows)?;
     if let Some(listed_in) = &plan.listed_in
         && sheet.use_listed_names(listed_in)
     {
         // A row without a namespace that has the same name as a renamed one is an error already.
         let mut names = HashSet::new();
         sheet.rows.retain(|row| names.insert(row.name.clone()));
-        plan = ask(&sheet.rows)?;
+        plan = batches.preview(&mut sheet.rows)?;
     }
     let existing: HashSet<_> = plan.existing.iter().collect();
     let files: HashMap<_, _> = plan
@@ -186,11 +173,11 @@ fn compare_with_broker(
         .iter()
         .map(|it| (&it.name, &it.file))
         .collect();
-    if options.skip_existing {
+    if options.skip_existing && !(existing.is_empty() && files.is_empty()) {
         sheet
             .rows
             .retain(|row| !existing.contains(&row.name) && !files.contains_key(&row.name));
-        plan = ask(&sheet.rows)?;
+        plan = batches.preview(&mut sheet.rows)?;
     } else {
         let column = sheet.name_column();
         for row in &sheet.rows {
@@ -209,64 +196,6 @@ fn compare_with_broker(
         bail!("{obstacle}");
     }
     Ok(plan)
-}
-
-/// Replaces all passwords by their hashes, and shows the progress.
-fn hash_passwords(rows: &mut [Row]) -> Result<(), HashError> {
-    let secrets = rows.iter_mut().map(|row| &mut row.secret);
-    let mut secrets: Vec<_> = secrets
-        .filter(|it| matches!(it, Secret::Password(_)))
-        .collect();
-    let total = secrets.len();
-    let threads = thread::available_parallelism().map_or(1, |it| it.get().min(MAX_THREADS));
-    let mut progress = ProgressBar::new(&format!("Hashing {}", count(total, "password")));
-    thread::scope(|scope| {
-        let (sender, results) = mpsc::channel();
-        for share in secrets.chunks_mut(total.div_ceil(threads).max(1)) {
-            let sender = sender.clone();
-            // After a hashing error the receiver is dropped, so `send` fails and ends the thread.
-            scope.spawn(move || share.iter_mut().try_for_each(|it| sender.send(hash(it))));
-        }
-        drop(sender);
-        for (done, result) in (1..).zip(results) {
-            result?;
-            progress.set(done, total as u64);
-        }
-        Ok(())
-    })
-}
-
-fn hash(secret: &mut Secret) -> Result<(), HashError> {
-    if let Secret::Password(password) = secret {
-        *secret = Secret::Hash(hash_password(password.as_bytes())?);
-    }
-    Ok(())
-}
-
-/// Returns the body of an import request, and a CSV table of the random passwords that it has generated for all rows
-/// without a hash. The command also calls this to have the broker check the users before the slow hashing of their
-/// passwords. For that check, generated passwords stand in for the real ones.
-fn request_body(rows: &[Row]) -> Result<(Value, Option<String>)> {
-    let (mut users, mut passwords) = (Vec::new(), Vec::new());
-    for row in rows {
-        let password_hash = if let Secret::Hash(hash) = &row.secret {
-            hash.clone()
-        } else {
-            let generated = generate_password()?;
-            passwords.push((&*row.name, generated.password));
-            generated.hash
-        };
-        users.push(UserRecord {
-            name: row.name.clone(),
-            password_hash,
-            is_superuser: row.is_superuser,
-        });
-    }
-    let table = passwords
-        .iter()
-        .map(|(name, password)| [*name, password.as_str()]);
-    let table = (!passwords.is_empty()).then(|| csv::format(["name", "password"], table));
-    Ok((json!(UserRecords { users }), table))
 }
 
 fn describe_plan(options: &UserImportOptions, plan: &ImportPlan, skipped: usize) -> String {

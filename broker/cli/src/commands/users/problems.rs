@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 
+/// Maximum number of messages about a file, and of ranges of lines in one message.
+const MAX_LISTED: usize = 1_000;
+
 /// Column of a file.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Column {
@@ -25,8 +28,8 @@ pub enum Places {
 impl Places {
     /// Formats row numbers, as in `lines 2-5, 9`.
     pub fn describe(self, rows: &[usize]) -> String {
-        let runs = rows.chunk_by(|row, next| row + 1 == *next);
-        let runs = runs.map(|run| match run {
+        let mut all = rows.chunk_by(|row, next| row + 1 == *next);
+        let runs = all.by_ref().take(MAX_LISTED).map(|run| match run {
             [first, .., last] => format!("{first}-{last}"),
             single => single[0].to_string(),
         });
@@ -36,7 +39,13 @@ impl Places {
             (_, 1) => "line",
             _ => "lines",
         };
-        format!("{noun} {}", Vec::from_iter(runs).join(", "))
+        let listed = Vec::from_iter(runs).join(", ");
+        let more = if all.next().is_some() {
+            " and more"
+        } else {
+            ""
+        };
+        format!("{noun} {listed}{more}")
     }
 }
 
@@ -55,7 +64,6 @@ impl Problems {
         }
     }
 
-    /// Adds a problem. Lines with the same problem must be added in ascending order.
     pub fn add(&mut self, line: usize, column: Column, text: impl Into<String>) {
         self.lines
             .entry((column, text.into()))
@@ -66,9 +74,13 @@ impl Problems {
     /// Returns a message for each problem, with all lines that have it, in the order of the file.
     pub fn messages(&self) -> Vec<String> {
         let mut problems = Vec::from_iter(&self.lines);
-        problems.sort_by_key(|(_, lines)| lines.first());
+        problems.sort_by_cached_key(|(_, lines)| lines.iter().min().copied());
+        let hidden = problems.len().saturating_sub(MAX_LISTED);
+        problems.truncate(MAX_LISTED);
         let messages = problems.into_iter().map(|((column, text), lines)| {
-            let lines = self.places.describe(lines);
+            let mut lines = lines.clone();
+            lines.sort_unstable();
+            let lines = self.places.describe(&lines);
             let number = column.index + 1;
             match (self.places, column.heading) {
                 (Places::Cells, Some(heading)) => {
@@ -79,6 +91,7 @@ impl Problems {
                 (_, None) => format!("{lines}: {text}"),
             }
         });
-        messages.collect()
+        let more = (hidden > 0).then(|| format!("{hidden} more problems are not shown"));
+        messages.chain(more).collect()
     }
 }

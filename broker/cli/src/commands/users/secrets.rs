@@ -1,5 +1,6 @@
 //! Output of generated passwords and exported hashes.
 
+use std::cell::RefCell;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
@@ -13,6 +14,8 @@ use crate::error::{Context, Result, bail, format_err};
 /// New file that only its owner can read, or standard output.
 pub struct SecretOutput<'a> {
     pub file: Option<&'a Path>,
+    /// The file, after the first write has created it.
+    created: RefCell<Option<File>>,
 }
 
 impl<'a> SecretOutput<'a> {
@@ -31,20 +34,29 @@ impl<'a> SecretOutput<'a> {
                 );
             }
         }
-        Ok(SecretOutput { file })
+        Ok(SecretOutput {
+            file,
+            created: RefCell::default(),
+        })
     }
 
-    /// Writes the text, and waits until it is on disk if the output is a file.
+    /// Appends the text, and waits until it is on disk if the output is a file.
     ///
     /// # Errors
     /// The text was not written completely. Unlike for other output, a closed pipe is an error.
     pub fn write(&self, text: &str) -> Result<()> {
         let Some(path) = self.file else {
             let output = dunlin_os::file::standard_output();
-            let written = output.and_then(|output| write_durably(output, text));
+            let written = output.and_then(|output| write_durably(&output, text));
             return written.context("standard output");
         };
-        write_durably(private::create_new(path).context(path.display())?, text)
+        if let Some(file) = self.created.borrow().as_ref() {
+            return write_durably(file, text).context(path.display());
+        }
+        let file = private::create_new(path).context(path.display())?;
+        let written = write_durably(&file, text);
+        self.created.replace(Some(file));
+        written
             .and_then(|()| directory::sync_parent(path))
             .inspect_err(|_| self.discard())
             .context(path.display())
@@ -85,8 +97,10 @@ impl<'a> SecretOutput<'a> {
         Ok(())
     }
 
-    fn discard(&self) {
-        if let Some(path) = self.file
+    /// Removes the file, if it was created.
+    pub fn discard(&self) {
+        let was_created = self.created.take().is_some();
+        if let Some(path) = self.file.filter(|_| was_created)
             && let Err(error) = fs::remove_file(path)
         {
             eprintln!("cannot remove the unused file {}: {error}", path.display());
@@ -94,9 +108,9 @@ impl<'a> SecretOutput<'a> {
     }
 }
 
-fn write_durably(mut file: File, text: &str) -> io::Result<()> {
+fn write_durably(mut file: &File, text: &str) -> io::Result<()> {
     file.write_all(text.as_bytes())?;
-    if dunlin_os::file::is_regular(&file) {
+    if dunlin_os::file::is_regular(file) {
         file.sync_all()?;
     }
     Ok(())

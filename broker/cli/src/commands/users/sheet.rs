@@ -11,7 +11,7 @@ mod tenants;
 use std::collections::HashMap;
 
 use dunlin_auth::{DecodedText, is_invisible};
-use dunlin_catalog::edit::{MAX_USERS_PER_IMPORT, check_hash, check_user_name};
+use dunlin_catalog::edit::{MAX_USERS, check_hash, check_user_name};
 use dunlin_topic::tenant;
 
 pub use self::emqx::Algorithm;
@@ -87,13 +87,7 @@ impl Sheet {
                 ignored_columns(&table.header)
                     .map(|(_, name)| format!("ignoring the field {name:?}")),
             );
-            return Sheet::read(
-                table.header,
-                table.records.into_iter(),
-                table.places,
-                notes,
-                algorithm,
-            );
+            return Sheet::read(table.header, table.records, table.places, notes, algorithm);
         }
         let (header, separator) = Header::find(text)?;
         let line = header.record.line;
@@ -106,7 +100,7 @@ impl Sheet {
         notes.extend(ignored.map(|(number, name)| format!("ignoring column {number} ({name:?})")));
         Sheet::read(
             header,
-            Records::new(text, separator),
+            Records::new(text, separator).map(Ok),
             Places::Cells,
             notes,
             algorithm,
@@ -115,7 +109,7 @@ impl Sheet {
 
     fn read(
         header: Header,
-        records: impl Iterator<Item = Record>,
+        records: impl Iterator<Item = Result<Record>>,
         places: Places,
         notes: Vec<String>,
         algorithm: Option<Algorithm>,
@@ -137,11 +131,12 @@ impl Sheet {
         let mut first_lines = HashMap::new();
         let mut count = 0;
         for record in records {
+            let record = record?;
             record.check_width().map_err(Error::new)?;
             if record.line < header_line || !record.cells.iter().any(is_filled) {
                 continue;
             }
-            if count > MAX_USERS_PER_IMPORT {
+            if count > MAX_USERS {
                 return Err(too_many_rows());
             }
             count += 1;

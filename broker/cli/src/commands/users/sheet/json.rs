@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dunlin_catalog::edit::MAX_USERS_PER_IMPORT;
+use dunlin_catalog::edit::MAX_USERS;
 use serde_json::{Map, Value};
 
 use super::header::{Header, NO_LINE};
@@ -17,7 +17,8 @@ type Object = Map<String, Value>;
 /// Users of a JSON file.
 pub struct Table {
     pub header: Header,
-    pub records: Vec<Record>,
+    /// Rows, which are created one at a time to save memory.
+    pub records: Box<dyn Iterator<Item = Result<Record>>>,
     /// Meaning of the line numbers in `records`.
     pub places: Places,
 }
@@ -47,12 +48,20 @@ pub fn is_json(text: &str) -> bool {
 /// The text is not JSON, or has other values than users.
 pub fn parse(text: &str) -> Result<Table> {
     let (users, depth) = users(text)?;
-    if users.len() > MAX_USERS_PER_IMPORT {
+    if users.len() > MAX_USERS {
         return Err(too_many_rows());
     }
-    let fields = BTreeSet::from_iter(users.iter().flat_map(Object::keys));
-    if fields.len() > MAX_FIELDS {
-        bail!("has more than {MAX_FIELDS} different fields; delete those that the import ignores");
+    let mut fields = BTreeSet::<String>::new();
+    for user in &users {
+        let user: Object = serde_json::from_str(user)?;
+        for (field, _) in user {
+            fields.insert(field);
+        }
+        if fields.len() > MAX_FIELDS {
+            bail!(
+                "has more than {MAX_FIELDS} different fields; delete those that the import ignores"
+            );
+        }
     }
     let header = Header::new(Record {
         line: NO_LINE,
@@ -64,13 +73,16 @@ pub fn parse(text: &str) -> Result<Table> {
         lines = Vec::from_iter(1..=users.len());
         places = Places::Entries;
     }
-    let mut records = Vec::new();
-    for (line, user) in lines.into_iter().zip(&users) {
+    let is_used = |index: usize| header.column(index).heading.is_some();
+    let used = Vec::from_iter((0..fields.len()).map(is_used));
+    let flag_index = header.superuser.map(|column| column.index);
+    let record = move |(line, user): (usize, String)| -> Result<Record> {
+        let user: Object = serde_json::from_str(&user)?;
         let mut cells = Vec::new();
         for (index, field) in fields.iter().enumerate() {
-            let is_used = header.column(index).heading.is_some();
-            let is_flag = header.superuser.is_some_and(|column| column.index == index);
-            cells.push(match user.get(*field) {
+            let is_used = used[index];
+            let is_flag = flag_index == Some(index);
+            cells.push(match user.get(field) {
                 Some(Value::String(text)) => cell(text),
                 Some(Value::Bool(flag)) if is_flag => cell(&flag.to_string()),
                 // Other numbers would not keep their spelling.
@@ -82,18 +94,18 @@ pub fn parse(text: &str) -> Result<Table> {
                 _ => Cell::default(),
             });
         }
-        records.push(Record { line, cells });
-    }
+        Ok(Record { line, cells })
+    };
     Ok(Table {
         header,
-        records,
+        records: Box::new(lines.into_iter().zip(users).map(record)),
         places,
     })
 }
 
-/// Returns the users, and the number of arrays and objects around each of them.
-fn users(text: &str) -> Result<(Vec<Object>, usize)> {
-    let mut values = pruned_json::parse(text)?;
+/// Returns the JSON text of each user, and the number of arrays and objects around each of them.
+fn users(text: &str) -> Result<(Vec<String>, usize)> {
+    let mut values = pruned_json::parse(text, MAX_USERS)?;
     let mut depth = 0;
     if let [Value::Object(wrapper)] = &mut values[..]
         && wrapper.get("users").is_some_and(Value::is_array)
@@ -105,8 +117,13 @@ fn users(text: &str) -> Result<(Vec<Object>, usize)> {
         values = std::mem::take(entries);
         depth += 1;
     }
+    if depth == 0
+        && let Some(last) = values.last_mut()
+    {
+        pruned_json::pack(last);
+    }
     let users = (1..).zip(values).map(|(number, value)| match value {
-        Value::Object(user) => Ok(user),
+        Value::String(user) => Ok(user),
         _ => Err(format_err!(
             "entry {number} is not a user; write one array such as [{{\"user_id\": \"ada\", \"password\": \"...\"}}]"
         )),

@@ -3,7 +3,6 @@
 use std::cell::Cell;
 use std::fmt;
 
-use dunlin_catalog::edit::MAX_USERS_PER_IMPORT;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
@@ -12,35 +11,51 @@ use crate::error::{Result, format_err};
 
 /// Maximum number of different fields in a file. Each row has a cell for each of them.
 pub const MAX_FIELDS: usize = 64;
-/// Maximum number of values at the top and in arrays of users. One may be the array or object around the users.
-const MAX_ENTRIES: usize = MAX_USERS_PER_IMPORT + 1;
 
 /// Parses JSON values that follow each other, and keeps only what an import can use. Arrays and objects in the fields of a
-/// user lose their content, and a user with too many fields keeps only one too many.
+/// user lose their content, and a user with too many fields keeps only one too many. All values in arrays of users, and
+/// those at the top except the last, are [packed](pack).
 ///
 /// # Errors
 /// The text is not JSON, or has too many users.
-pub fn parse(text: &str) -> Result<Vec<Value>> {
+pub fn parse(text: &str, max_users: usize) -> Result<Vec<Value>> {
+    // One entry may be the array or object around the users.
+    let max_entries = max_users + 1;
     let entries = Cell::new(0);
     let pruner = Pruner {
         place: Place::File,
         entries: &entries,
+        max_entries,
     };
     parse_values(text, pruner).map_err(|error| {
-        if entries.get() > MAX_ENTRIES {
+        if entries.get() > max_entries {
             return too_many_rows();
         }
         format_err!("is not valid JSON: {error}; correct it, and remove any comments")
     })
 }
 
+/// Replaces an object by its JSON text, which takes a fraction of its memory, and any other value by null.
+pub fn pack(value: &mut Value) {
+    if value.is_object() {
+        let mut text = value.to_string();
+        text.shrink_to_fit();
+        *value = Value::String(text);
+    } else {
+        *value = Value::Null;
+    }
+}
+
 fn parse_values(text: &str, pruner: Pruner<'_>) -> serde_json::Result<Vec<Value>> {
     let mut parser = serde_json::Deserializer::from_str(text);
     // Only a stream can tell cheaply whether another value follows, but it takes no seed.
     let ahead = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
-    let mut values = Vec::new();
+    let mut values = Vec::<Value>::new();
     for checked in ahead {
         pruner.count_entry::<serde_json::Error>()?;
+        if let Some(previous) = values.last_mut() {
+            pack(previous);
+        }
         // The errors of this parser are more precise.
         values.push(pruner.deserialize(&mut parser)?);
         checked?;
@@ -64,6 +79,7 @@ struct Pruner<'r> {
     place: Place,
     /// Number of entries so far, in all lists of the file together.
     entries: &'r Cell<usize>,
+    max_entries: usize,
 }
 
 impl Pruner<'_> {
@@ -73,7 +89,7 @@ impl Pruner<'_> {
 
     fn count_entry<E: Error>(self) -> Result<(), E> {
         self.entries.set(self.entries.get() + 1);
-        if self.entries.get() > MAX_ENTRIES {
+        if self.entries.get() > self.max_entries {
             return Err(E::custom("too many entries"));
         }
         Ok(())
@@ -98,8 +114,9 @@ impl<'de> Visitor<'de> for Pruner<'_> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<Value, A::Error> {
         let mut users = Vec::new();
         if matches!(self.place, Place::File | Place::Users) {
-            while let Some(user) = array.next_element_seed(self.at(Place::User))? {
+            while let Some(mut user) = array.next_element_seed(self.at(Place::User))? {
                 self.count_entry::<A::Error>()?;
+                pack(&mut user);
                 users.push(user);
             }
         } else {
@@ -156,26 +173,24 @@ mod tests {
 
     #[test]
     fn only_what_an_import_can_use_is_kept() {
-        let text = r#"{"users": [{"name": "a", "n": -1, "list": [1], "table": {"a": 1}}]} [[1]]"#;
-        let users = json!({ "users": [{ "name": "a", "n": -1, "list": [], "table": {} }] });
-        assert_eq!(parse(text).unwrap(), [users, json!([[]])]);
+        let text = r#"{"users": [{"list": [1], "n": -1, "table": {"a": 1}}, "x"]}"#;
+        let users = json!({ "users": [r#"{"list":[],"n":-1,"table":{}}"#, null] });
+        assert_eq!(parse(text, 9).unwrap(), [users]);
+        assert_eq!(parse("{} [[1]]", 9).unwrap(), [json!("{}"), json!([null])]);
 
         let wide: Value = (0..1000).map(|number| (number.to_string(), 0)).collect();
-        let wide = parse(&wide.to_string()).unwrap();
+        let wide = parse(&wide.to_string(), 9).unwrap();
         assert_eq!(wide[0].as_object().map(Map::len), Some(MAX_FIELDS + 1));
     }
 
     #[test]
     fn parsing_stops_at_the_limit_of_users() {
-        let lines = "{}\n".repeat(MAX_USERS_PER_IMPORT + 2);
-        let array = format!("[{}", "{},".repeat(MAX_USERS_PER_IMPORT + 1));
-        for start in [lines, array] {
-            assert_eq!(parse(&format!("{start} not reached")), Err(too_many_rows()));
+        for start in ["{}\n{}\n{}\n{}\n", "[{},{},{},"] {
+            assert_eq!(
+                parse(&format!("{start} not reached"), 2),
+                Err(too_many_rows())
+            );
         }
-        let full = format!(
-            r#"{{"users": [{}{{}}]}}"#,
-            "{},".repeat(MAX_USERS_PER_IMPORT - 1)
-        );
-        assert!(parse(&full).is_ok());
+        assert!(parse(r#"{"users": [{},{}]}"#, 2).is_ok());
     }
 }

@@ -1,11 +1,11 @@
 //! The limit for the rows of a file in any format.
 
-use dunlin_catalog::edit::MAX_USERS_PER_IMPORT;
+use dunlin_catalog::edit::MAX_USERS;
 
 use crate::error::{Error, format_err};
 
 pub fn too_many_rows() -> Error {
     format_err!(
-        "the file has more rows than the limit of {MAX_USERS_PER_IMPORT} managed users; use access.password_file"
+        "the file has more rows than the limit of {MAX_USERS} managed users; use a plugin for logins"
     )
 }

@@ -1,0 +1,340 @@
+//! The requests of an import. A file that is too large for one change is sent in batches, whose results are added up.
+
+use std::collections::HashSet;
+use std::sync::mpsc;
+use std::thread;
+
+use dunlin_api::user_transfer::{ImportCounts, ImportPlan, UserRecord, UserRecords, UsersImported};
+use dunlin_auth::{HashError, generate_password, hash_password};
+use dunlin_catalog::edit::MAX_USERS_PER_IMPORT;
+use serde_json::{Value, json};
+
+use super::csv;
+use super::parts::table_piece;
+use super::secrets::SecretOutput;
+use super::sheet::{Row, Secret};
+use crate::arguments::{ChangeOptions, UserImportOptions};
+use crate::commands::api_client::{ApiClient, ChangeError, with_query};
+use crate::commands::operator::access::url_path_for_access_change;
+use crate::commands::output::{age, count, parse};
+use crate::commands::progress::ProgressBar;
+use crate::error::{Result, format_err};
+
+/// Number of users in a batch. Logins wait while the broker applies one.
+const BATCH_USERS: usize = 5_000;
+/// Number of users from which the broker estimates the memory for all of them.
+const SAMPLE_USERS: usize = 1_000;
+/// Maximum number of passwords to hash at a time. Each takes 19 MiB, possibly in the broker's container.
+const MAX_THREADS: usize = 8;
+/// Typical speed of one thread.
+const HASHES_PER_SECOND: usize = 20;
+const CHECK_PATH: &str = "access/users/check";
+const IMPORT_PATH: &str = "access/users/import";
+
+/// Requests that check and import the rows of one file.
+pub struct Batches<'a> {
+    pub api: ApiClient,
+    options: &'a UserImportOptions,
+    /// Whether the file is too large for one change.
+    is_split: bool,
+    /// Whether each batch of the latest preview changes anything.
+    has_changes: Vec<bool>,
+}
+
+impl<'a> Batches<'a> {
+    pub fn new(api: ApiClient, options: &'a UserImportOptions, users: usize) -> Self {
+        Batches {
+            api,
+            options,
+            is_split: users > MAX_USERS_PER_IMPORT,
+            has_changes: Vec::new(),
+        }
+    }
+
+    /// Asks the broker what the import would do. Sorts the rows of a large file, because the broker adds neighbouring
+    /// names faster.
+    ///
+    /// # Errors
+    /// The broker cannot be reached or returned an error.
+    pub fn preview(&mut self, rows: &mut [Row]) -> Result<ImportPlan> {
+        let path = url_path_for_access_change(&self.options.change, CHECK_PATH, None);
+        if !self.is_split {
+            return self.ask(&path, rows.iter());
+        }
+        rows.sort_unstable_by(|row, other| row.name.cmp(&other.name));
+        let mut progress = ProgressBar::new(&format!("Checking {}", count(rows.len(), "user")));
+        let mut sum = ImportPlan::default();
+        self.has_changes.clear();
+        for (index, batch) in rows.chunks(BATCH_USERS).enumerate() {
+            progress.set((index * BATCH_USERS) as u64, rows.len() as u64);
+            let plan = self.ask(&path, batch.iter())?;
+            self.has_changes.push(has_changes(&plan.counts));
+            add_plan(&mut sum, plan);
+        }
+        // Batches that each stay within the limits for users, rules and memory can exceed them together.
+        let total = sum.counts.created.to_string();
+        let total = (sum.counts.created > 0).then_some(total.as_str());
+        let superusers = rows.iter().filter(|row| row.is_superuser);
+        let others = rows.iter().filter(|row| !row.is_superuser);
+        let others = others.step_by(rows.len() / SAMPLE_USERS + 1);
+        let sample = others.chain(superusers).take(MAX_USERS_PER_IMPORT);
+        let whole = self.ask(&with_query(CHECK_PATH, &[("total", total)]), sample)?;
+        Ok(ImportPlan {
+            obstacle: whole.obstacle.or(sum.obstacle),
+            effects: summarize(&sum.effects),
+            warnings: summarize(&sum.warnings),
+            ..sum
+        })
+    }
+
+    /// Imports the rows of the latest preview. Returns the response, or the sum of all responses.
+    ///
+    /// # Errors
+    /// The import has failed. For a large file, the error says how far it got and how to continue.
+    pub fn import(mut self, rows: &mut [Row], output: &SecretOutput<'_>) -> Result<Value> {
+        if self.is_split {
+            return self.import_batches(rows, output);
+        }
+        let total = count_passwords(rows);
+        let mut progress = ProgressBar::new(&format!("Hashing {}", count(total, "password")));
+        hash_passwords(rows, |done| progress.set(done as u64, total as u64))?;
+        drop(progress);
+        let (body, generated) = request_body(rows.iter())?;
+        let path = self.import_path(true);
+        let commit = || self.api.change(&path, &body);
+        match generated {
+            Some(passwords) => output.save_passwords_then_apply_change(&passwords, commit),
+            None => Ok(commit()?),
+        }
+    }
+
+    fn import_batches(&mut self, rows: &mut [Row], output: &SecretOutput<'_>) -> Result<Value> {
+        let total = rows.len();
+        let advice = advice_after_failure(self.options, rows);
+        let mut progress = ProgressBar::new(&format!("Importing {}", count(total, "user")));
+        let mut sum = UsersImported::default();
+        let mut is_first = true;
+        let mut has_saved_passwords = false;
+        for (index, batch) in rows.chunks_mut(BATCH_USERS).enumerate() {
+            let done = index * BATCH_USERS;
+            if !self.has_changes[index] {
+                sum.counts.unchanged += batch.len();
+                continue;
+            }
+            let size = batch.len();
+            let mut send = || -> Result<UsersImported> {
+                progress.set(done as u64, total as u64);
+                let passwords = count_passwords(batch);
+                hash_passwords(batch, |hashed| {
+                    progress.set((done + size * hashed / passwords) as u64, total as u64);
+                })?;
+                let (body, generated) = request_body(batch.iter())?;
+                // No user may get a password that was not saved.
+                if let Some(table) = generated {
+                    progress.clear();
+                    output.write(table_piece(&table, !has_saved_passwords))?;
+                    has_saved_passwords = true;
+                }
+                match self.api.change(&self.import_path(is_first), &body) {
+                    Ok(answer) => parse(&answer),
+                    Err(ChangeError::Refused(error)) => Err(error),
+                    Err(ChangeError::Unconfirmed(error)) => Err(format_err!(
+                        "{error}\nThe broker may have imported the last batch of {size} users, which is not counted below."
+                    )),
+                }
+            };
+            let mut imported = send().map_err(|error| {
+                format_err!("{error}\n{done} of {total} users were imported. {advice}")
+            })?;
+            is_first = false;
+            // The first user makes the API require a token.
+            if let Some(token) = imported.outcome.admin_token.take() {
+                self.api.set_token(token);
+            }
+            add_counts(&mut sum.counts, &imported.counts);
+            sum.outcome.change = imported.outcome.change;
+            sum.outcome.effects.extend(imported.outcome.effects);
+            add_all(&mut sum.outcome.warnings, imported.outcome.warnings);
+        }
+        sum.outcome.effects = summarize(&sum.outcome.effects);
+        sum.outcome.warnings = sum.outcome.warnings.as_deref().map(summarize);
+        Ok(json!(sum))
+    }
+
+    fn ask<'r>(&self, path: &str, rows: impl Iterator<Item = &'r Row>) -> Result<ImportPlan> {
+        let (body, _) = request_body(rows)?;
+        parse(&self.api.request("POST", path, Some(&body))?)
+    }
+
+    /// Returns the path for a batch. `--if-version` applies only to the first, which changes the version itself.
+    fn import_path(&self, is_first: bool) -> String {
+        let mut change: ChangeOptions = self.options.change.clone();
+        if !is_first {
+            change.if_version = None;
+        }
+        let replace = self.options.replace.then_some("replace");
+        url_path_for_access_change(&change, IMPORT_PATH, replace)
+    }
+}
+
+pub fn has_changes(counts: &ImportCounts) -> bool {
+    counts.created + counts.replaced + counts.rules.unwrap_or(0) > 0
+}
+
+/// Returns a note about the time for hashing the passwords, if that is long.
+pub fn describe_hashing_time(rows: &[Row]) -> Option<String> {
+    let passwords = count_passwords(rows);
+    let seconds = passwords / (HASHES_PER_SECOND * hashing_threads());
+    (seconds >= 30).then(|| {
+        let time = age(seconds as u64);
+        format!("Hashing {passwords} passwords takes about {time}. Generated passwords and hashes need no such time.")
+    })
+}
+
+/// Says how to continue an import that has failed in the middle. Only hashes are the same in each attempt.
+fn advice_after_failure(options: &UserImportOptions, rows: &[Row]) -> String {
+    let has_only_hashes = rows.iter().all(|row| matches!(row.secret, Secret::Hash(_)));
+    let mut text = String::from(if has_only_hashes || options.skip_existing {
+        "Run the same command again to continue."
+    } else if options.replace {
+        "Run the same command again to set all passwords."
+    } else {
+        "Run the command again with --skip-existing to continue."
+    });
+    if options.change.if_version.is_some() {
+        text += " Leave out --if-version.";
+    }
+    if rows.iter().any(|row| row.secret == Secret::Missing) {
+        text += " Keep the generated passwords, and write the next ones to another file. If a user is in both files, \
+                 its later password is valid.";
+    }
+    text
+}
+
+fn count_passwords(rows: &[Row]) -> usize {
+    let has_password = |row: &&Row| matches!(row.secret, Secret::Password(_));
+    rows.iter().filter(has_password).count()
+}
+
+fn hashing_threads() -> usize {
+    thread::available_parallelism().map_or(1, |cores| cores.get().min(MAX_THREADS))
+}
+
+/// Replaces all passwords by their hashes. Calls `report` after each with the number of those that are done.
+fn hash_passwords(rows: &mut [Row], mut report: impl FnMut(usize)) -> Result<(), HashError> {
+    let secrets = rows.iter_mut().map(|row| &mut row.secret);
+    let mut secrets: Vec<_> = secrets
+        .filter(|it| matches!(it, Secret::Password(_)))
+        .collect();
+    let share_size = secrets.len().div_ceil(hashing_threads()).max(1);
+    thread::scope(|scope| {
+        let (sender, results) = mpsc::channel();
+        for share in secrets.chunks_mut(share_size) {
+            let sender = sender.clone();
+            // After a hashing error the receiver is dropped, so `send` fails and ends the thread.
+            scope.spawn(move || share.iter_mut().try_for_each(|it| sender.send(hash(it))));
+        }
+        drop(sender);
+        for (done, result) in (1..).zip(results) {
+            result?;
+            report(done);
+        }
+        Ok(())
+    })
+}
+
+fn hash(secret: &mut Secret) -> Result<(), HashError> {
+    if let Secret::Password(password) = secret {
+        *secret = Secret::Hash(hash_password(password.as_bytes())?);
+    }
+    Ok(())
+}
+
+/// Returns the body of an import request, and a CSV table of the random passwords that it has generated for all rows
+/// without a hash. The command also calls this to have the broker check the users before the slow hashing of their
+/// passwords. For that check, generated passwords stand in for the real ones.
+fn request_body<'a>(rows: impl Iterator<Item = &'a Row>) -> Result<(Value, Option<String>)> {
+    let (mut users, mut passwords) = (Vec::new(), Vec::new());
+    for row in rows {
+        let password_hash = if let Secret::Hash(hash) = &row.secret {
+            hash.clone()
+        } else {
+            let generated = generate_password()?;
+            passwords.push((&*row.name, generated.password));
+            generated.hash
+        };
+        users.push(UserRecord {
+            name: row.name.clone(),
+            password_hash,
+            is_superuser: row.is_superuser,
+        });
+    }
+    let table = passwords
+        .iter()
+        .map(|(name, password)| [*name, password.as_str()]);
+    let table = (!passwords.is_empty()).then(|| csv::format(["name", "password"], table));
+    Ok((json!(UserRecords { users }), table))
+}
+
+fn add_counts(sum: &mut ImportCounts, counts: &ImportCounts) {
+    sum.created += counts.created;
+    sum.replaced += counts.replaced;
+    sum.unchanged += counts.unchanged;
+    if let Some(rules) = counts.rules {
+        *sum.rules.get_or_insert(0) += rules;
+    }
+}
+
+fn add_plan(sum: &mut ImportPlan, plan: ImportPlan) {
+    add_counts(&mut sum.counts, &plan.counts);
+    sum.existing.extend(plan.existing);
+    sum.in_files.extend(plan.in_files);
+    sum.obstacle = sum.obstacle.take().or(plan.obstacle);
+    sum.effects.extend(plan.effects);
+    sum.warnings.extend(plan.warnings);
+    add_all(&mut sum.listed_in, plan.listed_in);
+    sum.tenants_with_listener = plan.tenants_with_listener;
+}
+
+fn add_all<T: Default + IntoIterator + Extend<<T as IntoIterator>::Item>>(
+    sum: &mut Option<T>,
+    more: Option<T>,
+) {
+    if let Some(more) = more {
+        sum.get_or_insert_default().extend(more);
+    }
+}
+
+/// Removes repeated messages, and counts those that differ from an earlier one only in names and numbers.
+fn summarize(messages: &[String]) -> Vec<String> {
+    let mut seen = HashSet::new();
+    let mut groups: Vec<(String, &String, usize)> = Vec::new();
+    for message in messages.iter().filter(|message| seen.insert(*message)) {
+        let mut wording: String = message.split('"').step_by(2).collect();
+        wording.retain(char::is_alphabetic);
+        match groups.iter().position(|group| group.0 == wording) {
+            Some(index) => groups[index].2 += 1,
+            None => groups.push((wording, message, 0)),
+        }
+    }
+    let lines = groups.into_iter().map(|(_, first, others)| match others {
+        0 => first.clone(),
+        _ => format!("{first} ({others} more like this, about other users)"),
+    });
+    lines.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn similar_messages_of_batches_become_one() {
+        let messages = ["3 like \"a\".", "Token.", "12 like \"b\".", "Token."].map(String::from);
+        let expected = [
+            "3 like \"a\". (1 more like this, about other users)",
+            "Token.",
+        ];
+        assert_eq!(summarize(&messages), expected);
+    }
+}
