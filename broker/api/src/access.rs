@@ -40,7 +40,7 @@ pub struct NewPassword {
 
 /// Managed access rule.
 // The broker also stores rules in this format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RuleRecord {
     /// Clients to which the rule applies.

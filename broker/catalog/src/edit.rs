@@ -70,6 +70,8 @@ pub enum Edit {
     },
     /// Deletes a definition, and records a [pending deletion](Catalog::pending_deletion) of its messages.
     DeleteFeed(FeedId),
+    /// Removes a definition, and keeps its messages.
+    UndeclareFeed(FeedId),
 }
 
 /// Part of an [`Edit`] that deletes users or a tenant: selects the managed rules that are deleted with them.
@@ -171,6 +173,7 @@ impl Edit {
                 let settings = patched_settings(next, id, patch)?;
                 set_feed(next, id, &settings, true)?;
             }
+            Edit::UndeclareFeed(id) => next.undeclare_feed(id),
             Edit::DeleteFeed(id) if next.has_feed(id) => next.delete_feed(id),
             Edit::DeleteFeed(id) => {
                 return Err(EditError::NotFound(format!("{id} is not declared")));
@@ -375,7 +378,7 @@ fn patched_settings(
 }
 
 /// Checks a new rule. Also refuses rules that are valid in an ACL file but would not do what they seem to.
-fn check_rule(rule: &RuleRecord) -> Result<(), String> {
+pub(crate) fn check_rule(rule: &RuleRecord) -> Result<(), String> {
     let topic = &rule.topic;
     if topic.len() > MAX_TOPIC_BYTES {
         return Err(format!("topic: must have at most {MAX_TOPIC_BYTES} bytes"));

@@ -65,9 +65,14 @@ impl Catalog {
         self.write(&key_of(id), settings);
     }
 
+    /// Removes the definition of a queue or stream, but not its messages.
+    pub(crate) fn undeclare_feed(&mut self, id: &FeedId) {
+        self.entries.set(&key_of(id), "");
+    }
+
     /// Removes a queue or stream, and records that its messages have to be deleted.
     pub(crate) fn delete_feed(&mut self, id: &FeedId) {
-        self.entries.set(&key_of(id), "");
+        self.undeclare_feed(id);
         self.entries
             .set(&deletion_key(id), &self.version.to_string());
     }

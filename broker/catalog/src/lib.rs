@@ -17,8 +17,10 @@
 //!  store  waiter  settings_progress      the version in effect: commits changes, and follows the log
 //!  files                                 the local log
 //!  follow                                decides between the catalog of a node and that of its cluster
+//!  plan                                  the edits that lead to the queues, streams and rules of a file or version
 //!  edit  superusers                      changes that operators request, and their limits
 //!  check  compile  json                  validation, the form for access policies, and `access.json`
+//!  objects  snapshots                    queues, streams and rules as in a file, and their earlier versions
 //!  users rules feeds tenants             records
 //!  bans settings sign_ins
 //!  catalog  error                        versions and kinds of records
@@ -35,10 +37,13 @@ pub mod feeds;
 pub mod files;
 mod follow;
 pub mod json;
+pub mod objects;
+pub mod plan;
 pub mod rules;
 pub mod settings;
 mod settings_progress;
 pub mod sign_ins;
+pub mod snapshots;
 mod store;
 pub mod superusers;
 pub mod tenants;

@@ -98,6 +98,15 @@ pub fn rule_record(rule: AclRule) -> RuleRecord {
     }
 }
 
+/// Describes a rule, as in `read plant/# for user ada`.
+pub fn describe_rule(rule: &RuleRecord) -> String {
+    let clients = match &rule.user {
+        Some(user) => format!("user {user}"),
+        None => format!("{} clients", rule.clients),
+    };
+    format!("{} {} for {clients}", rule.access, rule.topic)
+}
+
 fn key_of(id: u32) -> String {
     format!("{RULE}{id}")
 }

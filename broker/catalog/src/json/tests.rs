@@ -92,6 +92,19 @@ fn bans_have_the_bytes_of_cluster_version_5() {
 }
 
 #[test]
+fn snapshots_have_the_bytes_of_cluster_version_6() {
+    let snapshot = r#"{"acl":[{"access":"read","topic":"a","user":"ada"}],"queues":[{"name":"q","topics":["b"]}]}"#;
+    let text = file(1, "", &format!(r#","snapshots":{{"2":{snapshot}}}"#));
+    expect(&text, &[("snapshot/0000000000000002/0000", snapshot)]);
+    let catalog = read(&mut text.as_bytes()).expect("a valid file");
+    let objects = catalog.objects_after(1).expect("a snapshot");
+    assert_eq!(
+        objects.added_to(serde_json::json!({})).to_string(),
+        snapshot
+    );
+}
+
+#[test]
 fn entries_that_cannot_be_parsed_are_kept() {
     let other = r#","other":{"later/x":"1","rule/9":"{"}"#;
     expect(&file(1, "", other), &[("later/x", "1"), ("rule/9", "{")]);
