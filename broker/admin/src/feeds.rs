@@ -1,15 +1,15 @@
 //! Routes for declared queues and streams. All of them work on any node.
 
-mod changes;
+pub mod changes;
 mod dead_letters;
-mod declare;
+pub mod declare;
 mod delete;
 mod describe;
 mod list;
 mod merge;
 mod messages;
 mod ownership;
-mod request;
+pub mod request;
 mod stored;
 
 use crate::route::Route;

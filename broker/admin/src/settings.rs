@@ -1,4 +1,4 @@
-//! `settings`: shows and changes the managed settings.
+//! `settings`: shows and changes the managed settings, and with them queues, streams and access rules.
 //!
 //! ```text
 //!  edits ─▶ change ─▶ check on all reachable nodes ─▶ commit ─▶ status of each node
@@ -8,10 +8,12 @@ mod change;
 mod check;
 mod edits;
 mod listing;
+mod objects;
 mod parsed_edit;
 mod status;
 mod uploads;
 
+use dunlin_api::feeds::Unconfirmed;
 use dunlin_config::AdminRole;
 use dunlin_config::managed::ManagedSettings;
 
@@ -33,13 +35,15 @@ pub fn routes() -> Vec<Route> {
             edits::edit,
         )
         .with_body_limits(BODY_LIMITS)
-        .with_parameters(change::PARAMETERS),
+        .with_parameters(change::PARAMETERS)
+        .with_confirmation_response::<Unconfirmed>(),
         Route::post_json(
             "settings/rollback",
             "Return to earlier managed settings",
             edits::roll_back,
         )
-        .with_parameters(change::PARAMETERS),
+        .with_parameters(change::PARAMETERS)
+        .with_confirmation_response::<Unconfirmed>(),
         Route::post_json(
             "settings/uploads",
             "Upload a file for managed settings",

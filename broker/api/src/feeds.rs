@@ -241,10 +241,10 @@ responses! {
         pub new: String,
     }
 
-    /// Response with status 428 to a change that can delete stored messages.
+    /// Response with status 428 to a change that can delete stored messages or widen access.
     pub struct Unconfirmed {
         /// Error message that says why the change needs confirmation, by describing how it would affect stored
-        /// messages.
+        /// messages or access.
         pub error: String,
         /// Settings that would get another value.
         pub changes: Vec<ChangedSetting>,

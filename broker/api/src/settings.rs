@@ -15,15 +15,17 @@ pub struct SettingsEdit {
     pub unset: Vec<String>,
     /// For each key, the key whose value it gets, including secrets. Both must be entries of the same list.
     pub copy: BTreeMap<String, String>,
-    /// Objects in the syntax of the configuration file. Each replaces the object with the same name.
+    /// Objects in the syntax of the configuration file. Each replaces the object with the same name. Can also have
+    /// `queues`, `streams`, and access rules in `acl`.
     pub toml: Option<String>,
-    /// Whether to start from empty settings, so that objects that the request lacks are removed.
+    /// Whether to start from empty settings, so that objects that the request lacks are removed. Queues, streams and
+    /// rules are only removed from the lists that `toml` has, and no messages are deleted with them.
     pub prune: bool,
     /// New values by key.
     pub set: Map<String, Value>,
 }
 
-/// Return to earlier managed settings. Removed or replaced admin tokens don't return.
+/// Return to earlier managed settings, queues, streams and access rules. Removed or replaced admin tokens don't return.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct SettingsRollback {
@@ -61,6 +63,8 @@ responses! {
         pub objects: Vec<SettingsObject>,
         /// All managed objects in TOML, with masked secrets.
         pub toml: String,
+        /// Managed queues, streams and access rules in TOML. They are not part of `objects` and `toml`.
+        pub catalog_toml: String,
         /// Reason why nobody can change the managed settings.
         pub read_only: Option<String>,
     }
@@ -91,6 +95,10 @@ responses! {
         pub warnings: Vec<String>,
         /// Result on each node.
         pub nodes: Vec<NodeSettings>,
+    } optional {
+        /// After a dry run of a change that needs a confirmation, the value for the parameter `confirm`. `warnings` names
+        /// the effects.
+        pub confirm: Option<String>,
     }
 
     /// State of the managed settings on all nodes.

@@ -7,6 +7,7 @@ use dunlin_api::access::{Access, AccessChanged, RuleRecord};
 use dunlin_catalog::Catalog;
 use dunlin_catalog::CommitError;
 use dunlin_catalog::edit::{Edit, EditError};
+use dunlin_catalog::rules::describe_rule;
 use dunlin_queues::FeedId;
 use dunlin_subsystems::catalog::leftovers;
 use hyper::StatusCode;
@@ -117,7 +118,7 @@ pub fn requested_version(call: &Call) -> Option<u64> {
 }
 
 /// Writes the audit log entry for applying `edit` to `base`. The entry never contains a password or its hash.
-fn audit(call: &Call, base: &Catalog, edit: &Edit, is_confirmed: bool) {
+pub fn audit(call: &Call, base: &Catalog, edit: &Edit, is_confirmed: bool) {
     let deleted_rule;
     let (change, user, rule) = match edit {
         Edit::CreateUser { name, .. } => ("create user", Some(name), None),
@@ -141,19 +142,11 @@ fn audit(call: &Call, base: &Catalog, edit: &Edit, is_confirmed: bool) {
             return audit_feed(call, id, "change", Some(json!(patch)), is_confirmed);
         }
         Edit::DeleteFeed(id) => return audit_feed(call, id, "delete", None, is_confirmed),
+        Edit::UndeclareFeed(id) => return audit_feed(call, id, "undeclare", None, is_confirmed),
     };
     notes::add(match (user, rule) {
         (Some(user), _) => format!("{change} {user}"),
-        (None, Some((id, rule))) => {
-            let clients = rule.user.as_ref().map_or_else(
-                || format!("{} clients", rule.clients),
-                |user| format!("user {user}"),
-            );
-            format!(
-                "{change} {id}: {} {} for {clients}",
-                rule.access, rule.topic
-            )
-        }
+        (None, Some((id, rule))) => format!("{change} {id}: {}", describe_rule(rule)),
         (None, None) => change.to_owned(),
     });
     let (id, rule) = rule.unzip();

@@ -1,6 +1,6 @@
 //! `acl`: lists access rules, and creates and deletes managed ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_api::access::{AccessChanged, Rule, RuleCreated, RuleRecord, Rules};
 use dunlin_auth::{AccessPolicy, looks_like_all_users, mount_point_advice, placeholder_advice};
@@ -79,7 +79,6 @@ fn list(listing: &Listing) -> Rules {
 
 async fn create(call: &Call, rule: RuleRecord) -> Answer<RuleCreated> {
     tenant_checks::check_rule_names(call, &rule)?;
-    let user = rule.user.clone();
     let edit = Edit::CreateRule(rule.clone());
     let scope = Scope::for_caller(call);
     change::catalog_to_change(call, scope.reason_rules_cannot_be_created()).await?;
@@ -88,19 +87,32 @@ async fn create(call: &Call, rule: RuleRecord) -> Answer<RuleCreated> {
         require_confirmation(call, scope.effect_of_creating_first_rule(base))
     };
     let (base, change) = change::commit(call, &edit, check).await?;
-    let short_name = user
-        .as_deref()
-        .filter(|_| call.caller.tenant.is_none())
-        .and_then(|user| call.admin.short_name_warning(user));
-    let unmanaged = user.filter(|user| !base.has_user(user));
-    let warning = unmanaged.and_then(|user| advice_for_unmanaged_user(&scope, &user));
-    let mut warnings = Vec::from_iter(short_name.or(warning));
-    warnings.extend(advice_for(call, &base, &rule));
+    let others = BTreeSet::from_iter(base.rules().into_values());
+    let warnings = warnings_for_new_rule(call, &scope, &base, &others, &rule);
     Ok(RuleCreated {
         change,
         id: base.head().last_rule + 1,
         warnings: (!warnings.is_empty()).then_some(warnings),
     })
+}
+
+/// Returns the reasons why a new rule may not work as intended, with the users of `catalog` and next to the rules `others`.
+pub fn warnings_for_new_rule(
+    call: &Call,
+    scope: &Scope,
+    catalog: &Catalog,
+    others: &BTreeSet<RuleRecord>,
+    rule: &RuleRecord,
+) -> Vec<String> {
+    let user = rule.user.as_deref();
+    let short_name = user
+        .filter(|_| call.caller.tenant.is_none())
+        .and_then(|user| call.admin.short_name_warning(user));
+    let unmanaged = user.filter(|user| !catalog.has_user(user));
+    let warning = unmanaged.and_then(|user| advice_for_unmanaged_user(scope, user));
+    let mut warnings = Vec::from_iter(short_name.or(warning));
+    warnings.extend(advice_for(call, others, rule));
+    warnings
 }
 
 fn advice_for_unmanaged_user(scope: &Scope, user: &str) -> Option<String> {
@@ -117,7 +129,7 @@ fn advice_for_unmanaged_user(scope: &Scope, user: &str) -> Option<String> {
 }
 
 /// Returns advice if the topic of a new rule can't work as its author has intended.
-fn advice_for(call: &Call, base: &Catalog, rule: &RuleRecord) -> Option<String> {
+fn advice_for(call: &Call, others: &BTreeSet<RuleRecord>, rule: &RuleRecord) -> Option<String> {
     let advice = placeholder_advice(&rule.topic, rule.clients == "all");
     // The clients of a tenant are behind no listener's mount point.
     if advice.is_some() || call.caller.tenant.is_some() {
@@ -134,7 +146,7 @@ fn advice_for(call: &Call, base: &Catalog, rule: &RuleRecord) -> Option<String> 
             topic: topic.into(),
             ..rule.clone()
         };
-        base.rules().values().any(|other| *other == wanted)
+        others.contains(&wanted)
     };
     mount_point_advice(&rule.topic, rule.access == "deny", &mount_points, exists)
 }

@@ -212,12 +212,16 @@ impl Scope {
 
     /// Describes what the deletion of the only rule would change.
     pub fn effect_of_deleting_last_rule(&self, catalog: &Catalog) -> Option<String> {
+        self.effect_of_having_no_rules()
+            .filter(|_| catalog.rule_count() == 1)
+    }
+
+    /// Describes what the deletion of all rules would change.
+    pub fn effect_of_having_no_rules(&self) -> Option<String> {
         let listeners = self.listener_names_without_acl_file()?;
-        (catalog.rule_count() == 1).then(|| {
-            format!(
-                "Without the last rule, clients on {listeners} may use all topics, unless a plugin restricts them."
-            )
-        })
+        Some(format!(
+            "Without the last rule, clients on {listeners} may use all topics, unless a plugin restricts them."
+        ))
     }
 
     /// Returns the comma-separated names of the listeners that use managed rules and have no ACL file.

@@ -45,11 +45,14 @@ impl Transition {
     /// Returns the effect of an edit on `base`, or an error response if the edit is not possible.
     pub fn new(base: &Catalog, id: &FeedId, edit: &Edit) -> Answer<Self> {
         let next = change::prepare(base, edit)?;
-        Ok(Transition {
+        Self::between(base, &next, id).ok_or_else(|| failure(id, ManageError::NotFound))
+    }
+
+    /// Returns the definitions in two catalogs, or `None` if `next` has none.
+    pub fn between(base: &Catalog, next: &Catalog, id: &FeedId) -> Option<Self> {
+        Some(Transition {
             old: base.feed(id),
-            new: next
-                .feed(id)
-                .ok_or_else(|| failure(id, ManageError::NotFound))?,
+            new: next.feed(id)?,
         })
     }
 
@@ -87,12 +90,11 @@ impl Transition {
         let changes = self.changes();
         let confirm = fingerprint(&changes);
         match call.text(CONFIRM.name) {
-            Some("ask") if stored != Some(0) && self.lowers_retention() => {
-                let count = stored.map_or("their node is unavailable".into(), |count| {
-                    format!("it has {count}")
-                });
-                let error =
-                    format!("the new limits can delete stored messages of {id} at once ({count})");
+            None => Ok(()),
+            Some("ask") => {
+                let Some(error) = self.loss(stored) else {
+                    return Ok(());
+                };
                 let body = Unconfirmed {
                     error,
                     changes,
@@ -100,12 +102,25 @@ impl Transition {
                 };
                 Err(reply::with_json(StatusCode::PRECONDITION_REQUIRED, &body))
             }
-            None | Some("ask") => Ok(()),
             Some(given) if given == confirm => Ok(()),
             Some(_) => Err(reply::conflict(&format!(
                 "the settings of {id} have changed since the question, so nothing was applied: check them and try again"
             ))),
         }
+    }
+
+    /// Describes how the change can delete messages, if it can. `stored` is their number, if it is known.
+    pub fn loss(&self, stored: Option<u64>) -> Option<String> {
+        if stored == Some(0) || !self.lowers_retention() {
+            return None;
+        }
+        let id = &self.new.id;
+        let count = stored.map_or("their node is unavailable".into(), |count| {
+            format!("it has {count}")
+        });
+        Some(format!(
+            "the new limits can delete stored messages of {id} at once ({count})"
+        ))
     }
 
     fn lowers_retention(&self) -> bool {

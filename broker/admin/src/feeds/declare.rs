@@ -118,21 +118,9 @@ async fn apply(call: &Call, id: &FeedId, edit: &Edit) -> Answer<Declared> {
         transition.check_confirmation(call, stored)
     };
     let (base, changed) = change::commit(call, edit, check).await?;
-    let opened = async {
-        while !admin.catalog.wait_for(changed.version).await {}
-        admin.feeds.feeds.wait_until_open(|other| other == id).await;
-    };
-    if timeout(OPEN_TIMEOUT, opened).await.is_err() {
-        let what = format!(
-            "{id} is declared, but doesn't take all its topics yet: check that its node is up, and look for errors in that node's log"
-        );
-        return Err(reply::error(StatusCode::GATEWAY_TIMEOUT, &what));
-    }
     let transition = Transition::new(&base, id, edit)?;
-    if transition.removes_topics() {
-        // The node that runs the queue or stream doesn't report when it has unsubscribed, so wait for a fixed time.
-        sleep(2 * TOPIC_REMOVAL_DELAY).await;
-    }
+    let waited = wait_until_in_effect(call, &transition, changed.version).await;
+    waited.map_err(|what| reply::error(StatusCode::GATEWAY_TIMEOUT, &what))?;
     let was_declared = base.has_feed(id);
     let has_messages = stored != Some(0);
     Ok(Declared {
@@ -145,16 +133,48 @@ async fn apply(call: &Call, id: &FeedId, edit: &Edit) -> Answer<Declared> {
     })
 }
 
-/// Returns the ID of the queue or stream named in the URL path, if the API may set its definition.
-fn changeable_feed_id(call: &Call, kind: FeedKind) -> Answer<FeedId> {
+/// Waits until a definition that this version of the catalog has is in effect.
+///
+/// # Errors
+/// The time is up. The text is for the operator.
+pub async fn wait_until_in_effect(
+    call: &Call,
+    transition: &Transition,
+    version: u64,
+) -> Result<(), String> {
+    let admin = &call.admin;
+    let id = &transition.new.id;
+    let opened = async {
+        while !admin.catalog.wait_for(version).await {}
+        admin.feeds.feeds.wait_until_open(|other| other == id).await;
+    };
+    if timeout(OPEN_TIMEOUT, opened).await.is_err() {
+        return Err(format!(
+            "{id} is declared, but doesn't take all its topics yet: check that its node is up, and look for errors in that node's log"
+        ));
+    }
+    if transition.removes_topics() {
+        // The node that runs the queue or stream doesn't report when it has unsubscribed, so wait for a fixed time.
+        sleep(2 * TOPIC_REMOVAL_DELAY).await;
+    }
+    Ok(())
+}
+
+/// Refuses a queue or stream whose definition the API may not set.
+pub fn expect_declarable(call: &Call, id: &FeedId) -> Answer<()> {
     if matches!(call.admin.storage, Storage::Memory) {
         let what = "queues and streams keep their messages on disk: set `store = \"disk\"`";
         return Err(reply::error(StatusCode::FORBIDDEN, what));
     }
+    ownership::check_name(&call.caller, id.name())?;
+    refuse_configured(call, id, "change it there")
+}
+
+/// Returns the ID of the queue or stream named in the URL path, if the API may set its definition.
+fn changeable_feed_id(call: &Call, kind: FeedKind) -> Answer<FeedId> {
     let id = FeedId::new(kind, call.text("name").unwrap_or_default());
     let id = id.map_err(|error| reply::bad_request(&error.to_string()))?;
-    ownership::check_name(&call.caller, id.name())?;
-    refuse_configured(call, &id, "change it there")?;
+    expect_declarable(call, &id)?;
     Ok(id)
 }
 

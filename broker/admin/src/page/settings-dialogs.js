@@ -10,7 +10,7 @@ import { RequestError, nodeLabel } from "./words.js";
 /** @typedef {{ key: string, managed: boolean, origin: string, ignored: boolean, value: any, toml: string }} SettingsObject */
 /** @typedef {{ version: number, objects: SettingsObject[], read_only: string | null }} Settings */
 /** @typedef {{ node: string, state: string, error?: string | null, ignored?: string[], pending_restart?: string[], notes?: string[] }} NodeResult */
-/** @typedef {{ version: number, changes: string[], warnings: string[], nodes: NodeResult[] }} Changed */
+/** @typedef {{ version: number, changes: string[], warnings: string[], nodes: NodeResult[], confirm?: string }} Changed */
 /**
  * The page that opens a dialog.
  * @typedef {{ settings: () => Settings, refresh: () => Promise<unknown> }} Editor
@@ -69,6 +69,8 @@ export function changeDialog(editor, { title, note, fields, path = "settings", r
   let base = editor.settings();
   /** Request whose differences are on the screen, as JSON. */
   let reviewed = "";
+  /** Code that accepts the effects on the screen, such as deleted messages. */
+  let code = "";
 
   /** @param {unknown} [content] */
   function showReview(content, accepted = "") {
@@ -80,7 +82,8 @@ export function changeDialog(editor, { title, note, fields, path = "settings", r
     const body = request(base), text = JSON.stringify(body), isDryRun = text !== reviewed;
     fill(review, h("p", isDryRun ? "Checking …" : "Applying …"));
     /** @type {Changed} */
-    const result = await post(path + query({ version: String(base.version), dry_run: isDryRun }), body);
+    const result = await post(path + query({ version: String(base.version), dry_run: isDryRun, confirm: code }), body);
+    code = result.confirm ?? "";
     const outcome = [result.warnings.map((warning) => h("p", icon("warn"), withCode(warning))), nodeResults(result.nodes)];
     if (!isDryRun) return () => showDialog(`Saved as version ${result.version}`, outcome);
     if (result.changes.length) showReview([h("h3", "Differences"), differences(result.changes), outcome], text);
@@ -123,7 +126,7 @@ export const deleteObject = (editor, key) => changeDialog(editor, { title: `Dele
 /** @param {Editor} editor @param {number} to */
 export const rollBack = (editor, to) => changeDialog(editor, {
   title: `Roll back to version ${to}?`, path: "settings/rollback", request: () => ({ to }),
-  note: "This undoes all later changes. Removed or replaced admin tokens don't return.",
+  note: "This undoes all later changes, also of queues, streams and access rules. Removed or replaced admin tokens don't return.",
 });
 
 /** Creates a field that uploads a file, and inserts its name at the cursor. @param {HTMLTextAreaElement} toml */

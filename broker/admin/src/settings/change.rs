@@ -4,15 +4,16 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use dunlin_api::settings::SettingsChanged;
-use dunlin_catalog::Catalog;
-use dunlin_catalog::CommitError;
+use dunlin_catalog::plan::{Plan, Wanted};
 use dunlin_catalog::settings::{Revision, SettingsHistory};
+use dunlin_catalog::{Catalog, CommitError, Kind, snapshots};
 use dunlin_config::managed::ManagedSettings;
 use dunlin_config::schema::tree::Origin;
 use dunlin_text::timestamps::unix_millis;
 use tokio::time::Instant;
 
 use super::check::{check_on_all_nodes, expect_writable, refusal};
+use super::objects::{CONFIRM, Review, audit_plan};
 use super::status::wait_until_applied;
 use crate::access::change::{commit_failure, requested_version};
 use crate::call::Call;
@@ -34,18 +35,19 @@ pub const PARAMETERS: &[Parameter] = &[
         ParameterType::Flag,
         "Only check the change and show the differences",
     ),
+    CONFIRM,
 ];
 
 /// Time for which a change is repeated if other changes come first.
 const CONFLICT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Makes the settings that `edit` returns the next version, if all reachable nodes accept them.
+/// Makes the settings, queues, streams and rules that `edit` returns the next version, if all reachable nodes accept them.
 ///
 /// # Errors
 /// An error response, if the change is invalid, outdated or cannot be stored.
 pub async fn change(
     call: &Call,
-    edit: impl Fn(&SettingsHistory) -> Answer<ManagedSettings>,
+    edit: impl Fn(&Catalog, &SettingsHistory) -> Answer<(ManagedSettings, Wanted)>,
 ) -> Answer<SettingsChanged> {
     let admin = &call.admin;
     expect_writable(admin)?;
@@ -53,14 +55,16 @@ pub async fn change(
     let _turn = admin.config.changing.lock().await;
     while Instant::now() < deadline {
         admin.catalog.check_available().map_err(commit_failure)?;
-        let base = admin.catalog.current().settings();
+        let catalog = admin.catalog.current();
+        let base = catalog.settings();
         let version = base.version();
         if let Some(expected) = requested_version(call).filter(|expected| *expected != version) {
             return Err(reply::conflict(&format!(
                 "the managed settings have version {version}, not {expected}, so nothing was changed: check them and try again"
             )));
         }
-        if let Some(changed) = try_change(call, &base, edit(&base)?).await? {
+        let (next, wanted) = edit(&catalog, &base)?;
+        if let Some(changed) = try_change(call, &catalog, &base, next, &wanted).await? {
             return Ok(changed);
         }
     }
@@ -72,8 +76,10 @@ pub async fn change(
 /// Returns `None` if another change came first.
 async fn try_change(
     call: &Call,
+    catalog: &Catalog,
     base: &SettingsHistory,
     next: ManagedSettings,
+    wanted: &Wanted,
 ) -> Answer<Option<SettingsChanged>> {
     let admin = &call.admin;
     let stored = base.current();
@@ -82,15 +88,27 @@ async fn try_change(
         warnings: check_values(admin, &stored, &next)?,
         ..SettingsChanged::default()
     };
-    if next != stored {
+    let plan = Plan::new(catalog, wanted);
+    result.warnings.extend(plan.warnings.iter().cloned());
+    let mut review = Review::default();
+    if next != stored || !plan.differences.is_empty() {
         let dry_run = call.flag("dry_run") == Some(true);
         let checked = check_on_all_nodes(call, &next, dry_run).await?;
         let changes = stored.changes_to(&next, [&admin.schemas_for(&stored), &checked.schemas]);
         result.changes = changes.iter().map(ToString::to_string).collect();
+        result.changes.extend(plan.differences.iter().cloned());
+        review = Review::new(call, catalog, &plan).await?;
+        result.warnings.append(&mut review.warnings);
+        result.warnings.extend(review.effects.iter().cloned());
+        if !plan.differences.is_empty() && !records_snapshots(admin) {
+            result.warnings.push("a rollback cannot undo the changes of queues, streams and access rules, because not all nodes run this release".into());
+        }
         if dry_run {
             result.nodes = checked.nodes;
+            result.confirm = review.confirm;
             return Ok(Some(result));
         }
+        review.check_confirmation(call, wanted.mode)?;
         result.version += 1;
         let revision = Revision {
             version: result.version,
@@ -99,11 +117,12 @@ async fn try_change(
             changes: result.changes.clone(),
             settings: next,
         };
-        if !commit(call, base, revision).await? {
+        if !commit(call, catalog, revision, &plan).await? {
             return Ok(None);
         }
     }
     result.nodes = wait_until_applied(admin, result.version).await;
+    result.warnings.extend(review.wait_for_feeds(call).await);
     Ok(Some(result))
 }
 
@@ -142,22 +161,32 @@ pub(super) fn check_values(
     Ok(warnings)
 }
 
-/// Stores the version after `base`. Returns `false` if another change came first.
-async fn commit(call: &Call, base: &SettingsHistory, revision: Revision) -> Answer<bool> {
+/// Stores the version after that of `base`, together with the edits of `plan`. Returns `false` if another change came first.
+async fn commit(call: &Call, base: &Catalog, revision: Revision, plan: &Plan) -> Answer<bool> {
     // The token may have been revoked during the check.
     if !call.admin.tokens.still_admit(&call.caller) {
         return Err(Refusal::Token.reply());
     }
-    let changes = revision.changes.join("; ");
-    let roles = roles_after_change(&call.admin, &base.current(), &revision.settings)?;
-    let mut settings = base.clone();
+    let mut settings = base.settings();
+    let roles = roles_after_change(&call.admin, &settings.current(), &revision.settings)?;
+    // The changes of queues, streams and rules have their own entries.
+    let own_changes = revision.changes.len() - plan.differences.len();
+    let changes = revision.changes[..own_changes].join("; ");
     settings.push(revision);
     let prepare = |catalog: &Catalog| {
-        if catalog.settings() != *base {
+        let changed = catalog.kinds_changed_since(base);
+        let has_other_objects = changed.contains(Kind::Feed) || changed.contains(Kind::Rule);
+        if changed.contains(Kind::Settings) || has_other_objects && !plan.differences.is_empty() {
             return Err(CommitError::Conflict);
         }
         let mut next = catalog.next();
+        // The plan was valid for `base`. The next attempt reports why it no longer is.
+        plan.apply_to(&mut next)
+            .map_err(|_| CommitError::Conflict)?;
         next.set_settings(&settings);
+        if records_snapshots(&call.admin) {
+            next.record_snapshots(catalog, &settings);
+        }
         if let Some(roles) = &roles {
             // Otherwise these sign-ins would be valid again if their role returned.
             let mut sign_ins = next.sign_ins();
@@ -168,12 +197,8 @@ async fn commit(call: &Call, base: &SettingsHistory, revision: Revision) -> Answ
         }
         Ok(next)
     };
-    let outcome = call
-        .admin
-        .catalog
-        .change(None, prepare)
-        .await
-        .and_then(|(_, outcome)| outcome);
+    let committed = call.admin.catalog.change(None, prepare).await;
+    let (before, outcome) = committed.unwrap_or_else(|error| (base.clone(), Err(error)));
     if matches!(outcome, Ok(()) | Err(CommitError::Unconfirmed)) {
         notes::add(format!("version {}: {changes}", settings.version()));
         tracing::info!(
@@ -185,12 +210,18 @@ async fn commit(call: &Call, base: &SettingsHistory, revision: Revision) -> Answ
             confirmed = outcome.is_ok(),
             "managed settings changed"
         );
+        audit_plan(call, &before, plan, outcome.is_ok());
     }
     match outcome {
         Ok(()) => Ok(true),
         Err(CommitError::Conflict) => Ok(false),
         Err(error) => Err(commit_failure(error)),
     }
+}
+
+/// Returns whether all nodes can read the queues, streams and rules of earlier versions.
+fn records_snapshots(admin: &Admin) -> bool {
+    admin.router.cluster_version() >= snapshots::CLUSTER_VERSION
 }
 
 /// Returns the digests of the roles of people under the settings `next`, or `None` if `admin.oidc` doesn't change.

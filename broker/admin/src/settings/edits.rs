@@ -3,6 +3,9 @@
 use std::cell::Cell;
 
 use dunlin_api::settings::{SettingsChanged, SettingsEdit, SettingsRollback};
+use dunlin_catalog::Catalog;
+use dunlin_catalog::objects::{LISTS, Objects};
+use dunlin_catalog::plan::{Mode, Wanted};
 use dunlin_catalog::settings::SettingsHistory;
 use dunlin_config::Diagnostic;
 use dunlin_config::managed::{ManagedSettings, SettingKey};
@@ -20,7 +23,7 @@ pub async fn edit(call: &Call, request: SettingsEdit) -> Answer<SettingsChanged>
         notes::add("a key or the file is invalid".into());
         refusal(error)
     })?;
-    change(call, |history| {
+    change(call, |_, history| {
         let stored = history.current();
         let next = edit.apply(&stored).and_then(|next| next.unmasked(&stored));
         let next = next.map_err(refusal)?;
@@ -28,7 +31,7 @@ pub async fn edit(call: &Call, request: SettingsEdit) -> Answer<SettingsChanged>
         let copies = edit.copies(&stored).map_err(refusal)?;
         let before = stored.edited(copies).unwrap_or_else(|_| stored.clone());
         check_new_hosts(call, &stored, &before, &next, |base| edit.apply(base))?;
-        Ok(next)
+        Ok((next, edit.wanted.clone()))
     })
     .await
     .inspect_err(|_| notes::add(format!("requested: {}", edit.describe())))
@@ -37,8 +40,9 @@ pub async fn edit(call: &Call, request: SettingsEdit) -> Answer<SettingsChanged>
 pub async fn roll_back(call: &Call, rollback: SettingsRollback) -> Answer<SettingsChanged> {
     let has_revoked_tokens = Cell::new(false);
     let restored_secrets = Cell::new(Vec::new());
+    let lacks_objects = Cell::new(false);
     let first_version = Cell::new(None);
-    let edit = |history: &SettingsHistory| {
+    let edit = |catalog: &Catalog, history: &SettingsHistory| {
         // A second attempt would undo the change that came first, which the operator has not seen.
         if first_version
             .replace(Some(history.version()))
@@ -56,9 +60,14 @@ pub async fn roll_back(call: &Call, rollback: SettingsRollback) -> Answer<Settin
         check_new_hosts(call, &stored, &stored, &next, |base| base.edited(edit))?;
         let schemas = call.admin.schemas_for(&stored);
         restored_secrets.set(next.restored_secrets(&stored, &schemas));
-        Ok(next)
+        let wanted = earlier_objects(catalog, history, &rollback);
+        lacks_objects.set(wanted.is_none() && Objects::of(catalog) != Objects::default());
+        Ok((next, wanted.unwrap_or_default()))
     };
     let mut changed = change(call, edit).await?;
+    if lacks_objects.get() {
+        changed.warnings.push("queues, streams and access rules stay as they are, because that version has no record of them".into());
+    }
     if has_revoked_tokens.get() {
         changed.warnings.push("admin tokens that were removed or replaced stay invalid, and the other changes of `admin.tokens` and `admin.oidc` were not undone, unless that removes access; undo them with `dunlin config set`".into());
     }
@@ -95,6 +104,32 @@ fn check_new_hosts(
     Err(refusal(error))
 }
 
+/// Returns the queues, streams and rules that a rollback asks for, or `None` if they are not recorded.
+fn earlier_objects(
+    catalog: &Catalog,
+    history: &SettingsHistory,
+    rollback: &SettingsRollback,
+) -> Option<Wanted> {
+    if rollback.key.is_some() {
+        return Some(Wanted::default());
+    }
+    let objects = match rollback.to {
+        Some(version) => catalog.objects_after(version.into())?,
+        // What other commands have changed before or after the last version is not part of its change.
+        None => {
+            let before = catalog.objects_before(history.version())?;
+            let after = catalog.objects_after(history.version())?;
+            let mut objects = Objects::of(catalog);
+            objects.undo(&before, &after);
+            objects
+        }
+    };
+    Some(Wanted {
+        objects,
+        mode: Mode::Rollback,
+    })
+}
+
 fn earlier_value(history: &SettingsHistory, rollback: &SettingsRollback) -> Answer<Edit> {
     let key: Option<SettingKey> = rollback
         .key
@@ -103,8 +138,21 @@ fn earlier_value(history: &SettingsHistory, rollback: &SettingsRollback) -> Answ
         .transpose()
         .map_err(refusal)?;
     let key = key.unwrap_or_default();
+    if LISTS
+        .iter()
+        .any(|list| key.is_within(&SettingKey::plain(list)))
+    {
+        return Err(refusal(format!(
+            "{key}: queues, streams and access rules can only be rolled back with a whole version; leave out the key"
+        )));
+    }
     let earlier = match rollback.to {
         Some(version) => history.get(version.into()),
+        // The last version may have changed only queues, streams or rules.
+        None if rollback.key.is_none() => {
+            let previous = history.version().checked_sub(1);
+            previous.and_then(|version| history.get(version))
+        }
         None => history.before_last_change(&key),
     };
     let earlier = earlier.ok_or_else(|| {

@@ -1,9 +1,10 @@
 //! Shows the managed settings and their history, without secrets.
 
 use dunlin_api::settings::{Settings, SettingsObject, SettingsVersion, SettingsVersions};
+use dunlin_catalog::objects::Objects;
 use dunlin_config::managed::{SettingKey, format_toml};
 use dunlin_config::schema::tree::Origin;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::check::reason_settings_are_read_only;
 use crate::call::Call;
@@ -17,7 +18,8 @@ pub async fn list(call: &Call) -> Answer<Settings> {
         .iter()
         .map(|(key, object)| describe(key, &object.value, &object.origin))
         .collect();
-    let history = &admin.catalog.current().settings();
+    let catalog = admin.catalog.current();
+    let history = &catalog.settings();
     let shown = history
         .current()
         .masked(&admin.schemas_for(&history.current()));
@@ -31,6 +33,7 @@ pub async fn list(call: &Call) -> Answer<Settings> {
         version: history.version(),
         objects,
         toml: format_toml(shown.values()),
+        catalog_toml: format_toml(&Objects::of(&catalog).added_to(json!({}))),
         read_only: reason_settings_are_read_only(admin).map(Into::into),
     })
 }

@@ -3,6 +3,8 @@
 use std::path::Path;
 
 use dunlin_api::settings::SettingsEdit;
+use dunlin_catalog::objects::Objects;
+use dunlin_catalog::plan::{Mode, Wanted};
 use dunlin_config::Diagnostic;
 use dunlin_config::managed::{ManagedSettings, SettingKey, parse_toml};
 use serde_json::Value;
@@ -12,6 +14,8 @@ pub type Edit = (SettingKey, Option<Value>);
 
 /// [`SettingsEdit`] with valid keys and a valid file.
 pub struct ParsedEdit {
+    /// Queues, streams and rules of the file.
+    pub wanted: Wanted,
     prune: bool,
     unset: Vec<SettingKey>,
     /// Keys of new entries, each with the key of its source.
@@ -23,6 +27,7 @@ pub struct ParsedEdit {
 impl ParsedEdit {
     pub fn new(request: SettingsEdit) -> Result<Self, Diagnostic> {
         let mut edit = ParsedEdit {
+            wanted: Wanted::default(),
             prune: request.prune,
             unset: Vec::new(),
             copy: Vec::new(),
@@ -36,7 +41,12 @@ impl ParsedEdit {
             edit.copy.push((key.parse()?, source.parse()?));
         }
         if let Some(text) = request.toml {
-            edit.file = parse_toml(Path::new("toml"), &text)?.try_into()?;
+            let mut values = parse_toml(Path::new("toml"), &text)?;
+            edit.wanted.objects = Objects::take_from(&mut values)?;
+            if edit.prune {
+                edit.wanted.mode = Mode::Prune;
+            }
+            edit.file = values.try_into()?;
         }
         for (key, value) in request.set {
             edit.set.push((key.parse()?, value));
@@ -59,6 +69,8 @@ impl ParsedEdit {
                 .iter()
                 .map(|(key, _)| format!("apply {key}")),
         );
+        let lists = self.wanted.objects.lists.iter();
+        parts.extend(lists.map(|list| format!("apply {list}")));
         parts.extend(self.set.iter().map(|(key, _)| format!("set {key}")));
         parts.join(", ")
     }

@@ -10,7 +10,7 @@ use super::confirmation::Confirmation;
 /// Subcommands of `dunlin config`.
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
 pub enum ConfigCommand {
-    /// Print the managed settings as TOML, and objects of the node's file as comments. Secrets are masked
+    /// Print the managed settings, queues, streams and access rules as TOML, and objects of the node's file as comments. Secrets are masked
     Get {
         /// Only this key, such as tenants or tenants.acme.max_connections
         key: Option<String>,
@@ -37,6 +37,9 @@ pub enum ConfigCommand {
     Apply {
         #[command(flatten)]
         source: SettingsFile,
+        /// Accept limits that can delete stored messages, the first access rule, and the removal of deny rules or the last rule
+        #[arg(long)]
+        yes: bool,
         #[command(flatten)]
         options: SettingsOptions,
     },
@@ -62,6 +65,9 @@ pub enum ConfigCommand {
         /// Only this key, such as tenants.acme
         #[arg(long)]
         key: Option<String>,
+        /// Accept that removed access returns, or that earlier limits can delete stored messages. --yes alone doesn't
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         confirmation: Confirmation,
         #[command(flatten)]
@@ -103,9 +109,9 @@ pub struct SettingsOptions {
 /// File with managed settings.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct SettingsFile {
-    /// TOML file with the keys of the configuration, or - for standard input
+    /// TOML file with the keys of the configuration and access rules in `acl`, or - for standard input
     pub file: PathBuf,
-    /// Remove the managed objects that the file lacks
+    /// Remove the managed objects that the file lacks. Queues, streams and rules only if it has their list. Messages stay
     #[arg(long)]
     pub prune: bool,
 }

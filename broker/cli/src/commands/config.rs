@@ -8,7 +8,7 @@ use dunlin_api::settings::{SettingsEdit, SettingsRollback};
 
 use super::api_client::ApiClient;
 use super::reference::reference;
-use crate::arguments::{ConfigCommand, SettingsFile};
+use crate::arguments::{ConfigCommand, Confirmation, SettingsFile};
 use crate::error::{Error, Result};
 
 /// Exit code of `dunlin config diff --exit-code` if there are differences.
@@ -46,9 +46,14 @@ pub fn config(command: ConfigCommand) -> Result<()> {
             };
             change::edit(&ApiClient::new(&options.api)?, &options, &edit)
         }
-        ConfigCommand::Apply { source, options } => {
+        ConfigCommand::Apply {
+            source,
+            yes,
+            options,
+        } => {
             let client = ApiClient::new(&options.api)?;
-            change::edit(&client, &options, &read_edit(&client, &source)?)
+            let edit = read_edit(&client, &source)?;
+            change::apply(&client, &options, &edit, Confirmation { yes })
         }
         ConfigCommand::Diff {
             source,
@@ -65,6 +70,7 @@ pub fn config(command: ConfigCommand) -> Result<()> {
         ConfigCommand::Rollback {
             to,
             key,
+            force,
             confirmation,
             options,
         } => change::roll_back(
@@ -72,6 +78,7 @@ pub fn config(command: ConfigCommand) -> Result<()> {
             &options,
             &SettingsRollback { to, key },
             confirmation,
+            force,
         ),
     }
 }

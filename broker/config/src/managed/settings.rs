@@ -216,8 +216,10 @@ fn collect_objects<'j>(
         ));
     } else if WHOLE_VALUES.contains(&&*path) || SECTIONS.contains(&section) {
         objects.push((key, value));
-    } else if matches!(section, "queues" | "streams") {
-        return Err(refuse(&format!("is managed with `dunlin {section}`")));
+    } else if matches!(section, "acl" | "queues" | "streams") {
+        return Err(refuse(&format!(
+            "is managed with `dunlin {section}`, or in a file for `dunlin config apply`"
+        )));
     } else if let Some(hint) = describe_invisible(key.name()) {
         return Err(refuse(&format!("unknown key; {hint}")));
     } else {

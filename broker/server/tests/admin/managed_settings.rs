@@ -78,6 +78,39 @@ fn the_exit_code_of_a_diff_tells_differences_from_errors() {
 }
 
 #[test]
+fn one_file_describes_queues_and_rules_and_never_deletes_messages_or_restores_access_unasked() {
+    let daemon = Daemon::with("");
+    let queue = "[[queues]]\nname = 'jobs'\ntopics = ['jobs/#']\n";
+    let allow = "[[acl]]\nclients = 'anonymous'\naccess = 'readwrite'\ntopic = 'jobs/#'\n";
+    let extra = "[[acl]]\nuser = 'ada'\naccess = 'read'\ntopic = 'a'\n";
+    daemon.write("a.toml", &format!("{queue}{allow}{extra}"));
+    expect_output(&daemon, "config diff a.toml", "queues.jobs: not set ->");
+    expect_error(&daemon, "config apply a.toml", "With the first rule");
+    expect_output(&daemon, "config apply a.toml --yes", "Saved as version 1");
+    let mut client = daemon.client("one");
+    client.publish("jobs/1", b"x", Qos::AtLeastOnce);
+    let exported = expect_output(&daemon, "config get", "[[acl]]");
+    daemon.write("all.toml", &exported);
+    expect_output(&daemon, "config apply all.toml --prune", "No differences");
+
+    daemon.write("a.toml", "limits.connections = 6000");
+    expect_output(&daemon, "config apply a.toml --prune", "no `queues`");
+    assert_eq!(get(&daemon, "access")["rules"], 2);
+    daemon.write("a.toml", "acl = []");
+    expect_error(&daemon, "config apply a.toml --prune", "the last rule");
+    daemon.write("a.toml", &format!("queues = []\n{allow}"));
+    expect_output(&daemon, "config apply a.toml --prune", "queues.jobs: {");
+    assert_eq!(get(&daemon, "access")["rules"], 1);
+
+    expect_error(&daemon, "config rollback --yes", "read a for user ada");
+    expect_output(&daemon, "config rollback 1 --force", "Saved as version 4");
+    expect_output(&daemon, "config diff all.toml --prune", "No differences");
+    assert_eq!(get(&daemon, "acl")["rules"][0]["id"], 1);
+    daemon.write("a.toml", &format!("{queue}max_age = '1h'"));
+    expect_error(&daemon, "config apply a.toml", "(it has 1)");
+}
+
+#[test]
 fn an_invalid_change_alters_nothing() {
     let daemon = Daemon::with("limits.connections = 10\nmanaged.hosts = ['127.0.0.1']\n");
     for (change, error) in [

@@ -13,7 +13,35 @@ use crate::error::{Result, bail};
 /// # Errors
 /// The change was refused, or a node cannot apply it.
 pub fn edit(client: &ApiClient, options: &SettingsOptions, edit: &SettingsEdit) -> Result<()> {
-    report(options, &send(client, "settings", options, &json!(edit))?)
+    report(
+        options,
+        &send(client, "settings", options, None, &json!(edit))?,
+    )
+}
+
+/// Applies a file. If that can delete messages or widen access, it needs `--yes`, or an answer on the terminal.
+///
+/// # Errors
+/// The user has cancelled, the change was refused, or a node cannot apply it.
+pub fn apply(
+    client: &ApiClient,
+    options: &SettingsOptions,
+    edit: &SettingsEdit,
+    confirmation: Confirmation,
+) -> Result<()> {
+    let body = json!(edit);
+    let mut options = options.clone();
+    let mut confirm = confirmation.yes.then(|| "true".to_owned());
+    if confirmation.should_prompt_user() && !options.dry_run {
+        let planned = plan(client, "settings", &options, &body)?;
+        if planned.confirm.is_some() {
+            confirmation.ask(&format!("{}Apply?", describe_changes(&planned)))?;
+            options.if_version = Some(planned.version);
+            confirm = planned.confirm;
+        }
+    }
+    let answer = send(client, "settings", &options, confirm.as_deref(), &body)?;
+    report(&options, &answer)
 }
 
 /// Shows what a change would do, and returns whether it would change anything.
@@ -26,12 +54,13 @@ pub fn diff(client: &ApiClient, api: ApiOptions, edit: &SettingsEdit) -> Result<
         if_version: None,
         api,
     };
-    let answer = send(client, "settings", &options, &json!(edit))?;
+    let answer = send(client, "settings", &options, None, &json!(edit))?;
     report(&options, &answer)?;
     Ok(!parse::<SettingsChanged>(&answer)?.changes.is_empty())
 }
 
-/// Returns to earlier settings. On a terminal, first shows the differences and asks.
+/// Returns to earlier settings. On a terminal, first shows the differences and asks. Without that question, only `force`
+/// accepts that messages are deleted or that access is widened.
 ///
 /// # Errors
 /// The user has cancelled, the change was refused, or a node cannot apply it.
@@ -40,19 +69,20 @@ pub fn roll_back(
     options: &SettingsOptions,
     rollback: &SettingsRollback,
     confirmation: Confirmation,
+    force: bool,
 ) -> Result<()> {
-    let send =
-        |options: &SettingsOptions| send(client, "settings/rollback", options, &json!(rollback));
+    let path = "settings/rollback";
+    let body = json!(rollback);
     let mut options = options.clone();
+    let mut confirm = force.then(|| "true".to_owned());
     if confirmation.should_prompt_user() && !options.dry_run {
-        let planned: SettingsChanged = parse(&send(&SettingsOptions {
-            dry_run: true,
-            ..options.clone()
-        })?)?;
+        let planned = plan(client, path, &options, &body)?;
         confirmation.ask(&format!("{}Roll back?", describe_changes(&planned)))?;
         options.if_version = Some(planned.version);
+        confirm = planned.confirm;
     }
-    report(&options, &send(&options)?)
+    let answer = send(client, path, &options, confirm.as_deref(), &body)?;
+    report(&options, &answer)
 }
 
 /// Describes the state of each node.
@@ -81,13 +111,34 @@ pub fn describe_nodes(nodes: &[NodeSettings]) -> String {
     text
 }
 
-fn send(client: &ApiClient, path: &str, options: &SettingsOptions, body: &Value) -> Result<Value> {
+/// Returns the result of a dry run.
+fn plan(
+    client: &ApiClient,
+    path: &str,
+    options: &SettingsOptions,
+    body: &Value,
+) -> Result<SettingsChanged> {
+    let options = SettingsOptions {
+        dry_run: true,
+        ..options.clone()
+    };
+    parse(&send(client, path, &options, None, body)?)
+}
+
+fn send(
+    client: &ApiClient,
+    path: &str,
+    options: &SettingsOptions,
+    confirm: Option<&str>,
+    body: &Value,
+) -> Result<Value> {
     let version = options.if_version.map(|version| version.to_string());
     let path = with_query(
         path,
         &[
             ("version", version.as_deref()),
             ("dry_run", options.dry_run.then_some("true")),
+            ("confirm", confirm),
         ],
     );
     client.request("POST", &path, Some(body))

@@ -1,10 +1,12 @@
 //! `dunlin config get`, `history` and `status`.
 
+use std::path::Path;
+
 use dunlin_api::operations::Configuration;
 use dunlin_api::settings::{Settings, SettingsObject, SettingsStatus, SettingsVersions};
-use dunlin_config::managed::{SettingKey, format_toml, format_value, parse_value};
+use dunlin_config::managed::{SettingKey, format_toml, format_value, parse_toml, parse_value};
 use dunlin_text::timestamps::format_utc;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::change::describe_nodes;
 use crate::arguments::ApiOptions;
@@ -18,9 +20,17 @@ pub fn get(api: &ApiOptions, key: Option<&str>) -> Result<()> {
     let answer = client.get("settings")?;
     let settings: Settings = parse(&answer)?;
     let Some(key) = key else {
-        let text = describe_objects(&settings, &SettingKey::default())?;
+        let mut text = describe_objects(&settings, &SettingKey::default())?;
+        if !settings.catalog_toml.is_empty() {
+            text += &format!("\n{}", settings.catalog_toml);
+        }
         return show(api, &answer, |_: Value| text);
     };
+    if matches!(key, "acl" | "queues" | "streams") {
+        let lists = parse_toml(Path::new(key), &settings.catalog_toml)?;
+        let list = lists.get(key).cloned().unwrap_or_else(|| json!([]));
+        return show(api, &list, |list: Value| format_toml(&json!({ key: list })));
+    }
     let key: SettingKey = key.parse()?;
     let in_effect = join(settings.objects.iter().filter(|object| !object.ignored))?;
     let value = match key.find(&in_effect) {

@@ -7,6 +7,7 @@ use std::path::Path;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use dunlin_api::settings::{Upload, Uploaded};
+use dunlin_catalog::objects::Objects;
 use dunlin_config::managed::{
     ManagedSettings, SettingKey, for_each_file, format_toml, parse_toml, parse_value,
 };
@@ -62,9 +63,11 @@ pub fn read_settings(client: &ApiClient, file: &Path) -> Result<String> {
         file
     };
     let text = read_text(source).context(file.display())?;
-    let settings = ManagedSettings::try_from(parse_toml(file, &text)?).context(file.display())?;
+    let mut document = parse_toml(file, &text)?;
+    let objects = Objects::take_from(&mut document).context(file.display())?;
+    let settings = ManagedSettings::try_from(document).context(file.display())?;
     // With `--prune`, the output of a failed script would remove everything.
-    if settings.is_empty() {
+    if settings.is_empty() && objects.lists.is_empty() {
         bail!(
             "{}: contains no settings; to remove all managed settings, run `dunlin config rollback 0`",
             file.display()
@@ -77,7 +80,7 @@ pub fn read_settings(client: &ApiClient, file: &Path) -> Result<String> {
         &mut values,
         file.parent().unwrap_or(Path::new("")),
     )?;
-    Ok(format_toml(&values))
+    Ok(format_toml(&objects.added_to(values)))
 }
 
 /// Uploads a file, and returns the path by which settings name it.

@@ -94,7 +94,7 @@ pub fn roll_back(name: &str, confirmation: Confirmation, options: &SettingsOptio
         to: None,
         key: Some(key_of(&settings, name, false)),
     };
-    change::roll_back(&client, options, &rollback, confirmation)
+    change::roll_back(&client, options, &rollback, confirmation, false)
 }
 
 /// Returns the default name of a plugin. Cargo writes `_` for the `-` in the name of a crate.
