@@ -191,14 +191,14 @@ impl CatalogStore {
         self.local.is_some() || self.shared.is_some()
     }
 
-    /// Checks that the cluster could commit a catalog now.
+    /// Checks that the cluster could commit a catalog with this number of entries now.
     ///
     /// # Errors
     /// The cluster is unavailable, or a node has an older release.
-    pub fn check(&self, next: &Catalog) -> Result<(), CommitError> {
+    pub fn check(&self, entries: usize) -> Result<(), CommitError> {
         self.shared
             .as_ref()
-            .map_or(Ok(()), |log| log.check(next.entries.len()))
+            .map_or(Ok(()), |log| log.check(entries))
     }
 
     /// Checks that the cluster could commit a small change now.
@@ -206,7 +206,7 @@ impl CatalogStore {
     /// # Errors
     /// The cluster is unavailable.
     pub fn check_available(&self) -> Result<(), CommitError> {
-        self.check(&Catalog::default())
+        self.check(0)
     }
 
     /// Calls `prepare` with the newest catalog, stores the [next](Catalog::next) version that it returns, and puts that

@@ -66,9 +66,9 @@ const TOTAL: Parameter = Parameter::new(
 /// imports take several requests.
 const BODY_LIMITS: BodyLimits = BodyLimits {
     bytes: 32 << 20,
+    tenant_bytes: 5 << 20,
     values: 2 * MAX_USERS_PER_IMPORT * 4,
     objects: 2 * MAX_USERS_PER_IMPORT,
-    ..BodyLimits::SMALL
 };
 
 /// Password hashes by user name.
@@ -135,13 +135,13 @@ async fn check(call: &Call, records: UserRecords) -> Answer<ImportPlan> {
         may_replace: true,
         superusers,
     };
+    // Each user has two entries.
+    let beyond_sample = 2 * added.saturating_sub(plan.counts.created);
     let obstacle = match edit.apply(&base) {
-        Ok(next) => call
-            .admin
-            .catalog
-            .check(&next)
-            .err()
-            .map(|error| error.to_string()),
+        Ok(next) => {
+            let checked = call.admin.catalog.check(next.entries.len() + beyond_sample);
+            checked.err().map(|error| error.to_string())
+        }
         Err(error) => Some(error.to_string()),
     };
     Ok(ImportPlan { obstacle, ..plan })
@@ -153,6 +153,11 @@ fn average_bytes(users: &Hashes) -> usize {
 }
 
 fn validate(call: &Call, records: UserRecords) -> Answer<Hashes> {
+    if records.users.len() > MAX_USERS_PER_IMPORT {
+        return Err(reply::conflict(&format!(
+            "limit of {MAX_USERS_PER_IMPORT} managed users for one request reached: send several, or use `dunlin users import`"
+        )));
+    }
     let own = OwnUsers::of(call);
     let mut users = Hashes::new();
     for (index, user) in records.users.into_iter().enumerate() {

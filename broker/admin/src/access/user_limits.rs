@@ -12,6 +12,9 @@ use crate::tenant_scope::{OwnUsers, shares};
 
 /// Number of users that are allowed whatever `limits.memory` says.
 const GUARANTEED_USERS: usize = 25_000;
+/// Memory for one user from which the shares of tenants follow. With the longest names and hashes, a tenant takes three
+/// times its share.
+const SHARE_BYTES_PER_USER: u64 = 400;
 
 /// Limits for the users that one request adds.
 pub struct UserLimits {
@@ -25,13 +28,15 @@ impl UserLimits {
     pub async fn of(call: &Call, base: &Catalog, max_added: usize) -> Answer<Self> {
         let total = base.user_count();
         let mut foreign_users = call.caller.tenant.is_some().then_some(0);
-        // Counting the tenant's users reads all names, and is needless while all users together fit into its share,
-        // even if another import comes first.
-        if foreign_users.is_some() && total + max_added + MAX_USERS_PER_IMPORT > MAX_USERS / 10 {
-            foreign_users = Some(total - count_own_users(call, base).await?);
-        }
         let running = call.admin.config.running();
         let memory_bytes = wiring::effective_limits(&running.current.config).memory_bytes;
+        // Counting the tenant's users reads all names, and is needless while all users together fit into its share,
+        // even if another import comes first.
+        if foreign_users.is_some()
+            && total + max_added + MAX_USERS_PER_IMPORT > shared_users(memory_bytes) / 10
+        {
+            foreign_users = Some(total - count_own_users(call, base).await?);
+        }
         Ok(UserLimits {
             foreign_users,
             memory_bytes,
@@ -46,7 +51,7 @@ impl UserLimits {
         let total = base.user_count().saturating_add(added);
         if let Some(foreign) = self.foreign_users {
             let own = total.saturating_sub(foreign);
-            shares::check_objects("managed users", own, total, MAX_USERS)?;
+            shares::check_objects("managed users", own, total, shared_users(self.memory_bytes))?;
         }
         if total > MAX_USERS {
             return Err(format!(
@@ -57,7 +62,11 @@ impl UserLimits {
         // The tree of the entries adds 15 %, and the other half of the memory is for clients and messages.
         let needed = 2 * (stored + stored * 15 / 100);
         match self.memory_bytes {
-            Some(limit) if total > GUARANTEED_USERS && needed > limit => Err(format!(
+            _ if total <= GUARANTEED_USERS => Ok(()),
+            Some(limit) if needed > limit && self.foreign_users.is_some() => {
+                Err("only the broker's operator can add more managed users".into())
+            }
+            Some(limit) if needed > limit => Err(format!(
                 "{total} managed users would take more than half of limits.memory: raise it to at least {} MiB on \
                  each node, or delete users",
                 needed.div_ceil(1 << 20)
@@ -65,6 +74,12 @@ impl UserLimits {
             _ => Ok(()),
         }
     }
+}
+
+/// Returns the number of users of which each tenant gets a share.
+fn shared_users(memory_bytes: Option<u64>) -> usize {
+    let fitting = memory_bytes.map_or(u64::MAX, |bytes| bytes / 2 / SHARE_BYTES_PER_USER);
+    fitting.clamp(GUARANTEED_USERS as u64, MAX_USERS as u64) as usize
 }
 
 /// Returns the size of a user in the catalog, which has its name in two keys.
@@ -106,5 +121,15 @@ mod tests {
         assert!(check(438, 1_000_000).unwrap_err().contains("439 MiB"));
         assert_eq!(check(439, 1_000_000), Ok(()));
         assert!(check(9_999, MAX_USERS + 1).is_err());
+    }
+
+    #[test]
+    fn a_tenant_gets_a_share_of_the_memory() {
+        let limits = UserLimits {
+            foreign_users: Some(0),
+            memory_bytes: Some(128 << 20),
+        };
+        assert_eq!(limits.check(&Catalog::default(), 16_777, 1_044), Ok(()));
+        assert!(limits.check(&Catalog::default(), 16_778, 100).is_err());
     }
 }

@@ -72,16 +72,45 @@ fn list(listing: &Listing) -> Users {
         let names = users.file().users();
         names.map(move |name| (name, Some(path.as_str())))
     });
-    let (managed, managed_count) = managed_users_for_page(listing);
     let configured = Vec::from_iter(configured.filter(|(name, _)| listing.matches(name)));
+    let catalog = &listing.catalog;
+    let is_listed = |name: &&str| listing.own_users.contains(name) && listing.matches(name);
+    let managed_count = if listing.is_filtered() {
+        catalog.user_names().filter(is_listed).count()
+    } else {
+        catalog.user_count()
+    };
     let total = managed_count + configured.len();
-    let found = managed
-        .into_iter()
-        .map(|name| (name, None))
-        .chain(configured);
-    let found = found.map(|(name, file)| (cursor(name, file), (name, file)));
-    let (users, page) = listing.page(found.collect());
-    let page = AccessPage { total, ..page };
+
+    // The cursor is `NAME :FILE`, with an empty file for a managed user.
+    let after = match listing.after.rsplit_once(" :") {
+        Some((name, file)) => (name, Some(Some(file).filter(|file| !file.is_empty()))),
+        None => (listing.after.as_str(), None),
+    };
+    let managed = catalog
+        .users_from(after.0)
+        .map(|(name, _)| name)
+        .filter(is_listed);
+    // The first one may be the cursor, and the last one shows whether there is another page.
+    let managed = managed.take(listing.limit + 2).map(|name| (name, None));
+    let mut found = Vec::from_iter(
+        managed
+            .chain(configured)
+            .filter(|&(name, file)| (name, Some(file)) > after),
+    );
+    let has_more = found.len() > listing.limit;
+    if has_more {
+        found.select_nth_unstable(listing.limit);
+    }
+    found.truncate(listing.limit);
+    found.sort_unstable();
+    let last = found.last().filter(|_| has_more);
+    let page = AccessPage {
+        version: catalog.version,
+        total,
+        next: last.map(|(name, file)| format!("{name} :{}", file.unwrap_or_default())),
+    };
+    let users = found.into_iter();
     let users = users.map(|(name, file)| User {
         name: name.into(),
         managed: file.is_none(),
@@ -91,41 +120,6 @@ fn list(listing: &Listing) -> Users {
     });
     let users = users.collect();
     Users { users, page }
-}
-
-/// Returns the key that orders the list. The space sorts a name before longer names that start with it.
-fn cursor(name: &str, file: Option<&str>) -> String {
-    format!("{name} :{}", file.unwrap_or_default())
-}
-
-/// Returns the managed users that can be on the requested page, and the number of those on all pages.
-fn managed_users_for_page(listing: &Listing) -> (Vec<&str>, usize) {
-    // Names and cursors only have another order among names with the same first word.
-    fn first_word(name: &str) -> &str {
-        name.split(' ').next().unwrap_or_default()
-    }
-    let catalog = &listing.catalog;
-    let is_listed = |name: &&str| listing.own_users.contains(name) && listing.matches(name);
-    let names = catalog
-        .users_from(first_word(&listing.after))
-        .map(|(name, _)| name);
-    let mut found = Vec::new();
-    for name in names.filter(is_listed) {
-        if found.len() > listing.limit
-            && found.last().copied().map(first_word) != Some(first_word(name))
-        {
-            break;
-        }
-        if cursor(name, None) > listing.after {
-            found.push(name);
-        }
-    }
-    let count = if listing.is_filtered() {
-        catalog.user_names().filter(is_listed).count()
-    } else {
-        catalog.user_count()
-    };
-    (found, count)
 }
 
 async fn create(call: &Call, user: NewUser) -> Answer<UserCreated> {
