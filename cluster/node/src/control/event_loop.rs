@@ -73,6 +73,8 @@ pub struct Metadata {
     /// Time at which this node, if it is still checking its session store for damage after a restart, proposes to mark
     /// its previous process as down.
     epoch_end_due: Option<Instant>,
+    /// Time at which this node found that its log has an unsupported cluster version.
+    old_log_since: Option<Instant>,
     /// Time at which a stopping node exits even if the metadata log has not marked it as down yet.
     shutdown_deadline: Option<Instant>,
     /// Fatal error, set when another node has sent data that shows that this node cannot follow the
@@ -121,6 +123,7 @@ impl Metadata {
             leader_contact: LeaderContact::default(),
             next_tick: None,
             epoch_end_due: None,
+            old_log_since: None,
             shutdown_deadline: None,
             failed: None,
         }
@@ -215,7 +218,7 @@ impl Metadata {
             self.request_lease();
             self.consensus.run(&mut self.member)?;
         }
-        self.upgrade_old_log()?;
+        self.upgrade_old_log(now)?;
         self.poll_during_store_check(now);
         self.member
             .sync_retained(|node| self.conditions.is_disk_full(node), now);

@@ -149,6 +149,10 @@ fn run_metadata(mut metadata: Metadata, directory: &Path, restart: fn()) {
             Err(failure) => error = failure.into(),
         }
     }
+    if let MetadataError::OldCluster { .. } = error {
+        tracing::error!(%error, "the cluster is too old for this release, stopping the broker");
+        std::process::exit(error.exit_code());
+    }
     let directory = directory.join("log");
     let directory = directory.display();
     tracing::error!(%directory, %error, "cannot read or write the cluster's metadata log, stopping the broker");

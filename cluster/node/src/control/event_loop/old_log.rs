@@ -4,7 +4,9 @@
 //! are down, or whose store has failed over, can't declare newer versions. So the leader raises the version without
 //! their consent.
 
-use dunlin_meta::{Proposal, Versions};
+use std::time::{Duration, Instant};
+
+use dunlin_meta::{MemberStatus, Proposal, Versions};
 
 use super::Metadata;
 use crate::metadata::error::MetadataError;
@@ -12,13 +14,15 @@ use crate::names::name_of_node;
 
 /// Start of the software version of the previous release, whose nodes can be up in an old cluster.
 const PREVIOUS_RELEASE: &str = "0.4.";
+/// Time for which a member that last ran the previous release may connect, and so prevent the raise.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Metadata {
     /// Raises an unsupported cluster version if this node is the leader.
     ///
     /// # Errors
     /// A node of the previous release is running. It couldn't read the log entry, and would stop serving its clients.
-    pub(super) fn upgrade_old_log(&mut self) -> Result<(), MetadataError> {
+    pub(super) fn upgrade_old_log(&mut self, now: Instant) -> Result<(), MetadataError> {
         let version = self.state().version();
         if version >= Versions::SUPPORTED.oldest
             || self.state().cluster().is_none()
@@ -33,6 +37,15 @@ impl Metadata {
             let id = peer.node.to_string();
             let node = name_of_node(&id).unwrap_or(id);
             return Err(MetadataError::OldCluster { version, node });
+        }
+        let since = *self.old_log_since.get_or_insert(now);
+        let may_run_previous_release = self.state().members().any(|member| {
+            member.node.id != self.member.node_id()
+                && member.status != MemberStatus::Down
+                && member.node.versions.newest == Versions::SUPPORTED.oldest
+        });
+        if may_run_previous_release && now < since + CONNECT_TIMEOUT {
+            return Ok(());
         }
         // An entry that is not applied yet may already raise the version.
         if self.consensus.is_leader()
@@ -55,10 +68,9 @@ impl Metadata {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
-    use std::time::{Duration, Instant};
 
     use dunlin_log::MemoryDisk;
-    use dunlin_meta::{Command, Epoch, MemberStatus, NodeInfo, TokenHash, UnixTime};
+    use dunlin_meta::{Command, Epoch, NodeInfo, TokenHash, UnixTime};
     use dunlin_router::Router;
     use dunlin_router::ports::NoStore;
     use dunlin_time::Clock;
