@@ -3,6 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+/// Number of unanswered requests for copies after which a node does without them. They may be too large for any reply.
+const MAX_FAILED_REQUESTS_FOR_COPIES: usize = 10;
+
 /// Rules for exchanging one kind of data.
 #[derive(Clone, Copy)]
 pub struct Policy {
@@ -46,6 +49,7 @@ pub struct Schedule {
     retry: Duration,
     /// IDs of the nodes that have sent their copies. At most [`Policy::sources`].
     sources: BTreeSet<String>,
+    failed_requests_for_copies: usize,
     /// IDs of the nodes that have failed in the last round.
     failed: BTreeSet<String>,
 }
@@ -56,6 +60,7 @@ impl Schedule {
             policy,
             retry: policy.first_retry,
             sources: BTreeSet::new(),
+            failed_requests_for_copies: 0,
             failed: BTreeSet::new(),
         }
     }
@@ -67,6 +72,9 @@ impl Schedule {
         // A node that keeps failing must neither delay the others nor take their place as a source.
         peers.sort_by_key(|peer| self.failed.contains(&peer.id));
         let mut open_sources = self.policy.sources - self.sources.len();
+        if self.failed_requests_for_copies >= MAX_FAILED_REQUESTS_FOR_COPIES {
+            open_sources = 0;
+        }
         let mut plan = Vec::new();
         for peer in peers {
             let action = if self.policy.skipped_states.contains(&peer.status.as_str()) {
@@ -85,8 +93,13 @@ impl Schedule {
     /// Records the result of a plan. `failed` has the nodes that were skipped, or may have more data.
     pub fn record(&mut self, plan: &[(&Peer, Action)], failed: &[&Peer]) {
         self.failed = failed.iter().map(|peer| peer.id.clone()).collect();
-        for (peer, action) in plan {
-            if *action == Action::AskForCopies && !self.failed.contains(&peer.id) {
+        for (peer, _) in plan
+            .iter()
+            .filter(|(_, action)| *action == Action::AskForCopies)
+        {
+            if self.failed.contains(&peer.id) {
+                self.failed_requests_for_copies += 1;
+            } else {
                 self.sources.insert(peer.id.clone());
             }
         }
