@@ -1,21 +1,23 @@
 //! The local log of the catalog: `access.json` with one version, and `access.log` with the changes since.
 //!
 //! A small catalog is always complete in `access.json`, which operators can edit. For a larger one, a change only appends
-//! to the log. `access.json` is rewritten once half of the stored bytes are outdated, and when the broker stops.
+//! to the log. `access.json` is rewritten once half of the stored bytes are outdated, and when the broker stops. Its
+//! format says whether the log continues it, so that a lost log is noticed.
 
 use std::io::{self, ErrorKind, Write};
 use std::sync::Arc;
 
 use dunlin_entries::{Changes, split};
 use dunlin_log::{
-    Disk, Edits, FileReader, FileState, Fingerprint, IntactRecords, MirroredRecords, ProtectedFile,
-    Verified, write_record,
+    Disk, Edits, FileReader, Fingerprint, IntactRecords, MirroredRecords, ProtectedFile, Verified,
+    ignore_not_found, write_record,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{Catalog, Kind};
 use crate::follow::is_successor;
-use crate::json;
+pub use crate::json::Selection;
+use crate::json::{self, Stored};
 
 /// Name of the file with one version.
 pub const FILE: &str = "access.json";
@@ -31,21 +33,14 @@ const SLACK_BYTES: u64 = 1 << 20;
 /// Approximate size of the entries in one record of the log.
 const PART_BYTES: usize = 256 << 10;
 
-/// Records to read.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Selection {
-    All,
-    /// Faster for a large catalog.
-    WithoutUsers,
-}
-
 /// The files of a catalog. All methods block on the disk.
 pub struct CatalogFiles {
     disk: Arc<dyn Disk>,
     /// The catalog that the files have, or an empty one if that is unknown.
     saved: Catalog,
     file: Fingerprint,
-    log_bytes: u64,
+    /// Size of the log, if it continues the file.
+    log_bytes: Option<u64>,
 }
 
 /// Record of the log, with a part of the change from the version `base` to `version`.
@@ -65,7 +60,7 @@ impl CatalogFiles {
             disk,
             saved: Catalog::default(),
             file: Fingerprint::default(),
-            log_bytes: 0,
+            log_bytes: None,
         }
     }
 
@@ -73,12 +68,9 @@ impl CatalogFiles {
         ProtectedFile::on(self.disk.clone(), FILE).editable(Edits {
             is_well_formed: json::is_json,
             validate,
-            is_older: |mut file, mut copy| match (
-                json::read_without_users(&mut file),
-                json::read_without_users(&mut copy),
-            ) {
-                (Ok(file), Ok(copy)) => is_successor(&copy, &file),
-                _ => false,
+            is_older: |file, copy| {
+                let read = |mut file| json::read_stored(&mut file, Selection::WithoutUsers);
+                matches!((read(file), read(copy)), (Ok(file), Ok(copy)) if is_successor(&copy.catalog, &file.catalog))
             },
         })
     }
@@ -92,8 +84,15 @@ impl CatalogFiles {
     /// # Errors
     /// A file cannot be read, or is invalid and has no intact copy.
     pub fn read(&self, selection: Selection) -> io::Result<Catalog> {
-        let (catalog, _) = replay(self.file().verify()?, self.log().verify()?, selection)?;
-        Ok(catalog)
+        let mut stored = read_file(self.file().verify()?, selection)?;
+        if stored.has_log {
+            replay(
+                &mut stored.catalog,
+                &required(self.log().verify()?)?,
+                selection,
+            )?;
+        }
+        Ok(stored.catalog)
     }
 
     /// Reads the catalog that [`save`](Self::save) continues, and repairs damaged files.
@@ -102,32 +101,35 @@ impl CatalogFiles {
     /// Fails like [`read`](Self::read).
     pub fn load(&mut self) -> io::Result<Catalog> {
         let file = self.file().load()?;
-        let log = self.log().verify()?;
-        if let Some(name) = log.as_ref().and_then(|log| log.outdated.as_ref()) {
-            let error = self.log().heal().err().map(tracing::field::display);
-            tracing::warn!(
-                file = name,
-                error,
-                "a file is damaged or incomplete, rewriting it from its intact copy"
-            );
-        }
-        let fingerprint = file
+        self.file = file
             .as_ref()
             .map(|file| file.fingerprint)
             .unwrap_or_default();
-        let mut log_bytes = log.as_ref().map_or(0, |log| log.bytes);
-        let (catalog, is_continued) = replay(file, log, Selection::All)?;
-        if !is_continued {
-            tracing::warn!(
-                "access.json was replaced or deleted, ignoring the later changes in access.log and keeping them as access.log.replaced"
-            );
-            dunlin_log::ignore_not_found(self.disk.rename(LOG, &format!("{LOG}.replaced")))?;
-            self.log().remove()?;
-            log_bytes = 0;
+        let Stored {
+            mut catalog,
+            has_log,
+        } = read_file(file, Selection::All)?;
+        self.log_bytes = None;
+        if has_log {
+            let log = required(self.log().verify()?)?;
+            if let Some(name) = &log.outdated {
+                let error = self.log().heal().err().map(tracing::field::display);
+                tracing::warn!(
+                    file = name,
+                    error,
+                    "a file is damaged or incomplete, rewriting it from its intact copy"
+                );
+            }
+            if replay(&mut catalog, &log, Selection::All)? {
+                self.log_bytes = Some(log.bytes);
+            }
+        }
+        if self.log_bytes.is_none()
+            && let Err(error) = self.start_over(&catalog)
+        {
+            tracing::warn!(%error, "cannot prepare access.log, so the next change rewrites access.json");
         }
         self.saved = catalog.clone();
-        self.file = fingerprint;
-        self.log_bytes = log_bytes;
         Ok(catalog)
     }
 
@@ -136,21 +138,11 @@ impl CatalogFiles {
     /// # Errors
     /// A file cannot be written.
     pub fn save(&mut self, catalog: Catalog) -> io::Result<()> {
-        let stored_bytes = self.file.bytes + self.log_bytes;
-        let is_wasteful = stored_bytes > 2 * catalog.entries.bytes() as u64 + SLACK_BYTES;
-        let may_append =
-            catalog.entries.bytes() > SMALL_BYTES && is_successor(&catalog, &self.saved);
-        // After a failure, the files may have either catalog, so the next change must not be appended to them.
-        let saved = std::mem::take(&mut self.saved);
-        if may_append {
-            self.log_bytes = self
-                .log()
-                .append(|out| write_change(&saved, &catalog, out))?;
-            if is_wasteful && let Err(error) = self.rewrite(&catalog) {
-                tracing::warn!(%error, "cannot rewrite access.json, so access.log keeps growing; no change is lost");
-            }
-        } else if catalog != saved {
-            self.rewrite(&catalog)?;
+        let is_large = catalog.entries.bytes() > SMALL_BYTES;
+        if is_large && is_successor(&catalog, &self.saved) {
+            self.append(&catalog)?;
+        } else if catalog != self.saved {
+            self.rewrite(&catalog, is_large)?;
         }
         self.saved = catalog;
         Ok(())
@@ -161,37 +153,107 @@ impl CatalogFiles {
     /// # Errors
     /// A file cannot be read or written.
     pub fn close(&mut self) -> io::Result<()> {
-        let is_known = self.saved.version > 0;
-        if self.log_bytes == 0 || !is_known || self.saved.entries.bytes() > MAX_BYTES_AT_STOP {
-            return Ok(());
-        }
-        let found = self.file().verify()?;
-        if found
-            .is_some_and(|file| file.state == FileState::Intact && file.fingerprint == self.file)
+        if self.log_bytes.is_some()
+            && self.saved.entries.bytes() <= MAX_BYTES_AT_STOP
+            && self.is_file_unchanged()?
         {
-            self.rewrite(&self.saved.clone())?;
+            self.rewrite(&self.saved.clone(), false)?;
         }
         Ok(())
     }
 
-    /// Keeps the stored catalog as `access.json.replaced`.
+    /// Keeps the stored catalog in files with the ending `.replaced`.
     ///
     /// # Errors
-    /// A file cannot be written.
+    /// A file cannot be renamed.
     pub fn set_aside(&mut self) -> io::Result<()> {
-        let saved = std::mem::take(&mut self.saved);
-        if self.log_bytes > 0 && saved.version > 0 {
-            self.rewrite(&saved)?;
-        }
+        self.saved = Catalog::default();
+        self.log_bytes = None;
         // Unlike copying, renaming also works on a full disk.
-        self.disk.rename(FILE, &format!("{FILE}.replaced"))
+        ignore_not_found(self.rename_to_replaced(LOG))?;
+        self.rename_to_replaced(FILE)
     }
 
-    fn rewrite(&mut self, catalog: &Catalog) -> io::Result<()> {
-        self.file = self.file().write(|out| json::write(catalog, out))?;
-        self.log().remove()?;
-        self.log_bytes = 0;
+    fn append(&mut self, catalog: &Catalog) -> io::Result<()> {
+        if self.log_bytes.is_none() {
+            self.rewrite(&self.saved.clone(), true)?;
+        }
+        let start = self.log_bytes.unwrap_or_default();
+        let end = self
+            .log()
+            .append(start, |out| write_change(&self.saved, catalog, out))?;
+        self.log_bytes = Some(end);
+        let is_wasteful = self.file.bytes + end > 2 * catalog.entries.bytes() as u64 + SLACK_BYTES;
+        if is_wasteful && let Err(error) = self.rewrite(catalog, true) {
+            tracing::warn!(%error, "cannot rewrite access.json, so access.log keeps growing; no change is lost");
+        }
         Ok(())
+    }
+
+    /// Gets rid of a log that doesn't continue `access.json`, and starts a new one if the catalog is large.
+    fn start_over(&mut self, catalog: &Catalog) -> io::Result<()> {
+        // After a crash during a rewrite, the file has all changes of the log.
+        let is_contained = |part: io::Result<Part>| {
+            part.is_ok_and(|part| {
+                part.origin == catalog.head().origin && part.version <= catalog.version
+            })
+        };
+        if !self
+            .log()
+            .verify()
+            .is_ok_and(|log| log.iter().flat_map(parts).all(is_contained))
+        {
+            tracing::warn!(
+                "access.json was replaced or deleted, ignoring the changes in access.log and keeping them as access.log.replaced"
+            );
+            ignore_not_found(self.rename_to_replaced(LOG))?;
+        }
+        if catalog.entries.bytes() > SMALL_BYTES {
+            return self.rewrite(catalog, true);
+        }
+        // The file may still have the format that needs a log.
+        if self.log().exists() && self.file().exists() {
+            return self.rewrite(catalog, false);
+        }
+        self.log().remove()
+    }
+
+    fn rewrite(&mut self, catalog: &Catalog, has_log: bool) -> io::Result<()> {
+        // A large write that fails would use up the reserve, which other files need. Both copies are written.
+        let bytes = catalog.entries.bytes();
+        if bytes > SMALL_BYTES && self.disk.free_bytes()? < 3 * bytes as u64 {
+            return Err(ErrorKind::StorageFull.into());
+        }
+        if has_log && !self.log().exists() {
+            self.log().clear()?;
+        }
+        let log_bytes = self.log_bytes.take();
+        match self
+            .file()
+            .write(|out| json::write_stored(catalog, has_log, out))
+        {
+            Ok(file) => self.file = file,
+            Err(error) => {
+                // The file may have either content.
+                self.log_bytes = log_bytes.filter(|_| self.is_file_unchanged().unwrap_or(false));
+                return Err(error);
+            }
+        }
+        if has_log {
+            self.log().clear()?;
+            self.log_bytes = Some(0);
+            return Ok(());
+        }
+        self.log().remove()
+    }
+
+    fn is_file_unchanged(&self) -> io::Result<bool> {
+        let found = self.file().verify()?;
+        Ok(found.is_some_and(|file| file.fingerprint == self.file))
+    }
+
+    fn rename_to_replaced(&self, name: &str) -> io::Result<()> {
+        self.disk.rename(name, &format!("{name}.replaced"))
     }
 }
 
@@ -220,34 +282,37 @@ fn write_change(base: &Catalog, next: &Catalog, out: &mut dyn Write) -> io::Resu
     Ok(())
 }
 
-/// Applies the changes of the log to the file. Also returns whether the log has no later changes than the result.
-fn replay(
-    file: Option<Verified>,
-    log: Option<IntactRecords>,
-    selection: Selection,
-) -> io::Result<(Catalog, bool)> {
-    let mut catalog = match (file, selection) {
-        (None, _) => Catalog::default(),
-        (Some(file), Selection::All) => json::read(&mut file.reader())?,
-        (Some(file), Selection::WithoutUsers) => json::read_without_users(&mut file.reader())?,
-    };
-    let origin = catalog.head().origin;
-    let mut is_continued = true;
-    let mut next = catalog.entries.clone();
-    for record in log.iter().flat_map(IntactRecords::records) {
+fn read_file(file: Option<Verified>, selection: Selection) -> io::Result<Stored> {
+    file.map_or(Ok(Stored::default()), |file| {
+        json::read_stored(&mut file.reader(), selection)
+    })
+}
+
+fn required(log: Option<IntactRecords>) -> io::Result<IntactRecords> {
+    log.ok_or_else(|| invalid("is missing, although it has the latest changes (to do without them, change `format` to 2)"))
+}
+
+fn parts(log: &IntactRecords) -> impl Iterator<Item = io::Result<Part>> {
+    log.records().map(|record| {
         let part = record?
             .content
             .and_then(|content| serde_json::from_slice(&content).ok());
-        let mut part: Part = part.ok_or_else(|| {
-            io::Error::new(
-                ErrorKind::InvalidData,
-                format!("{LOG} has an invalid record"),
-            )
-        })?;
+        part.ok_or_else(|| invalid("has an invalid record"))
+    })
+}
+
+/// Applies the changes of the log. Returns `false` if the log begins at another version, and so belongs to another file.
+fn replay(catalog: &mut Catalog, log: &IntactRecords, selection: Selection) -> io::Result<bool> {
+    let origin = catalog.head().origin;
+    let mut next = catalog.entries.clone();
+    for (index, part) in parts(log).enumerate() {
+        let mut part = part?;
         if part.origin != origin || part.base != catalog.version {
-            // Earlier changes remain if a crash has interrupted a rewrite.
-            is_continued &= part.origin == origin && part.version <= catalog.version;
-            continue;
+            return if index == 0 {
+                Ok(false)
+            } else {
+                Err(invalid("lacks a change"))
+            };
         }
         if part.is_first {
             // This discards the parts of a change that a crash has interrupted.
@@ -262,7 +327,11 @@ fn replay(
             catalog.entries = next.clone();
         }
     }
-    Ok((catalog, is_continued))
+    Ok(true)
+}
+
+fn invalid(problem: &str) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, format!("{LOG} {problem}"))
 }
 
 #[cfg(test)]

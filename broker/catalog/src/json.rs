@@ -24,15 +24,43 @@ use crate::tenants::TenantRecord;
 const FORMAT: u32 = 1;
 /// Format of a file with managed settings or bans. Release 0.3.0 must refuse it, or it would start without them.
 const FORMAT_WITH_SETTINGS_OR_BANS: u32 = 2;
+/// Format of a file that is incomplete without `access.log`. Release 0.4.0 must refuse it, or deleted users would return.
+const FORMAT_WITH_LOG: u32 = 3;
 const NEEDS_NEWER_VERSION: &str = "needs a newer version of Dunlin";
+
+/// Records to read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Selection {
+    All,
+    /// Faster for a large catalog.
+    WithoutUsers,
+}
+
+/// Content of a file.
+#[derive(Default)]
+pub(crate) struct Stored {
+    pub catalog: Catalog,
+    /// Whether `access.log` has the changes since.
+    pub has_log: bool,
+}
 
 /// Writes a catalog.
 ///
 /// # Errors
 /// `out` fails.
 pub fn write(catalog: &Catalog, out: &mut dyn Write) -> io::Result<()> {
+    write_stored(catalog, false, out)
+}
+
+pub(crate) fn write_stored(
+    catalog: &Catalog,
+    has_log: bool,
+    out: &mut dyn Write,
+) -> io::Result<()> {
     let document = Document::of(catalog);
-    let format = if document.settings.is_empty() && document.bans.active.is_empty() {
+    let format = if has_log {
+        FORMAT_WITH_LOG
+    } else if document.settings.is_empty() && document.bans.active.is_empty() {
         FORMAT
     } else {
         FORMAT_WITH_SETTINGS_OR_BANS
@@ -58,22 +86,27 @@ pub fn encode_for_backup(catalog: &Catalog) -> Vec<u8> {
 /// # Errors
 /// `input` fails, or its content is invalid or has a newer format.
 pub fn read(input: &mut dyn BufRead) -> io::Result<Catalog> {
-    let document: Document<Users, Generations> = parse(input)?;
-    let mut catalog = document.without_users();
-    let mut entries = document.users.0;
-    entries.extend(document.generations.0.iter());
-    entries.extend(catalog.entries.iter());
-    catalog.entries = entries;
-    Ok(catalog)
+    Ok(read_stored(input, Selection::All)?.catalog)
 }
 
-/// Like [`read`], but faster for a large file.
-///
-/// # Errors
-/// `input` fails, or its content is invalid or has a newer format.
-pub fn read_without_users(input: &mut dyn BufRead) -> io::Result<Catalog> {
-    let document: Document<IgnoredAny, IgnoredAny> = parse(input)?;
-    Ok(document.without_users())
+pub(crate) fn read_stored(input: &mut dyn BufRead, selection: Selection) -> io::Result<Stored> {
+    let (format, catalog) = match selection {
+        Selection::All => {
+            let Contents { format, document } = parse::<Document<Users, Generations>>(input)?;
+            let mut catalog = document.without_users();
+            let mut entries = document.users.0;
+            entries.extend(document.generations.0.iter());
+            entries.extend(catalog.entries.iter());
+            catalog.entries = entries;
+            (format, catalog)
+        }
+        Selection::WithoutUsers => {
+            let Contents { format, document } = parse::<Document<IgnoredAny, IgnoredAny>>(input)?;
+            (format, document.without_users())
+        }
+    };
+    let has_log = format == FORMAT_WITH_LOG;
+    Ok(Stored { catalog, has_log })
 }
 
 #[derive(Deserialize, Serialize)]
@@ -272,14 +305,14 @@ impl<'de, V: DeserializeOwned> Visitor<'de> for EntriesVisitor<V> {
     }
 }
 
-fn parse<D: DeserializeOwned>(input: &mut dyn BufRead) -> io::Result<D> {
+fn parse<D: DeserializeOwned>(input: &mut dyn BufRead) -> io::Result<Contents<D>> {
     const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
     if input.fill_buf()?.starts_with(BYTE_ORDER_MARK) {
         input.consume(BYTE_ORDER_MARK.len());
     }
     // The parser reads single bytes, which is only fast from a buffer of a known type.
     let error = match serde_json::from_reader(io::BufReader::new(input)) {
-        Ok(Contents { document, .. }) => return Ok(document),
+        Ok(contents) => return Ok(contents),
         Err(error) if error.is_io() => return Err(error.into()),
         Err(error) => error,
     };
@@ -293,7 +326,7 @@ fn parse<D: DeserializeOwned>(input: &mut dyn BufRead) -> io::Result<D> {
 
 fn known_format<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> {
     match u32::deserialize(deserializer)? {
-        format @ (FORMAT | FORMAT_WITH_SETTINGS_OR_BANS) => Ok(format),
+        format @ (FORMAT | FORMAT_WITH_SETTINGS_OR_BANS | FORMAT_WITH_LOG) => Ok(format),
         format => Err(de::Error::custom(format!(
             "format {format} {NEEDS_NEWER_VERSION}"
         ))),

@@ -150,8 +150,9 @@ impl CatalogStore {
     /// Applies the tenants of a configuration, and starts to record which of them have managed users. Each later change
     /// of the users updates this record too.
     pub fn set_tenants(self: &Rc<Self>, tenancy: Tenancy) {
-        self.tenancy.replace(tenancy);
-        if self.local.is_some() && !self.is_recording.replace(true) {
+        // Recording reads the names of all users.
+        let has_changed = self.tenancy.replace(tenancy.clone()) != tenancy;
+        if has_changed && self.local.is_some() && !self.is_recording.replace(true) {
             spawn_local(self.clone().record_tenants_until_done());
         }
     }

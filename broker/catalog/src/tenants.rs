@@ -111,6 +111,7 @@ impl Catalog {
             if !exists {
                 doubtful.extend(implied.map(String::from));
             } else if let Some(name) = configured.users.get(user).cloned().or(earlier) {
+                doubtful.remove(&name);
                 record.names.insert(name.clone());
                 record.users.insert(user.into(), name);
             } else if let Some(name) = implied

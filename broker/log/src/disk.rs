@@ -52,6 +52,13 @@ pub trait Disk: Send + Sync + 'static {
     }
 }
 
+/// Returns whether a file exists, even if it cannot be opened.
+pub(crate) fn exists(disk: &dyn Disk, name: &str) -> bool {
+    !disk
+        .open_to_read(name)
+        .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+}
+
 /// An open file.
 pub trait DiskFile: Send + Sync {
     /// Returns the length of the file in bytes.

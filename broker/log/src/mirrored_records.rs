@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::disk::{Disk, SyncPoint, ignore_not_found, is_unreadable};
+use crate::disk::{Disk, SyncPoint, exists, ignore_not_found, is_unreadable};
 use crate::records::Records;
 use crate::stream::{BUFFER_BYTES, FileRange, FileReader, FileWriter};
 
@@ -85,7 +85,6 @@ impl MirroredRecords {
     /// # Errors
     /// Fails like [`MirroredRecords::verify`], or a file cannot be written.
     pub fn heal(&self) -> io::Result<Option<IntactRecords>> {
-        let _writing = WRITING.lock();
         for file in self
             .names
             .iter()
@@ -93,26 +92,67 @@ impl MirroredRecords {
         {
             file.evict();
         }
+        // Appends must not wait while large files are read. One that runs meanwhile can look like damage.
+        if let Ok(found) = self.verify()
+            && found.as_ref().is_none_or(|found| found.outdated.is_none())
+        {
+            return Ok(found);
+        }
+        let _writing = WRITING.lock();
         self.rewrite_outdated_file()
     }
 
-    /// Durably appends the records that `content` writes. Returns the new size of the file.
+    /// Returns whether the file or its copy exists.
+    pub fn exists(&self) -> bool {
+        self.names.iter().any(|name| exists(&*self.disk, name))
+    }
+
+    /// Makes both files empty, or creates them.
     ///
     /// # Errors
-    /// A file cannot be written. The records are then removed again, unless the disk fails at that too.
-    pub fn append(&self, content: impl Fn(&mut dyn Write) -> io::Result<()>) -> io::Result<u64> {
+    /// A file cannot be written.
+    pub fn clear(&self) -> io::Result<()> {
         let _writing = WRITING.lock();
-        let lengths = self
-            .names
-            .each_ref()
-            .map(|name| self.disk.open(name)?.len());
-        let start = match lengths {
-            [Ok(file), Ok(copy)] if file == copy => file,
-            _ => match self.rewrite_outdated_file()? {
-                Some(found) => found.bytes,
-                None => self.create()?,
-            },
+        for name in &self.names {
+            let file = if exists(&*self.disk, name) {
+                self.disk.open(name)?
+            } else {
+                self.disk.create(name)?
+            };
+            file.set_len(0)?;
+            file.sync(SyncPoint::Batch)?;
+        }
+        self.disk.sync_names(SyncPoint::Created)
+    }
+
+    /// Durably appends the records that `content` writes to the first `start` bytes. Returns the new size of the file.
+    ///
+    /// # Errors
+    /// A file cannot be written, or both are too short. The records are removed again, at the latest by the next append.
+    pub fn append(
+        &self,
+        start: u64,
+        content: impl Fn(&mut dyn Write) -> io::Result<()>,
+    ) -> io::Result<u64> {
+        let _writing = WRITING.lock();
+        let has_length = |name: &String| {
+            self.disk
+                .open(name)
+                .and_then(|file| file.len())
+                .is_ok_and(|bytes| bytes == start)
         };
+        if !self.names.iter().all(has_length) {
+            if self
+                .rewrite_outdated_file()?
+                .is_none_or(|found| found.bytes < start)
+            {
+                return Err(io::Error::other(format!(
+                    "{} has lost records",
+                    self.names[0]
+                )));
+            }
+            self.truncate(start)?;
+        }
         let mut end = start;
         let appended = self.names.iter().try_for_each(|name| {
             let file = FileWriter::at(self.disk.open(name)?, start);
@@ -123,17 +163,8 @@ impl MirroredRecords {
             Ok(())
         });
         if appended.is_err() {
-            for file in self
-                .names
-                .iter()
-                .rev()
-                .flat_map(|name| self.disk.open(name))
-            {
-                // The first error is the one to report.
-                let _ = file
-                    .set_len(start)
-                    .and_then(|()| file.sync(SyncPoint::Batch));
-            }
+            // The first error is the one to report.
+            let _ = self.truncate(start);
         }
         appended.map(|()| end)
     }
@@ -144,11 +175,7 @@ impl MirroredRecords {
     /// The directory cannot be written.
     pub fn remove(&self) -> io::Result<()> {
         let _writing = WRITING.lock();
-        if self.names.iter().all(|name| {
-            self.disk
-                .open_to_read(name)
-                .is_err_and(|error| error.kind() == ErrorKind::NotFound)
-        }) {
+        if !self.exists() {
             return Ok(());
         }
         for name in &self.names {
@@ -157,12 +184,13 @@ impl MirroredRecords {
         self.disk.sync_names(SyncPoint::Created)
     }
 
-    fn create(&self) -> io::Result<u64> {
-        for name in &self.names {
-            self.disk.create(name)?;
+    fn truncate(&self, bytes: u64) -> io::Result<()> {
+        for name in self.names.iter().rev() {
+            let file = self.disk.open(name)?;
+            file.set_len(bytes)?;
+            file.sync(SyncPoint::Batch)?;
         }
-        self.disk.sync_names(SyncPoint::Created)?;
-        Ok(0)
+        Ok(())
     }
 
     fn read_if_intact(&self, name: &str) -> io::Result<Option<IntactRecords>> {

@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 pub use self::verify::{Edits, FileState, Fingerprint, Verified};
 use self::verify::{Summing, copy, staged};
 use crate::directory::Directory;
-use crate::disk::{Disk, SyncPoint, ignore_not_found};
+use crate::disk::{Disk, SyncPoint, exists, ignore_not_found};
 use crate::stream::{BUFFER_BYTES, FileRange, FileWriter};
 
 /// One lock for each file name, held while that file is written, so that healing never undoes a change.
@@ -83,7 +83,7 @@ impl ProtectedFile {
         let Some(disk) = &self.disk else {
             return self.path.is_file() || self.path.with_file_name(copy(&self.name)).is_file();
         };
-        disk.open(&self.name).is_ok() || disk.open(&copy(&self.name)).is_ok()
+        exists(&**disk, &self.name) || exists(&**disk, &copy(&self.name))
     }
 
     /// Returns the name of the file or of its copy, if one of them was found damaged or lost.

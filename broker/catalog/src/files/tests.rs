@@ -28,7 +28,7 @@ fn large() -> (Arc<dyn Disk>, CatalogFiles) {
         let next = with_users(&files.saved, numbers);
         files.save(next).unwrap();
     }
-    assert!(files.log_bytes > PART_BYTES as u64);
+    assert!(files.log_bytes > Some(PART_BYTES as u64));
     (disk, files)
 }
 
@@ -64,7 +64,7 @@ fn a_small_catalog_is_complete_in_its_file() {
 fn a_change_of_a_large_catalog_appends_one_record_with_the_bytes_of_release_0_5() {
     let (disk, mut files) = large();
     let file = content(&disk, FILE);
-    let start = files.log_bytes as usize;
+    let start = files.log_bytes.unwrap() as usize;
     let mut next = files.saved.next();
     next.remove_users(&["pump-7".into()].into());
     files.save(next.clone()).unwrap();
@@ -92,7 +92,7 @@ fn outdated_changes_are_dropped() {
         );
         next.set_users(&users);
         files.save(next).unwrap();
-        assert!(files.file.bytes + files.log_bytes < 3 * SLACK_BYTES);
+        assert!(files.file.bytes + files.log_bytes.unwrap() < 3 * SLACK_BYTES);
     }
     assert_eq!(load(&disk).unwrap(), files.saved);
 }
@@ -119,6 +119,34 @@ fn one_damaged_log_is_repaired_and_two_are_refused() {
     replace(&disk, LOG, &flipped);
     replace(&disk, "access.log.copy", &intact[..intact.len() - 9]);
     assert_eq!(load(&disk).unwrap_err().kind(), ErrorKind::InvalidData);
+}
+
+#[test]
+fn a_lost_log_is_noticed_until_the_file_is_complete() {
+    let (disk, mut files) = large();
+    assert!(content(&disk, FILE).starts_with(b"{\n  \"format\": 3,"));
+    files.log().remove().unwrap();
+    assert!(
+        load(&disk)
+            .unwrap_err()
+            .to_string()
+            .starts_with("access.log is missing")
+    );
+
+    files.close().unwrap();
+    assert!(content(&disk, FILE).starts_with(b"{\n  \"format\": 1,"));
+    assert_eq!(load(&disk).unwrap(), files.saved);
+}
+
+#[test]
+fn a_file_from_a_backup_gets_none_of_the_later_changes() {
+    let (disk, mut files) = large();
+    let saved = files.saved.clone();
+    files.save(with_users(&saved, 9_000..9_001)).unwrap();
+    replace(&disk, FILE, &json::encode_for_backup(&saved));
+    disk.remove("access.json.copy").unwrap();
+    assert_eq!(load(&disk).unwrap(), saved);
+    assert!(disk.open("access.log.replaced").is_ok());
 }
 
 #[test]
@@ -186,5 +214,5 @@ fn an_older_file_is_damage_unless_its_copy_is_deleted() {
     replace(&disk, FILE, &older);
     disk.remove("access.json.copy").unwrap();
     assert_eq!(load(&disk).unwrap().user_count(), 200);
-    assert!(disk.open(LOG).is_err() && disk.open("access.log.replaced").is_ok());
+    assert!(content(&disk, LOG).is_empty() && disk.open("access.log.replaced").is_ok());
 }

@@ -113,7 +113,9 @@ fn entries_that_cannot_be_parsed_are_kept() {
 #[test]
 fn a_byte_order_mark_is_ignored() {
     let text = format!("\u{feff}{}", file(1, "", ""));
-    let catalog = read_without_users(&mut text.as_bytes()).expect("a valid file");
+    let catalog = read_stored(&mut text.as_bytes(), Selection::WithoutUsers)
+        .expect("a valid file")
+        .catalog;
     assert_eq!((catalog.user_count(), catalog.rule_count()), (0, 1));
 }
 
@@ -124,8 +126,8 @@ fn invalid_and_newer_files_are_refused() {
         (r#"{"format":1,"document":"HASH"}"#, "line 1 is invalid"),
         (&file(1, "", "").replace("HASH", ""), "line 1 is invalid"),
         (
-            r#"{"format":3,"document":[]}"#,
-            "format 3 needs a newer version of Dunlin",
+            r#"{"format":4,"document":[]}"#,
+            "format 4 needs a newer version of Dunlin",
         ),
     ] {
         let error = read(&mut text.as_bytes()).expect_err("an invalid file");
