@@ -20,8 +20,9 @@ use dunlin_config::managed::ManagedSettings;
 use crate::http::request_body::BodyLimits;
 use crate::route::Route;
 
-/// Limits of a request with settings. Its bytes leave room for the comments of a file.
+/// Limits of a request with settings. Its bytes leave room for the largest file with the escapes of JSON.
 const BODY_LIMITS: BodyLimits = BodyLimits {
+    bytes: 2 * ManagedSettings::MAX_FILE_BYTES,
     values: ManagedSettings::MAX_VALUES,
     objects: ManagedSettings::MAX_TABLES,
     ..BodyLimits::LARGE

@@ -25,7 +25,8 @@ pub struct SettingsEdit {
     pub set: Map<String, Value>,
 }
 
-/// Return to earlier managed settings, queues, streams and access rules. Removed or replaced admin tokens don't return.
+/// Return to earlier managed settings. Also undoes what the later versions have changed in queues, streams and access
+/// rules. Removed or replaced admin tokens don't return.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct SettingsRollback {
@@ -63,10 +64,11 @@ responses! {
         pub objects: Vec<SettingsObject>,
         /// All managed objects in TOML, with masked secrets.
         pub toml: String,
-        /// Managed queues, streams and access rules in TOML. They are not part of `objects` and `toml`.
-        pub catalog_toml: String,
         /// Reason why nobody can change the managed settings.
         pub read_only: Option<String>,
+    } optional {
+        /// Managed queues, streams and access rules in TOML. They are not part of `objects` and `toml`.
+        pub catalog_toml: Option<String>,
     }
 
     /// Entry of a list, such as `tenants.acme`, or single value, such as `limits.connections`.

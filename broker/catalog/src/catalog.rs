@@ -17,7 +17,6 @@ pub(crate) const DELETED: &str = "deleted/";
 pub(crate) const TENANT: &str = "tenant/";
 pub(crate) const TENANT_USER: &str = "tenant-user/";
 pub(crate) const SETTINGS: &str = "settings/";
-pub(crate) const SNAPSHOT: &str = "snapshot/";
 pub(crate) const SIGN_IN: &str = "sign-in/";
 pub(crate) const BAN: &str = "ban/";
 pub(crate) const BAN_REMOVALS: &str = "ban-removals";
@@ -60,8 +59,6 @@ pub enum Kind {
     Deletion,
     Tenant,
     Settings,
-    /// Queues, streams and rules of a version of the settings.
-    Snapshot,
     SignIn,
     Ban,
     Unknown,
@@ -81,7 +78,6 @@ impl Kind {
             DELETED => Kind::Deletion,
             TENANT | TENANT_USER => Kind::Tenant,
             SETTINGS => Kind::Settings,
-            SNAPSHOT => Kind::Snapshot,
             SIGN_IN => Kind::SignIn,
             BAN | BAN_REMOVALS => Kind::Ban,
             _ => Kind::Unknown,

@@ -53,7 +53,7 @@ impl Catalog {
             Kind::Ban if key == BAN_REMOVALS => parse::<Removals>(key, value).map(drop),
             Kind::Ban => self.check_pieces::<(String, StoredBan)>(key),
             Kind::Settings => self.check_pieces::<Revision>(key),
-            Kind::Snapshot | Kind::Tenant => Ok(()),
+            Kind::Tenant => Ok(()),
             Kind::Unknown => Err(unknown()),
         }
     }

@@ -9,7 +9,6 @@ use std::io::{self, BufRead, ErrorKind, Write};
 use dunlin_entries::{Changes, Entries};
 use serde::de::{self, DeserializeOwned, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use serde_json::Value;
 
 pub use self::syntax::is_json;
 use crate::bans::{Removals, StoredBan};
@@ -135,8 +134,6 @@ struct Document<U, G> {
     #[serde(default, skip_serializing_if = "is_default")]
     settings: SettingsHistory,
     #[serde(default, skip_serializing_if = "is_default")]
-    snapshots: BTreeMap<u64, Value>,
-    #[serde(default, skip_serializing_if = "is_default")]
     sign_ins: SignIns,
     #[serde(default, skip_serializing_if = "is_default")]
     bans: Bans,
@@ -180,7 +177,6 @@ impl Document<Users, Generations> {
                 .map(|(key, version)| (key.into(), version))
                 .collect(),
             settings: catalog.settings(),
-            snapshots: catalog.snapshots(),
             sign_ins: catalog.sign_ins(),
             bans: Bans {
                 active: catalog.bans_by_name(),
@@ -233,9 +229,6 @@ impl<U, G> Document<U, G> {
         }
         catalog.set_tenants(self.tenants.clone());
         catalog.set_settings(&self.settings);
-        for (position, snapshot) in &self.snapshots {
-            catalog.set_snapshot(*position, snapshot);
-        }
         catalog.set_sign_ins(&self.sign_ins);
         catalog.entries.extend(&self.other);
         catalog

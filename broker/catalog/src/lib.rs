@@ -20,9 +20,10 @@
 //!  plan                                  the edits that lead to the queues, streams and rules of a file or version
 //!  edit  superusers                      changes that operators request, and their limits
 //!  check  compile  json                  validation, the form for access policies, and `access.json`
-//!  objects  snapshots                    queues, streams and rules as in a file, and their earlier versions
+//!  settings                              versions of the managed settings
+//!  objects                               queues, streams and rules as in a file, and their changes
 //!  users rules feeds tenants             records
-//!  bans settings sign_ins
+//!  bans sign_ins
 //!  catalog  error                        versions and kinds of records
 //! ```
 #![forbid(unsafe_code)]
@@ -43,7 +44,6 @@ pub mod rules;
 pub mod settings;
 mod settings_progress;
 pub mod sign_ins;
-pub mod snapshots;
 mod store;
 pub mod superusers;
 pub mod tenants;

@@ -1,12 +1,13 @@
-//! Queues, streams and access rules as the lists of a file for `dunlin config apply`.
+//! Queues, streams and access rules as the lists of a file for `dunlin config apply`, and the record of their changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_config::Diagnostic;
 use dunlin_queues::{FeedId, FeedKind};
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, to_json};
 use crate::feeds::FeedSettings;
 use crate::rules::RuleRecord;
 
@@ -23,6 +24,43 @@ pub struct Objects {
     pub rules: BTreeSet<RuleRecord>,
     /// Keys of the lists that are present, even if they are empty.
     pub lists: BTreeSet<&'static str>,
+}
+
+/// Changes that one version of the settings has made to queues, streams and rules.
+#[derive(Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
+pub struct ObjectChanges {
+    /// Changes by the key of the record, such as `queue/jobs`.
+    pub feeds: BTreeMap<String, FeedChange>,
+    pub added_rules: Vec<RuleRecord>,
+    pub removed_rules: Vec<RuleRecord>,
+}
+
+/// Definitions of a queue or stream around a change. `None` means that it is not declared.
+#[derive(Clone, PartialEq, Eq, Deserialize, Serialize)]
+pub struct FeedChange {
+    pub before: Option<FeedSettings>,
+    pub after: Option<FeedSettings>,
+}
+
+impl ObjectChanges {
+    /// First cluster version in which the metadata log may have these records. A node of 0.4.0 ignores them, but would
+    /// leave their pieces behind when it forgets a version, and could then no longer read the catalog.
+    pub const CLUSTER_VERSION: u16 = 6;
+    /// Maximum size of the records of all versions. 10,000 typical rules have 900 kB.
+    pub const MAX_BYTES: usize = 2 << 20;
+
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Returns the number of bytes that are stored.
+    pub fn bytes(&self) -> usize {
+        if self.is_empty() {
+            0
+        } else {
+            to_json(self).len()
+        }
+    }
 }
 
 impl Objects {
@@ -87,21 +125,6 @@ impl Objects {
             document[list] = entries.into();
         }
         document
-    }
-
-    /// Undoes the change from `before` to `after`, and keeps all other objects as they are.
-    pub fn undo(&mut self, before: &Objects, after: &Objects) {
-        self.feeds
-            .retain(|id, _| before.feeds.contains_key(id) || !after.feeds.contains_key(id));
-        for (id, settings) in &before.feeds {
-            if after.feeds.get(id) != Some(settings) {
-                self.feeds.insert(id.clone(), settings.clone());
-            }
-        }
-        self.rules
-            .retain(|rule| before.rules.contains(rule) || !after.rules.contains(rule));
-        self.rules
-            .extend(before.rules.difference(&after.rules).cloned());
     }
 
     fn take_list(

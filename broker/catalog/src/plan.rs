@@ -9,15 +9,18 @@ use serde_json::{Value, json};
 
 use crate::catalog::Catalog;
 use crate::edit::{Edit, check_rule, create_rules};
-use crate::feeds::FeedSettings;
-use crate::objects::{ACL, Objects, list_of};
+use crate::feeds::{self, FeedSettings};
+use crate::objects::{ACL, FeedChange, ObjectChanges, Objects, list_of};
 use crate::rules::{DEFAULT_DENY_TOPIC, RuleRecord, describe_rule};
+use crate::settings::Revision;
 
 /// Objects that an operator asks for. The default changes nothing.
 #[derive(Clone, Default)]
 pub struct Wanted {
     pub objects: Objects,
     pub mode: Mode,
+    /// Sentences about the changes that a rollback doesn't undo.
+    pub warnings: Vec<String>,
 }
 
 /// Treatment of the existing objects that are not wanted.
@@ -37,17 +40,77 @@ pub enum Mode {
 pub struct Plan {
     /// All edits except the creation of rules. Removals come first, because they make room.
     pub edits: Vec<Edit>,
-    pub new_rules: Vec<RuleRecord>,
+    /// Record for a rollback. It has the rules to create.
+    pub changes: ObjectChanges,
     /// Texts of the form `key: old -> new`.
     pub differences: Vec<String>,
-    /// Sentences about the changes of single rules that widen access, and need a confirmation.
+    /// Sentences about the changes that widen access or stop collecting messages, and need a confirmation.
     pub effects: Vec<String>,
     pub warnings: Vec<String>,
 }
 
+impl Wanted {
+    /// Returns the objects of `base` without the changes of the versions after `to`. An object that is no longer as a
+    /// version has left it stays as it is, and so does a queue or stream of the configuration file.
+    pub fn rollback(base: &Catalog, to: u64, is_configured: impl Fn(&FeedId) -> bool) -> Self {
+        let mut wanted = Wanted {
+            objects: Objects::of(base),
+            mode: Mode::Rollback,
+            warnings: Vec::new(),
+        };
+        for revision in base.settings().revisions().iter().rev() {
+            if revision.version > to {
+                wanted.undo(revision, &is_configured);
+            }
+        }
+        wanted
+    }
+
+    fn undo(&mut self, revision: &Revision, is_configured: impl Fn(&FeedId) -> bool) {
+        let version = revision.version;
+        if revision.lacks_object_changes() {
+            self.warnings.push(format!(
+                "the changes of queues, streams and access rules in version {version} are not undone, because it has no record of them"
+            ));
+        }
+        let mut kept = Vec::new();
+        for (key, change) in &revision.objects.feeds {
+            let Some(id) = feeds::parse_key(key) else {
+                continue;
+            };
+            if is_configured(&id) || self.objects.feeds.get(&id) != change.after.as_ref() {
+                kept.push(id.to_string());
+            } else if let Some(before) = &change.before {
+                self.objects.feeds.insert(id, before.clone());
+            } else {
+                self.objects.feeds.remove(&id);
+            }
+        }
+        for rule in &revision.objects.added_rules {
+            if !self.objects.rules.remove(rule) {
+                kept.push(format!("the rule {:?}", describe_rule(rule)));
+            }
+        }
+        for rule in &revision.objects.removed_rules {
+            if !self.objects.rules.insert(rule.clone()) {
+                kept.push(format!("the rule {:?}", describe_rule(rule)));
+            }
+        }
+        for object in kept {
+            self.warnings.push(format!(
+                "{object} was changed elsewhere after version {version}, so the change of that version is not undone"
+            ));
+        }
+    }
+}
+
 impl Plan {
-    pub fn new(base: &Catalog, wanted: &Wanted) -> Self {
-        let mut plan = Plan::default();
+    /// `is_configured` returns whether the configuration file declares a queue or stream.
+    pub fn new(base: &Catalog, wanted: &Wanted, is_configured: impl Fn(&FeedId) -> bool) -> Self {
+        let mut plan = Plan {
+            warnings: wanted.warnings.clone(),
+            ..Plan::default()
+        };
         if wanted.mode == Mode::Merge && wanted.objects.lists.is_empty() {
             return plan;
         }
@@ -61,7 +124,13 @@ impl Plan {
         for (id, settings) in &current.feeds {
             if removes(list_of(id.kind())) && !objects.feeds.contains_key(id) {
                 plan.add_difference(&key_of(id), Some(&json!(settings)), None);
+                plan.record_feed(id, Some(settings), None);
                 plan.edits.push(Edit::UndeclareFeed(id.clone()));
+                if !is_configured(id) {
+                    plan.effects.push(format!(
+                        "Messages are no longer collected: {id} is removed."
+                    ));
+                }
             }
         }
         for (id, rule) in base.rules() {
@@ -97,11 +166,11 @@ impl Plan {
             })?;
         }
         // The errors of `create_rules` don't name the rule.
-        for rule in &self.new_rules {
+        for rule in &self.changes.added_rules {
             check_rule(rule)
                 .map_err(|error| format!("{ACL}: {:?}: {error}", describe_rule(rule)))?;
         }
-        create_rules(next, &self.new_rules).map_err(|error| format!("{ACL}: {error}"))
+        create_rules(next, &self.changes.added_rules).map_err(|error| format!("{ACL}: {error}"))
     }
 
     fn set_feed(&mut self, id: &FeedId, old: Option<&FeedSettings>, new: &FeedSettings) {
@@ -114,14 +183,35 @@ impl Plan {
             for name in BTreeSet::from_iter(old.keys().chain(new.keys())) {
                 self.add_difference(&format!("{key}.{name}"), old.get(name), new.get(name));
             }
+            if let (Ok(old), Ok(new)) = (parse_feed(id, old), parse_feed(id, new)) {
+                for topic in old
+                    .topics
+                    .iter()
+                    .filter(|topic| !new.topics.contains(topic))
+                {
+                    self.effects.push(format!(
+                        "Messages are no longer collected: {id} loses the topic filter {:?}.",
+                        topic.as_str()
+                    ));
+                }
+            }
         } else {
             self.add_difference(&key, None, Some(&json!(new)));
         }
+        self.record_feed(id, old, Some(new));
         self.edits.push(Edit::SetFeed {
             id: id.clone(),
             settings: new.clone(),
             may_replace: true,
         });
+    }
+
+    fn record_feed(&mut self, id: &FeedId, old: Option<&FeedSettings>, new: Option<&FeedSettings>) {
+        let change = FeedChange {
+            before: old.cloned(),
+            after: new.cloned(),
+        };
+        self.changes.feeds.insert(feeds::key_of(id), change);
     }
 
     fn add_rule(&mut self, rule: &RuleRecord, mode: Mode) {
@@ -131,7 +221,7 @@ impl Plan {
             self.effects
                 .push(format!("Removed access returns: {text}."));
         }
-        self.new_rules.push(rule.clone());
+        self.changes.added_rules.push(rule.clone());
     }
 
     fn remove_rule(&mut self, id: u32, rule: &RuleRecord) {
@@ -141,6 +231,7 @@ impl Plan {
         if denies(rule) && rule.topic != DEFAULT_DENY_TOPIC {
             self.effects.push(format!("A restriction ends: {text}."));
         }
+        self.changes.removed_rules.push(rule.clone());
         self.edits.push(Edit::DeleteRule(id));
     }
 
@@ -177,13 +268,39 @@ mod tests {
     fn wanted(mode: Mode, text: &str) -> Wanted {
         let mut document = parse_toml(Path::new("test"), text).unwrap();
         let objects = Objects::take_from(&mut document).unwrap();
-        Wanted { objects, mode }
+        Wanted {
+            objects,
+            mode,
+            warnings: Vec::new(),
+        }
     }
 
+    fn plan(base: &Catalog, wanted: &Wanted) -> Plan {
+        Plan::new(base, wanted, |_| false)
+    }
+
+    /// Changes objects without a version, as their own commands do.
     fn apply(base: &Catalog, wanted: &Wanted) -> Catalog {
         let mut next = base.next();
-        Plan::new(base, wanted).apply_to(&mut next).unwrap();
+        plan(base, wanted).apply_to(&mut next).unwrap();
         next
+    }
+
+    fn apply_as_version(base: &Catalog, wanted: &Wanted) -> Catalog {
+        let mut history = base.settings();
+        history.push(Revision {
+            version: history.version() + 1,
+            objects: plan(base, wanted).changes,
+            ..Revision::default()
+        });
+        let mut next = apply(base, wanted);
+        next.set_settings(&history);
+        next
+    }
+
+    fn keys(plan: &Plan) -> String {
+        let differences = plan.differences.iter();
+        Vec::from_iter(differences.filter_map(|line| line.split(':').next())).join(" ")
     }
 
     #[test]
@@ -201,24 +318,123 @@ mod tests {
             (Merge, all.replace("1h", "2h"), "queues.q.max_age", 0),
             (Merge, "queues = []\nacl = []".into(), "", 0),
             (Prune, "limits.connections = 5".into(), "", 0),
-            (Prune, "queues = []".into(), "queues.q", 0),
+            (Prune, "queues = []".into(), "queues.q", 1),
+            (Prune, QUEUE.replace("'a'", "'b'"), "queues.q.topics", 1),
+            (
+                Prune,
+                QUEUE.replace("'a'", "'a', 'b'"),
+                "queues.q.topics",
+                0,
+            ),
             (Prune, QUEUE.replace("queues", "streams"), "streams.q", 0),
             (Prune, format!("acl = [{DENY}]"), "acl.2", 0),
             (Prune, format!("acl = [{ALLOW}]"), "acl.1", 1),
             (Prune, added.clone(), "acl", 0),
             (Rollback, added, "acl", 1),
-            (Rollback, String::new(), "queues.q acl.1 acl.2", 1),
+            (Rollback, String::new(), "queues.q acl.1 acl.2", 2),
         ];
-        for (mode, text, keys, effects) in cases {
+        for (mode, text, expected, effects) in cases {
             let wanted = wanted(mode, &text);
-            let plan = Plan::new(&base, &wanted);
-            let differences = plan.differences.iter();
-            let found = Vec::from_iter(differences.filter_map(|line| line.split(':').next()));
-            assert_eq!(found.join(" "), keys, "{mode:?} {text}");
-            assert_eq!(plan.effects.len(), effects, "{mode:?} {text}");
+            let planned = plan(&base, &wanted);
+            assert_eq!(keys(&planned), expected, "{mode:?} {text}");
+            assert_eq!(planned.effects.len(), effects, "{mode:?} {text}");
             let next = apply(&base, &wanted);
             assert!(next.pending_deletions().is_empty());
-            assert!(Plan::new(&next, &wanted).differences.is_empty());
+            assert!(plan(&next, &wanted).differences.is_empty());
         }
+    }
+
+    #[test]
+    fn a_rollback_undoes_only_the_changes_of_its_versions() {
+        let longer = QUEUE.replace("1h", "2h");
+        let longest = QUEUE.replace("1h", "3h");
+        let allow = format!("acl = [{ALLOW}]");
+        let version = |text: &str| (true, wanted(Prune, text));
+        let command = |text: &str| (false, wanted(Prune, text));
+        // Steps, version to return to, keys of the differences, and numbers of effects and warnings.
+        let cases = [
+            (
+                vec![version(""), command(QUEUE), command(&allow), version("")],
+                1,
+                "",
+                0,
+                0,
+            ),
+            (
+                vec![
+                    command(&allow),
+                    version(""),
+                    command("acl = []"),
+                    version(""),
+                ],
+                1,
+                "",
+                0,
+                0,
+            ),
+            (vec![version(QUEUE), command(&allow)], 0, "queues.q", 1, 0),
+            (vec![version(QUEUE), version(&longer)], 0, "queues.q", 1, 0),
+            (
+                vec![version(QUEUE), version(&longer)],
+                1,
+                "queues.q.max_age",
+                0,
+                0,
+            ),
+            (
+                vec![version(QUEUE), version(&longer), command(&longest)],
+                1,
+                "",
+                0,
+                1,
+            ),
+            (
+                vec![version(QUEUE), version(&longer), command("queues = []")],
+                1,
+                "",
+                0,
+                1,
+            ),
+            (
+                vec![version(QUEUE), command(&longer), version(&longest)],
+                0,
+                "queues.q.max_age",
+                0,
+                1,
+            ),
+            (vec![version(&allow), version("acl = []")], 1, "acl", 1, 0),
+            (vec![version(&allow), version("acl = []")], 0, "", 0, 0),
+            (vec![version(&allow), command("acl = []")], 0, "", 0, 1),
+        ];
+        for (index, (steps, to, expected, effects, warnings)) in cases.into_iter().enumerate() {
+            let mut base = Catalog::default();
+            for (is_version, step) in steps {
+                base = if is_version {
+                    apply_as_version(&base, &step)
+                } else {
+                    apply(&base, &step)
+                };
+            }
+            let rollback = Wanted::rollback(&base, to, |_| false);
+            let planned = plan(&base, &rollback);
+            assert_eq!(keys(&planned), expected, "case {index}");
+            assert_eq!(planned.effects.len(), effects, "case {index}");
+            assert_eq!(planned.warnings.len(), warnings, "case {index}");
+            // A second rollback undoes the first.
+            let next = apply_as_version(&base, &rollback);
+            let second = Wanted::rollback(&next, base.settings().version(), |_| false);
+            assert_eq!(Objects::of(&apply(&next, &second)), Objects::of(&base));
+        }
+    }
+
+    #[test]
+    fn a_queue_can_move_into_the_configuration_file() {
+        let base = apply(&Catalog::default(), &wanted(Merge, QUEUE));
+        let prune = wanted(Prune, "queues = []");
+        assert!(Plan::new(&base, &prune, |_| true).effects.is_empty());
+        let next = apply_as_version(&base, &prune);
+        let rollback = Wanted::rollback(&next, 0, |_| true);
+        assert!(rollback.objects.feeds.is_empty());
+        assert_eq!(rollback.warnings.len(), 1);
     }
 }

@@ -7,10 +7,11 @@ use dunlin_config::managed::{ManagedSettings, SettingKey};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{Catalog, SETTINGS, pieces, prefix_of_pieces, to_json};
+use crate::objects::{LISTS, ObjectChanges};
 
 /// Maximum number of versions that are kept.
 const MAX_VERSIONS: usize = 30;
-/// Maximum size of all versions.
+/// Maximum size of all versions, without their [`ObjectChanges`].
 const MAX_BYTES: usize = 1 << 20;
 /// Maximum number of changes that are listed for a version, and of bytes for each of them.
 const MAX_CHANGES: usize = 50;
@@ -31,6 +32,22 @@ pub struct Revision {
     /// Differences from the previous version, without secrets.
     pub changes: Vec<String>,
     pub settings: ManagedSettings,
+    /// Changes of queues, streams and rules that a rollback can undo.
+    #[serde(default, skip_serializing_if = "ObjectChanges::is_empty")]
+    pub objects: ObjectChanges,
+}
+
+impl Revision {
+    /// Returns whether the version lists changes of queues, streams or rules that a rollback cannot undo.
+    pub(crate) fn lacks_object_changes(&self) -> bool {
+        let changes = self.changes.iter();
+        let mut sections = changes.filter_map(|change| change.split(['.', ':']).next());
+        self.objects.is_empty() && sections.any(|section| LISTS.contains(&section))
+    }
+
+    fn bytes_without_objects(&self) -> usize {
+        to_json(self).len() - self.objects.bytes()
+    }
 }
 
 impl SettingsHistory {
@@ -93,9 +110,20 @@ impl SettingsHistory {
             change.replace_range(change.floor_char_boundary(MAX_CHANGE_BYTES).., "...");
         }
         self.0.push(revision);
-        let mut bytes: usize = self.0.iter().map(|revision| to_json(revision).len()).sum();
+        let mut bytes: usize = self.0.iter().map(Revision::bytes_without_objects).sum();
         while self.0.len() > MAX_VERSIONS || bytes > MAX_BYTES && self.0.len() > 1 {
-            bytes -= to_json(&self.0.remove(0)).len();
+            bytes -= self.0.remove(0).bytes_without_objects();
+        }
+        self.limit_object_changes(ObjectChanges::MAX_BYTES);
+    }
+
+    /// Keeps the newest changes of queues, streams and rules that fit into `room_bytes`.
+    fn limit_object_changes(&mut self, mut room_bytes: usize) {
+        for revision in self.0.iter_mut().rev() {
+            match room_bytes.checked_sub(revision.objects.bytes()) {
+                Some(rest) => room_bytes = rest,
+                None => revision.objects = ObjectChanges::default(),
+            }
         }
     }
 }
@@ -128,6 +156,17 @@ impl Catalog {
         self.replace_within(SETTINGS, entries.collect());
     }
 
+    /// Removes the [`ObjectChanges`] of all versions. Returns whether there were any.
+    pub(crate) fn forget_object_changes(&mut self) -> bool {
+        let mut history = self.settings();
+        if history.0.iter().all(|revision| revision.objects.is_empty()) {
+            return false;
+        }
+        history.limit_object_changes(0);
+        self.set_settings(&history);
+        true
+    }
+
     fn revision(&self, prefix: &str) -> Option<Revision> {
         serde_json::from_str(&self.join_pieces(prefix)).ok()
     }
@@ -138,6 +177,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::rules::RuleRecord;
 
     fn push(history: &mut SettingsHistory, values: Value) {
         history.push(Revision {
@@ -145,6 +185,33 @@ mod tests {
             settings: values.try_into().expect("valid settings"),
             ..Revision::default()
         });
+    }
+
+    #[test]
+    fn changes_of_objects_are_bounded_and_displace_no_version() {
+        let mut history = SettingsHistory::default();
+        for (version, bytes) in [(1, 900_000), (2, 900_000), (3, 900_000), (4, 3_000_000)] {
+            let mut revision = Revision {
+                version,
+                changes: vec!["acl: not set -> read a for all clients".into()],
+                ..Revision::default()
+            };
+            revision.objects.added_rules.push(RuleRecord {
+                clients: "all".into(),
+                user: None,
+                access: "read".into(),
+                topic: "a".repeat(bytes),
+            });
+            history.push(revision);
+        }
+        let lacking = Vec::from_iter(history.0.iter().map(Revision::lacks_object_changes));
+        assert_eq!(lacking, [true, false, false, true]);
+
+        let mut catalog = Catalog::default();
+        catalog.set_settings(&history);
+        assert!(catalog.forget_object_changes());
+        assert!(!catalog.forget_object_changes());
+        assert_eq!(catalog.entries.len(), 4);
     }
 
     #[test]

@@ -382,17 +382,23 @@ impl CatalogStore {
     /// Copies the users and rules of this node into the metadata log if the log has none.
     async fn import(&self, log: &dyn SharedLog) -> Result<(), CommitError> {
         self.follow(log);
-        let own = self.current();
+        let mut own = self.current();
         let logged = log.latest();
-        if self.is_unshared.get() {
-            if logged.version != own.version {
-                return Err(CommitError::Conflict);
-            }
-            log.edit(&logged, &own.entries).await
-        } else if own.version > 0 && logged.version == 0 {
+        let is_unshared = self.is_unshared.get();
+        let is_first = own.version > 0 && logged.version == 0;
+        if !is_unshared && !is_first {
+            return Ok(());
+        }
+        // The cluster may have a version below `ObjectChanges::CLUSTER_VERSION`.
+        if own.forget_object_changes() {
+            self.install(&own, false);
+        }
+        if !is_unshared {
             log.import(&own.into()).await
+        } else if logged.version == own.version {
+            log.edit(&logged, &own.entries).await
         } else {
-            Ok(())
+            Err(CommitError::Conflict)
         }
     }
 

@@ -110,7 +110,7 @@ impl<'a> Lines<'a> {
 
     fn origin(&self, offset: usize) -> Origin {
         let newlines = self.breaks.partition_point(|at| *at < offset);
-        // The line number cannot overflow, because a configuration file has at most 1 MiB.
+        // The line number cannot overflow, because a file has at most 16 MiB.
         let line = u32::try_from(newlines + 1).unwrap_or(u32::MAX);
         Origin::Line {
             file: self.file.clone(),

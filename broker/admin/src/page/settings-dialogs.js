@@ -126,7 +126,7 @@ export const deleteObject = (editor, key) => changeDialog(editor, { title: `Dele
 /** @param {Editor} editor @param {number} to */
 export const rollBack = (editor, to) => changeDialog(editor, {
   title: `Roll back to version ${to}?`, path: "settings/rollback", request: () => ({ to }),
-  note: "This undoes all later changes, also of queues, streams and access rules. Removed or replaced admin tokens don't return.",
+  note: "This undoes all later versions, with their changes of queues, streams and access rules. Removed or replaced admin tokens don't return.",
 });
 
 /** Creates a field that uploads a file, and inserts its name at the cursor. @param {HTMLTextAreaElement} toml */

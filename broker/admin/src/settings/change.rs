@@ -4,16 +4,17 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use dunlin_api::settings::SettingsChanged;
+use dunlin_catalog::objects::ObjectChanges;
 use dunlin_catalog::plan::{Plan, Wanted};
 use dunlin_catalog::settings::{Revision, SettingsHistory};
-use dunlin_catalog::{Catalog, CommitError, Kind, snapshots};
+use dunlin_catalog::{Catalog, CommitError, Kind};
 use dunlin_config::managed::ManagedSettings;
 use dunlin_config::schema::tree::Origin;
 use dunlin_text::timestamps::unix_millis;
 use tokio::time::Instant;
 
 use super::check::{check_on_all_nodes, expect_writable, refusal};
-use super::objects::{CONFIRM, Review, audit_plan};
+use super::objects::{CONFIRM, Review, audit_plan, shorten};
 use super::status::wait_until_applied;
 use crate::access::change::{commit_failure, requested_version};
 use crate::call::Call;
@@ -28,7 +29,7 @@ pub const PARAMETERS: &[Parameter] = &[
     Parameter::new(
         "version",
         ParameterType::Number,
-        "Fail with 409 unless the managed settings have this version",
+        "Fail with 409 unless the managed settings have this version. The routes for queues, streams and rules don't change it",
     ),
     Parameter::new(
         "dry_run",
@@ -88,8 +89,9 @@ async fn try_change(
         warnings: check_values(admin, &stored, &next)?,
         ..SettingsChanged::default()
     };
-    let plan = Plan::new(catalog, wanted);
-    result.warnings.extend(plan.warnings.iter().cloned());
+    let mut plan = Plan::new(catalog, wanted, |id| admin.feeds.is_configured(id));
+    shorten(&mut plan.warnings);
+    result.warnings.append(&mut plan.warnings);
     let mut review = Review::default();
     if next != stored || !plan.differences.is_empty() {
         let dry_run = call.flag("dry_run") == Some(true);
@@ -100,8 +102,13 @@ async fn try_change(
         review = Review::new(call, catalog, &plan).await?;
         result.warnings.append(&mut review.warnings);
         result.warnings.extend(review.effects.iter().cloned());
-        if !plan.differences.is_empty() && !records_snapshots(admin) {
-            result.warnings.push("a rollback cannot undo the changes of queues, streams and access rules, because not all nodes run this release".into());
+        let mut objects = ObjectChanges::default();
+        if let Some(reason) = reason_changes_cannot_be_recorded(admin, &plan.changes) {
+            result.warnings.push(format!(
+                "a rollback cannot undo the changes of queues, streams and access rules, because {reason}"
+            ));
+        } else {
+            objects.clone_from(&plan.changes);
         }
         if dry_run {
             result.nodes = checked.nodes;
@@ -116,6 +123,7 @@ async fn try_change(
             by: call.caller.name.clone(),
             changes: result.changes.clone(),
             settings: next,
+            objects,
         };
         if !commit(call, catalog, revision, &plan).await? {
             return Ok(None);
@@ -184,9 +192,6 @@ async fn commit(call: &Call, base: &Catalog, revision: Revision, plan: &Plan) ->
         plan.apply_to(&mut next)
             .map_err(|_| CommitError::Conflict)?;
         next.set_settings(&settings);
-        if records_snapshots(&call.admin) {
-            next.record_snapshots(catalog, &settings);
-        }
         if let Some(roles) = &roles {
             // Otherwise these sign-ins would be valid again if their role returned.
             let mut sign_ins = next.sign_ins();
@@ -219,9 +224,17 @@ async fn commit(call: &Call, base: &Catalog, revision: Revision, plan: &Plan) ->
     }
 }
 
-/// Returns whether all nodes can read the queues, streams and rules of earlier versions.
-fn records_snapshots(admin: &Admin) -> bool {
-    admin.router.cluster_version() >= snapshots::CLUSTER_VERSION
+fn reason_changes_cannot_be_recorded(
+    admin: &Admin,
+    changes: &ObjectChanges,
+) -> Option<&'static str> {
+    if changes.is_empty() {
+        None
+    } else if admin.router.cluster_version() < ObjectChanges::CLUSTER_VERSION {
+        Some("not all nodes run this release")
+    } else {
+        (changes.bytes() > ObjectChanges::MAX_BYTES).then_some("there are too many")
+    }
 }
 
 /// Returns the digests of the roles of people under the settings `next`, or `None` if `admin.oidc` doesn't change.

@@ -4,8 +4,8 @@ use std::cell::Cell;
 
 use dunlin_api::settings::{SettingsChanged, SettingsEdit, SettingsRollback};
 use dunlin_catalog::Catalog;
-use dunlin_catalog::objects::{LISTS, Objects};
-use dunlin_catalog::plan::{Mode, Wanted};
+use dunlin_catalog::objects::LISTS;
+use dunlin_catalog::plan::Wanted;
 use dunlin_catalog::settings::SettingsHistory;
 use dunlin_config::Diagnostic;
 use dunlin_config::managed::{ManagedSettings, SettingKey};
@@ -40,7 +40,6 @@ pub async fn edit(call: &Call, request: SettingsEdit) -> Answer<SettingsChanged>
 pub async fn roll_back(call: &Call, rollback: SettingsRollback) -> Answer<SettingsChanged> {
     let has_revoked_tokens = Cell::new(false);
     let restored_secrets = Cell::new(Vec::new());
-    let lacks_objects = Cell::new(false);
     let first_version = Cell::new(None);
     let edit = |catalog: &Catalog, history: &SettingsHistory| {
         // A second attempt would undo the change that came first, which the operator has not seen.
@@ -60,14 +59,15 @@ pub async fn roll_back(call: &Call, rollback: SettingsRollback) -> Answer<Settin
         check_new_hosts(call, &stored, &stored, &next, |base| base.edited(edit))?;
         let schemas = call.admin.schemas_for(&stored);
         restored_secrets.set(next.restored_secrets(&stored, &schemas));
-        let wanted = earlier_objects(catalog, history, &rollback);
-        lacks_objects.set(wanted.is_none() && Objects::of(catalog) != Objects::default());
-        Ok((next, wanted.unwrap_or_default()))
+        if rollback.key.is_some() {
+            return Ok((next, Wanted::default()));
+        }
+        let previous = history.version().saturating_sub(1);
+        let to = rollback.to.map_or(previous, u64::from);
+        let wanted = Wanted::rollback(catalog, to, |id| call.admin.feeds.is_configured(id));
+        Ok((next, wanted))
     };
     let mut changed = change(call, edit).await?;
-    if lacks_objects.get() {
-        changed.warnings.push("queues, streams and access rules stay as they are, because that version has no record of them".into());
-    }
     if has_revoked_tokens.get() {
         changed.warnings.push("admin tokens that were removed or replaced stay invalid, and the other changes of `admin.tokens` and `admin.oidc` were not undone, unless that removes access; undo them with `dunlin config set`".into());
     }
@@ -102,32 +102,6 @@ fn check_new_hosts(
     // Nobody should type a secret again only to learn that the host is not allowed.
     check_values(&call.admin, stored, next)?;
     Err(refusal(error))
-}
-
-/// Returns the queues, streams and rules that a rollback asks for, or `None` if they are not recorded.
-fn earlier_objects(
-    catalog: &Catalog,
-    history: &SettingsHistory,
-    rollback: &SettingsRollback,
-) -> Option<Wanted> {
-    if rollback.key.is_some() {
-        return Some(Wanted::default());
-    }
-    let objects = match rollback.to {
-        Some(version) => catalog.objects_after(version.into())?,
-        // What other commands have changed before or after the last version is not part of its change.
-        None => {
-            let before = catalog.objects_before(history.version())?;
-            let after = catalog.objects_after(history.version())?;
-            let mut objects = Objects::of(catalog);
-            objects.undo(&before, &after);
-            objects
-        }
-    };
-    Some(Wanted {
-        objects,
-        mode: Mode::Rollback,
-    })
 }
 
 fn earlier_value(history: &SettingsHistory, rollback: &SettingsRollback) -> Answer<Edit> {

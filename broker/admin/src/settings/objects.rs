@@ -27,7 +27,7 @@ use crate::http::reply::{self, Answer};
 pub const CONFIRM: Parameter = Parameter::new(
     "confirm",
     ParameterType::Text,
-    "Required if the change can delete messages or widen access: `confirm` of a dry run or of the response 428, or `true`",
+    "Required if the change can delete messages, stop collecting them or widen access: `confirm` of a dry run or of the response 428, or `true`",
 );
 
 /// Maximum number of effects, and of warnings, that a response lists.
@@ -130,7 +130,7 @@ impl Review {
                 self.transitions.push(transition);
             } else if stored != Some(0) && !call.admin.feeds.is_configured(id) {
                 self.warnings.push(format!(
-                    "{id} takes no more messages, but keeps those that it has until `dunlin {}s delete {}`",
+                    "{id} keeps its stored messages until `dunlin {}s delete {}`",
                     id.kind().as_str(),
                     id.name()
                 ));
@@ -147,7 +147,7 @@ impl Review {
         plan: &Plan,
     ) -> Answer<()> {
         let scope = Scope::for_caller(call);
-        if !plan.new_rules.is_empty() {
+        if !plan.changes.added_rules.is_empty() {
             if let Some(obstacle) = scope.reason_rules_cannot_be_created() {
                 return Err(reply::error(StatusCode::FORBIDDEN, obstacle));
             }
@@ -155,7 +155,7 @@ impl Review {
                 .extend(scope.effect_of_creating_first_rule(base));
             let rules = BTreeSet::from_iter(next.rules().into_values());
             let mut warnings = BTreeSet::new();
-            for rule in &plan.new_rules {
+            for rule in &plan.changes.added_rules {
                 warnings.extend(warnings_for_new_rule(call, &scope, next, &rules, rule));
             }
             self.warnings.extend(warnings);
@@ -184,13 +184,14 @@ pub fn audit_plan(call: &Call, base: &Catalog, plan: &Plan, is_confirmed: bool) 
     }
     // The entry of a new rule takes its ID from the catalog.
     let mut base = base.clone();
-    for rule in &plan.new_rules {
+    for rule in &plan.changes.added_rules {
         audit(call, &base, &Edit::CreateRule(rule.clone()), is_confirmed);
         base.change_head(|head| head.last_rule += 1);
     }
 }
 
-fn shorten(texts: &mut Vec<String>) {
+/// Limits a list of effects or warnings for a response.
+pub fn shorten(texts: &mut Vec<String>) {
     if texts.len() > MAX_LISTED {
         let omitted = texts.len() - MAX_LISTED;
         texts.truncate(MAX_LISTED);

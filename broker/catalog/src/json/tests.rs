@@ -92,15 +92,16 @@ fn bans_have_the_bytes_of_cluster_version_5() {
 }
 
 #[test]
-fn snapshots_have_the_bytes_of_cluster_version_6() {
-    let snapshot = r#"{"acl":[{"access":"read","topic":"a","user":"ada"}],"queues":[{"name":"q","topics":["b"]}]}"#;
-    let text = file(1, "", &format!(r#","snapshots":{{"2":{snapshot}}}"#));
-    expect(&text, &[("snapshot/0000000000000002/0000", snapshot)]);
-    let catalog = read(&mut text.as_bytes()).expect("a valid file");
-    let objects = catalog.objects_after(1).expect("a snapshot");
-    assert_eq!(
-        objects.added_to(serde_json::json!({})).to_string(),
-        snapshot
+fn changes_of_objects_have_the_bytes_of_cluster_version_6() {
+    let feeds = r#"{"queue/q":{"before":null,"after":{"topics":["b"]}}}"#;
+    let objects = format!(r#"{{"feeds":{feeds},"added_rules":[{RULE_TEXT}],"removed_rules":[]}}"#);
+    let revision = format!(
+        r#"{{"version":1,"at":5,"by":null,"changes":[],"settings":{{}},"objects":{objects}}}"#
+    );
+    let text = file(2, "", &format!(r#","settings":[{revision}]"#));
+    expect(
+        &text,
+        &[("settings/0000000000000001/0000", revision.as_str())],
     );
 }
 

@@ -37,7 +37,7 @@ pub enum ConfigCommand {
     Apply {
         #[command(flatten)]
         source: SettingsFile,
-        /// Accept limits that can delete stored messages, the first access rule, and the removal of deny rules or the last rule
+        /// Accept limits that can delete stored messages, the first access rule, and the removal of queues, streams, their topics, deny rules or the last rule
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
@@ -65,7 +65,7 @@ pub enum ConfigCommand {
         /// Only this key, such as tenants.acme
         #[arg(long)]
         key: Option<String>,
-        /// Accept that removed access returns, or that earlier limits can delete stored messages. --yes alone doesn't
+        /// Accept that removed access returns, or that messages are deleted or no longer collected. --yes alone doesn't
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -99,7 +99,7 @@ pub struct SettingsOptions {
     /// Only check the change on all nodes, and show the differences
     #[arg(long)]
     pub dry_run: bool,
-    /// Fail unless the managed settings have this version
+    /// Fail unless the managed settings have this version. `dunlin acl`, `queues` and `streams` add no version
     #[arg(long, value_name = "VERSION")]
     pub if_version: Option<u64>,
     #[command(flatten)]

@@ -26,6 +26,8 @@ pub struct ManagedSettings(Arc<Json>);
 impl ManagedSettings {
     /// Maximum size of the settings as JSON.
     pub const MAX_BYTES: usize = 256 * 1024;
+    /// Maximum size of a file for `dunlin config apply`, which can also have 10,000 access rules of 1.4 kB each.
+    pub const MAX_FILE_BYTES: usize = 16 << 20;
     /// Number of values that fit into [`MAX_BYTES`](Self::MAX_BYTES), each as short as `1,`.
     pub const MAX_VALUES: usize = Self::MAX_BYTES / 2;
     /// Number of tables with keys that fit into [`MAX_BYTES`](Self::MAX_BYTES), each as short as `{"":}`.

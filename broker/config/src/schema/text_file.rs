@@ -21,8 +21,8 @@ pub enum ReadError {
     Io(#[from] io::Error),
     #[error("is not UTF-8 text; is it a configuration file?")]
     NotText,
-    #[error("is longer than {FILE_BYTES_MAX} bytes; is it a configuration file?")]
-    TooLong,
+    #[error("is longer than {0} bytes; is it a configuration file?")]
+    TooLong(u64),
 }
 
 /// Reason why a secret that the configuration refers to is not available.
@@ -43,7 +43,7 @@ pub enum SecretError {
 /// The file cannot be read, is longer than [`FILE_BYTES_MAX`], or is not text. The error has one
 /// line.
 pub fn read_decoded(path: &Path) -> Result<DecodedText, ReadError> {
-    let decoded = DecodedText::decode(&read_bytes(path)?);
+    let decoded = DecodedText::decode(&read_bytes(path, FILE_BYTES_MAX)?);
     decoded.ok_or(ReadError::NotText)
 }
 
@@ -52,7 +52,16 @@ pub fn read_decoded(path: &Path) -> Result<DecodedText, ReadError> {
 /// # Errors
 /// The file cannot be read, is longer than [`FILE_BYTES_MAX`], or is not text.
 pub fn read_text(path: &Path) -> Result<String, ReadError> {
-    read_decoded(path).map(|decoded| decoded.text)
+    read_text_up_to(path, FILE_BYTES_MAX)
+}
+
+/// Reads a file like [`read_text`], but with another limit.
+///
+/// # Errors
+/// The file cannot be read, is longer than `max_bytes`, or is not text.
+pub fn read_text_up_to(path: &Path, max_bytes: u64) -> Result<String, ReadError> {
+    let decoded = DecodedText::decode(&read_bytes(path, max_bytes)?);
+    Ok(decoded.ok_or(ReadError::NotText)?.text)
 }
 
 /// Returns warnings if the encoding of a file had to be guessed, or if it has invisible characters.
@@ -105,11 +114,11 @@ pub fn describe_json_error(text: &str, error: &serde_json::Error) -> String {
     }
 }
 
-fn read_bytes(path: &Path) -> Result<Vec<u8>, ReadError> {
+fn read_bytes(path: &Path, max_bytes: u64) -> Result<Vec<u8>, ReadError> {
     let mut bytes = Vec::new();
     let file = dunlin_os::file::open(path)?;
-    if file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
-        return Err(ReadError::TooLong);
+    if file.take(max_bytes + 1).read_to_end(&mut bytes)? as u64 > max_bytes {
+        return Err(ReadError::TooLong(max_bytes));
     }
     Ok(bytes)
 }
@@ -136,7 +145,8 @@ pub fn describe_read_error(error: &io::Error) -> String {
 /// The file cannot be read. The error suggests a fix.
 pub fn read_secret_file(path: &Path) -> Result<String, SecretError> {
     let invalid = |_| ReadError::NotText;
-    let text = read_bytes(path).and_then(|bytes| String::from_utf8(bytes).map_err(invalid));
+    let text = read_bytes(path, FILE_BYTES_MAX)
+        .and_then(|bytes| String::from_utf8(bytes).map_err(invalid));
     let text = text.map_err(|error| SecretError::File(path.into(), error))?;
     // Editors on Windows add a byte order mark.
     let text = text.trim_start_matches('\u{FEFF}');

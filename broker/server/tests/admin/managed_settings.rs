@@ -99,7 +99,16 @@ fn one_file_describes_queues_and_rules_and_never_deletes_messages_or_restores_ac
     daemon.write("a.toml", "acl = []");
     expect_error(&daemon, "config apply a.toml --prune", "the last rule");
     daemon.write("a.toml", &format!("queues = []\n{allow}"));
-    expect_output(&daemon, "config apply a.toml --prune", "queues.jobs: {");
+    expect_error(
+        &daemon,
+        "config apply a.toml --prune",
+        "no longer collected",
+    );
+    expect_output(
+        &daemon,
+        "config apply a.toml --prune --yes",
+        "queues.jobs: {",
+    );
     assert_eq!(get(&daemon, "access")["rules"], 1);
 
     expect_error(&daemon, "config rollback --yes", "read a for user ada");
@@ -108,6 +117,18 @@ fn one_file_describes_queues_and_rules_and_never_deletes_messages_or_restores_ac
     assert_eq!(get(&daemon, "acl")["rules"][0]["id"], 1);
     daemon.write("a.toml", &format!("{queue}max_age = '1h'"));
     expect_error(&daemon, "config apply a.toml", "(it has 1)");
+}
+
+#[test]
+fn a_file_with_rules_can_be_larger_than_a_configuration_file() {
+    let daemon = Daemon::with("");
+    let topic = "a".repeat(1_000);
+    let mut text = String::new();
+    for number in 0..2_500 {
+        text += &format!("[[acl]]\nuser = 'u{number}'\naccess = 'read'\ntopic = '{topic}'\n\n");
+    }
+    daemon.write("a.toml", &text);
+    expect_output(&daemon, "config diff a.toml", "for user u2499");
 }
 
 #[test]

@@ -21,13 +21,18 @@ pub fn get(api: &ApiOptions, key: Option<&str>) -> Result<()> {
     let settings: Settings = parse(&answer)?;
     let Some(key) = key else {
         let mut text = describe_objects(&settings, &SettingKey::default())?;
-        if !settings.catalog_toml.is_empty() {
-            text += &format!("\n{}", settings.catalog_toml);
+        if let Some(lists) = settings.catalog_toml.filter(|lists| !lists.is_empty()) {
+            text += &format!("\n{lists}");
         }
         return show(api, &answer, |_: Value| text);
     };
     if matches!(key, "acl" | "queues" | "streams") {
-        let lists = parse_toml(Path::new(key), &settings.catalog_toml)?;
+        let text = settings.catalog_toml.with_context(|| {
+            format!(
+                "`config get {key}` needs release 0.5.0 on the broker; use `dunlin {key}` instead"
+            )
+        })?;
+        let lists = parse_toml(Path::new(key), &text)?;
         let list = lists.get(key).cloned().unwrap_or_else(|| json!([]));
         return show(api, &list, |list: Value| format_toml(&json!({ key: list })));
     }

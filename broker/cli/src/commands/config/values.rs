@@ -11,7 +11,7 @@ use dunlin_catalog::objects::Objects;
 use dunlin_config::managed::{
     ManagedSettings, SettingKey, for_each_file, format_toml, parse_toml, parse_value,
 };
-use dunlin_config::schema::text_file::{read_secret_file, read_text};
+use dunlin_config::schema::text_file::{read_secret_file, read_text_up_to};
 use dunlin_os::file::STANDARD_INPUT;
 use dunlin_subsystems::uploads::MAX_UPLOAD_BYTES;
 use serde_json::{Map, Value, json};
@@ -62,7 +62,8 @@ pub fn read_settings(client: &ApiClient, file: &Path) -> Result<String> {
     } else {
         file
     };
-    let text = read_text(source).context(file.display())?;
+    let max_bytes = ManagedSettings::MAX_FILE_BYTES as u64;
+    let text = read_text_up_to(source, max_bytes).context(file.display())?;
     let mut document = parse_toml(file, &text)?;
     let objects = Objects::take_from(&mut document).context(file.display())?;
     let settings = ManagedSettings::try_from(document).context(file.display())?;
