@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use dunlin_text::prometheus::{labelled_metric, metric_family};
-use prometheus::proto::{MetricFamily, MetricType};
+use prometheus::proto::MetricFamily;
 
+use super::families;
 use crate::context::Admin;
 
 /// Kinds that are exported before their first alarm, so that a healthy broker has the metric too.
@@ -12,18 +12,13 @@ const INITIAL_KINDS: [&str; 2] = ["disk_full", "memory_low"];
 
 pub fn family(admin: &Admin) -> MetricFamily {
     let records = admin.live_stats.records.borrow();
-    let mut counts = BTreeMap::from(INITIAL_KINDS.map(|kind| (kind, 0)));
+    let mut counts = BTreeMap::from(INITIAL_KINDS.map(|kind| (kind, 0_u32)));
     for alarm in records.own.alarms.alarms() {
         *counts.entry(alarm.kind.as_str()).or_default() += u32::from(alarm.is_active());
     }
-    let metric = |(kind, count): (&str, u32)| {
-        labelled_metric(MetricType::GAUGE, count.into(), &[("kind", kind)])
-    };
+    let values = counts
+        .into_iter()
+        .map(|(kind, count)| ([("kind", kind)], f64::from(count)));
     let help = "Active alarms that this node has raised. Most kinds appear with their first alarm.";
-    metric_family(
-        MetricType::GAUGE,
-        "alarms_active",
-        help,
-        counts.into_iter().map(metric).collect(),
-    )
+    families::family("alarms_active", help, values)
 }

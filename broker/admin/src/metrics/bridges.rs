@@ -2,49 +2,39 @@
 
 use dunlin_bridge::TrafficSnapshot;
 use dunlin_subsystems::bridges::BridgeStats;
-use dunlin_text::prometheus::{histogram_metric, labelled_metric, metric_family};
+use dunlin_text::prometheus::{histogram_metric, metric_family};
 use prometheus::proto::{MetricFamily, MetricType};
 
-use super::partitions::with_partition;
+use super::families::{partitioned_family, with_partition};
 
 /// Returns the Prometheus metrics of all bridges and webhooks.
 pub fn families(bridges: &[BridgeStats]) -> Vec<MetricFamily> {
     if bridges.is_empty() {
         return Vec::new();
     }
-    let each = |kind, name, help, value: fn(&BridgeStats) -> u64| {
-        let metrics = bridges.iter();
-        let metrics = metrics.map(|bridge| {
-            let metric = labelled_metric(kind, value(bridge) as f64, &[("bridge", &bridge.name)]);
-            with_partition(metric, bridge.partition.as_ref())
+    let each = |name, help, value: fn(&BridgeStats) -> u64| {
+        let values = bridges.iter().map(|bridge| {
+            let labels = [("bridge", bridge.name.as_str())];
+            (labels, bridge.partition.as_ref(), value(bridge) as f64)
         });
-        metric_family(kind, name, help, metrics.collect())
+        partitioned_family(name, help, values)
     };
-    let traffic = |name, help, value: fn(&TrafficSnapshot) -> u64| {
-        let kind = MetricType::COUNTER;
-        let both = bridges.iter().flat_map(|bridge| {
-            let metric = |direction, traffic| {
-                let labels = [("bridge", bridge.name.as_str()), ("direction", direction)];
-                let metric = labelled_metric(kind, value(traffic) as f64, &labels);
-                with_partition(metric, bridge.partition.as_ref())
-            };
-            [
-                metric("out", &bridge.status.outgoing),
-                metric("in", &bridge.status.incoming),
-            ]
-        });
-        metric_family(kind, name, help, both.collect())
-    };
-    let answers = bridges.iter().flat_map(|bridge| {
-        let both = [
-            ("out", &bridge.status.outgoing),
-            ("in", &bridge.status.incoming),
-        ];
-        both.map(|(direction, traffic)| {
+    let mut directions = Vec::new();
+    for bridge in bridges {
+        let status = &bridge.status;
+        for (direction, traffic) in [("out", &status.outgoing), ("in", &status.incoming)] {
             let labels = [("bridge", bridge.name.as_str()), ("direction", direction)];
-            let metric = histogram_metric(&traffic.latencies, &labels);
-            with_partition(metric, bridge.partition.as_ref())
-        })
+            directions.push((labels, bridge.partition.as_ref(), traffic));
+        }
+    }
+    let traffic = |name, help, value: fn(&TrafficSnapshot) -> u64| {
+        let values = directions
+            .iter()
+            .map(|&(labels, partition, traffic)| (labels, partition, value(traffic) as f64));
+        partitioned_family(name, help, values)
+    };
+    let answers = directions.iter().map(|&(labels, partition, traffic)| {
+        with_partition(histogram_metric(&traffic.latencies, &labels), partition)
     });
     vec![
         metric_family(
@@ -55,19 +45,16 @@ pub fn families(bridges: &[BridgeStats]) -> Vec<MetricFamily> {
             answers.collect(),
         ),
         each(
-            MetricType::GAUGE,
             "bridge_connected",
             "1 while the bridge is connected.",
             |bridge| bridge.status.connected.into(),
         ),
         each(
-            MetricType::GAUGE,
             "bridge_in_flight",
             "Messages sent by a bridge that are not confirmed yet.",
             |bridge| bridge.status.in_flight,
         ),
         each(
-            MetricType::COUNTER,
             "bridge_reconnects_total",
             "Reconnects of a bridge.",
             |bridge| bridge.status.reconnects,

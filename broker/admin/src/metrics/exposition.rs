@@ -2,12 +2,11 @@
 //! `broker/docs/generate` lists all metrics in the manual, with their help texts.
 
 use dunlin_subsystems::version;
-use dunlin_text::prometheus::{labelled_metric, metric_family};
 use hyper::StatusCode;
-use prometheus::proto::{MetricFamily, MetricType};
+use prometheus::proto::MetricFamily;
 use prometheus::{Encoder, TextEncoder};
 
-use super::MetricSample;
+use super::families::family;
 use super::{alarms, bridges, broker, feeds, limits, plugins, process, queues, tenants, traffic};
 use crate::context::Admin;
 use crate::feed_state;
@@ -39,13 +38,13 @@ fn encode(families: &[MetricFamily]) -> Reply {
 }
 
 fn families(admin: &Admin) -> Vec<MetricFamily> {
-    let counters = broker::counters(admin).into_iter();
-    let gauges = broker::gauges(admin).into_iter();
+    let samples = broker::counters(admin)
+        .into_iter()
+        .chain(broker::gauges(admin));
     let plugins = plugins::families(&admin.listeners.borrow().plugins().stats());
     let bridges = bridges::families(&admin.bridges.borrow().stats());
-    counters
-        .map(|sample| family(MetricType::COUNTER, &sample))
-        .chain(gauges.map(|sample| family(MetricType::GAUGE, &sample)))
+    samples
+        .map(|sample| family(sample.name, sample.help, [([], sample.value)]))
         .chain([build_info(), alarms::family(admin)])
         .chain(traffic::families(admin))
         .chain(limits::families(admin))
@@ -57,21 +56,12 @@ fn families(admin: &Admin) -> Vec<MetricFamily> {
         .collect()
 }
 
-fn family(kind: MetricType, sample: &MetricSample) -> MetricFamily {
-    let metric = labelled_metric(kind, sample.value, &[]);
-    metric_family(kind, sample.name, sample.help, vec![metric])
-}
-
 fn build_info() -> MetricFamily {
     let labels = [
         ("version", version::NUMBER),
         ("commit", version::COMMIT),
         ("rust", version::RUST),
     ];
-    metric_family(
-        MetricType::GAUGE,
-        "build_info",
-        "Version and build of this broker.",
-        vec![labelled_metric(MetricType::GAUGE, 1.0, &labels)],
-    )
+    let help = "Version and build of this broker.";
+    family("build_info", help, [(labels, 1.0)])
 }

@@ -1,13 +1,12 @@
 //! Metrics of declared queues and streams. Only the node with the messages reports them.
 
 use dunlin_queues::{FeedKind, FeedStatus};
-use dunlin_text::prometheus::{labelled_metric, metric_family};
-use prometheus::proto::{MetricFamily, MetricType};
+use prometheus::proto::MetricFamily;
 
-use super::partitions::with_partition;
+use super::families::partitioned_family;
 use crate::feed_state::{inflight, oldest_age_seconds};
 
-/// Name, description and value of a metric. It is a counter if its name ends with `_total`.
+/// Name, description and value of a metric.
 type Row = (&'static str, &'static str, fn(&FeedStatus) -> u64);
 
 const QUEUE_METRICS: &[Row] = &[
@@ -139,15 +138,9 @@ pub fn families(hosted: &[FeedStatus]) -> Vec<MetricFamily> {
 }
 
 fn family((name, help, value): &Row, feeds: &[&FeedStatus]) -> MetricFamily {
-    let kind = if name.ends_with("_total") {
-        MetricType::COUNTER
-    } else {
-        MetricType::GAUGE
-    };
-    let metrics = feeds.iter().map(|feed| {
+    let values = feeds.iter().map(|feed| {
         let label = (feed.id.kind().as_str(), feed.id.name());
-        let metric = labelled_metric(kind, value(feed) as f64, &[label]);
-        with_partition(metric, feed.id.partition())
+        ([label], feed.id.partition(), value(feed) as f64)
     });
-    metric_family(kind, name, help, metrics.collect())
+    partitioned_family(name, help, values)
 }

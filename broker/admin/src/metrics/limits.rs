@@ -2,9 +2,9 @@
 
 use dunlin_subsystems::process::usage::resident_memory_bytes;
 use dunlin_subsystems::wiring;
-use dunlin_text::prometheus::{labelled_metric, metric_family};
-use prometheus::proto::{MetricFamily, MetricType};
+use prometheus::proto::MetricFamily;
 
+use super::families::family;
 use crate::context::Admin;
 
 /// Returns the limits for connections, sessions, retained messages and memory, and their usage. Unlimited resources are
@@ -40,16 +40,11 @@ pub fn families(admin: &Admin) -> Vec<MetricFamily> {
             resident_memory_bytes().unwrap_or_default(),
         ),
     ];
-    let set = limits.iter();
-    let set: Vec<_> = set
-        .filter_map(|(name, limit, used)| Some((*name, (*limit)? as f64, *used as f64)))
-        .collect();
     let gauge = |name, help, value: fn(f64, f64) -> f64| {
-        let metrics = set.iter().map(|(name, limit, used)| {
-            let labels = [("limit", *name)];
-            labelled_metric(MetricType::GAUGE, value(*limit, *used), &labels)
+        let values = limits.iter().filter_map(|&(key, limit, used)| {
+            Some(([("limit", key)], value(limit? as f64, used as f64)))
         });
-        metric_family(MetricType::GAUGE, name, help, metrics.collect())
+        family(name, help, values)
     };
     vec![
         gauge(

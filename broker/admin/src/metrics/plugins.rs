@@ -1,50 +1,44 @@
 //! Metrics of plugins.
 
 use dunlin_subsystems::plugins::PluginStats;
-use dunlin_text::prometheus::{histogram_metric, labelled_metric, metric_family};
+use dunlin_text::prometheus::{histogram_metric, metric_family};
 use prometheus::proto::{MetricFamily, MetricType};
+
+use super::families::family;
 
 /// Returns the metrics of all plugins. Metrics without any value are left out.
 pub fn families(plugins: &[PluginStats]) -> Vec<MetricFamily> {
-    let each = |kind, name, help, value: fn(&PluginStats) -> f64| {
-        let metrics = plugins.iter();
-        let metrics =
-            metrics.map(|plugin| labelled_metric(kind, value(plugin), &[("plugin", &plugin.name)]));
-        metric_family(kind, name, help, metrics.collect())
+    let each = |name, help, value: fn(&PluginStats) -> f64| {
+        let values = plugins
+            .iter()
+            .map(|plugin| ([("plugin", plugin.name.as_str())], value(plugin)));
+        family(name, help, values)
     };
-    let (counter, gauge) = (MetricType::COUNTER, MetricType::GAUGE);
     let families = [
-        each(counter, "plugin_calls_total", "Plugin calls.", |plugin| {
+        each("plugin_calls_total", "Plugin calls.", |plugin| {
             plugin.calls as f64
         }),
         calls(plugins),
         faults(plugins),
         each(
-            counter,
             "plugin_busy_seconds_total",
             "Time spent in calls of a plugin.",
             |plugin| plugin.busy_seconds,
         ),
         each(
-            counter,
             "plugin_log_lines_dropped_total",
             "Log lines of a plugin dropped by the rate limit.",
             |plugin| plugin.log_lines_dropped as f64,
         ),
         each(
-            gauge,
             "plugin_breaker_open",
             "1 while a plugin is paused after repeated faults.",
             |plugin| f64::from(u8::from(plugin.breaker == "open")),
         ),
+        each("plugin_instances", "Instances of a plugin.", |plugin| {
+            plugin.instances as f64
+        }),
         each(
-            gauge,
-            "plugin_instances",
-            "Instances of a plugin.",
-            |plugin| plugin.instances as f64,
-        ),
-        each(
-            gauge,
             "plugin_memory_bytes",
             "Memory of a plugin's instances.",
             |plugin| plugin.memory_bytes as f64,
@@ -65,28 +59,26 @@ fn calls(plugins: &[PluginStats]) -> MetricFamily {
 }
 
 fn faults(plugins: &[PluginStats]) -> MetricFamily {
-    let mut metrics = Vec::new();
+    let mut values = Vec::new();
     for plugin in plugins {
-        for (kind, count) in &plugin.faults {
+        for &(kind, count) in &plugin.faults {
             let labels = [("plugin", plugin.name.as_str()), ("kind", kind)];
-            metrics.push(labelled_metric(MetricType::COUNTER, *count as f64, &labels));
+            values.push((labels, count as f64));
         }
     }
-    let help = "Failed plugin calls.";
-    metric_family(MetricType::COUNTER, "plugin_faults_total", help, metrics)
+    family("plugin_faults_total", "Failed plugin calls.", values)
 }
 
 /// Returns the metrics that plugins define themselves.
 fn plugin_defined_metrics(plugins: &[PluginStats]) -> MetricFamily {
-    let mut metrics = Vec::new();
+    let mut values = Vec::new();
     for plugin in plugins {
         for (name, value) in &plugin.custom_metrics {
-            let labels = [("plugin", plugin.name.as_str()), ("name", name)];
-            metrics.push(labelled_metric(MetricType::GAUGE, *value, &labels));
+            let labels = [("plugin", plugin.name.as_str()), ("name", name.as_str())];
+            values.push((labels, *value));
         }
     }
-    let help = "Metric defined by a plugin.";
-    metric_family(MetricType::GAUGE, "plugin_value", help, metrics)
+    family("plugin_value", "Metric defined by a plugin.", values)
 }
 
 #[cfg(test)]

@@ -1,69 +1,60 @@
 //! Metrics of long queues: those of bridges, webhooks and connectors, and the disk space of all.
 
-use dunlin_text::prometheus::{labelled_metric, metric_family};
-use prometheus::proto::{MetricFamily, MetricType};
+use prometheus::proto::MetricFamily;
 
-use super::partitions::with_partition;
+use super::families::{family, partitioned_family};
 use crate::bridge_state::{self, BridgeState};
 use crate::context::Admin;
 use crate::forecast::DiskForecast;
 
 /// Returns the estimated time until `limits.disk` is reached, and the queue metrics of bridges and webhooks.
 pub fn families(admin: &Admin) -> Vec<MetricFamily> {
-    let gauge = MetricType::GAUGE;
     let disk = DiskForecast::read(admin).map(|disk| {
         let help = "Estimated time until the largest queue is full because of limits.disk or a full disk. +Inf unless \
                     backlogs grow.";
-        let metric = labelled_metric(gauge, seconds_or_infinity(disk.seconds_until_queue_or_disk_full()), &[]);
-        metric_family(gauge, "backlog_full_seconds", help, vec![metric])
+        let seconds = seconds_or_infinity(disk.seconds_until_queue_or_disk_full());
+        family("backlog_full_seconds", help, [([], seconds)])
     });
     let bridges = bridge_state::all(admin);
-    let each = |kind, name, help, value: fn(&BridgeState) -> f64| {
-        let metric = |bridge: &BridgeState| {
-            let metric = labelled_metric(kind, value(bridge), &[("bridge", &bridge.stats.name)]);
-            with_partition(metric, bridge.stats.partition.as_ref())
-        };
-        metric_family(kind, name, help, bridges.iter().map(metric).collect())
+    let each = |name, help, value: fn(&BridgeState) -> f64| {
+        let values = bridges.iter().map(|bridge| {
+            let labels = [("bridge", bridge.stats.name.as_str())];
+            (labels, bridge.stats.partition.as_ref(), value(bridge))
+        });
+        partitioned_family(name, help, values)
     };
     let of_bridges = [
         each(
-            gauge,
             "bridge_failing",
             "1 while a bridge is not working because of an error. An idle webhook has 0.",
             |it| u8::from(it.condition() == "failing").into(),
         ),
         each(
-            gauge,
             "bridge_queued_messages",
             "Messages that wait for a bridge, including those in flight.",
             |it| it.queued as f64,
         ),
         each(
-            gauge,
             "bridge_queued_bytes",
             "Size of the messages in the queue of a bridge.",
             |it| it.bytes as f64,
         ),
         each(
-            gauge,
             "bridge_queue_age_seconds",
             "Age of the oldest message in the queue of a bridge.",
             |it| it.forecast.age.unwrap_or(0) as f64,
         ),
         each(
-            gauge,
             "bridge_queue_full_seconds",
             "Estimated time until the queue of a bridge is full. +Inf unless it grows.",
             |it| seconds_or_infinity(it.forecast.full_in),
         ),
         each(
-            gauge,
             "bridge_queue_drained_seconds",
             "Estimated time until the queue of a bridge is empty. +Inf unless it shrinks or is empty.",
             |it| seconds_or_infinity(it.forecast.drained_in.or((it.bytes == 0).then_some(0))),
         ),
         each(
-            MetricType::COUNTER,
             "bridge_queue_dropped_total",
             "Messages dropped by the full queue of a bridge.",
             |it| it.queue_dropped as f64,

@@ -1,9 +1,9 @@
 //! Metrics of each tenant on this node.
 
 use dunlin_api::tenants::Tenant;
-use dunlin_text::prometheus::{labelled_metric, metric_family};
-use prometheus::proto::{MetricFamily, MetricType};
+use prometheus::proto::MetricFamily;
 
+use super::families::family;
 use crate::context::Admin;
 use crate::tenant_state;
 
@@ -110,21 +110,13 @@ const METRICS: &[Definition] = &[
 
 pub fn families(admin: &Admin) -> Vec<MetricFamily> {
     let tenants = tenant_state::all(admin);
-    let family = |(name, help, value): &Definition| {
-        let kind = if name.ends_with("_total") {
-            MetricType::COUNTER
-        } else {
-            MetricType::GAUGE
-        };
-        let metric = |it: &Tenant| {
-            Some(labelled_metric(
-                kind,
-                value(it)? as f64,
-                &[("tenant", &it.name)],
-            ))
-        };
-        let metrics = Vec::from_iter(tenants.iter().filter_map(metric));
-        (!metrics.is_empty()).then(|| metric_family(kind, name, help, metrics))
-    };
-    METRICS.iter().filter_map(family).collect()
+    let mut families = Vec::new();
+    for (name, help, value) in METRICS {
+        let values = tenants
+            .iter()
+            .filter_map(|tenant| Some(([("tenant", tenant.name.as_str())], value(tenant)? as f64)));
+        families.push(family(name, help, values));
+    }
+    families.retain(|family| !family.get_metric().is_empty());
+    families
 }

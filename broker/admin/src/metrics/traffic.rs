@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use dunlin_metrics::{DisconnectReason, Timing};
 use dunlin_subsystems::storage::Storage;
-use dunlin_text::prometheus::{histogram_metric, labelled_metric, metric_family};
+use dunlin_text::prometheus::{histogram_metric, metric_family};
 use dunlin_text::timestamps::unix_seconds;
 use prometheus::proto::{MetricFamily, MetricType};
 
+use super::families::family;
 use crate::context::Admin;
 
 /// Returns the latencies of the broker, the traffic of its listeners, and the reasons of disconnects.
@@ -62,39 +63,34 @@ fn listeners(admin: &Admin) -> Vec<MetricFamily> {
     let listeners = admin.listeners.borrow();
     let traffic = admin.router.metrics().traffic();
     let connections = listeners.connection_counts();
-    let connections = connections.iter().map(|(listener, count)| {
-        let labels = [("listener", listener.as_str())];
-        labelled_metric(MetricType::GAUGE, f64::from(*count), &labels)
-    });
+    let connections = connections
+        .iter()
+        .map(|(listener, count)| ([("listener", listener.as_str())], f64::from(*count)));
     let bytes = traffic.iter().flat_map(|(listener, total)| {
         let both = [("in", total.received_bytes), ("out", total.sent_bytes)];
         both.map(|(direction, bytes)| {
             let labels = [("listener", &**listener), ("direction", direction)];
-            labelled_metric(MetricType::COUNTER, bytes as f64, &labels)
+            (labels, bytes as f64)
         })
     });
-    let refused = traffic.iter().map(|(listener, total)| {
-        let labels = [("listener", &**listener)];
-        labelled_metric(MetricType::COUNTER, total.refused as f64, &labels)
-    });
+    let refused = traffic
+        .iter()
+        .map(|(listener, total)| ([("listener", &**listener)], total.refused as f64));
     let mut families = vec![
-        metric_family(
-            MetricType::GAUGE,
+        family(
             "listener_connections",
             "Connections of a listener, including those that have not sent CONNECT yet.",
-            connections.collect(),
+            connections,
         ),
-        metric_family(
-            MetricType::COUNTER,
+        family(
             "listener_bytes_total",
             "MQTT bytes received and sent by a listener.",
-            bytes.collect(),
+            bytes,
         ),
-        metric_family(
-            MetricType::COUNTER,
+        family(
             "listener_refused_total",
             "Connections refused by a listener, for any reason.",
-            refused.collect(),
+            refused,
         ),
     ];
     // Several listeners may have the same name, if the operating system chose their ports. The earliest expiry is
@@ -104,15 +100,13 @@ fn listeners(admin: &Admin) -> Vec<MetricFamily> {
         let first = expiries.entry(listener).or_insert(expiry);
         *first = expiry.min(*first);
     }
-    let expiries = expiries.iter().map(|(listener, expiry)| {
-        let labels = [("listener", listener.as_str())];
-        labelled_metric(MetricType::GAUGE, unix_seconds(*expiry), &labels)
-    });
-    families.push(metric_family(
-        MetricType::GAUGE,
+    let expiries = expiries
+        .iter()
+        .map(|(listener, expiry)| ([("listener", listener.as_str())], unix_seconds(*expiry)));
+    families.push(family(
         "certificate_expiry_timestamp_seconds",
         "Expiry time of a listener's certificate, in seconds since 1970.",
-        expiries.collect(),
+        expiries,
     ));
     families.retain(|family| !family.get_metric().is_empty());
     families
@@ -122,12 +116,11 @@ fn disconnects(admin: &Admin) -> MetricFamily {
     let metrics = admin.router.metrics();
     let counts = DisconnectReason::ALL.iter().map(|reason| {
         let count = metrics.disconnects(*reason) as f64;
-        labelled_metric(MetricType::COUNTER, count, &[("reason", reason.name())])
+        ([("reason", reason.name())], count)
     });
-    metric_family(
-        MetricType::COUNTER,
+    family(
         "disconnects_total",
         "Connections that ended after a successful CONNACK, by reason.",
-        counts.collect(),
+        counts,
     )
 }
