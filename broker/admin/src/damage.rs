@@ -43,13 +43,7 @@ pub fn problems(admin: &Admin) -> Vec<Problem> {
     let mut problems = Vec::new();
     for (kind, title, text) in found {
         if let Some(text) = text {
-            problems.push(Problem::new(
-                kind,
-                &admin.name,
-                title,
-                text + ".",
-                &["settings"],
-            ));
+            problems.push(admin.problem(kind, title, text + "."));
         }
     }
     problems

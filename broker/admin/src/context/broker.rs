@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use dunlin_api::overview::Problem;
 use dunlin_catalog::CatalogStore;
 use dunlin_config::LoadedConfig;
 use dunlin_connection::{Admissions, Traces, stored_tenants};
@@ -188,6 +189,11 @@ impl Admin {
             names.remove(&tenant.name);
         }
         names
+    }
+
+    /// Creates a problem of this node that links to the dashboard's settings.
+    pub(crate) fn problem(&self, kind: &str, title: &str, text: impl Into<String>) -> Problem {
+        Problem::new(kind, &self.name, title, text, &["settings"])
     }
 
     /// Returns whether clients should connect to other nodes, because this broker is stopping or an operator drained

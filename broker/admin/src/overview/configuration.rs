@@ -6,21 +6,18 @@ use crate::context::Admin;
 
 pub fn find(admin: &Admin) -> Vec<Problem> {
     let mut problems = Vec::new();
-    let mut report = |kind, title: &str, text: String| {
-        problems.push(Problem::new(kind, &admin.name, title, text, &["settings"]))
-    };
     if let Some(error) = admin.config.rejection() {
         let text = format!(
             "{error}. The broker keeps its previous configuration. Correct the error: without --fallback-config, it prevents a restart."
         );
-        report("configuration_rejected", "Configuration rejected", text);
+        problems.push(admin.problem("configuration_rejected", "Configuration rejected", text));
     }
     if let Some(error) = admin.catalog.settings.error() {
         let error = error.lines().next().unwrap_or_default();
         let text = format!(
             "{error}. The broker keeps trying, and a node of a cluster refuses new clients meanwhile. Correct the error, or run `dunlin config rollback`."
         );
-        report("settings_failed", "Managed settings not applied", text);
+        problems.push(admin.problem("settings_failed", "Managed settings not applied", text));
     }
     let pending = admin.config.pending_restart();
     if !pending.is_empty() && !admin.config.running().current.is_failover {
@@ -28,7 +25,7 @@ pub fn find(admin: &Admin) -> Vec<Problem> {
             "Restart the broker to apply these changes of its configuration: {}.",
             pending.join("; ")
         );
-        report("restart_pending", "Restart pending", text);
+        problems.push(admin.problem("restart_pending", "Restart pending", text));
     }
     problems
 }

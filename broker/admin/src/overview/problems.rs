@@ -56,16 +56,7 @@ pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
         problems.extend(nodes(&status));
     } else if admin.disk.is_stalled() {
         let text = "Slow writes or syncs delay acknowledgements. Check the disk and other programs that use it.";
-        problems.insert(
-            0,
-            Problem::new(
-                DISK_STALLED,
-                &admin.name,
-                "Disk stalled",
-                text,
-                &["settings"],
-            ),
-        );
+        problems.insert(0, admin.problem(DISK_STALLED, "Disk stalled", text));
     }
     let certificates = admin.certificates();
     problems.extend(certificates.iter().filter_map(|(listener, file, end)| {
@@ -98,13 +89,7 @@ fn resource_problems(admin: &Admin) -> Vec<Problem> {
             "{why}. Retained messages and messages above QoS 0 are rejected. Free some space, or \
              lower limits.disk_reserve."
         );
-        problems.push(Problem::new(
-            "disk_full",
-            &admin.name,
-            "Disk full",
-            text,
-            &["settings"],
-        ));
+        problems.push(admin.problem("disk_full", "Disk full", text));
     }
     if let Some(file) = admin.loss_notice.file() {
         let text = format!(
@@ -112,13 +97,7 @@ fn resource_problems(admin: &Admin) -> Vec<Problem> {
              delete that file to clear this alarm.",
             file.display()
         );
-        problems.push(Problem::new(
-            "data_lost",
-            &admin.name,
-            "Stored data was lost",
-            text,
-            &["settings"],
-        ));
+        problems.push(admin.problem("data_lost", "Stored data was lost", text));
     }
     problems.extend(super::configuration::find(admin));
     let pressure = admin.router.memory_pressure();
@@ -153,13 +132,7 @@ fn postponed_expiry(admin: &Admin) -> Option<Problem> {
         downtime.grace_left(now).as_secs().div_ceil(60)
     );
     let title = "Long downtime or wrong clock";
-    Some(Problem::new(
-        "clock_unconfirmed",
-        &admin.name,
-        title,
-        text,
-        &["settings"],
-    ))
+    Some(admin.problem("clock_unconfirmed", title, text))
 }
 
 /// Reports a scheduled backup that has failed or does not end.
@@ -180,7 +153,7 @@ fn missing_backup(admin: &Admin) -> Option<Problem> {
     } else {
         return None;
     };
-    Some(Problem::new(kind, &admin.name, title, text, &["settings"]))
+    Some(admin.problem(kind, title, text))
 }
 
 /// Reports a long queue of password hashes on this node.
