@@ -9,9 +9,8 @@ use std::time::Duration;
 
 use dunlin_api::messages::Payload;
 use dunlin_api::rules::{RulePreview, RuleResult, RuleTrial};
-use dunlin_codec::Qos;
 use dunlin_plugins::{
-    Broker, Builtin, Host, HostSettings, Plugin, PluginSettings, PublishError, parse_cases, replay,
+    Builtin, DiscardingBroker, Host, HostSettings, Plugin, PluginSettings, parse_cases, replay,
 };
 use dunlin_sdk::topic;
 use serde_json::{Value, json};
@@ -98,7 +97,7 @@ fn load(trial: &RuleTrial, code_cache: Option<PathBuf>) -> Result<Plugin, String
     settings.is_mapper = trial.rule.contains_key("direction");
     settings.limits.deadline = Some(DEADLINE);
     settings.limits.instances = Some(1);
-    let broker = Arc::new(NoBroker);
+    let broker = Arc::new(DiscardingBroker);
     let host = Host::new(HostSettings { code_cache, broker }).map_err(|error| error.to_string())?;
     let loaded = host.load("preview", &settings);
     loaded.map_err(|error| error.message().to_owned())
@@ -118,15 +117,4 @@ fn describe(message: &Value) -> RuleResult {
             sparkplug: None,
         },
     }
-}
-
-/// Ignores the requests of the plugin.
-struct NoBroker;
-
-impl Broker for NoBroker {
-    fn publish(&self, _: &str, _: &[u8], _: Qos, _: bool) -> Result<(), PublishError> {
-        Ok(())
-    }
-
-    fn disconnect(&self, _: &str) {}
 }

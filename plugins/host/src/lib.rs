@@ -66,7 +66,7 @@ pub use fault::FaultKind;
 pub use host::inspect::{Inspection, inspect};
 pub use host::{Host, HostSettings};
 pub use instance::batch_metadata::MessageMetadata;
-pub use instance::effects::Broker;
+pub use instance::effects::{Broker, DiscardingBroker};
 pub use plugin::Plugin;
 pub use plugin::acl::AclPlugin;
 pub use plugin::auth::AuthPlugin;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use dunlin_config::plugin_path::BUILTIN_PREFIX;
 use dunlin_config::schema::text_file;
 use dunlin_plugins::{
-    BUILTINS, Broker, Grants, Host, HostError, HostSettings, Plugin, PluginClass, PluginSettings,
-    PublishError, inspect, parse_cases, replay,
+    BUILTINS, DiscardingBroker, Grants, Host, HostError, HostSettings, Plugin, PluginClass,
+    PluginSettings, inspect, parse_cases, replay,
 };
 
 use super::builtin;
@@ -17,27 +17,10 @@ use super::error::PluginError;
 use super::settings::{connector_settings, plugin_settings};
 use crate::logging::log_warnings_to_stderr;
 
-/// Takes the place of the broker while a plugin is tested, and ignores the plugin's requests.
-struct NullBroker;
-
-impl Broker for NullBroker {
-    fn publish(
-        &self,
-        _: &str,
-        _: &[u8],
-        _: dunlin_codec::Qos,
-        _: bool,
-    ) -> Result<(), PublishError> {
-        Ok(())
-    }
-
-    fn disconnect(&self, _: &str) {}
-}
-
 fn host() -> Result<Host, HostError> {
     Host::new(HostSettings {
         code_cache: None,
-        broker: Arc::new(NullBroker),
+        broker: Arc::new(DiscardingBroker),
     })
 }
 

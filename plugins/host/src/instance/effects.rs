@@ -31,8 +31,8 @@ pub trait Broker: Send + Sync + 'static {
     }
 }
 
-/// Broker of shadow plugins, which accepts all requests and executes none.
-pub(crate) struct DiscardingBroker;
+/// Broker of shadow plugins, tests and previews, which accepts all requests and executes none.
+pub struct DiscardingBroker;
 
 impl Broker for DiscardingBroker {
     fn publish(&self, _: &str, _: &[u8], _: Qos, _: bool) -> Result<(), PublishError> {
