@@ -57,7 +57,7 @@ impl LogHandle {
 }
 
 /// The `tracing` subscriber, which formats events and passes them to the writer.
-struct LogSubscriber {
+pub(crate) struct LogSubscriber {
     /// Minimum level of the events to log. `tracing` caches this level for each callsite, so rebuild its interest cache
     /// after a change.
     level: Mutex<LevelFilter>,
@@ -65,7 +65,11 @@ struct LogSubscriber {
 }
 
 impl LogSubscriber {
-    fn new(level: LevelFilter, write: impl Fn(&Event<'_>) + Send + Sync + 'static) -> Self {
+    /// Creates a subscriber that passes the events of `level` and above to `write`.
+    pub(crate) fn new(
+        level: LevelFilter,
+        write: impl Fn(&Event<'_>) + Send + Sync + 'static,
+    ) -> Self {
         LogSubscriber {
             level: Mutex::new(level),
             write: Box::new(write),
