@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use dunlin_journal::Amount;
 use dunlin_router::{Router, Session};
-use dunlin_subsystems::storage::{BacklogSpace, Storage};
+use dunlin_subsystems::storage::BacklogSpace;
 use dunlin_text::timestamps::unix_millis;
 
 use crate::context::Admin;
@@ -61,9 +61,7 @@ impl QueueForecast {
 impl DiskForecast {
     /// Returns the current use and growth of `limits.disk`, or `None` without a store on disk.
     pub fn read(admin: &Admin) -> Option<Self> {
-        let Storage::Disk(disk) = &admin.storage else {
-            return None;
-        };
+        let disk = admin.storage.disk()?;
         let (space, now) = (disk.backlog_space(), admin.router.now().monotonic);
         let reserve = admin.config.running().at_start.config.limits.disk_reserve.0;
         let free = disk.free_bytes().unwrap_or(u64::MAX);

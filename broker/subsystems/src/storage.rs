@@ -118,6 +118,14 @@ impl Storage {
         Ok(Storage::Disk(Arc::new(disk)))
     }
 
+    /// Returns the store, unless the broker keeps everything in memory.
+    pub fn disk(&self) -> Option<&Arc<DiskStore>> {
+        match self {
+            Storage::Memory => None,
+            Storage::Disk(disk) => Some(disk),
+        }
+    }
+
     /// Allows the store to write this data format. Before the first call, it writes the format of the stored data.
     pub fn allow_format(&self, format: FormatVersion) {
         if let Storage::Disk(disk) = self {
@@ -129,10 +137,7 @@ impl Storage {
     /// wrong. Sessions, messages and bans only age by this time when `clock_grace` has passed, so that an operator can
     /// correct the clock first.
     pub fn downtime_not_yet_counted_for_expiry(&self) -> Option<Downtime> {
-        match self {
-            Storage::Memory => None,
-            Storage::Disk(disk) => dunlin_store::downtime::downtime_not_yet_applied(disk),
-        }
+        dunlin_store::downtime::downtime_not_yet_applied(self.disk()?)
     }
 
     /// Saves a clock reading, from which the clock of the next process continues.
@@ -218,10 +223,7 @@ impl Storage {
 
     /// Returns the use of `limits.disk`, or `None` without a store on disk.
     pub fn backlog_space(&self) -> Option<BacklogSpace> {
-        match self {
-            Storage::Memory => None,
-            Storage::Disk(disk) => Some(disk.backlog_space()),
-        }
+        Some(self.disk()?.backlog_space())
     }
 
     /// Returns why messages that need storage are refused, or `None` if the store and its replicas have space.
@@ -236,10 +238,7 @@ impl Storage {
 
     /// Returns why the disk counts as full, or `None` if there is space.
     pub fn full_reason(&self) -> Option<String> {
-        match self {
-            Storage::Memory => None,
-            Storage::Disk(disk) => disk.low_space_reason(),
-        }
+        self.disk()?.low_space_reason()
     }
 }
 

@@ -4,7 +4,6 @@ use dunlin_api::explain::{Step, Storing};
 use dunlin_queues::{FeedId, FeedStatus, QueueSettings, Settings};
 use dunlin_router::QueueState;
 use dunlin_router::admission::{Shortage, Verdict};
-use dunlin_subsystems::storage::Storage;
 use dunlin_text::display::{capitalize, format_thousands};
 
 use crate::context::Admin;
@@ -19,10 +18,8 @@ pub async fn deliveries(admin: &Admin, feeds: &[(FeedId, QueueState)]) -> Vec<St
         feed_state::statuses_on_this_node(admin, |id| feeds.iter().any(|(wanted, _)| wanted == id))
             .await;
     let catalog = admin.feeds.feeds.catalog();
-    let over_budget = match &admin.storage {
-        Storage::Disk(store) => store.largest_over_budget(),
-        _ => None,
-    };
+    let store = admin.storage.disk();
+    let over_budget = store.and_then(|store| store.largest_over_budget());
     let describe = |(id, queue): &(FeedId, QueueState)| {
         let subject = format!("{} \"{}\"", capitalize(id.kind().as_str()), id.name());
         let status = hosted.iter().find(|it| it.id == *id);

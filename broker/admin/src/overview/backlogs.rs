@@ -8,7 +8,6 @@ use dunlin_router::{
     BRIDGE_CLIENT_ID_PREFIX, DEAD_LETTERS_CLIENT_ID_PREFIX, NODE_CLIENT_ID_PREFIX, Partition,
     QUEUE_CLIENT_ID_PREFIX, STREAM_CLIENT_ID_PREFIX,
 };
-use dunlin_subsystems::storage::Storage;
 use dunlin_text::display::format_bytes;
 
 use super::census;
@@ -45,10 +44,8 @@ pub fn find(admin: &Admin) -> Option<Problem> {
         return None;
     }
     let router = &admin.router;
-    let over_budget = match &admin.storage {
-        Storage::Disk(store) => store.largest_over_budget(),
-        _ => None,
-    };
+    let store = admin.storage.disk();
+    let over_budget = store.and_then(|store| store.largest_over_budget());
     let is_over_budget = over_budget.is_some();
     let session = over_budget.or_else(|| router.session(&census::current(admin).largest()?))?;
     let client_id = &*session.client_id;
