@@ -20,12 +20,12 @@ const COLUMNS: [Column<Bridge>; 11] = [
     ("NAME", |it| cell(&it.name)),
     ("KIND", |it| cell(&it.kind)),
     ("NODE", |it| node_cell(&it.node)),
-    ("STATE", state_cell),
+    ("STATE", |it| cell(&it.state)),
     ("QUEUED", |it| cell(queued_cell(it))),
     ("QUEUE SIZE", |it| cell(size_cell(it))),
     ("OLDEST", |it| cell(it.queue_age_seconds.flatten().map(age))),
     ("FORECAST", |it| cell(forecast_cell(it))),
-    ("DROPPED", dropped_cell),
+    ("DROPPED", |it| cell(it.dropped)),
     ("LAST SUCCESS", last_success_cell),
     ("ERROR", error_cell),
 ];
@@ -129,25 +129,11 @@ fn forecast_cell(bridge: &Bridge) -> Option<String> {
     drained.or(full.map(|seconds| format!("full in {}", age(seconds))))
 }
 
-fn state_cell(bridge: &Bridge) -> String {
-    match &bridge.state {
-        Some(state) => cell(state),
-        None if bridge.connected => "working".into(),
-        None => "failing".into(),
-    }
-}
-
-fn dropped_cell(bridge: &Bridge) -> String {
-    let dropped = bridge.out.dropped + bridge.r#in.dropped;
-    cell(bridge.dropped.unwrap_or(dropped))
-}
-
 fn last_success_cell(bridge: &Bridge) -> String {
     let now = unix_millis(SystemTime::now());
-    match bridge.last_success_at {
-        Some(Some(at)) => age(now.saturating_sub(at) / 1000) + " ago",
-        Some(None) => "never".into(),
-        None => "-".into(),
+    match bridge.last_success_at.flatten() {
+        Some(at) => age(now.saturating_sub(at) / 1000) + " ago",
+        None => "never".into(),
     }
 }
 

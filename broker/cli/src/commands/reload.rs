@@ -40,11 +40,7 @@ fn describe(node: &NodeReloaded, dry_run: bool) -> String {
     for change in node.plugins.iter().flatten() {
         lines += &format!("  {verb}: plugin {}\n", cell(change));
     }
-    for change in node
-        .pending_restart
-        .as_ref()
-        .unwrap_or(&node.changes_at_restart)
-    {
+    for change in node.pending_restart.iter().flatten() {
         lines += &format!("  changes after a restart: {}\n", cell(change));
     }
     if lines.is_empty() {

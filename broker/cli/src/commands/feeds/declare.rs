@@ -105,12 +105,6 @@ impl Request<'_> {
         };
         let ask = confirmation.should_prompt_user().then_some("ask");
         let (status, answer) = api.fetch(self.method, &url(ask), Some(&self.body))?;
-        if status.contains(" 405") {
-            bail!(
-                "the broker is too old for this command: update it to release {}",
-                env!("CARGO_PKG_VERSION")
-            );
-        }
         if !status.contains(" 428") {
             return error_of(&answer).map_or(Ok(answer), Err);
         }
