@@ -49,8 +49,8 @@ pub struct EnhancedAuthentication {
     pub data: Bytes,
 }
 
-/// Origin of a connection as seen by its listener.
-#[derive(Clone)]
+/// Origin of a connection as seen by its listener. The default is an unknown peer, which is not trusted as local.
+#[derive(Clone, Default)]
 pub struct PeerIdentity {
     /// IP address of the client, taken from the PROXY header if the listener trusts it. `None` on a Unix socket.
     pub address: Option<SocketAddr>,
@@ -91,20 +91,6 @@ pub struct CertificateDetails {
     pub ip: Vec<String>,
     /// SHA-256 hash of the certificate in lower-case hexadecimal digits. Only test cases of plugins may omit it.
     pub fingerprint: Option<String>,
-}
-
-impl Default for PeerIdentity {
-    /// Creates an unknown peer, which is not trusted as local.
-    fn default() -> Self {
-        Self {
-            address: None,
-            is_local: false,
-            is_forwarded: false,
-            is_cross_origin_page: false,
-            listener: Arc::from(""),
-            certificate: None,
-        }
-    }
 }
 
 /// Omits the password and the authentication data.

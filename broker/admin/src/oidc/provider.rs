@@ -1,13 +1,14 @@
 //! Endpoints and keys of a provider (OpenID Connect Discovery 1.0), and the verification of its tokens.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime};
 
 use arc_swap::ArcSwapOption;
 use dunlin_config::OidcConfig;
 use dunlin_config::managed::is_url_allowed;
 use dunlin_config::schema::text_file::read_text;
 use dunlin_plugin_services::{KeySetSettings, KeySets, KeySource, OutboundProxy, TokenError};
+use dunlin_text::timestamps::unix_millis;
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::Mutex;
@@ -289,10 +290,7 @@ impl Endpoints {
 
 /// Returns the milliseconds since 1970. Tokens contain dates of other machines, so the broker's internal clock doesn't fit.
 pub fn system_time_ms() -> u64 {
-    let elapsed = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    elapsed.as_millis().try_into().unwrap_or(u64::MAX)
+    unix_millis(SystemTime::now())
 }
 
 /// Adds an ID token to a sign-out URL, if it fits. Otherwise `client_id` identifies the client.

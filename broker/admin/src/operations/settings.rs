@@ -1,7 +1,6 @@
 //! `config`: shows the configuration with the origin of each value.
 
 use dunlin_api::operations::{Configuration, Setting};
-use dunlin_config::ConfigSource;
 use dunlin_config::effective::{EffectiveSetting, effective_settings};
 use dunlin_config::schema::tree::Origin;
 
@@ -27,12 +26,7 @@ async fn list(call: &Call) -> Answer<Configuration> {
         next.as_ref().ok().map(|loaded| &loaded.config),
         &schemas,
     );
-    let file = match &request.source {
-        ConfigSource::Defaults | ConfigSource::Embedded(_) => None,
-        ConfigSource::Toml(path) | ConfigSource::Mosquitto(path) => {
-            Some(path.display().to_string())
-        }
-    };
+    let file = request.source.path().map(|path| path.display().to_string());
     Ok(Configuration {
         node: call.admin.name.clone(),
         file,

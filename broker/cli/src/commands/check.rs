@@ -82,15 +82,11 @@ fn has_no_options(request: &ConfigRequest) -> bool {
 }
 
 fn heading(source: &ConfigSource) -> String {
-    match source {
-        ConfigSource::Defaults | ConfigSource::Embedded(_) => {
-            "No configuration file was given. Checking only defaults and environment \
+    match source.path() {
+        None => "No configuration file was given. Checking only defaults and environment \
              variables.\n"
-                .into()
-        }
-        ConfigSource::Toml(path) | ConfigSource::Mosquitto(path) => {
-            format!("Checking {}.\n", path.display())
-        }
+            .into(),
+        Some(path) => format!("Checking {}.\n", path.display()),
     }
 }
 

@@ -20,7 +20,6 @@ pub fn plugin_settings(
 ) -> Result<PluginSettings, PluginError> {
     let limits = &wanted.limits;
     Ok(PluginSettings {
-        path: wanted.path.clone(),
         builtin: builtin::resolve(&wanted.path)?,
         sha256: wanted.sha256.map(|digest| digest.0),
         config: wanted.config.resolve("config")?,
@@ -32,7 +31,6 @@ pub fn plugin_settings(
             tcp: wanted.grants.tcp.clone(),
         },
         tls: tls_files(&wanted.tls),
-        proxy: None,
         key_sets: wanted
             .key_sets
             .iter()
@@ -49,10 +47,9 @@ pub fn plugin_settings(
             dunlin_config::OnFailure::Refuse => OnFailure::Refuse,
             dunlin_config::OnFailure::Pass => OnFailure::Pass,
         },
-        skips_expired_cases: false,
-        is_mapper: false,
         is_shadow: wanted.shadows.is_some(),
         cases: wanted.cases.clone(),
+        ..PluginSettings::new(&wanted.path)
     })
 }
 
@@ -64,7 +61,6 @@ pub fn connector_settings(
     wanted: &dunlin_config::ConnectorConfig,
 ) -> Result<PluginSettings, PluginError> {
     Ok(PluginSettings {
-        path: wanted.path.clone(),
         builtin: builtin::resolve(&wanted.path)?,
         sha256: wanted.sha256.map(|digest| digest.0),
         config: wanted.config.resolve("config")?,
@@ -76,18 +72,14 @@ pub fn connector_settings(
             tcp: wanted.grants.tcp.clone(),
         },
         tls: tls_files(&wanted.tls),
-        proxy: None,
-        key_sets: Vec::new(),
         limits: LimitSettings {
             memory_bytes: Some(usize::try_from(wanted.limits.memory.0).unwrap_or(usize::MAX)),
             deadline: Some(wanted.limits.deadline),
             ..LimitSettings::default()
         },
         on_failure: OnFailure::Refuse,
-        skips_expired_cases: false,
-        is_mapper: false,
-        is_shadow: false,
         cases: wanted.cases.clone(),
+        ..PluginSettings::new(&wanted.path)
     })
 }
 

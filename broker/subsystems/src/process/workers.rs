@@ -32,6 +32,7 @@ const CONNECTIONS_PER_POLL: usize = 32;
 const POLLS_BETWEEN_EVENTS: u32 = 1024;
 
 /// Assigns connections to the worker threads.
+#[derive(Clone)]
 #[cfg_attr(test, derive(Default))]
 pub struct Workers {
     senders: Vec<mpsc::Sender<NewConnection>>,
@@ -128,15 +129,6 @@ impl Workers {
         let sender = &self.senders[number % self.senders.len()];
         let sent = sender.try_send(connection);
         sent.map_err(|error| io::Error::other(error.to_string()))
-    }
-}
-
-impl Clone for Workers {
-    fn clone(&self) -> Self {
-        Workers {
-            senders: self.senders.clone(),
-            next: self.next,
-        }
     }
 }
 
