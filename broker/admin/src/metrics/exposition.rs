@@ -19,19 +19,21 @@ pub async fn handle(admin: &Admin) -> Reply {
         &feed_state::statuses_on_this_node(admin, |_| true).await,
     ));
     families.extend(admin.cluster.metrics(&admin.router).await);
-    encode(&families)
+    encode(families)
 }
 
 /// Handles a scrape of a starting node, which only has the metrics of its process and the `cluster` metrics.
 pub fn metrics_reply_during_startup(mut cluster: Vec<MetricFamily>) -> Reply {
     cluster.push(build_info());
     cluster.extend(process::families());
-    encode(&cluster)
+    encode(cluster)
 }
 
-fn encode(families: &[MetricFamily]) -> Reply {
+fn encode(mut families: Vec<MetricFamily>) -> Reply {
+    // The encoder refuses a family without samples, such as that of the limits if all are unlimited.
+    families.retain(|family| !family.get_metric().is_empty());
     let mut text = Vec::new();
-    match TextEncoder::new().encode(families, &mut text) {
+    match TextEncoder::new().encode(&families, &mut text) {
         Ok(()) => reply::new(StatusCode::OK, prometheus::TEXT_FORMAT, text),
         Err(error) => reply::error(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
     }
