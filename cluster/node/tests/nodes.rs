@@ -515,10 +515,7 @@ async fn a_node_with_rules_admits_others_only_after_their_import() {
         total: 1,
         entries: [("rule/1".into(), "deny".into())].into(),
     };
-    one.node
-        .propose(Command::Version { version: 3 })
-        .await
-        .unwrap();
+
     one.node.propose(import).await.unwrap();
     let (two, _) = Broker::start("two", Some((&one, &token))).await;
     assert_eq!(dunlin_entries::SharedLog::latest(&*two.node).version, 9);

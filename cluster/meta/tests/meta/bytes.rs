@@ -74,7 +74,7 @@ fn proposals_have_the_bytes_of_version_1() {
     expect_numbers(kinds.collect(), |kind| {
         Reader(&[kind]).read::<Command>().map(drop)
     });
-    expect_numbers(vec![1, 2, 3, 4, 5], |kind| {
+    expect_numbers(vec![1, 2, 3, 4, 5, 6], |kind| {
         Reader(&[kind]).read::<Proposal>().map(drop)
     });
 }

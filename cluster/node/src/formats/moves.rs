@@ -143,6 +143,6 @@ fn queue_entries_have_fixed_bytes() {
         (packet_id.get(), read.qos, read.message.expires()),
         (9, Qos::AtLeastOnce, Some(WallTime(5_300)))
     );
-    assert!(read.retain && read.stored && read.group == Some(Delivery::UNKNOWN_GROUP));
+    assert!(read.retain && read.stored && read.group == Some(NonZeroU32::MIN));
     assert!(read_entries(&[0, 0], WallTime(0)).is_err());
 }

@@ -200,13 +200,17 @@ fn overlapping_filters_of_a_store_lead_to_one_delivery() {
 
 #[test]
 fn a_shared_subscription_prefers_connected_members_on_this_node() {
+    let ready = MemberCounts {
+        connected: 1,
+        ready: 1,
+    };
     for (state, local, is_remote) in [
         (Up, LocalMembers::None, true),
         (Up, LocalMembers::Offline, true),
-        (Up, LocalMembers::Connected(Default::default()), false),
+        (Up, LocalMembers::Connected(ready), false),
         (Slow, LocalMembers::None, true),
         (Slow, LocalMembers::Offline, false),
-        (Slow, LocalMembers::Connected(Default::default()), false),
+        (Slow, LocalMembers::Connected(ready), false),
     ] {
         let routes = Routes::new();
         routes.subscribe(2, state, SHARED, [Some(1), None]);
