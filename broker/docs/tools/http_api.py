@@ -53,7 +53,7 @@ SHARED = "Shared objects"
 # A parameter that at least this number of requests describe in the same way is described once.
 MIN_USES_OF_COMMON_PARAMETER = 4
 # Objects whose fields other objects repeat, because the OpenAPI document has no inheritance.
-BASES = ["Client", "Ban", "UserRecords"]
+BASES = ["Client", "Ban"]
 # Further repeated fields: a name and a description for them, and two objects that have them.
 COMMON_FIELDS = [
     ("QueueOrStream", "Fields of both queues and streams. Only queues have workers and retries.", "Queue", "Stream"),

@@ -81,7 +81,7 @@ impl Routes {
     ) -> RemotePlan {
         let mut cache = MatchCache::new(CacheLimits::default());
         let request = PlanRequest {
-            strategy: Default::default(),
+            strategy: ShareStrategy::Local,
             topic: TopicName::new("t").unwrap(),
             message: &message(qos),
             is_recorded,
