@@ -226,6 +226,17 @@ impl DiskFile for OpenFile {
         file::identity(&self.file).unwrap_or(0)
     }
 
+    fn is_deleted(&self) -> bool {
+        // The name exists if another file has replaced this one.
+        #[cfg(unix)]
+        if let Ok(metadata) = self.file.metadata()
+            && std::os::unix::fs::MetadataExt::nlink(&metadata) == 0
+        {
+            return true;
+        }
+        matches!(self.path.try_exists(), Ok(false))
+    }
+
     fn preallocate_final_file_size(&self, bytes: u64) {
         timed(&self.path, || allocate_in_one_piece(&self.file, bytes));
     }

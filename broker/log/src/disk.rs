@@ -95,6 +95,11 @@ pub trait DiskFile: Send + Sync {
         0
     }
 
+    /// Returns whether the name under which the file was opened is known to no longer refer to it.
+    fn is_deleted(&self) -> bool {
+        false
+    }
+
     /// Hints that a new file will grow to `bytes` through [`DiskFile::write_deferred`], so that the file system can
     /// allocate its blocks in one piece. Doesn't change the length of the file.
     fn preallocate_final_file_size(&self, _bytes: u64) {}

@@ -16,7 +16,7 @@ use crate::frames::{ValidFrame, find_frames};
 use crate::withheld;
 
 /// Replaces unreadable bytes in a file. Zeros would look like preallocated space, and hide the loss of a log's end.
-const UNREADABLE_SECTOR_FILLER: u8 = 0xff;
+pub(crate) const UNREADABLE_SECTOR_FILLER: u8 = 0xff;
 
 /// Content of a segment's file.
 pub struct SegmentImage {

@@ -55,6 +55,7 @@ mod mapped_tail;
 mod memory;
 mod merge;
 mod mirrored_records;
+mod newest;
 mod options;
 mod outdated;
 mod patch;

@@ -19,6 +19,7 @@ use crate::cursor::LogCursor;
 use crate::disk::{Disk, DiskFile};
 use crate::error::{CommitError, OpenError};
 use crate::format::{MAX_BATCH_BYTES, SegmentKind, file_name, record_bytes};
+use crate::newest::NewestSegment;
 use crate::options::{CommitStage, MAX_SEGMENT_BYTES, Options};
 use crate::queue::{Appended, Position, Queue, Urgency};
 use crate::recovery::{self, RecoveryProgress, RecoveryReport, ReplayFn};
@@ -55,6 +56,7 @@ pub struct Log {
     space: SpaceStatus,
     repairs: Repairs,
     segments: Arc<Segments>,
+    newest: Arc<NewestSegment>,
     counters: Arc<Counters>,
     // Locked while segments are removed, so that only one call removes segments at a time.
     drop_lock: Mutex<()>,
@@ -120,6 +122,7 @@ impl Log {
             space: SpaceStatus::default(),
             repairs,
             segments: writer.segments().clone(),
+            newest: writer.newest().clone(),
             counters,
             committer: Mutex::new(Committer::new(writer)),
             drop_lock: Mutex::new(()),
@@ -411,7 +414,26 @@ impl Log {
     /// # Errors
     /// The disk failed. [`io::ErrorKind::NotFound`] if the segment was dropped.
     pub fn open_segment(&self, segment: u64) -> io::Result<Box<dyn DiskFile>> {
-        self.disk.open(&file_name(segment))
+        if segment == self.end().segment {
+            self.newest.open_when_restored(segment)
+        } else {
+            self.disk.open(&file_name(segment))
+        }
+    }
+
+    /// Writes the newest segment again from its open file, if that file was deleted. Each commit begins with this step
+    /// too. Doesn't wait for a commit that waits for replicas.
+    ///
+    /// # Errors
+    /// The disk failed or is full.
+    pub fn restore_newest_segment(&self) -> io::Result<()> {
+        self.newest.restore_if_deleted()
+    }
+
+    /// Returns how often a deleted segment was [written again](Log::restore_newest_segment). When the number changes,
+    /// files from [`Log::open_segment`] must be opened again to read later batches.
+    pub fn restored_segment_count(&self) -> u64 {
+        self.newest.restored_count()
     }
 
     /// Returns the numbers of the oldest segment that is not dropped, and of the newest one, to which the log writes.

@@ -3,11 +3,14 @@
 use std::io;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
 use crate::batch::Batch;
-use crate::disk::{Disk, DiskFile, SyncPoint, is_out_of_space, rewrite};
+use crate::disk::{Disk, SyncPoint, is_out_of_space, rewrite};
 use crate::end_mark::{END_MARK, EndMarkWriter};
 use crate::error::{CommitError, OpenError};
 use crate::format::{Frame, HEADER_BYTES, SegmentHeader, SegmentKind, file_name, tag};
+use crate::newest::{NewestSegment, SharedFile};
 use crate::options::{Durability, Options};
 use crate::recovery::{Recovered, Tail};
 use crate::replicator::{LogOffset, OptionalReplicator};
@@ -50,6 +53,7 @@ pub(crate) struct Writer {
     segments: Arc<Segments>,
     options: Options,
     current: CurrentSegment,
+    newest: Arc<NewestSegment>,
     end_mark: EndMarkWriter,
     /// Position of the last written batch.
     position: u64,
@@ -63,7 +67,7 @@ pub(crate) struct Writer {
 
 /// The segment that is being written.
 struct CurrentSegment {
-    file: Box<dyn DiskFile>,
+    file: SharedFile,
     header: SegmentHeader,
     /// Offset at which the next batch is written.
     end: u64,
@@ -106,7 +110,9 @@ impl Writer {
             disk.remove(name)
                 .map_err(|error| write_error("removing", name, error))?;
         }
+        let newest = NewestSegment::new(disk.clone(), current.header.segment, current.file.clone());
         Ok(Writer {
+            newest: Arc::new(newest),
             end_mark: EndMarkWriter::new(disk.clone()),
             disk,
             counters,
@@ -128,6 +134,10 @@ impl Writer {
 
     pub fn segments(&self) -> &Arc<Segments> {
         &self.segments
+    }
+
+    pub fn newest(&self) -> &Arc<NewestSegment> {
+        &self.newest
     }
 
     /// Position of the last written batch.
@@ -154,7 +164,12 @@ impl Writer {
             self.position + 1,
             "batches are not written in the order of their positions"
         );
-        if batch.segment != self.current.header.segment {
+        let ends_segment = batch.segment != self.current.header.segment;
+        // The check costs system calls, so deferred batches share that of the first one in their commit.
+        if ends_segment || !batch.can_wait || self.uncommitted_records == 0 {
+            self.restore_if_deleted()?;
+        }
+        if ends_segment {
             self.switch_segment(batch)?;
         }
         batch.fill_headers(self.current.header.tag, self.current.synced, self.oldest);
@@ -212,6 +227,7 @@ impl Writer {
     /// call has to be repeated, and doesn't write the marker again.
     pub fn drop_before(&mut self, oldest: u64) -> Result<(), WriteError> {
         if oldest > self.oldest {
+            self.restore_if_deleted()?;
             let marker = Frame::new(&[], 0, self.position, self.current.synced, oldest);
             self.write_frame(&marker.encode(self.current.header.tag), 0, false)?;
             self.oldest = oldest;
@@ -226,6 +242,12 @@ impl Writer {
             return Err(WriteError::Temporary(CommitError::new(what, error.into())));
         }
         Ok(())
+    }
+
+    fn restore_if_deleted(&self) -> Result<(), WriteError> {
+        let restored = self.newest.restore_if_deleted();
+        restored
+            .map_err(|error| write_error("restoring the deleted file", &self.current.name(), error))
     }
 
     /// Writes a batch or a marker to the end of the segment. Keeps `leave` bytes of allocated space after it.
@@ -244,14 +266,15 @@ impl Writer {
             let reserve = room.next_multiple_of(RESERVE_BYTES).min(segment);
             current
                 .file
+                .lock()
                 .reserve(reserve)
                 .map_err(|error| write_error("allocating space for", &name, error))?;
             current.reserved = reserve;
         }
         let written = if is_deferred {
-            current.file.write_deferred(current.end, frame)
+            current.file.lock().write_deferred(current.end, frame)
         } else {
-            current.file.write_at(current.end, frame)
+            current.file.lock().write_at(current.end, frame)
         };
         written.map_err(|error| write_error("writing", &name, error))?;
         current.end += bytes;
@@ -309,6 +332,7 @@ impl Writer {
             &self.counters,
             &self.segments,
         )?;
+        self.newest.set(segment, next.file.clone());
         // The old segment is truncated only now. Until the new one exists, markers of dropped segments are written to
         // the old one, which needs allocated space for them.
         std::mem::replace(&mut self.current, next).truncate_to_end()
@@ -322,6 +346,7 @@ impl CurrentSegment {
 
     fn sync(&mut self, point: SyncPoint, counters: &Counters) -> Result<(), WriteError> {
         self.file
+            .lock()
             .sync(point)
             .map_err(|error| sync_failed(&self.name(), error))?;
         self.synced = self.end;
@@ -333,6 +358,7 @@ impl CurrentSegment {
     fn truncate_to_end(&mut self) -> Result<(), WriteError> {
         self.reserved = 0;
         self.file
+            .lock()
             .set_len(self.end)
             .map_err(|error| write_error("cutting", &self.name(), error))
     }
@@ -346,13 +372,13 @@ fn sync_recovered(
     counters: &Counters,
 ) -> Result<CurrentSegment, WriteError> {
     let mut current = CurrentSegment {
-        file: tail.file,
+        file: Arc::new(Mutex::new(tail.file)),
         header: tail.header,
         end: tail.end,
         synced: 0,
         reserved: 0,
     };
-    rewrite(&*current.file, tail.synced, tail.end)
+    rewrite(&**current.file.lock(), tail.synced, tail.end)
         .map_err(|error| write_error("writing", &current.name(), error))?;
     current.truncate_to_end()?;
     current.sync(SyncPoint::Recovered, counters)?;
@@ -383,7 +409,7 @@ fn create(
     }
     file.write_at(0, &header.encode()).map_err(creating)?;
     let mut current = CurrentSegment {
-        file,
+        file: Arc::new(Mutex::new(file)),
         header,
         end: HEADER_BYTES,
         synced: 0,

@@ -19,6 +19,8 @@ pub struct Damage {
 #[derive(Default)]
 pub(crate) struct UnreportedDamage {
     pub repaired_backlog_files: u64,
+    /// Number of deleted files that the log has written again.
+    pub restored_files: u64,
     /// Queued messages that were lost to file damage, with one entry per damaged page. The number of pages therefore
     /// bounds the length.
     pub losses: Vec<Loss>,
@@ -36,6 +38,8 @@ struct KnownDamage {
     /// The damaged files and the state of their repair, by file number. Has at most one entry per file in the log.
     files: BTreeMap<u64, DamagedFile>,
     unreported: UnreportedDamage,
+    /// Value of [`Log::restored_segment_count`] at the last report.
+    reported_restores: u64,
 }
 
 struct DamagedFile {
@@ -142,7 +146,11 @@ impl Damage {
     }
 
     pub(crate) fn take_unreported(&self) -> UnreportedDamage {
-        std::mem::take(&mut self.known.lock().unreported)
+        let mut known = self.known.lock();
+        let restores = self.log.restored_segment_count();
+        known.unreported.restored_files = restores - known.reported_restores;
+        known.reported_restores = restores;
+        std::mem::take(&mut known.unreported)
     }
 
     fn request_repair(&self, known: &mut KnownDamage, file: u64) -> RepairState {

@@ -260,6 +260,16 @@ impl Pager {
         let unreported = self.store.damage.take_unreported();
         self.counters
             .add(Counter::FilesRepaired, unreported.repaired_backlog_files);
+        if unreported.restored_files > 0 {
+            let event = "deleted log file restored";
+            let cause = "the newest log file in data_dir was deleted while in use: stop the program that deletes files there";
+            let incidents = self.counters.incidents();
+            incidents.record(event, cause, || Incident {
+                event,
+                cause: cause.into(),
+                ..Incident::default()
+            });
+        }
         for loss in &unreported.losses {
             self.report_loss(loss);
         }

@@ -53,6 +53,8 @@ pub struct ReplicaSender<'a, S> {
     stored: LogOffset,
     /// Log segment that is being read, with its number.
     file: Option<(u64, Box<dyn DiskFile>)>,
+    /// Value of [`Log::restored_segment_count`] before `file` was opened.
+    restored_segment_count: u64,
     /// Whether the follower has caught up, so that it gets only data that was just written.
     is_following: bool,
 }
@@ -77,6 +79,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
             removed_segment_count: None,
             stored: LogOffset::default(),
             file: None,
+            restored_segment_count: 0,
             is_following: false,
         };
         let ReplicationResponse::Segments { extents } =
@@ -240,6 +243,12 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
     }
 
     fn open(&mut self, segment: u64) -> io::Result<&dyn DiskFile> {
+        let restored = self.log.restored_segment_count();
+        if restored != self.restored_segment_count {
+            // The open file may be a deleted one, which has zeros in place of later batches.
+            self.file = None;
+            self.restored_segment_count = restored;
+        }
         if self.file.as_ref().map(|(number, _)| *number) != Some(segment) {
             self.file = Some((segment, self.log.open_segment(segment)?));
         }

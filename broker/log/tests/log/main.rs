@@ -4,6 +4,7 @@
 mod committing;
 mod crashes;
 mod damage;
+mod deleted;
 mod directory;
 mod faulty;
 mod golden;

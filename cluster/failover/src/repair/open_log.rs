@@ -34,6 +34,8 @@ pub(crate) async fn serve_repair_requests(node: Arc<Node>, log: Arc<Log>) {
 
 /// Repairs segments. If that needs a node that is absent, waits until another attempt is worthwhile.
 async fn repair(node: &Node, log: &Log, segments: &[u64]) -> io::Result<()> {
+    // The open file has batches that the other copies may lack.
+    log.restore_newest_segment()?;
     let holders =
         NodesWithCopy::find(node, node.store_id().ok_or(io::ErrorKind::NotConnected)?).await?;
     let nodes = holders.all();
@@ -54,7 +56,7 @@ async fn repair(node: &Node, log: &Log, segments: &[u64]) -> io::Result<()> {
             continue;
         }
         if segment == end.segment && (!is_intact || repair.changed().contains(&segment)) {
-            // If the file was deleted, the log still writes to its open handle, so the log has to start a new segment.
+            // Later batches must not depend on a file that was damaged.
             log.start_segment();
             log.commit_now();
         }

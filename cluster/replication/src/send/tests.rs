@@ -262,6 +262,30 @@ async fn a_follower_writes_deferred_batches_at_once_and_syncs_them_for_a_commit(
 }
 
 #[tokio::test]
+async fn a_follower_gets_the_batches_that_follow_the_deletion_of_a_file() {
+    let own = Arc::new(FaultyDisk::new(1));
+    let options = Options {
+        low_space_bytes: 0,
+        ..Options::default()
+    };
+    let log = Log::open(own.clone(), options, &mut |_, _| Ok(()), &mut |_| ());
+    let log = log.expect("a new log");
+    let replication = Replication::default();
+    let replica_disk = MemoryDisk::default();
+    let (mut sending, _receiving) = align(&log, &replication, &replica_disk).await;
+    for _ in 0..3 {
+        log.append(&[7; 1000], Urgency::Now);
+        log.commit().expect("it is written");
+        let sent = sending.send_written(log.end()).await;
+        sent.expect("the follower responds");
+        own.damage(&segment_name(1), &dunlin_log::FileDamage::Missing);
+        // A follower that has caught up keeps its file open.
+        sending.is_following = true;
+    }
+    assert_eq!(open(&replica_disk.copy()).1, 3);
+}
+
+#[tokio::test]
 async fn a_follower_keeps_its_reserve() {
     let (log, _) = open(&MemoryDisk::default());
     log.append(&[7; 1000], Urgency::Now);
