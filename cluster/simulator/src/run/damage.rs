@@ -272,11 +272,9 @@ fn could_damage_only_copy(
     let log = store.log();
     // A power failure removes the deferred batches from a replica.
     let has_deferred = log.committed() < log.appended();
-    // If the newest file is deleted, the owner writes all further batches to the deleted file. Only a replication stream
-    // that is already open can still copy them.
-    let may_lack_stream =
-        cluster.environment.settings.replication.min_copies < 2 || !cluster.is_settled();
-    let loses_later_writes = kind == DamageKind::MissingFile && may_lack_stream;
+    // If the newest file is deleted, the owner writes all further batches to the deleted file.
+    let loses_later_writes =
+        kind == DamageKind::MissingFile && cluster.environment.settings.replication.min_copies < 2;
     place.name == segment_name(log.end().segment) && (has_deferred || loses_later_writes)
 }
 
