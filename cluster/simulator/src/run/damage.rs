@@ -89,7 +89,7 @@ impl DiskDamage {
             return None;
         }
         let place = FilePosition::random(&copy_on(cluster, machine, log)?, rng)?;
-        if could_damage_only_copy(cluster, (machine, log), &place, kind)
+        if could_damage_only_copy(cluster, (machine, log), &place)
             || could_damage_unreplicated_log_end(cluster, (machine, log), &place)
         {
             return None;
@@ -218,7 +218,7 @@ fn damage_again(
             && other.is_some_and(|content| content.len() >= place.content.len())
     };
     if !holders(cluster, log).into_iter().any(has_data)
-        || could_damage_only_copy(cluster, (machine, log), &place, kind)
+        || could_damage_only_copy(cluster, (machine, log), &place)
         || could_damage_unreplicated_log_end(cluster, (machine, log), &place)
     {
         return None;
@@ -260,7 +260,6 @@ fn could_damage_only_copy(
     cluster: &Cluster,
     (machine, log): (MachineIndex, LogId),
     place: &FilePosition,
-    kind: DamageKind,
 ) -> bool {
     let process = cluster.nodes[machine].process.as_ref();
     let Some(store) = process.and_then(|process| process.store()) else {
@@ -272,10 +271,7 @@ fn could_damage_only_copy(
     let log = store.log();
     // A power failure removes the deferred batches from a replica.
     let has_deferred = log.committed() < log.appended();
-    // If the newest file is deleted, the owner writes all further batches to the deleted file.
-    let loses_later_writes =
-        kind == DamageKind::MissingFile && cluster.environment.settings.replication.min_copies < 2;
-    place.name == segment_name(log.end().segment) && (has_deferred || loses_later_writes)
+    place.name == segment_name(log.end().segment) && has_deferred
 }
 
 /// Returns whether this damage would hit the newest log files of a stopped node that had lost contact with its replica.
