@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dunlin_failover::ReplicationSettings;
-use dunlin_log::FaultyDisk;
+use dunlin_log::{FaultyDisk, segment_name, segment_numbers};
 use dunlin_meta::{NodeId, NodeInfo, StoreId, Versions};
 use dunlin_metrics::Registry;
 
@@ -83,8 +83,26 @@ impl Settings {
 
     /// Returns the time that a process needs to load the session store on a disk.
     pub fn load_time(&self, store: &FaultyDisk) -> Duration {
-        self.load_time_per_mib * store.used_bytes().div_ceil(1024) as u32 / 1024
+        let bytes = store.used_bytes() - padding_of_finished_segments(store);
+        self.load_time_per_mib * bytes.div_ceil(1024) as u32 / 1024
     }
+}
+
+/// Returns the size of the preallocated space in all segments but the newest. Its release is not synced, so a power
+/// failure can bring back a MiB for each small file. That space has no records to load.
+fn padding_of_finished_segments(store: &FaultyDisk) -> u64 {
+    /// Shorter runs of zeros may belong to the last record.
+    const MIN_PADDING_BYTES: usize = 512;
+    let mut segments = segment_numbers(&store.snapshot()).unwrap_or_default();
+    segments.pop();
+    let mut bytes = 0;
+    for segment in segments {
+        let content = store.content(&segment_name(segment)).unwrap_or_default();
+        let blocks = content.rchunks_exact(MIN_PADDING_BYTES);
+        let blank = blocks.take_while(|block| **block == [0; MIN_PADDING_BYTES]);
+        bytes += blank.count() * MIN_PADDING_BYTES;
+    }
+    bytes as u64
 }
 
 /// Name of the step with which a replica begins to catch up.
@@ -157,5 +175,26 @@ impl Environment {
             zone: String::new(),
             versions: Versions::SUPPORTED,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_log::MemoryDisk;
+
+    use super::*;
+
+    #[test]
+    fn preallocated_space_in_finished_segments_takes_no_time_to_load() {
+        let settings = Settings::random(&mut Rng::new(1), Features::default());
+        let load_time = |file_bytes| {
+            let disk = MemoryDisk::default();
+            let mut content = vec![1; 4096];
+            disk.put(&segment_name(2), content.clone());
+            content.resize(file_bytes, 0);
+            disk.put(&segment_name(1), content);
+            settings.load_time(&FaultyDisk::with_content(&disk, 1))
+        };
+        assert_eq!(load_time(1 << 20), load_time(4096));
     }
 }

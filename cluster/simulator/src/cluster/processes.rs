@@ -33,10 +33,14 @@ impl Cluster {
             state.old_store = data.own.store.after_power_loss();
         }
         let loader = Loader::new(data.own.store.clone(), &self.environment);
+        let load_time = loader.ready_at.saturating_sub(self.now);
         self.nodes[index].loader = Some(Box::new(match data.failover {
             Some(_) => loader.without_loading(self.now),
             None => loader,
         }));
+        let bytes = data.own.store.used_bytes();
+        drop(data);
+        self.log(|| format!("node {index} finds {bytes} bytes, which take {load_time:?} to load"));
     }
 
     /// Kills all processes on a machine. With `power_lost`, the machine's disks also lose unsynced data.
