@@ -293,6 +293,10 @@ impl Client {
         self.held.get_or_insert_default();
     }
 
+    pub fn is_hanging(&self) -> bool {
+        self.held.is_some()
+    }
+
     /// Sends the acknowledgements that the client has held back.
     pub fn resume(&mut self) {
         for ack in self.held.take().into_iter().flatten() {

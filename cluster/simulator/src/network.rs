@@ -25,6 +25,7 @@ use parking_lot::Mutex;
 use crate::bug::Bug;
 use crate::counts::EventHash;
 use crate::incidents::MachineIndex;
+use crate::rng::Rng;
 use crate::time::SimTime;
 pub use links::Departure;
 pub use state::NetworkConditions;
@@ -138,6 +139,11 @@ impl Network {
     /// Returns the time at which a link last refused a frame, because too many were in flight.
     pub fn congested_at(&self) -> Option<SimTime> {
         self.state.lock().congested_at
+    }
+
+    /// Returns the longest time that a frame and its response need on a link without faults or congestion.
+    pub fn max_round_trip(&self) -> Duration {
+        2 * Rng::max_delay(self.state.lock().conditions.delay)
     }
 
     /// Returns whether two nodes have a link that works in both directions.

@@ -39,4 +39,9 @@ impl Rng {
         let micros = micros + self.below(micros.max(1));
         Duration::from_micros(if self.one_in(16) { 10 * micros } else { micros })
     }
+
+    /// Returns the upper limit of [`Rng::delay`].
+    pub fn max_delay(least: Duration) -> Duration {
+        20 * least
+    }
 }

@@ -8,8 +8,8 @@ pub(super) struct ReaderLog {
     pub next_offset: Option<u64>,
     /// The greatest offset received so far, plus one.
     pub end: u64,
-    /// First stream offset that reached the reader after its node had stopped reading from the connection, so that the
-    /// reader's acknowledgement was lost. The next connection may deliver the messages from this offset on again.
+    /// First stream offset whose acknowledgement may not have reached the broker. The next connection may deliver the
+    /// messages from this offset on again.
     pub unconfirmed: Option<u64>,
     pub jobs: BTreeSet<u64>,
 }

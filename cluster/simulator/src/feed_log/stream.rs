@@ -16,15 +16,15 @@ impl FeedLog {
         }
     }
 
-    /// Records that a reader received the stream message at `offset` while its node had an outage. The node may never
-    /// get the acknowledgement, so the message may be delivered again.
-    pub fn record_read_during_node_outage(
+    /// Records that the broker may never get a reader's acknowledgement of the stream message at `offset`, so that the
+    /// message may be delivered again.
+    pub fn record_unconfirmed_read(
         &mut self,
         (reader, partition): (&'static str, u16),
         offset: u64,
     ) {
         let log = self.readers.entry((reader, partition)).or_default();
-        log.unconfirmed.get_or_insert(offset);
+        log.unconfirmed = Some(log.unconfirmed.map_or(offset, |first| first.min(offset)));
     }
 
     /// Records that a stream reader has received the job (test message) `number` at `offset`. If the run `has_faults`,
@@ -123,12 +123,25 @@ mod tests {
                 [(); 2].map(|()| log.record_publish("publisher", 0, Qos::ExactlyOnce, false));
             assert!(log.read(("reader", 0), jobs[0], 0, false).is_ok());
             assert!(log.read(("reader", 0), jobs[1], 1, false).is_ok());
-            log.record_read_during_node_outage(("reader", 0), 1);
+            log.record_unconfirmed_read(("reader", 0), 1);
             for is_excused in [is_excused, false] {
                 log.reader_connected("reader");
                 let read = log.read(("reader", 0), jobs[first_again], first_again as u64, false);
                 assert_eq!(read.is_ok(), is_excused);
             }
+        }
+    }
+
+    #[test]
+    fn a_repeated_job_may_repeat_again_if_it_stays_unconfirmed() {
+        let mut log = FeedLog::default();
+        let jobs = [(); 2].map(|()| log.record_publish("publisher", 0, Qos::ExactlyOnce, false));
+        for received in [2, 1, 2] {
+            log.reader_connected("reader");
+            for job in &jobs[..received] {
+                assert!(log.read(("reader", 0), *job, *job, false).is_ok());
+            }
+            log.record_unconfirmed_read(("reader", 0), 0);
         }
     }
 

@@ -62,6 +62,16 @@ pub struct FeedClient {
     /// Jobs that a worker has not answered, each with whether it is poison.
     unanswered: VecDeque<(u64, bool, Acknowledgement)>,
     hangs_until: SimTime,
+    /// Stream messages of this connection whose acknowledgements are held back, or may still be on their way.
+    recent_reads: Vec<Read>,
+}
+
+/// A message that a reader has received from the stream.
+struct Read {
+    partition: u16,
+    offset: u64,
+    /// When the reader sent its acknowledgement. `None` while it hangs.
+    acknowledged_at: Option<SimTime>,
 }
 
 impl FeedClient {
@@ -75,6 +85,7 @@ impl FeedClient {
             offline_until: SimTime::ZERO,
             unanswered: VecDeque::new(),
             hangs_until: SimTime::ZERO,
+            recent_reads: Vec::new(),
         };
         let slow = (SLOW_READERS.iter()).filter(|_| features.small_feed_bytes.is_some());
         let all = CLIENTS.iter().chain(slow);
@@ -125,6 +136,7 @@ impl FeedClient {
                 self.hangs_until = world.cluster.now + Duration::from_secs(3);
                 if let Some((_, client)) = &mut self.connection {
                     client.hang();
+                    (world.cluster).log(|| format!("{} hangs", self.client_id));
                 }
             }
             _ => {}
@@ -179,16 +191,25 @@ impl FeedClient {
                     if world.cluster.nodes[*node].has_outage {
                         world
                             .feeds
-                            .record_read_during_node_outage((client_id, partition), offset);
+                            .record_unconfirmed_read((client_id, partition), offset);
                     }
+                    self.recent_reads.push(Read {
+                        partition,
+                        offset,
+                        acknowledged_at: (!client.is_hanging()).then_some(now),
+                    });
                 }
                 _ => {}
             }
         }
         if events.contains(&ClientEvent::Closed) {
+            self.record_unconfirmed_reads(world);
             self.close(world);
         } else if now >= self.hangs_until {
             client.resume();
+            for read in &mut self.recent_reads {
+                read.acknowledged_at.get_or_insert(now);
+            }
             for (number, is_poison, ack) in self.unanswered.drain(..) {
                 if is_poison {
                     client.acknowledge(ack, ReasonCode::PayloadFormatInvalid);
@@ -198,6 +219,9 @@ impl FeedClient {
                 }
             }
         }
+        if has_progress {
+            self.forget_confirmed_reads(world);
+        }
         Ok(has_progress)
     }
 
@@ -206,6 +230,27 @@ impl FeedClient {
         let is_idle = self.connection.as_ref().is_some_and(|it| it.1.is_idle());
         (!self.is_connected() || !is_idle)
             .then(|| format!("{} waits for CONNACK or an acknowledgement", self.client_id))
+    }
+
+    fn forget_confirmed_reads(&mut self, world: &World) {
+        let cluster = &world.cluster;
+        let since = cluster.now.saturating_sub(cluster.network.max_round_trip());
+        self.recent_reads
+            .retain(|read| read.acknowledged_at.is_none_or(|at| at >= since));
+    }
+
+    /// Tells the checks which messages may be repeated, because the broker has closed the connection before it had their
+    /// acknowledgements.
+    fn record_unconfirmed_reads(&mut self, world: &mut World) {
+        self.forget_confirmed_reads(world);
+        // A removed node closes relayed connections too, while acknowledgements are on their way to it.
+        let has_removals = world.cluster.environment.settings.features.has_removals;
+        for read in &self.recent_reads {
+            if read.acknowledged_at.is_none() || has_removals {
+                let reader = (self.client_id, read.partition);
+                world.feeds.record_unconfirmed_read(reader, read.offset);
+            }
+        }
     }
 
     fn is_connected(&self) -> bool {
@@ -254,6 +299,7 @@ impl FeedClient {
             let (saved, _) = client.disconnect();
             self.saved_session = self.saved_session.take().and(Some(saved));
             self.unanswered.clear();
+            self.recent_reads.clear();
             self.offline_until = world.cluster.now + RECONNECT_DELAY;
         }
     }
