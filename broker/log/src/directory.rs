@@ -229,12 +229,15 @@ impl DiskFile for OpenFile {
     fn is_deleted(&self) -> bool {
         // The name exists if another file has replaced this one.
         #[cfg(unix)]
-        if let Ok(metadata) = self.file.metadata()
-            && std::os::unix::fs::MetadataExt::nlink(&metadata) == 0
-        {
-            return true;
-        }
-        matches!(self.path.try_exists(), Ok(false))
+        let is_unlinked = self
+            .file
+            .metadata()
+            .is_ok_and(|metadata| std::os::unix::fs::MetadataExt::nlink(&metadata) == 0);
+        #[cfg(not(unix))]
+        let is_unlinked = false;
+        // A directory that has moved has taken the file with it.
+        (is_unlinked || matches!(self.path.try_exists(), Ok(false)))
+            && self.path.parent().is_some_and(Path::is_dir)
     }
 
     fn preallocate_final_file_size(&self, bytes: u64) {
