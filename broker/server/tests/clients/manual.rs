@@ -184,6 +184,8 @@ fn the_examples_of_each_page_work_on_their_own() {
 fn configuration<'a>(block: &Block<'a>) -> Option<&'a str> {
     match block.language {
         "toml" if block.code.contains("dependencies]") => None,
+        // Only `dunlin config apply` takes managed rules.
+        "toml" if block.code.contains("[[acl]]") => None,
         "toml" => Some(block.code),
         "sh" => block
             .code

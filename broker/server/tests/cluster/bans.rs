@@ -37,9 +37,10 @@ pub fn ban(node: &Daemon, client_id: &str) -> Value {
 }
 
 pub fn expect_stored_ban(node: &Daemon, client_id: &str) {
-    WAIT.until("the ban is only in the document", || {
-        let document = fs::read_to_string(node.file("dunlin-data/access.json")).unwrap_or_default();
-        document.contains(client_id) && !node.file(FILE).exists()
+    WAIT.until("the ban is only in the catalog", || {
+        let read = |name| fs::read_to_string(node.file(name)).unwrap_or_default();
+        let catalog = read("dunlin-data/access.json") + &read("dunlin-data/access.log");
+        catalog.contains(client_id) && !node.file(FILE).exists()
     });
     assert_eq!(connect(node, client_id), ReasonCode::Banned);
 }
@@ -57,6 +58,8 @@ fn nodes_with_damaged_or_lost_files_get_the_bans_from_the_metadata_log() {
         for file in [
             "access.json",
             "access.json.copy",
+            "access.log",
+            "access.log.copy",
             "bans.json",
             "bans.json.copy",
         ] {
