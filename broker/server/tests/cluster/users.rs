@@ -304,7 +304,7 @@ fn a_new_or_recovered_cluster_keeps_the_users_of_its_first_node() {
         assert_eq!(reason, ReasonCode::Success);
         succeed(&second, "POST", "users", &user(&format!("new-{version}")));
         WAIT.some("the change", || {
-            let text = std::fs::read_to_string(&path).ok()?;
+            let text = std::fs::read_to_string(path.with_extension("log")).ok()?;
             text.contains(&format!("new-{version}")).then_some(())
         });
         second.crash();
