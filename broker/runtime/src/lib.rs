@@ -20,14 +20,13 @@
 //!  main_loop                        waits for signals, changed files and requests of the API
 //!  start  reload  shutdown          the steps of a broker's life
 //!  broker                           the parts of a running broker
-//!  admin_address  client_gate  fallback  file_watch  parent  error
+//!  admin_address  fallback  file_watch  parent  error
 //! ```
 //!
 //! The parts themselves are in `dunlin-subsystems`, `dunlin-membership` and `dunlin-admin`. Start reading at `start`.
 
 mod admin_address;
 mod broker;
-mod client_gate;
 mod embedded;
 mod error;
 mod fallback;

@@ -3,9 +3,9 @@
 use dunlin_admin::{Admin, ReloadError, ReloadRequest, Reloaded};
 use dunlin_config::managed::ManagedSettings;
 use dunlin_config::{AcceptedConfig, LoadedConfig};
+use dunlin_control::ReviewCompletion;
 use dunlin_subsystems::catalog::leftovers;
 use dunlin_subsystems::feeds::wait_for_feeds;
-use dunlin_subsystems::listeners::ReviewCompletion;
 use dunlin_subsystems::logging::LogHandle;
 use dunlin_subsystems::referenced_files::load_referenced_files;
 use dunlin_subsystems::wiring::{configure_tenants, load_admin_tls};

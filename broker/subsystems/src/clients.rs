@@ -1,4 +1,5 @@
 //! Operations on the clients of the broker: gradual disconnects and iteration over sessions.
 
 pub mod drain;
-pub mod sessions;
+
+pub use dunlin_control::sessions;

@@ -3,13 +3,10 @@
 mod acceptor;
 mod inherited;
 mod logins;
-mod managed;
 mod open_listener;
 mod reload;
 mod retain_source;
-mod review;
 mod running;
-mod session_terms;
 mod staged;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +18,7 @@ use std::time::SystemTime;
 use dunlin_auth::{AccessPolicy, HashingPool, ManagedAccess};
 use dunlin_config::Config;
 use dunlin_connection::{ListenerContext, PreAuthenticated};
+use dunlin_control::{ManagedPolicies, ReviewCompletion, SessionReview, SessionTerms};
 use dunlin_net::{AcceptedConnection, QuicPort};
 use dunlin_topic::tenant;
 
@@ -29,12 +27,8 @@ use crate::wiring::{self, AccessFiles, LoginState};
 pub use acceptor::{AcceptError, AcceptLimits, AcceptorState, HandshakeLimiter};
 pub use inherited::InheritedSockets;
 use logins::AnonymousNotice;
-use managed::ManagedPolicies;
 pub use open_listener::OpenListener;
-pub use review::ReviewCompletion;
-use review::SessionReview;
 use running::RunningListener;
-use session_terms::SessionTerms;
 pub use staged::StagedListeners;
 
 /// The listeners of the broker.

@@ -24,6 +24,7 @@ use dunlin_time::Now;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 
 use crate::checker::Retain;
+use crate::features::PASSWORD;
 use crate::wake::WakeFlag;
 pub use presence::PresenceEvent;
 
@@ -142,6 +143,22 @@ impl Client {
         let options = Options {
             client_id,
             receive_maximum: SLOW_RECEIVE_MAXIMUM,
+            ..Options::default()
+        };
+        Self::connect_with(options, saved, now, stream)
+    }
+
+    /// Connects with the name of a managed user, which is also the client ID.
+    pub fn log_in(
+        user: String,
+        saved: Option<SavedSession>,
+        now: Now,
+        stream: DuplexStream,
+    ) -> Self {
+        let options = Options {
+            client_id: user.clone(),
+            username: Some(user),
+            password: Some(PASSWORD.into()),
             ..Options::default()
         };
         Self::connect_with(options, saved, now, stream)

@@ -133,6 +133,8 @@ pub struct Environment {
     /// Number of times that a stream's node has asked a reader on another node to give up batches of unsent messages,
     /// to free memory for other readers. Only used for statistics.
     pub recalls: Cell<u64>,
+    /// Newest version of the catalog that the cluster has acknowledged to an operator.
+    pub acknowledged_version: Cell<u64>,
     /// The metrics of all processes, including those that have ended.
     pub metrics: RefCell<Vec<Arc<Registry>>>,
 }
@@ -154,12 +156,18 @@ impl Environment {
             steps: RefCell::default(),
             moves_sessions: Cell::new(true),
             recalls: Cell::new(0),
+            acknowledged_version: Cell::new(0),
             metrics: RefCell::default(),
         }
     }
 
     pub fn random(&self) -> u64 {
         self.rng.borrow_mut().next()
+    }
+
+    pub fn acknowledge_version(&self, version: u64) {
+        self.acknowledged_version
+            .update(|newest| newest.max(version));
     }
 
     pub fn has_bug(&self, bug: Bug) -> bool {

@@ -5,6 +5,13 @@ use crate::rng::Rng;
 /// Names of the tenants, and of their listeners.
 pub const TENANTS: [&str; 2] = ["north", "south"];
 
+/// Name of the listener whose clients log in as managed users.
+pub const MANAGED_LISTENER: &str = "managed";
+
+/// Password of all managed users, and its hash. This kind of hash is verified without another thread.
+pub const PASSWORD: &str = "correct horse";
+pub const PASSWORD_HASH: &str = "$6$MpbEIEOufzknae+h$Kl3J5VgtJ/LPX3AJn+T5/+pABtLuhPYueQ/IfhMbTQqQn+nNUQsb7vSq5W+5FdVm3lsvoD28cGUEq66BofYiwQ==";
+
 /// Value of `limits.disk` in runs with quotas.
 pub const DISK_BUDGET_BYTES: u64 = 256 << 10;
 
@@ -31,6 +38,8 @@ pub struct Features {
     pub has_removals: bool,
     /// Whether files may be damaged, and clocks may be wrong.
     pub has_bad_hardware: bool,
+    /// Whether an operator changes managed users and rules, which apply to the listener [`MANAGED_LISTENER`].
+    pub has_catalog: bool,
 }
 
 impl Features {
@@ -47,6 +56,7 @@ impl Features {
             has_backups: rng.one_in(4),
             has_removals: rng.one_in(4),
             has_bad_hardware: rng.one_in(2),
+            has_catalog: rng.one_in(3),
         }
     }
 

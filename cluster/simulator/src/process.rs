@@ -2,6 +2,7 @@
 
 mod backup;
 mod broker;
+mod catalog;
 mod clock;
 mod copier;
 mod disk_watch;
@@ -23,9 +24,10 @@ use std::io;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::{Context, Waker};
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
+use dunlin_catalog::CatalogStore;
 use dunlin_connection::serve;
 use dunlin_log::{Disk, SLOW_OPERATION};
 use dunlin_meta::{ClusterState, MemberStatus, NodeId};
@@ -69,6 +71,19 @@ pub struct ProcessOptions {
     pub clock_rate: u32,
 }
 
+/// The result of a [request](Process::request) to a process.
+pub struct Response<T>(Rc<Cell<Option<T>>>);
+
+impl<T> Response<T> {
+    /// Returns the result once the request is complete. It is `None` if the process has ended before.
+    pub fn poll(&self) -> Poll<Option<T>> {
+        if Rc::strong_count(&self.0) > 1 {
+            return Poll::Pending;
+        }
+        Poll::Ready(self.0.take())
+    }
+}
+
 pub struct Process {
     // The tasks are the first field, and therefore dropped first, because they use other fields.
     tasks: LocalSet,
@@ -78,6 +93,8 @@ pub struct Process {
     pub node: Arc<Node>,
     pub router: Arc<Router>,
     pub secret: ExitSecret,
+    /// Newest version of the catalog that was acknowledged before the process started.
+    pub version_at_start: u64,
     broker: Rc<Broker>,
     /// The metadata log, until it has stopped.
     metadata: Option<Metadata>,
@@ -149,6 +166,7 @@ impl Process {
             node: broker.node.clone(),
             router: broker.router.clone(),
             secret,
+            version_at_start: machine.environment.acknowledged_version.get(),
             broker,
             metadata: Some(metadata),
             store_sync: SyncWait::new(&disks.store),
@@ -183,11 +201,11 @@ impl Process {
         self.accept_for(None)
     }
 
-    /// Opens a connection to the listener of a tenant, or else to that of all other clients.
-    pub fn accept_for(&self, tenant: Option<&str>) -> DuplexStream {
+    /// Opens a connection to the listener with this name, or else to the default listener.
+    pub fn accept_for(&self, listener: Option<&str>) -> DuplexStream {
         let (near, far) = tokio::io::duplex(PIPE_BYTES);
         let server = &self.broker.server;
-        let connection = server.connection_of_tenant(Box::new(near), tenant);
+        let connection = server.connection_of_tenant(Box::new(near), listener);
         self.tasks
             .spawn_local(serve(server.worker.clone(), connection));
         far
@@ -276,6 +294,19 @@ impl Process {
         let result = report.clone();
         (self.tasks).spawn_local(async move { result.set(feeds::report(&feeds).await.ok()) });
         report
+    }
+
+    pub fn catalog(&self) -> &Rc<CatalogStore> {
+        &self.broker.catalog
+    }
+
+    /// Runs the request of an operator in this process.
+    pub fn request<T: 'static>(&self, work: impl Future<Output = T> + 'static) -> Response<T> {
+        let response = Rc::<Cell<_>>::default();
+        let sender = response.clone();
+        self.tasks
+            .spawn_local(async move { sender.set(Some(work.await)) });
+        Response(response)
     }
 
     /// Starts a planned shutdown, unless one is in progress. [`Process::run`] reports when it is complete.

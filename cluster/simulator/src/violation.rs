@@ -98,6 +98,10 @@ pub enum ViolationKind {
     AccountWrong,
     /// The backlogs of a store are far larger than the disk budget.
     BudgetExceeded,
+    /// A client has logged in, stayed connected or received a message against the users and rules that were in effect.
+    AccessNotEnforced,
+    /// The catalog lacks an acknowledged change, or has a change that was refused.
+    CatalogWrong,
 }
 
 impl ViolationKind {
@@ -144,6 +148,8 @@ impl ViolationKind {
             Self::OffsetChanged => "offset-changed",
             Self::AccountWrong => "account-wrong",
             Self::BudgetExceeded => "budget-exceeded",
+            Self::AccessNotEnforced => "access-not-enforced",
+            Self::CatalogWrong => "catalog-wrong",
         }
     }
 

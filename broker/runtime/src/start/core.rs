@@ -8,6 +8,7 @@ use std::time::Duration;
 use dunlin_admin::{Startup, StartupStage};
 use dunlin_config::{LoadedConfig, mosquitto};
 use dunlin_connection::{SessionLocator, Traces};
+use dunlin_control::ClientGate;
 use dunlin_membership::Cluster;
 use dunlin_metrics::{Registry, WorkerCounters};
 use dunlin_router::{Dispatch, Router};
@@ -22,7 +23,6 @@ use dunlin_subsystems::topic_history::TopicHistory;
 use dunlin_subsystems::uploads::Uploads;
 use dunlin_time::Clock;
 
-use crate::client_gate::ClientGate;
 use crate::error::Error;
 
 /// Parts of the broker that all other parts depend on.

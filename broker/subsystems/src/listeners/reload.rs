@@ -12,6 +12,7 @@ use dunlin_config::{Config, ListenerConfig};
 use dunlin_connection::{
     ConnectEventNodeAndPort, ConnectionLimits, EventFilters, ListenerContext, WillRules,
 };
+use dunlin_control::SessionTerms;
 use dunlin_net::{ListenAddress, ListenerSettings, RevocationLists};
 use dunlin_router::Presence;
 use tokio::task::JoinHandle;
@@ -20,7 +21,6 @@ use super::Listeners;
 use super::acceptor::AcceptLimits;
 use super::open_listener::OpenListener;
 use super::running::{BoundListener, RunningListener, SocketPlan};
-use super::session_terms::SessionTerms;
 use super::staged::{StagedListener, StagedListeners, match_listeners};
 use crate::node_identity::node_name;
 use crate::plugins::Plugins;

@@ -30,6 +30,8 @@ pub struct NodeDisks {
 #[derive(Clone)]
 pub struct DataDirectory {
     pub own: NodeDisks,
+    /// Disk with `access.json` and `access.log`.
+    pub catalog: FaultyDisk,
     /// Set while a failover instance serves the store of the machine's node.
     pub failover: Option<FailoverRecord>,
     pub replicas: BTreeMap<StoreId, FaultyDisk>,
@@ -45,6 +47,7 @@ impl DataDirectory {
                 metadata: FaultyDisk::new(environment.random()),
                 store: FaultyDisk::new(environment.random()),
             },
+            catalog: FaultyDisk::new(environment.random()),
             failover: None,
             replicas: BTreeMap::new(),
             instances: BTreeMap::new(),
@@ -94,7 +97,9 @@ impl DataDirectory {
         let instances = self.instances.values_mut().map(|(_, disks)| disks);
         let nodes = instances.chain([&mut self.own]);
         let disks = nodes.flat_map(|disks| [&mut disks.metadata, &mut disks.store]);
-        disks.chain(self.replicas.values_mut())
+        disks
+            .chain(self.replicas.values_mut())
+            .chain([&mut self.catalog])
     }
 
     /// Injects `bug` into the disks, if it is one that affects their syncs.

@@ -9,7 +9,9 @@ use std::rc::Rc;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime};
 
+use dunlin_catalog::CatalogStore;
 use dunlin_connection::{SessionLocator, Worker, WorkerSettings};
+use dunlin_control::ClientGate;
 use dunlin_failover::FailoverCoordinator;
 use dunlin_log::Options;
 use dunlin_meta::{ClusterIdentity, NodeId};
@@ -26,6 +28,7 @@ use dunlin_router::{Dispatch, Presence, Router, Settings};
 use dunlin_store::{DiskStore, NextStep, Pager, PagerOptions, Preload};
 use tokio::sync::Notify;
 
+use super::catalog::{self, Access};
 use super::clock::ProcessClock;
 use super::server::Server;
 use crate::bug::Bug;
@@ -104,6 +107,9 @@ pub struct Broker {
     /// Publishes messages that don't come from a client connection, such as delayed wills.
     pub dispatch: Rc<RefCell<Dispatch>>,
     pub server: Server,
+    pub gate: Arc<ClientGate>,
+    pub catalog: Rc<CatalogStore>,
+    pub access: Rc<Access>,
     pub feeds: Feeds,
     pub coordinator: FailoverCoordinator<SimulatedHost>,
     /// Whether nothing may be written yet, because the store is being compared with its other copies.
@@ -227,6 +233,7 @@ impl Broker {
             Some(Bug::ConnectNotHeld) => Arc::new(locator),
             _ => Arc::new(WaitingSessionLocator(locator)),
         };
+        let gate = ClientGate::new(locator);
         let feeds = Feeds::default();
         let worker = Worker::new(WorkerSettings {
             feeds: feeds.clone(),
@@ -234,11 +241,15 @@ impl Broker {
             clock,
             router: router.clone(),
             counters: metrics.register_thread(),
-            session_locator: Some(locator),
+            session_locator: Some(gate.clone()),
             traces: Arc::default(),
             spans: None,
         });
+        let server = Server::new(worker, machine);
         let broker = Broker {
+            gate,
+            catalog: catalog::open(machine, &node, role == Role::Node)?,
+            access: Access::new(&router, &server),
             role,
             machine: machine.clone(),
             clocks,
@@ -253,7 +264,7 @@ impl Broker {
             router,
             store,
             pager,
-            server: Server::new(worker, machine),
+            server,
             feeds,
             checks_store: Cell::new(checks_store),
             has_started: Cell::new(false),

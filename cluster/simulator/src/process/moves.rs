@@ -25,6 +25,7 @@ pub async fn take_sessions(broker: Rc<Broker>) {
             .then(|| Duration::from_millis(MOVE_AFTER_CHOICES_MS[pick]))
     };
     move_sessions_here(node, dispatch, stay, move |session| {
+        broker.access.apply_read_permissions(session);
         record_move_step_and_inject_bug(&broker, session)
     })
     .await;

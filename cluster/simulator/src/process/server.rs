@@ -13,7 +13,7 @@ use dunlin_node::{NODE_LISTENER, PEER_RECEIVE_MAXIMUM};
 use dunlin_session::ServerOptions;
 
 use crate::bug::Bug;
-use crate::features::TENANTS;
+use crate::features::{MANAGED_LISTENER, TENANTS};
 use crate::machine::Machine;
 
 /// Number of bytes that a connection to the simulated broker buffers in each direction.
@@ -25,6 +25,7 @@ pub struct Server {
     pub admissions: Arc<ListenerAdmissions>,
     clients: Arc<ListenerContext>,
     tenants: [Arc<ListenerContext>; TENANTS.len()],
+    managed: Arc<ListenerContext>,
     nodes: Arc<ListenerContext>,
 }
 
@@ -35,8 +36,14 @@ impl Server {
             admissions: Admissions::new(AdmissionLimits::default()).for_listener(None),
             clients: clients_listener(machine, None),
             tenants: TENANTS.map(|name| clients_listener(machine, Some(name))),
+            managed: managed_listener(),
             nodes: nodes_listener(),
         }
+    }
+
+    /// Returns the listeners for clients.
+    pub fn listeners(&self) -> impl Iterator<Item = &Arc<ListenerContext>> {
+        self.tenants.iter().chain([&self.clients, &self.managed])
     }
 
     /// Creates a client connection. `pre_authenticated` is set if another node relays the connection.
@@ -74,8 +81,7 @@ impl Server {
 
     fn listener_of(&self, tenant: Option<&str>) -> Arc<ListenerContext> {
         let own = self
-            .tenants
-            .iter()
+            .listeners()
             .find(|listener| Some(&*listener.name) == tenant);
         own.unwrap_or(&self.clients).clone()
     }
@@ -107,6 +113,19 @@ fn clients_listener(machine: &Machine, tenant: Option<&str>) -> Arc<ListenerCont
     listener(
         tenant.unwrap_or("simulated"),
         limits,
+        ServerOptions::default(),
+        access,
+    )
+}
+
+/// Returns a listener that admits everybody until it has managed users, and allows everything until it has managed rules.
+fn managed_listener() -> Arc<ListenerContext> {
+    let access = AccessPolicy::allow_all()
+        .with_managed_users_enabled(true)
+        .accepting_managed_rules();
+    listener(
+        MANAGED_LISTENER,
+        ConnectionLimits::default(),
         ServerOptions::default(),
         access,
     )

@@ -58,6 +58,8 @@ pub async fn run(broker: Rc<Broker>) -> io::Result<Exit> {
         ..
     } = &*broker;
     spawn_local(broker.server.worker.clone().run());
+    broker.access.clone().follow(&broker.catalog);
+    broker.catalog.start_following();
     spawn_local(run_evictions(
         node.clone(),
         router.clone(),
@@ -92,7 +94,10 @@ async fn serve_until_stopped(broker: &Rc<Broker>) {
     let Broker { node, router, .. } = &**broker;
     let ready = async {
         node.wait_until_ready().await.ok()?;
+        broker.catalog.catch_up();
+        broker.access.review_restored_logins();
         feeds::start(broker).await;
+        broker.gate.open(broker.catalog.waiter());
         Some(())
     };
     // A process that is told to stop before it is ready exits at once.
@@ -126,6 +131,7 @@ async fn serve_until_stopped(broker: &Rc<Broker>) {
         () = failback => {}
     }
     shut_down(broker).await;
+    broker.catalog.close().await;
 }
 
 /// Waits until the process is told to stop, or is a failover instance that was removed from the cluster.

@@ -1,6 +1,8 @@
-//! Uses and checks client events, tenants, quotas, backups and the removal of nodes, in the runs that have them.
+//! Uses and checks client events, tenants, quotas, managed users, backups and the removal of nodes, in the runs that have them.
 
+mod access;
 mod backups;
+mod catalog_changes;
 mod hogs;
 mod modest_tenant;
 mod pair;
@@ -13,6 +15,7 @@ use crate::features::Features;
 use crate::rng::Rng;
 use crate::run::world::World;
 use crate::violation::Violation;
+use access::ManagedClients;
 use backups::Backups;
 use hogs::BudgetFillingClients;
 use modest_tenant::TenantWithinQuota;
@@ -49,6 +52,9 @@ impl Workloads {
         }
         if features.has_removals {
             all.push(Box::new(Removals::default()));
+        }
+        if features.has_catalog {
+            all.push(Box::new(ManagedClients::new(seed)));
         }
         let rng = Rng::new(seed.rotate_left(28));
         Workloads { all, rng }

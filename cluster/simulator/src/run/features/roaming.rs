@@ -5,6 +5,7 @@ use dunlin_time::Now;
 use dunlin_topic::tenant;
 
 use crate::client::{Client, ClientEvent, SavedSession};
+use crate::features::MANAGED_LISTENER;
 use crate::incidents::MachineIndex;
 use crate::rng::Rng;
 use crate::run::world::World;
@@ -16,8 +17,12 @@ pub struct RoamingClient {
     /// Filter to which the client subscribes on each connection.
     filter: Option<&'static str>,
     connection: Option<(MachineIndex, Client)>,
-    /// `None` for a slow client with a clean session.
+    /// `None` for a clean session.
     saved_session: Option<SavedSession>,
+    /// Whether the client logs in as the managed user with the name of its client ID.
+    is_user: bool,
+    /// Whether the session may end, because its user may have been deleted.
+    pub may_lose_session: bool,
 }
 
 impl RoamingClient {
@@ -28,6 +33,8 @@ impl RoamingClient {
             filter,
             connection: None,
             saved_session: Some(SavedSession::default()),
+            is_user: false,
+            may_lose_session: false,
         }
     }
 
@@ -39,23 +46,48 @@ impl RoamingClient {
         }
     }
 
+    /// Creates the client of a managed user.
+    pub fn of_user(name: String, filter: &'static str, is_persistent: bool) -> Self {
+        RoamingClient {
+            is_user: true,
+            saved_session: is_persistent.then(SavedSession::default),
+            ..Self::new(name, Some(filter))
+        }
+    }
+
     /// Tries to connect if the client is offline.
     pub fn reconnect(&mut self, world: &World, rng: &mut Rng) {
-        let cluster = &world.cluster;
         let node = rng.below(world.max_members as u64) as usize;
-        if self.connection.is_none()
-            && world.is_ready(node)
-            && let Some(process) = &cluster.nodes[node].process
-        {
-            cluster.log(|| format!("{} connects to node {node}", self.client_id));
-            let stream = process.accept_for(tenant::of(&self.client_id));
-            let client_id = tenant::local(&self.client_id).into();
-            let client = match self.saved_session.as_mut().map(std::mem::take) {
-                None => Client::connect_slow(client_id, None, process.now(), stream),
-                saved => Client::connect(client_id, saved, None, process.now(), stream),
-            };
-            self.connection = Some((node, client));
+        if self.is_offline() && world.is_ready(node) {
+            self.connect_to(world, node);
         }
+    }
+
+    /// Connects to a node that may still be starting.
+    pub fn connect_to(&mut self, world: &World, node: MachineIndex) {
+        let Some(process) = &world.cluster.nodes[node].process else {
+            return;
+        };
+        world
+            .cluster
+            .log(|| format!("{} connects to node {node}", self.client_id));
+        let listener = if self.is_user {
+            Some(MANAGED_LISTENER)
+        } else {
+            tenant::of(&self.client_id)
+        };
+        let stream = process.accept_for(listener);
+        let client_id = tenant::local(&self.client_id).into();
+        let client = match self.saved_session.as_mut().map(std::mem::take) {
+            saved if self.is_user => Client::log_in(client_id, saved, process.now(), stream),
+            None => Client::connect_slow(client_id, None, process.now(), stream),
+            saved => Client::connect(client_id, saved, None, process.now(), stream),
+        };
+        self.connection = Some((node, client));
+    }
+
+    pub fn is_offline(&self) -> bool {
+        self.connection.is_none()
     }
 
     /// Ends the connection without DISCONNECT.
@@ -87,6 +119,17 @@ impl RoamingClient {
         let client_id = &self.client_id;
         let is_persistent = self.saved_session.is_some();
         for event in &events {
+            let is_expected = match event {
+                ClientEvent::Refused { .. } => self.is_user,
+                ClientEvent::SessionLost => self.may_lose_session,
+                _ => false,
+            };
+            if is_expected {
+                world
+                    .cluster
+                    .log(|| format!("{client_id} at node {node}: {event:?}"));
+                continue;
+            }
             world.record_and_check_client_event(
                 format_args!("{client_id}"),
                 client_id,

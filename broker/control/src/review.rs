@@ -11,8 +11,8 @@ use dunlin_router::Router;
 use tokio::sync::watch;
 use tokio::task::spawn_local;
 
-use super::session_terms::SessionTerms;
-use crate::clients::sessions;
+use crate::session_terms::SessionTerms;
+use crate::sessions;
 
 /// Maximum number of sessions to which changed users and access rules are applied in a single call, which then takes
 /// about a millisecond. With more sessions, a background task applies them in steps.
@@ -60,7 +60,10 @@ impl SessionReview {
             Some(pending) => pending.replace_with_newer(terms),
             None if terms.is_empty() => return,
             None if shared.router.total_sessions() <= MAX_IMMEDIATE_SESSIONS => {
-                for session in shared.router.list_sessions(usize::MAX) {
+                let mut sessions = shared.router.list_sessions(usize::MAX);
+                // Sorted, so that simulations are reproducible.
+                sessions.sort_unstable_by_key(|session| session.id);
+                for session in sessions {
                     terms.enforce_on_session(&shared.router, &session);
                 }
                 return;
