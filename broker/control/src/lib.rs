@@ -1,19 +1,32 @@
-//! Puts the catalog into effect on a node. This crate uses no files, sockets or threads, so the simulator runs all of it.
+//! Starts a node, and puts the catalog into effect on it. This crate uses no files, sockets or threads,
+//! so the simulator runs all of it.
 //!
 //! ```text
+//!  start                             the order of a start
+//!  readiness                         checks that a returning node could start, before it takes its sessions back
+//!  uploads                           distributes plugins and other uploaded files
 //!  client_gate                       holds new clients back until the node has the current catalog
 //!  policies                          passes users and rules to the listeners
 //!  review  session_terms  sessions   applies them to existing sessions
 //! ```
 #![forbid(unsafe_code)]
+#![allow(async_fn_in_trait, reason = "the futures stay on one thread")]
 
 mod client_gate;
 mod policies;
+mod readiness;
 mod review;
 mod session_terms;
 pub mod sessions;
+mod start;
+mod uploads;
 
 pub use client_gate::ClientGate;
 pub use policies::ManagedPolicies;
+pub use readiness::{Readiness, ReadinessChecks, keep_checking};
 pub use review::{ReviewCompletion, SessionReview};
 pub use session_terms::SessionTerms;
+pub use start::{StartOptions, StartSteps, start_node};
+pub use uploads::{
+    MAX_UPLOAD_BYTES, Peers, UploadStore, fetch_uploads, files_lack_majority, serve_uploads,
+};

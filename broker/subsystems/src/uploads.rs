@@ -7,16 +7,15 @@ use std::{fs, io};
 
 use dunlin_backup::UPLOADS_DIRECTORY;
 use dunlin_config::Sha256Digest;
-use dunlin_config::managed::ManagedSettings;
 use dunlin_config::schema::scalar::Scalar;
+pub use dunlin_control::MAX_UPLOAD_BYTES;
+use dunlin_control::UploadStore;
 use dunlin_log::{create_private_directory, replace_file};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
 use crate::process::blocking::in_background;
 
-/// Maximum size of one file.
-pub const MAX_UPLOAD_BYTES: usize = 32 << 20;
 /// Size above which the oldest files are deleted, unless the current settings need them.
 const MAX_SPARE_BYTES: u64 = 128 << 20;
 /// Time for which a file is kept although no version of the settings names it.
@@ -62,30 +61,6 @@ impl Uploads {
         content
             .filter(|content| digest_of(content) == digest)
             .ok_or_else(|| UploadError::Missing(self.path(digest)))
-    }
-
-    /// Gets those files of `settings` from `fetch` that are missing or damaged. Doesn't block.
-    ///
-    /// # Errors
-    /// `fetch` lacks a file, in which case the other files are still fetched. Or a file cannot be stored.
-    pub async fn complete(
-        &self,
-        settings: &ManagedSettings,
-        fetch: impl AsyncFn(Sha256Digest) -> Option<Vec<u8>>,
-    ) -> Result<(), UploadError> {
-        let mut result = Ok(());
-        for digest in settings.uploads() {
-            let own = self.clone();
-            if let Err(missing) = in_background(move || own.read(digest).map(drop)).await {
-                let Some(content) = fetch(digest).await else {
-                    result = result.and(Err(missing));
-                    continue;
-                };
-                let own = self.clone();
-                in_background(move || own.write(&content)).await?;
-            }
-        }
-        result
     }
 
     /// Returns the name and content of the entry with which a backup saves a file.
@@ -154,6 +129,24 @@ impl Uploads {
             }
         }
         Ok(())
+    }
+}
+
+impl UploadStore for Uploads {
+    type Error = UploadError;
+
+    async fn load(&self, digest: Sha256Digest) -> Result<Vec<u8>, UploadError> {
+        let own = self.clone();
+        in_background(move || own.read(digest)).await
+    }
+
+    async fn save(&self, content: Vec<u8>) -> Result<(), UploadError> {
+        let own = self.clone();
+        in_background(move || own.write(&content).map(drop)).await
+    }
+
+    async fn verify(content: Vec<u8>, digest: Sha256Digest) -> Option<Vec<u8>> {
+        in_background(move || (digest_of(&content) == digest).then_some(content)).await
     }
 }
 

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use dunlin_api::cluster::Cluster as ClusterStatus;
 use dunlin_api::scrub::ScrubPass;
 use dunlin_catalog::SharedLog;
-use dunlin_config::managed::ManagedSettings;
 use dunlin_config::{Config, LoadedConfig};
 use dunlin_connection::SessionLocator;
 use dunlin_journal::FormatVersion;
@@ -26,7 +25,6 @@ use dunlin_subsystems::ports::{
     ServedStore,
 };
 use dunlin_subsystems::storage::Storage;
-use dunlin_subsystems::uploads::{UploadError, Uploads};
 use dunlin_time::Clock;
 use prometheus::proto::MetricFamily;
 
@@ -117,16 +115,6 @@ impl Cluster {
 
     pub fn sessions(&self) -> Option<Arc<dyn SessionLocator>> {
         None
-    }
-
-    pub fn serve_uploads(&self, _: Uploads) {}
-
-    pub async fn fetch_uploads(
-        &self,
-        uploads: &Uploads,
-        settings: &ManagedSettings,
-    ) -> Result<(), UploadError> {
-        uploads.complete(settings, async |_| None).await
     }
 
     pub fn serve_nodes(

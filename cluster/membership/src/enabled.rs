@@ -12,7 +12,6 @@
 //!    restored                      first start with data from a backup
 //!    bridges   moves               place bridges and persistent sessions on nodes
 //!    stores                        lists the stores for a backup
-//!    uploads                       fetches and serves the files of managed settings
 //!    scrub                         checks and repairs replicas and metadata
 //!    status   nodes   metrics      describe the cluster to operators
 //!  failover                        `Failover`, the interface for moving sessions between machines
@@ -56,7 +55,6 @@ mod scrub;
 mod start;
 mod status;
 mod stores;
-mod uploads;
 mod waiting;
 
 pub use bootstrap::init;

@@ -6,6 +6,7 @@
 //! [`dunlin_subsystems::ports`] for them.
 //!
 //! ```text
+//!  uploads         fetches and serves the files of managed settings
 //!  enabled         implementation for builds for Linux with the feature `cluster`
 //!  disabled        the same interface for all other builds
 //!  wait_requests   requests of operators to a node that is still starting
@@ -19,6 +20,7 @@ mod disabled;
 #[cfg(all(feature = "cluster", target_os = "linux"))]
 mod enabled;
 mod error;
+mod uploads;
 mod view;
 mod wait_requests;
 

@@ -85,6 +85,7 @@ pub use feeds::{
     ClusterPlacement, is_permanent_owner_of_local_sessions, wait_until_session_moved_away,
 };
 pub use frames::control::{NodeCondition, NodeMemory};
+pub use joining::admission::awaits_import;
 pub use joining::authority::{AuthorityError, NodeCredentials};
 pub use joining::bootstrap::{DataBeforeJoining, join_or_bootstrap};
 pub use joining::join::PORT_FILE;

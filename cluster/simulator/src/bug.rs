@@ -133,6 +133,12 @@ pub enum Bug {
     QuotasIgnored,
     /// A node charges a tenant for a byte that it doesn't store.
     TenantOvercharged,
+    /// A restored node admits other nodes before the cluster has its catalog, so they serve clients without users and rules.
+    AdmittedBeforeImport,
+    /// A returning node takes its sessions back without checking that it can start with the managed settings.
+    ReadinessNotChecked,
+    /// The test cases of a plugin run at each start, although they only pass for a short time after the deployment.
+    CasesRunAtEachStart,
 }
 
 /// Result of applying a bug to a frame that a node sends.
@@ -166,7 +172,7 @@ const KIND_CLIENT_ID_CLAIM_REPEATED: u8 = 33;
 const KIND_CLIENT_ID_NOT_RELEASED: u8 = 34;
 
 impl Bug {
-    pub const ALL: [Bug; 60] = [
+    pub const ALL: [Bug; 63] = [
         Bug::VotesNotSynced,
         Bug::MessagesNotSynced,
         Bug::DirectoryNotSynced,
@@ -227,6 +233,9 @@ impl Bug {
         Bug::SystemClockTrusted,
         Bug::QuotasIgnored,
         Bug::TenantOvercharged,
+        Bug::AdmittedBeforeImport,
+        Bug::ReadinessNotChecked,
+        Bug::CasesRunAtEachStart,
     ];
 
     /// Applies the bug to a frame that one node sends to another.

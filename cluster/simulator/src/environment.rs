@@ -135,6 +135,8 @@ pub struct Environment {
     pub recalls: Cell<u64>,
     /// Newest version of the catalog that the cluster has acknowledged to an operator.
     pub acknowledged_version: Cell<u64>,
+    /// Number of times that a node could not start with the managed settings. Only used for statistics.
+    pub failed_starts: Cell<u64>,
     /// The metrics of all processes, including those that have ended.
     pub metrics: RefCell<Vec<Arc<Registry>>>,
 }
@@ -157,6 +159,7 @@ impl Environment {
             moves_sessions: Cell::new(true),
             recalls: Cell::new(0),
             acknowledged_version: Cell::new(0),
+            failed_starts: Cell::new(0),
             metrics: RefCell::default(),
         }
     }

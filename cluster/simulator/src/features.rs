@@ -40,6 +40,10 @@ pub struct Features {
     pub has_bad_hardware: bool,
     /// Whether an operator changes managed users and rules, which apply to the listener [`MANAGED_LISTENER`].
     pub has_catalog: bool,
+    /// Whether an operator deploys plugins, which some nodes cannot start with.
+    pub has_plugins: bool,
+    /// Whether the first node starts with the catalog of a backup, which has the users, rules and plugins of the run.
+    pub is_restored: bool,
 }
 
 impl Features {
@@ -57,6 +61,8 @@ impl Features {
             has_removals: rng.one_in(4),
             has_bad_hardware: rng.one_in(2),
             has_catalog: rng.one_in(3),
+            has_plugins: rng.one_in(4),
+            is_restored: rng.one_in(3),
         }
     }
 

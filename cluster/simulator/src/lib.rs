@@ -42,6 +42,7 @@ mod incidents;
 mod machine;
 mod network;
 mod panics;
+mod plugin;
 mod process;
 mod rng;
 mod run;

@@ -7,11 +7,12 @@ mod loader;
 pub mod receiving;
 mod replicas;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use dunlin_config::managed::ManagedSettings;
 use dunlin_meta::{NodeId, StoreId};
 use parking_lot::Mutex;
 
@@ -29,6 +30,10 @@ pub struct Machine {
     pub environment: Rc<Environment>,
     pub data: Rc<RefCell<DataDirectory>>,
     pub hardware: Rc<Hardware>,
+    /// Number of a plugin that the configuration file of the machine's node forbids.
+    pub forbidden_plugin: Rc<Cell<Option<u64>>>,
+    /// Managed settings that the machine's node passes to its failover instances. Empty until it has started.
+    pub running_settings: Rc<RefCell<ManagedSettings>>,
     pub children: Rc<RefCell<InstanceProcesses>>,
     pub transfers: Rc<RefCell<Transfers>>,
 }
@@ -60,6 +65,8 @@ impl Machine {
             environment: environment.clone(),
             data: Rc::new(RefCell::new(DataDirectory::new(info, environment))),
             hardware: Rc::default(),
+            forbidden_plugin: Rc::default(),
+            running_settings: Rc::default(),
             children: Rc::default(),
             transfers: Rc::default(),
         }

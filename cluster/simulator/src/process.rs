@@ -8,6 +8,7 @@ mod copier;
 mod disk_watch;
 mod feeds;
 mod moves;
+mod plugins;
 mod recalls;
 mod repair;
 mod replicator;
@@ -15,8 +16,10 @@ mod scrub;
 mod server;
 mod serving;
 mod shutdown;
+mod start;
 mod status;
 mod stored;
+mod uploads;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -28,10 +31,11 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use dunlin_catalog::CatalogStore;
+use dunlin_config::managed::ManagedSettings;
 use dunlin_connection::serve;
 use dunlin_log::{Disk, SLOW_OPERATION};
 use dunlin_meta::{ClusterState, MemberStatus, NodeId};
-use dunlin_node::{Metadata, Node};
+use dunlin_node::{Metadata, Node, awaits_import};
 use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_router::Router;
 use dunlin_store::{DiskStore, Preload};
@@ -151,6 +155,7 @@ impl Process {
         tasks.spawn_local(async move {
             tokio::task::spawn_local(main.node.clone().accept_calls());
             repair::serve_copies(&main);
+            uploads::serve(&main);
             result.set(Some(match role {
                 Role::Copier(Some(record)) => copier::run(main, record).await,
                 Role::Copier(None) => copier::repair(&main).await,
@@ -298,6 +303,34 @@ impl Process {
 
     pub fn catalog(&self) -> &Rc<CatalogStore> {
         &self.broker.catalog
+    }
+
+    /// Returns whether the node admits no other nodes yet, because the cluster lacks its catalog.
+    pub fn awaits_import(&self) -> bool {
+        self.state()
+            .is_some_and(|state| awaits_import(self.broker.has_access_document, state))
+    }
+
+    /// Returns the number of the plugin in effect, or 0.
+    pub fn plugin(&self) -> u64 {
+        self.broker.plugin.get()
+    }
+
+    /// Returns whether the start of the process waits for the file or the code of a plugin.
+    pub fn is_loading_plugins(&self) -> bool {
+        self.broker.is_loading_plugins.get()
+    }
+
+    /// Fetches and loads the plugin of settings that are about to be committed. The result is whether that has succeeded.
+    pub fn check_settings(&self, settings: ManagedSettings) -> Response<bool> {
+        let broker = self.broker.clone();
+        self.request(async move {
+            let is_valid = plugins::fetch_and_load(&broker, &settings).await.is_ok();
+            if is_valid {
+                broker.catalog.settings.record_check(settings);
+            }
+            is_valid
+        })
     }
 
     /// Runs the request of an operator in this process.

@@ -107,6 +107,11 @@ impl Plan {
         world.trace.merge(world.cluster.network.trace());
         let recalls = world.cluster.environment.recalls.get();
         (world.checker.counts).add_many("batches recalled from readers", recalls);
+        let failed_starts = world.cluster.environment.failed_starts.get();
+        world
+            .checker
+            .counts
+            .add_many("failed starts", failed_starts);
         Outcome {
             counts: world.checker.counts,
             violations: world.violations.into_vec(),
@@ -188,6 +193,9 @@ impl Run {
 
     fn execute(&mut self) -> Result<(), Violation> {
         let has_faults = self.has_faults;
+        if self.world.cluster.environment.settings.features.is_restored {
+            self.workloads.restore(&mut self.world);
+        }
         self.world.cluster.bootstrap()?;
         self.wait_until_joined()?;
         // Faults that don't overlap need more time.
@@ -351,6 +359,7 @@ impl Run {
             self.faults.run_due_repairs(world);
             world.join_machines();
             self.clients.random_action(world);
+            self.workloads.act_while_joining(world);
             (self.feed_clients.iter_mut()).for_each(|it| it.random_action(world));
             self.run_for(Duration::from_millis(200))?;
         }

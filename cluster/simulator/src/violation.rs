@@ -102,6 +102,8 @@ pub enum ViolationKind {
     AccessNotEnforced,
     /// The catalog lacks an acknowledged change, or has a change that was refused.
     CatalogWrong,
+    /// A node that cannot start has taken its sessions from a working failover instance.
+    FailedStartHarms,
 }
 
 impl ViolationKind {
@@ -150,6 +152,7 @@ impl ViolationKind {
             Self::BudgetExceeded => "budget-exceeded",
             Self::AccessNotEnforced => "access-not-enforced",
             Self::CatalogWrong => "catalog-wrong",
+            Self::FailedStartHarms => "failed-start-harms",
         }
     }
 

@@ -58,6 +58,9 @@ fn is_symptom(bug: Bug, kind: ViolationKind) -> bool {
         Bug::TenantsMerged => kind == TenantsMixed,
         Bug::QuotasIgnored => kind == MessageLost,
         Bug::TenantOvercharged => kind == AccountWrong,
+        Bug::AdmittedBeforeImport => kind == AccessNotEnforced,
+        Bug::ReadinessNotChecked => kind == FailedStartHarms,
+        Bug::CasesRunAtEachStart => matches!(kind, FailoverLate | NotRecovered),
         Bug::BackupLacksStore => kind == BackupIncomplete,
         Bug::RemovalNotPrepared => kind == RemovedTooEarly,
         Bug::QueueKeyIgnored => kind == JobReordered,
@@ -151,6 +154,15 @@ fn failover_bugs_are_detected() {
         Bug::MovedSubscriptionLost,
         Bug::FailbackKeepsOldLog,
         Bug::WholeStoreCopiedBack,
+    ]);
+}
+
+#[test]
+fn bugs_in_the_start_of_a_node_are_detected() {
+    assert_detected(&[
+        Bug::AdmittedBeforeImport,
+        Bug::ReadinessNotChecked,
+        Bug::CasesRunAtEachStart,
     ]);
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use dunlin_api::settings::{NodeSettings, SettingsCandidate};
 use dunlin_config::PluginSchemas;
 use dunlin_config::managed::ManagedSettings;
+use dunlin_control::files_lack_majority;
 use dunlin_text::display::split_instance_name;
 use hyper::StatusCode;
 use serde_json::json;
@@ -70,12 +71,8 @@ pub async fn check_on_all_nodes(
         .filter(|node| node.state != UNREACHABLE)
         .map(|node| node.node.as_str())
         .collect();
-    // Like the change itself, its files must survive the loss of a minority.
-    if reachable.len() * 2 <= nodes.len()
-        && !next
-            .uploads()
-            .is_subset(&admin.catalog.settings.wanted().uploads())
-    {
+    let current = admin.catalog.settings.wanted();
+    if files_lack_majority(&current, next, reachable.len(), nodes.len()) {
         let what = format!(
             "new files need a majority of the nodes, but only these respond: {}",
             reachable.join(", ")

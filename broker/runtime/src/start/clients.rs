@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use dunlin_admin::{Startup, StartupStage};
 use dunlin_config::LoadedConfig;
+use dunlin_config::managed::ManagedSettings;
+use dunlin_control::{StartOptions, StartSteps, start_node};
+use dunlin_membership::{ClusterError, StartupWaitReason};
 use dunlin_subsystems::catalog::deletions;
 use dunlin_subsystems::feeds::wait_for_feeds;
 use dunlin_subsystems::partitions;
@@ -29,60 +32,128 @@ pub async fn serve_clients(
     loaded: &mut LoadedConfig,
     startup: &Startup,
 ) -> Result<Option<PidFile>, Error> {
-    let mut prepared = match Prepared::load(parts, &loaded.config).await {
-        Err(error) if !loaded.managed.is_empty() => {
-            *loaded = settings::postpone(loaded, error)?;
-            Prepared::load(parts, &loaded.config).await?
-        }
-        prepared => prepared?,
-    };
-    let mut listeners = StartingListeners::new(parts);
-    listeners.stage(&loaded.config, &prepared)?;
-    // Restored sessions need their read permissions before bridges and other nodes publish to them.
-    wait_until_access_applied(parts).await;
     let core = &parts.core;
-    let report_wait = |wait| startup.set_stage(StartupStage::Waiting(wait));
-    let refuse_at = Instant::now() + CLUSTER_WAIT;
-    if core.checks_store {
-        let checked = core.cluster.check_store(loaded, &core.storage, report_wait);
-        wait_for_cluster(&mut listeners, loaded, refuse_at, checked).await?;
-        // While the node is down, an error doesn't keep others from taking over its sessions.
-        use_newest_settings(&mut listeners, loaded, &mut prepared).await?;
-        core.cluster.announce_node_as_up();
-        parts.store_threads.set(core.start_store_threads(loaded)?);
-    }
-    let ready = async {
-        core.cluster.wait_until_ready(loaded, report_wait).await?;
-        // Other nodes can only join when the cluster has this node's users and rules, which this call imports.
-        parts.catalog.catch_up();
-        if let Some(error) = parts.catalog_error.take()
-            && parts.catalog.current().version == 0
-        {
-            return Err(error.into());
-        }
-        let complete = core.cluster.wait_for_rest_of_backup(loaded, report_wait);
-        Ok::<_, Error>(complete.await?)
+    let options = StartOptions {
+        catalog: &parts.catalog,
+        catalog_error: parts.catalog_error.take().map(Error::from),
+        gate: core.gate.as_deref(),
+        checks_store: core.checks_store,
+        is_failover: loaded.is_failover,
     };
-    wait_for_cluster(&mut listeners, loaded, refuse_at, ready).await?;
-    startup.set_stage(StartupStage::Configuring);
-    use_newest_settings(&mut listeners, loaded, &mut prepared).await?;
-    parts.catalog.settings.set_running(loaded.managed.clone());
-    configure_tenants(&parts.core.router, &loaded.config);
-    prepared.plugins.set_limits(&loaded.config);
-    if let Some(failover) = &parts.failover {
-        failover.stage_config(loaded)();
+    let mut steps = Steps {
+        parts,
+        loaded,
+        startup,
+        listeners: StartingListeners::new(parts),
+        refuse_at: None,
+    };
+    start_node(&mut steps, options).await?;
+    Ok(steps.listeners.pid_file)
+}
+
+struct Steps<'a> {
+    parts: &'a Parts,
+    loaded: &'a mut LoadedConfig,
+    startup: &'a Startup,
+    listeners: StartingListeners<'a>,
+    /// End of the [`CLUSTER_WAIT`], once the node has begun to wait.
+    refuse_at: Option<Instant>,
+}
+
+impl StartSteps for Steps<'_> {
+    type Prepared = Prepared;
+    type Error = Error;
+
+    fn settings(&self) -> &ManagedSettings {
+        &self.loaded.managed
     }
-    for warning in &loaded.warnings[loaded.local().warnings.len()..] {
-        tracing::warn!("{warning}");
+
+    async fn load_stored_settings(&mut self) -> Result<Prepared, Error> {
+        let prepared = match Prepared::load(self.parts, &self.loaded.config).await {
+            Err(error) if !self.loaded.managed.is_empty() => {
+                *self.loaded = settings::postpone(self.loaded, error)?;
+                Prepared::load(self.parts, &self.loaded.config).await?
+            }
+            prepared => prepared?,
+        };
+        self.listeners.stage(&self.loaded.config, &prepared)?;
+        Ok(prepared)
     }
-    parts.listeners.borrow_mut().review_restored_logins();
-    wait_until_access_applied(parts).await;
-    start_bridges_and_feeds(parts, loaded, prepared).await?;
-    listeners.open(&loaded.config)?;
-    if let Some(gate) = &parts.core.gate {
-        gate.open(parts.catalog.waiter());
+
+    async fn load_newest_settings(&mut self) -> Result<Prepared, Error> {
+        let switched = switch_to_newest_settings(&mut self.listeners, self.loaded).await;
+        switched.map_err(|error| Error::StartWithSettings(error.into()))
     }
-    Ok(listeners.pid_file)
+
+    async fn wait_until_access_applied(&self) {
+        let review = self.parts.listeners.borrow().access_change_completion();
+        review.wait().await;
+    }
+
+    async fn check_store(&mut self) -> Result<(), Error> {
+        let core = &self.parts.core;
+        let checked =
+            core.cluster
+                .check_store(self.loaded, &core.storage, report_wait(self.startup));
+        wait_for_cluster(
+            &mut self.listeners,
+            self.loaded,
+            &mut self.refuse_at,
+            checked,
+        )
+        .await
+    }
+
+    fn announce_node_as_up(&mut self) -> Result<(), Error> {
+        let core = &self.parts.core;
+        core.cluster.announce_node_as_up();
+        self.parts
+            .store_threads
+            .set(core.start_store_threads(self.loaded)?);
+        Ok(())
+    }
+
+    async fn wait_until_ready(&mut self) -> Result<(), Error> {
+        let cluster = &self.parts.core.cluster;
+        let ready = cluster.wait_until_ready(self.loaded, report_wait(self.startup));
+        wait_for_cluster(&mut self.listeners, self.loaded, &mut self.refuse_at, ready).await
+    }
+
+    async fn wait_for_rest_of_backup(&mut self) -> Result<(), Error> {
+        let cluster = &self.parts.core.cluster;
+        let complete = cluster.wait_for_rest_of_backup(self.loaded, report_wait(self.startup));
+        wait_for_cluster(
+            &mut self.listeners,
+            self.loaded,
+            &mut self.refuse_at,
+            complete,
+        )
+        .await?;
+        self.startup.set_stage(StartupStage::Configuring);
+        Ok(())
+    }
+
+    fn apply(&mut self, prepared: &Prepared) {
+        let loaded = &*self.loaded;
+        configure_tenants(&self.parts.core.router, &loaded.config);
+        prepared.plugins.set_limits(&loaded.config);
+        if let Some(failover) = &self.parts.failover {
+            failover.stage_config(loaded)();
+        }
+        for warning in &loaded.warnings[loaded.local().warnings.len()..] {
+            tracing::warn!("{warning}");
+        }
+        self.parts.listeners.borrow_mut().review_restored_logins();
+    }
+
+    async fn open(&mut self, prepared: Prepared) -> Result<(), Error> {
+        start_bridges_and_feeds(self.parts, self.loaded, prepared).await?;
+        self.listeners.open(&self.loaded.config)
+    }
+}
+
+fn report_wait(startup: &Startup) -> impl Fn(StartupWaitReason) {
+    move |wait| startup.set_stage(StartupStage::Waiting(wait))
 }
 
 /// Waits for a step that needs other nodes. From `refuse_at` on, the listeners are open, so that clients get a refusal and
@@ -90,30 +161,18 @@ pub async fn serve_clients(
 async fn wait_for_cluster(
     listeners: &mut StartingListeners<'_>,
     loaded: &LoadedConfig,
-    refuse_at: Instant,
-    step: impl Future<Output = Result<(), impl Into<Error>>>,
+    refuse_at: &mut Option<Instant>,
+    step: impl Future<Output = Result<(), ClusterError>>,
 ) -> Result<(), Error> {
+    let refuse_at = *refuse_at.get_or_insert(Instant::now() + CLUSTER_WAIT);
     let mut step = Box::pin(step);
     if let Ok(outcome) = timeout_at(refuse_at, &mut step).await {
-        return outcome.map_err(Into::into);
+        return Ok(outcome?);
     }
     if listeners.parts.core.cluster.not_ready_reason().is_some() {
         listeners.open(&loaded.config)?;
     }
-    step.await.map_err(Into::into)
-}
-
-/// Updates `loaded` and `prepared` until they have the newest managed settings that this node knows.
-async fn use_newest_settings(
-    listeners: &mut StartingListeners<'_>,
-    loaded: &mut LoadedConfig,
-    prepared: &mut Prepared,
-) -> Result<(), Error> {
-    while !loaded.is_failover && listeners.parts.catalog.settings.wanted() != loaded.managed {
-        let switched = switch_to_newest_settings(listeners, loaded).await;
-        *prepared = switched.map_err(|error| Error::StartWithSettings(error.into()))?;
-    }
-    Ok(())
+    Ok(step.await?)
 }
 
 async fn switch_to_newest_settings(
@@ -154,12 +213,6 @@ async fn start_bridges_and_feeds(
     starting.wait_until_subscribed().await;
     wait_for_feeds(&core.feeds, loaded).await;
     Ok(())
-}
-
-/// Waits until the current users and rules apply to all sessions.
-async fn wait_until_access_applied(parts: &Parts) {
-    let review = parts.listeners.borrow().access_change_completion();
-    review.wait().await;
 }
 
 /// Starts the threads that run the queues and streams.

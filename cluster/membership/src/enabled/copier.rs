@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_config::{ByteSize, Config, LoadedConfig, StoreKind};
+use dunlin_control::{Readiness, keep_checking};
 use dunlin_failover::{CheckDepth, ReturnStep, Returning, StoreCheck, repair_returned_log};
 use dunlin_node::{FailoverRecord, Node};
 use dunlin_os::machine;
@@ -29,11 +30,11 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::membership::Cluster;
 use super::problems::report_condition;
-use super::readiness::{Readiness, keep_checking};
+use super::readiness::Checks;
 use super::replication::receive_replica;
 use super::{commands, removal, repair, start, status, waiting};
 use crate::error::ClusterError;
@@ -46,11 +47,6 @@ pub const COPIER_VARIABLE: &str = "_DUNLIN_COPIER";
 
 /// Interval at which the copier checks whether the failback is complete. Clients wait meanwhile.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
-
-/// Time for which a stream with a replica waits for the check of the settings. Its sender then opens another one.
-const READINESS_WAIT: Duration = Duration::from_secs(10);
-/// Reason why a node leaves its sessions with their failover instance.
-const CANNOT_START: &str = "cannot start with the managed settings";
 
 /// Byte from the parent process that precedes a [`WaitRequest`], as one line of JSON.
 const REQUEST_PREFIX: u8 = b'?';
@@ -188,14 +184,17 @@ async fn copy(
     // Other nodes repeat all other calls when this node is ready.
     node.dispatcher().close_unserved();
     let activity = || match *readiness.borrow() {
-        Readiness::Failed(_) => format!("{CANNOT_START}; see its log or `dunlin config status`"),
+        Readiness::Failed(_) => format!(
+            "{}; see its log or `dunlin config status`",
+            Readiness::CANNOT_START
+        ),
         _ => "copying its sessions back from another node".into(),
     };
     let reporter = node.clone();
     let _watch = DiskWatch::start(config, move |disk| reporter.report_disk(disk))?;
     tokio::select! {
         never = waiting::report_changes(&node, activity, report) => match never {},
-        error = keep_checking(&node, local, &checks) => Err(error.into()),
+        error = keep_checking(Checks { node: &node, local }, &*node, &checks) => Err(error.into()),
         returned = wait_for_store(&node, config, record, parent, loads, &readiness) => returned,
         () = removal::wait_until_removed(&node) => Ok(CopierReport::Removed),
     }
@@ -215,7 +214,7 @@ async fn check(
     Ok(CopierReport::Checked)
 }
 
-/// Receives replicas, but only if this node could start. Otherwise, it would take the place of a follower that can take over.
+/// Receives replicas, but only if this node could start.
 fn accept_replica(
     node: &Arc<Node>,
     config: Config,
@@ -224,10 +223,7 @@ fn accept_replica(
 ) {
     let own = node.clone();
     node.dispatcher().replica.serve(async move |call, ()| {
-        let mut readiness = readiness.clone();
-        let checked = readiness.wait_for(|state| *state != Readiness::Checking);
-        let checked = timeout(READINESS_WAIT, checked).await;
-        if matches!(checked, Ok(Ok(state)) if *state == Readiness::Ready) {
+        if Readiness::allows_replica(readiness.clone()).await {
             receive_replica(&own, call.into_stream(), &config, Some(own_log.clone()))?;
         }
         Ok(())
@@ -248,12 +244,12 @@ async fn wait_for_store(
     let machine = config.cluster.machine.clone().or_else(machine::boot_id);
     let mut returning = Returning::new(record);
     let mut reported = None;
-    // The failover instance only hands the sessions back to a node that reports no reason to be unready.
     let mut report_loaded = |is_loaded: bool| {
-        let (unready_reason, configuration_error) = match &*readiness.borrow() {
-            Readiness::Failed(error) => (Some(CANNOT_START), Some(error.clone())),
-            Readiness::Ready if is_loaded => (None, None),
-            Readiness::Ready | Readiness::Checking => (Some("copying its sessions back"), None),
+        let readiness = readiness.borrow().clone();
+        let unready_reason = readiness.unready_reason(is_loaded);
+        let configuration_error = match readiness {
+            Readiness::Failed(error) => Some(error),
+            Readiness::Ready | Readiness::Checking => None,
         };
         let condition = LocalNodeHealth {
             machine: machine.clone().unwrap_or_default(),

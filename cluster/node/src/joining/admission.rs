@@ -60,8 +60,7 @@ impl NodeCertificateIssuer {
                     .await?
             }
             Applicant::New(token) => {
-                if self.has_access_document && view(&self.metadata).await?.state.access().is_none()
-                {
+                if awaits_import(self.has_access_document, &view(&self.metadata).await?.state) {
                     return Err(AdmissionError::ImportingAccess);
                 }
                 let token = TokenHash(token);
@@ -111,6 +110,12 @@ impl CertificateIssuer for NodeCertificateIssuer {
         let registrar = self.clone();
         Box::pin(async move { Ok(NodeCertificateIssuer::issue(&registrar, request).await?) })
     }
+}
+
+/// Returns whether a member admits no new nodes yet, because the metadata log lacks the catalog with which the member has
+/// started. They would serve clients without users and rules.
+pub fn awaits_import(has_access_document: bool, state: &ClusterState) -> bool {
+    has_access_document && state.access().is_none()
 }
 
 /// Encodes the list of members for a joining node.

@@ -71,7 +71,9 @@ impl Cluster {
     /// Records the beginning or end of a node's outage.
     pub(super) fn update_outage(&mut self, index: NodeIndex) {
         let node = &mut self.nodes[index];
-        let may_serve = node.process.as_ref().is_some_and(Process::may_serve);
+        let process = node.process.as_ref();
+        let may_serve =
+            process.is_some_and(|process| process.may_serve() && !process.is_loading_plugins());
         let has_outage = node.is_marked_down || !may_serve;
         if node.is_in(Phase::Starting) && !has_outage {
             node.set_phase(Phase::Started);

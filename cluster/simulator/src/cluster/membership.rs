@@ -10,6 +10,7 @@ use super::Cluster;
 use super::copies::MachineLossEffect;
 use super::machine::{Membership, Predecessor};
 use super::processes::TICK;
+use crate::bug::Bug;
 use crate::incidents::MachineIndex;
 use crate::machine::DataDirectory;
 use crate::process::Process;
@@ -24,6 +25,12 @@ impl Cluster {
     pub fn bootstrap(&mut self) -> Result<(), Violation> {
         self.machines[0].membership = Membership::Member;
         self.start(0);
+        if self.environment.settings.features.is_restored
+            && let Some(loader) = &mut self.nodes[0].loader
+        {
+            // A restored store has no other copies, so the node comes up while it still compiles its plugins.
+            loader.is_checked = true;
+        }
         let node = loop {
             self.step(self.now + TICK)?;
             if let Some(process) = &self.nodes[0].process {
@@ -64,6 +71,9 @@ impl Cluster {
         let Some(process) = &self.nodes[via].process else {
             return;
         };
+        if process.awaits_import() && !self.environment.has_bug(Bug::AdmittedBeforeImport) {
+            return;
+        }
         let (via_node, node) = (process.node.clone(), self.nodes[index].info.clone());
         let (predecessor, token, now) = (self.machines[index].predecessor, TOKEN, NOW);
         let request = Box::pin(async move {

@@ -20,6 +20,9 @@ use crate::violation::{Violation, ViolationKind};
 /// Each process that is not suspended runs at least once in this interval, even if it has received nothing.
 pub(super) const TICK: Duration = Duration::from_millis(100);
 
+/// Time after which a service manager starts a node again whose start has failed.
+const RESTART_PAUSE: Duration = Duration::from_secs(2);
+
 impl Cluster {
     /// Starts the node of a machine if the machine is a member of the cluster and no process runs yet.
     pub fn start(&mut self, index: MachineIndex) {
@@ -74,6 +77,15 @@ impl Cluster {
             Ok(None) => {}
             Ok(Some(_)) if is_instance => self.end_process(index, false),
             Ok(Some(Exit::Stopped)) => self.end_processes(machine, false),
+            Ok(Some(Exit::Failed)) => {
+                self.environment.failed_starts.update(|count| count + 1);
+                self.record_fault(machine);
+                self.end_processes(machine, false);
+                self.start(machine);
+                if let Some(loader) = &mut self.nodes[index].loader {
+                    loader.ready_at += RESTART_PAUSE;
+                }
+            }
             Ok(Some(Exit::Restart(loader))) => {
                 self.end_processes(machine, false);
                 self.start(machine);

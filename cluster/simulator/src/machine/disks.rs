@@ -1,13 +1,15 @@
 //! The disks of a simulated machine, which outlive its processes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use dunlin_config::Sha256Digest;
 use dunlin_log::{FaultyDisk, SyncPoint};
 use dunlin_meta::{NodeId, NodeInfo, StoreId};
 use dunlin_node::FailoverRecord;
 
 use crate::bug::Bug;
 use crate::environment::Environment;
+use crate::plugin::digest_of;
 
 /// Free space below which a node considers its disk full, like the server's `limits.disk_reserve`.
 pub const DISK_RESERVE_BYTES: u64 = 64 << 20;
@@ -32,6 +34,10 @@ pub struct DataDirectory {
     pub own: NodeDisks,
     /// Disk with `access.json` and `access.log`.
     pub catalog: FaultyDisk,
+    /// Uploaded files, which are durable as soon as they are written.
+    pub uploads: BTreeMap<Sha256Digest, Vec<u8>>,
+    /// Numbers of the plugins whose compiled code is cached.
+    pub compiled_plugins: BTreeSet<u64>,
     /// Set while a failover instance serves the store of the machine's node.
     pub failover: Option<FailoverRecord>,
     pub replicas: BTreeMap<StoreId, FaultyDisk>,
@@ -48,12 +54,18 @@ impl DataDirectory {
                 store: FaultyDisk::new(environment.random()),
             },
             catalog: FaultyDisk::new(environment.random()),
+            uploads: BTreeMap::new(),
+            compiled_plugins: BTreeSet::new(),
             failover: None,
             replicas: BTreeMap::new(),
             instances: BTreeMap::new(),
         };
         data.plant_bug(environment.bug);
         data
+    }
+
+    pub fn add_upload(&mut self, content: Vec<u8>) {
+        self.uploads.insert(digest_of(&content), content);
     }
 
     /// Returns the disks of the machine's node or of one of its failover instances.

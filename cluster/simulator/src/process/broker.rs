@@ -10,6 +10,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime};
 
 use dunlin_catalog::CatalogStore;
+use dunlin_config::managed::ManagedSettings;
 use dunlin_connection::{SessionLocator, Worker, WorkerSettings};
 use dunlin_control::ClientGate;
 use dunlin_failover::FailoverCoordinator;
@@ -90,6 +91,8 @@ pub enum Role {
 pub enum Exit {
     /// The process has stopped, and stays down until it is started again.
     Stopped,
+    /// The process cannot start with its managed settings. A service manager starts a node again after a pause.
+    Failed,
     /// The node starts again at once, with the store that it has loaded in advance, if any.
     Restart(Option<Box<Loader>>),
 }
@@ -114,6 +117,12 @@ pub struct Broker {
     pub coordinator: FailoverCoordinator<SimulatedHost>,
     /// Whether nothing may be written yet, because the store is being compared with its other copies.
     pub checks_store: Cell<bool>,
+    /// Whether the node has started with a catalog on its disk.
+    pub has_access_document: bool,
+    /// Number of the plugin in effect, or 0.
+    pub plugin: Cell<u64>,
+    /// Whether the start waits for the file or the code of a plugin.
+    pub is_loading_plugins: Cell<bool>,
     /// Whether the node has been ready once.
     pub has_started: Cell<bool>,
     /// Whether a planned shutdown has closed the listener for clients.
@@ -246,9 +255,16 @@ impl Broker {
             spans: None,
         });
         let server = Server::new(worker, machine);
+        let catalog = catalog::open(machine, &node, role == Role::Node)?;
+        if !matches!(role, Role::Instance(_)) {
+            machine.running_settings.take();
+        }
         let broker = Broker {
+            has_access_document: catalog.current().version > 0,
+            plugin: Cell::new(0),
+            is_loading_plugins: Cell::new(false),
             gate,
-            catalog: catalog::open(machine, &node, role == Role::Node)?,
+            catalog,
             access: Access::new(&router, &server),
             role,
             machine: machine.clone(),
@@ -287,6 +303,14 @@ impl Broker {
         let commit = || store.log().commit_or_defer();
         while (pager.step()? == NextStep::Now) | commit().map_err(io::Error::other)? {}
         Ok(())
+    }
+
+    /// Puts a loaded plugin into effect.
+    pub fn use_plugin(&self, number: u64, settings: &ManagedSettings) {
+        self.plugin.set(number);
+        if self.role == Role::Node {
+            self.machine.running_settings.replace(settings.clone());
+        }
     }
 
     pub fn has_bug(&self, bug: Bug) -> bool {

@@ -4,11 +4,13 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
+use dunlin_control::{Readiness, keep_checking};
 use dunlin_failover::{
     CheckDepth, ReturnStep, Returning, StandbyState, StoreCheck, repair_returned_log,
 };
 use dunlin_log::{FaultyDisk, trim_replica};
 use dunlin_node::{FailoverRecord, NodeCondition};
+use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::broker::{Broker, Exit};
@@ -34,7 +36,12 @@ pub async fn run(broker: Rc<Broker>, record: FailoverRecord) -> io::Result<Exit>
     };
     let (machine, node) = (broker.machine.clone(), broker.node.clone());
     let dispatcher = broker.node.dispatcher();
+    let (checks, readiness) = watch::channel(Readiness::Checking);
+    let for_replicas = readiness.clone();
     dispatcher.replica.serve(async move |call, ()| {
+        if !Readiness::allows_replica(for_replicas.clone()).await {
+            return Ok(());
+        }
         let own_log = Some(receiving.clone());
         receive_replica(machine.clone(), node.clone(), call.into_stream(), own_log).await;
         Ok(())
@@ -44,7 +51,8 @@ pub async fn run(broker: Rc<Broker>, record: FailoverRecord) -> io::Result<Exit>
     tokio::select! {
         biased;
         () = broker.stop.notified() => Ok(Exit::Stopped),
-        exit = wait_for_store(&broker, record, log) => exit,
+        never = keep_checking(&*broker, &*broker.node, &checks) => match never {},
+        exit = wait_for_store(&broker, record, log, &readiness) => exit,
     }
 }
 
@@ -76,17 +84,18 @@ async fn wait_for_store(
     broker: &Broker,
     record: FailoverRecord,
     log: FaultyDisk,
+    readiness: &watch::Receiver<Readiness>,
 ) -> io::Result<Exit> {
     let Broker { node, machine, .. } = broker;
-    let (mut returning, mut was_loaded) = (Returning::new(record), None);
+    let mut returning = Returning::new(record);
+    let mut reported = None;
     let (mut loader, mut requested_loads) = (None::<Box<Loader>>, 0);
     let mut report_loaded = |is_loaded: bool| {
-        if was_loaded.replace(is_loaded) != Some(is_loaded) {
-            let reason = if is_loaded {
-                ""
-            } else {
-                "copying its sessions back"
-            };
+        let reason = readiness
+            .borrow()
+            .unready_reason(is_loaded)
+            .unwrap_or_default();
+        if reported.replace(reason) != Some(reason) {
             node.set_condition(NodeCondition {
                 unready_reason: reason.into(),
                 ..condition(machine.index)

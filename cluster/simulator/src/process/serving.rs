@@ -1,4 +1,4 @@
-//! The life of a simulated node or failover instance, with the steps of the server's `start.rs` and `main_loop.rs`.
+//! The life of a simulated node or failover instance, with the steps of the server's `main_loop.rs`.
 
 use std::future::pending;
 use std::io;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_connection::serve;
-use dunlin_failover::{CheckDepth, Failback, StoreCheck, replicate};
+use dunlin_failover::{Failback, replicate};
 use dunlin_node::{exchange_queues, run_evictions, serve_moves, serve_peers};
 use dunlin_replication::Replication;
 use tokio::task::spawn_local;
@@ -16,11 +16,11 @@ use tokio::time::{Instant, sleep};
 use super::broker::{Broker, Exit, Role};
 use super::moves::take_sessions;
 use super::recalls::RecallCounter;
-use super::repair::check_store;
 use super::replicator::PolledReplicator;
 use super::server::PIPE_BYTES;
 use super::shutdown::shut_down;
-use super::{clock, feeds, scrub};
+use super::start::start;
+use super::{clock, plugins, scrub};
 use crate::bug::Bug;
 use crate::machine::receiving::receive_replica;
 
@@ -58,8 +58,6 @@ pub async fn run(broker: Rc<Broker>) -> io::Result<Exit> {
         ..
     } = &*broker;
     spawn_local(broker.server.worker.clone().run());
-    broker.access.clone().follow(&broker.catalog);
-    broker.catalog.start_following();
     spawn_local(run_evictions(
         node.clone(),
         router.clone(),
@@ -71,43 +69,22 @@ pub async fn run(broker: Rc<Broker>) -> io::Result<Exit> {
     }
     tokio::select! {
         biased;
-        () = serve_until_stopped(&broker) => Ok(Exit::Stopped),
+        exit = serve_until_stopped(&broker) => exit,
         () = wait_for_failover(&broker) => Ok(Exit::Restart(None)),
-        exit = announce_node_as_up(&broker), if broker.checks_store.get() => exit,
     }
 }
 
-/// Lets the node come up once its store is checked. Returns only if the process has to start again.
-async fn announce_node_as_up(broker: &Broker) -> io::Result<Exit> {
-    match check_store(broker, CheckDepth::End).await? {
-        StoreCheck::Unchanged => {
-            broker.checks_store.set(false);
-            broker.node.announce_node_as_up();
-        }
-        StoreCheck::Repaired => return Ok(Exit::Restart(None)),
-        StoreCheck::TakenOver(_) => {}
-    }
-    pending().await
-}
-
-async fn serve_until_stopped(broker: &Rc<Broker>) {
+async fn serve_until_stopped(broker: &Rc<Broker>) -> io::Result<Exit> {
     let Broker { node, router, .. } = &**broker;
-    let ready = async {
-        node.wait_until_ready().await.ok()?;
-        broker.catalog.catch_up();
-        broker.access.review_restored_logins();
-        feeds::start(broker).await;
-        broker.gate.open(broker.catalog.waiter());
-        Some(())
-    };
     // A process that is told to stop before it is ready exits at once.
     tokio::select! {
         biased;
-        () = wait_for_stop(broker) => return,
-        ready = ready => if ready.is_none() { return },
+        () = wait_for_stop(broker) => return Ok(Exit::Stopped),
+        started = start(broker) => if let Err(exit) = started { return exit },
     }
     broker.has_started.set(true);
     serve_other_nodes(broker);
+    spawn_local(plugins::keep_applying(broker.clone()));
     if broker
         .machine
         .environment
@@ -132,6 +109,7 @@ async fn serve_until_stopped(broker: &Rc<Broker>) {
     }
     shut_down(broker).await;
     broker.catalog.close().await;
+    Ok(Exit::Stopped)
 }
 
 /// Waits until the process is told to stop, or is a failover instance that was removed from the cluster.

@@ -1,8 +1,9 @@
-//! Uses and checks client events, tenants, quotas, managed users, backups and the removal of nodes, in the runs that have them.
+//! Uses and checks client events, tenants, quotas, managed users, plugins, backups and the removal of nodes, in the runs that have them.
 
 mod access;
 mod backups;
 mod catalog_changes;
+mod deployments;
 mod hogs;
 mod modest_tenant;
 mod pair;
@@ -11,18 +12,27 @@ mod removals;
 mod roaming;
 mod workload;
 
+use std::sync::Arc;
+
+use dunlin_catalog::Catalog;
+use dunlin_catalog::files::CatalogFiles;
+
 use crate::features::Features;
 use crate::rng::Rng;
 use crate::run::world::World;
 use crate::violation::Violation;
 use access::ManagedClients;
 use backups::Backups;
+use deployments::Deployments;
 use hogs::BudgetFillingClients;
 use modest_tenant::TenantWithinQuota;
 use pair::PublisherSubscriberPair;
 use presence::Presence;
 use removals::Removals;
 use workload::Workload;
+
+/// Version of the catalog in the backup from which some runs start.
+const RESTORED_VERSION: u64 = 7;
 
 /// The clients and operators of all optional features of a run.
 pub struct Workloads {
@@ -56,8 +66,43 @@ impl Workloads {
         if features.has_catalog {
             all.push(Box::new(ManagedClients::new(seed)));
         }
+        if features.has_plugins {
+            all.push(Box::new(Deployments::default()));
+        }
         let rng = Rng::new(seed.rotate_left(28));
         Workloads { all, rng }
+    }
+
+    /// Writes the catalog of a backup to the first machine, before its node starts.
+    pub fn restore(&mut self, world: &mut World) {
+        let mut catalog = Catalog {
+            version: RESTORED_VERSION,
+            ..Catalog::default()
+        };
+        catalog.change_head(|head| head.origin = "backup".into());
+        for workload in &mut self.all {
+            workload.add_to_backup(&mut catalog, world, &mut self.rng);
+        }
+        let disk = world.cluster.machines[0]
+            .machine
+            .data
+            .borrow()
+            .catalog
+            .clone();
+        CatalogFiles::new(Arc::new(disk))
+            .save(catalog)
+            .expect("the disk has no fault yet");
+        world
+            .cluster
+            .environment
+            .acknowledge_version(RESTORED_VERSION);
+        world.checker.counts.add("restores");
+    }
+
+    pub fn act_while_joining(&mut self, world: &mut World) {
+        for workload in &mut self.all {
+            workload.act_while_joining(world, &mut self.rng);
+        }
     }
 
     pub fn random_action(&mut self, world: &mut World) {

@@ -74,6 +74,12 @@ fn features_revealing(bug: Bug) -> Features {
         Bug::EventsNotPublished => features.has_presence = true,
         Bug::TenantsMerged => features.has_tenants = true,
         Bug::QuotasIgnored | Bug::TenantOvercharged => features.has_quotas = true,
+        Bug::AdmittedBeforeImport => {
+            features.has_catalog = true;
+            features.has_plugins = true;
+            features.is_restored = true;
+        }
+        Bug::ReadinessNotChecked | Bug::CasesRunAtEachStart => features.has_plugins = true,
         Bug::BackupLacksStore => features.has_backups = true,
         Bug::RemovalNotPrepared => features.has_removals = true,
         Bug::QueueKeyIgnored
@@ -105,6 +111,8 @@ fn faults_revealing(bug: Bug) -> Option<&'static [Fault]> {
         Bug::ReplicasNotListed
         | Bug::InterruptedReplicaDeleted
         | Bug::WholeStoreCopiedBack
+        | Bug::ReadinessNotChecked
+        | Bug::CasesRunAtEachStart
         | Bug::FailbackKeepsOldLog => &[Fault::Crash],
         Bug::FailoverNotNoticed => &[Fault::Suspension],
         Bug::StopNotAnnounced | Bug::ConnectNotHeld => &[Fault::PlannedStop],

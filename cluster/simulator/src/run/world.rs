@@ -309,18 +309,18 @@ impl World {
 
     /// Returns a machine that a new machine can ask to add it to the cluster. Falls back to a node that is not ready: if a
     /// lost machine had the only other copy of a store with a torn log, it is possible that no node becomes ready until that
-    /// machine is replaced.
+    /// machine is replaced. A restored node is also asked while it starts.
     fn random_seed_machine(&mut self) -> Option<MachineIndex> {
         self.random_ready_machine().or_else(|| {
             let cluster = &self.cluster;
-            let is_store_copier_process = |node: &MachineIndex| {
+            let may_be_asked = |node: &MachineIndex| {
                 let process = cluster.nodes[*node].running();
-                process.is_some_and(|process| process.is_store_copier_process())
+                process.is_some_and(|process| {
+                    process.is_store_copier_process() || process.awaits_import()
+                })
             };
-            let copiers: Vec<_> = (0..cluster.machines.len())
-                .filter(is_store_copier_process)
-                .collect();
-            (!copiers.is_empty()).then(|| self.rng.pick(&copiers))
+            let unready: Vec<_> = (0..cluster.machines.len()).filter(may_be_asked).collect();
+            (!unready.is_empty()).then(|| self.rng.pick(&unready))
         })
     }
 

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use dunlin_catalog::Catalog;
 use dunlin_codec::Qos;
 
 use super::catalog_changes::{GUARDED_FILTER, Object, ObjectKind, Operator};
@@ -190,6 +191,17 @@ impl ManagedClients {
 }
 
 impl Workload for ManagedClients {
+    fn add_to_backup(&mut self, catalog: &mut Catalog, _: &World, rng: &mut Rng) {
+        self.operator.add_to_backup(catalog, rng);
+    }
+
+    fn act_while_joining(&mut self, world: &mut World, rng: &mut Rng) {
+        self.add_logins();
+        for index in 0..self.logins.len() {
+            self.connect(index, world, rng);
+        }
+    }
+
     fn random_action(&mut self, world: &mut World, rng: &mut Rng) {
         if rng.one_in(self.change_rarity) {
             self.operator.request_change(world, rng);

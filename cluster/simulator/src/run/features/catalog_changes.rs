@@ -146,6 +146,20 @@ impl Object {
 }
 
 impl Operator {
+    /// Adds a user and a rule to a backup, and sometimes so many users that its import has several parts.
+    pub fn add_to_backup(&mut self, catalog: &mut Catalog, rng: &mut Rng) {
+        let mut kinds = vec![ObjectKind::User, ObjectKind::Rule];
+        if rng.one_in(4) {
+            kinds.push(ObjectKind::Import(rng.pick(&IMPORT_SIZES)));
+        }
+        for kind in kinds {
+            let number = self.add(kind);
+            let object = &mut self.objects[number];
+            object.create(catalog).expect("the name is new");
+            object.created = Some(catalog.version);
+        }
+    }
+
     /// Sends a random change to a random node.
     pub fn request_change(&mut self, world: &World, rng: &mut Rng) {
         let node = rng.below(world.max_members as u64) as usize;

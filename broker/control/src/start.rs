@@ -1,0 +1,111 @@
+//! The order in which a node gets ready for clients.
+//!
+//! A node takes nothing from other nodes until it knows that it can serve, and serves no client without the users, rules and
+//! settings of its cluster.
+
+use std::rc::Rc;
+
+use dunlin_catalog::CatalogStore;
+use dunlin_config::managed::ManagedSettings;
+
+use crate::client_gate::ClientGate;
+
+/// The steps of a start. [`start_node`] decides their order.
+pub trait StartSteps {
+    /// Compiled plugins and other loaded files of a configuration.
+    type Prepared;
+    type Error;
+
+    /// Returns the managed settings that were loaded last.
+    fn settings(&self) -> &ManagedSettings;
+
+    /// Loads the configuration with the managed settings in the data directory, which may be outdated.
+    async fn load_stored_settings(&mut self) -> Result<Self::Prepared, Self::Error>;
+
+    /// Loads the configuration with the newest managed settings that the node knows.
+    async fn load_newest_settings(&mut self) -> Result<Self::Prepared, Self::Error>;
+
+    /// Waits until the current users and rules apply to all sessions.
+    async fn wait_until_access_applied(&self);
+
+    /// Compares the store with its copies on other nodes.
+    async fn check_store(&mut self) -> Result<(), Self::Error>;
+
+    /// Tells the cluster that the node is up, and lets it write to its checked store.
+    fn announce_node_as_up(&mut self) -> Result<(), Self::Error>;
+
+    /// Waits until the node has caught up with the metadata log, and has a lease.
+    async fn wait_until_ready(&mut self) -> Result<(), Self::Error>;
+
+    /// Waits for the nodes that have restored the other parts of a split backup.
+    async fn wait_for_rest_of_backup(&mut self) -> Result<(), Self::Error>;
+
+    /// Applies the tenants and limits of the configuration, and checks the restored sessions against the current users.
+    fn apply(&mut self, prepared: &Self::Prepared);
+
+    /// Starts bridges, queues and streams, and then opens the listeners.
+    async fn open(&mut self, prepared: Self::Prepared) -> Result<(), Self::Error>;
+}
+
+/// The state in which a node begins its start.
+pub struct StartOptions<'a, E> {
+    pub catalog: &'a Rc<CatalogStore>,
+    /// Reason why the node has no stored catalog. It fails the start, unless the cluster has one.
+    pub catalog_error: Option<E>,
+    /// `None` if the broker belongs to no cluster.
+    pub gate: Option<&'a ClientGate>,
+    /// Whether the node stays down until its store is checked.
+    pub checks_store: bool,
+    /// Whether this process is a failover instance, which gets the managed settings from its parent.
+    pub is_failover: bool,
+}
+
+/// Returns when the node serves clients.
+///
+/// # Errors
+/// A step has failed.
+pub async fn start_node<S: StartSteps>(
+    steps: &mut S,
+    options: StartOptions<'_, S::Error>,
+) -> Result<(), S::Error> {
+    let catalog = options.catalog;
+    let mut prepared = steps.load_stored_settings().await?;
+    // Restored sessions need their read permissions before bridges and other nodes publish to them.
+    steps.wait_until_access_applied().await;
+    if options.checks_store {
+        steps.check_store().await?;
+        // While the node is down, an error doesn't keep others from taking over its sessions.
+        use_newest_settings(steps, &options, &mut prepared).await?;
+        steps.announce_node_as_up()?;
+    }
+    steps.wait_until_ready().await?;
+    // Other nodes can only join when the cluster has this node's users and rules, which this call imports.
+    catalog.catch_up();
+    if catalog.current().version == 0
+        && let Some(error) = options.catalog_error
+    {
+        return Err(error);
+    }
+    steps.wait_for_rest_of_backup().await?;
+    use_newest_settings(steps, &options, &mut prepared).await?;
+    catalog.settings.set_running(steps.settings().clone());
+    steps.apply(&prepared);
+    steps.wait_until_access_applied().await;
+    steps.open(prepared).await?;
+    if let Some(gate) = options.gate {
+        gate.open(catalog.waiter());
+    }
+    Ok(())
+}
+
+/// Repeats the load until `prepared` has the newest managed settings, which can change meanwhile.
+async fn use_newest_settings<S: StartSteps>(
+    steps: &mut S,
+    options: &StartOptions<'_, S::Error>,
+    prepared: &mut S::Prepared,
+) -> Result<(), S::Error> {
+    while !options.is_failover && options.catalog.settings.wanted() != *steps.settings() {
+        *prepared = steps.load_newest_settings().await?;
+    }
+    Ok(())
+}

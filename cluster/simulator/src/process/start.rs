@@ -1,0 +1,169 @@
+//! The steps of a start in a simulated process, and the checks before a failback. Their order is that of the server.
+
+use std::convert::Infallible;
+use std::error::Error;
+use std::future::pending;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_catalog::Catalog;
+use dunlin_catalog::files::{CatalogFiles, Selection};
+use dunlin_config::managed::ManagedSettings;
+use dunlin_control::{ReadinessChecks, StartOptions, StartSteps, start_node};
+use dunlin_failover::{CheckDepth, StoreCheck};
+use tokio::time::{Instant, sleep};
+
+use super::broker::{Broker, Exit, Role};
+use super::repair::check_store;
+use super::{feeds, plugins, uploads};
+use crate::bug::Bug;
+
+/// Time for which a starting node looks for a node that has an uploaded file, as in the server.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
+const FETCH_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The way in which a process ends before it has started.
+type Abort = io::Result<Exit>;
+
+/// Returns when the process serves clients.
+pub async fn start(broker: &Broker) -> Result<(), Abort> {
+    let mut steps = Steps {
+        broker,
+        settings: broker.catalog.settings.wanted(),
+    };
+    broker.access.clone().follow(&broker.catalog);
+    broker.catalog.start_following();
+    let options = StartOptions {
+        catalog: &broker.catalog,
+        catalog_error: None,
+        gate: Some(&*broker.gate),
+        checks_store: broker.checks_store.get(),
+        is_failover: broker.role != Role::Node,
+    };
+    start_node(&mut steps, options).await
+}
+
+struct Steps<'a> {
+    broker: &'a Broker,
+    settings: ManagedSettings,
+}
+
+impl Steps<'_> {
+    async fn load(&self, settings: &ManagedSettings) -> Result<u64, String> {
+        self.broker.is_loading_plugins.set(true);
+        let loaded = plugins::load(self.broker, settings).await;
+        self.broker.is_loading_plugins.set(false);
+        loaded
+    }
+}
+
+impl StartSteps for Steps<'_> {
+    /// The number of the plugin.
+    type Prepared = u64;
+    type Error = Abort;
+
+    fn settings(&self) -> &ManagedSettings {
+        &self.settings
+    }
+
+    async fn load_stored_settings(&mut self) -> Result<u64, Abort> {
+        if self.broker.role != Role::Node {
+            // A failover instance gets the settings that its parent runs.
+            self.settings = self.broker.machine.running_settings.borrow().clone();
+            return self.load(&self.settings).await.map_err(fail);
+        }
+        let loaded = self.load(&self.settings).await;
+        if loaded.is_err() {
+            // The cluster may have newer settings, or the missing file.
+            self.settings = ManagedSettings::default();
+        }
+        Ok(loaded.unwrap_or(0))
+    }
+
+    async fn load_newest_settings(&mut self) -> Result<u64, Abort> {
+        let deadline = Instant::now() + FETCH_TIMEOUT;
+        self.broker.is_loading_plugins.set(true);
+        loop {
+            self.settings = self.broker.catalog.settings.wanted();
+            match uploads::fetch(self.broker, &self.settings).await {
+                Ok(()) => return self.load(&self.settings).await.map_err(fail),
+                Err(error) if Instant::now() > deadline => return Err(fail(error)),
+                Err(_) => sleep(FETCH_INTERVAL).await,
+            }
+        }
+    }
+
+    /// With few sessions, each change applies at once.
+    async fn wait_until_access_applied(&self) {}
+
+    async fn check_store(&mut self) -> Result<(), Abort> {
+        let checked = tokio::select! {
+            biased;
+            Err(_) = self.broker.node.wait_until_ready() => return Err(Ok(Exit::Stopped)),
+            checked = check_store(self.broker, CheckDepth::End) => checked,
+        };
+        match checked {
+            Ok(StoreCheck::Unchanged) => Ok(()),
+            Ok(StoreCheck::Repaired) => Err(Ok(Exit::Restart(None))),
+            // The process restarts when it has recorded the failover.
+            Ok(StoreCheck::TakenOver(_)) => pending().await,
+            Err(error) => Err(Err(error)),
+        }
+    }
+
+    fn announce_node_as_up(&mut self) -> Result<(), Abort> {
+        self.broker.checks_store.set(false);
+        self.broker.node.announce_node_as_up();
+        Ok(())
+    }
+
+    async fn wait_until_ready(&mut self) -> Result<(), Abort> {
+        let ready = self.broker.node.wait_until_ready().await;
+        ready.map_err(|_| Ok(Exit::Stopped))
+    }
+
+    /// No run restores a backup in several parts.
+    async fn wait_for_rest_of_backup(&mut self) -> Result<(), Abort> {
+        Ok(())
+    }
+
+    fn apply(&mut self, plugin: &u64) {
+        self.broker.use_plugin(*plugin, &self.settings);
+        self.broker.access.review_restored_logins();
+    }
+
+    async fn open(&mut self, _: u64) -> Result<(), Abort> {
+        feeds::start(self.broker).await;
+        Ok(())
+    }
+}
+
+impl ReadinessChecks for &Broker {
+    type Error = Infallible;
+
+    async fn is_log_current(&self) -> bool {
+        self.node.view().await.is_some_and(|view| view.is_current)
+    }
+
+    async fn read_stored_catalog(&self) -> Result<Catalog, Box<dyn Error>> {
+        let disk = self.machine.data.borrow().catalog.clone();
+        Ok(CatalogFiles::new(Arc::new(disk)).read(Selection::WithoutUsers)?)
+    }
+
+    async fn check_settings(&self, settings: &ManagedSettings) -> Result<(), Box<dyn Error>> {
+        if !self.has_bug(Bug::ReadinessNotChecked) {
+            plugins::fetch_and_load(self, settings).await?;
+        }
+        Ok(())
+    }
+
+    async fn check_own_configuration(&self) -> Result<(), Infallible> {
+        Ok(())
+    }
+}
+
+fn fail(error: String) -> Abort {
+    tracing::error!(error, "cannot start with the managed settings");
+    Ok(Exit::Failed)
+}
