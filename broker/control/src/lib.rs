@@ -5,6 +5,7 @@
 //!  start                             the order of a start
 //!  readiness                         checks that a returning node could start, before it takes its sessions back
 //!  uploads                           distributes plugins and other uploaded files
+//!  tenant_data                       deletes the sessions and messages of a tenant
 //!  client_gate                       holds new clients back until the node has the current catalog
 //!  policies                          passes users and rules to the listeners
 //!  review  session_terms  sessions   applies them to existing sessions
@@ -19,6 +20,7 @@ mod review;
 mod session_terms;
 pub mod sessions;
 mod start;
+mod tenant_data;
 mod uploads;
 
 pub use client_gate::ClientGate;
@@ -27,6 +29,7 @@ pub use readiness::{Readiness, ReadinessChecks, keep_checking};
 pub use review::{ReviewCompletion, SessionReview};
 pub use session_terms::SessionTerms;
 pub use start::{StartOptions, StartSteps, start_node};
+pub use tenant_data::TenantData;
 pub use uploads::{
     MAX_UPLOAD_BYTES, Peers, UploadStore, fetch_uploads, files_lack_majority, serve_uploads,
 };

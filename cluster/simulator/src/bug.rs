@@ -139,6 +139,10 @@ pub enum Bug {
     ReadinessNotChecked,
     /// The test cases of a plugin run at each start, although they only pass for a short time after the deployment.
     CasesRunAtEachStart,
+    /// One node confirms changes of the rules, but doesn't pass them to its listeners.
+    RulesNotApplied,
+    /// The deletion of a tenant leaves out the sessions on other nodes.
+    TenantErasedOnOneNode,
 }
 
 /// Result of applying a bug to a frame that a node sends.
@@ -172,7 +176,7 @@ const KIND_CLIENT_ID_CLAIM_REPEATED: u8 = 33;
 const KIND_CLIENT_ID_NOT_RELEASED: u8 = 34;
 
 impl Bug {
-    pub const ALL: [Bug; 63] = [
+    pub const ALL: [Bug; 65] = [
         Bug::VotesNotSynced,
         Bug::MessagesNotSynced,
         Bug::DirectoryNotSynced,
@@ -236,6 +240,8 @@ impl Bug {
         Bug::AdmittedBeforeImport,
         Bug::ReadinessNotChecked,
         Bug::CasesRunAtEachStart,
+        Bug::RulesNotApplied,
+        Bug::TenantErasedOnOneNode,
     ];
 
     /// Applies the bug to a frame that one node sends to another.

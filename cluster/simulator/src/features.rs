@@ -5,6 +5,9 @@ use crate::rng::Rng;
 /// Names of the tenants, and of their listeners.
 pub const TENANTS: [&str; 2] = ["north", "south"];
 
+/// Name of the tenant that some runs delete, and of its listener.
+pub const LEAVING_TENANT: &str = "leaving";
+
 /// Name of the listener whose clients log in as managed users.
 pub const MANAGED_LISTENER: &str = "managed";
 
@@ -44,6 +47,8 @@ pub struct Features {
     pub has_plugins: bool,
     /// Whether the first node starts with the catalog of a backup, which has the users, rules and plugins of the run.
     pub is_restored: bool,
+    /// Whether an operator deletes the data of [`LEAVING_TENANT`].
+    pub has_tenant_deletion: bool,
 }
 
 impl Features {
@@ -63,6 +68,7 @@ impl Features {
             has_catalog: rng.one_in(3),
             has_plugins: rng.one_in(4),
             is_restored: rng.one_in(3),
+            has_tenant_deletion: rng.one_in(6),
         }
     }
 

@@ -19,6 +19,7 @@ mod shutdown;
 mod start;
 mod status;
 mod stored;
+mod tenant_deletion;
 mod uploads;
 
 use std::cell::Cell;
@@ -30,6 +31,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
+use dunlin_api::tenants::TenantDeleted;
 use dunlin_catalog::CatalogStore;
 use dunlin_config::managed::ManagedSettings;
 use dunlin_connection::serve;
@@ -331,6 +333,36 @@ impl Process {
             }
             is_valid
         })
+    }
+
+    /// Returns whether the process serves the requests of other nodes.
+    pub fn has_started(&self) -> bool {
+        self.broker.has_started.get()
+    }
+
+    /// Deletes the data of the leaving tenant in the whole cluster.
+    pub fn delete_tenant(
+        &self,
+        erase_on_all_nodes: impl AsyncFn() -> Result<Vec<TenantDeleted>, String> + 'static,
+    ) -> Response<Result<TenantDeleted, String>> {
+        let broker = self.broker.clone();
+        self.request(async move {
+            tenant_deletion::data(&broker)
+                .delete(erase_on_all_nodes)
+                .await
+        })
+    }
+
+    /// Runs this node's part of one pass of [`Process::delete_tenant`].
+    pub fn erase_tenant(&self) -> Response<Result<TenantDeleted, String>> {
+        let broker = self.broker.clone();
+        self.request(async move { tenant_deletion::erase(&broker).await })
+    }
+
+    /// Looks for data of the leaving tenant.
+    pub fn find_leftover(&self) -> Response<Result<Option<String>, String>> {
+        let broker = self.broker.clone();
+        self.request(async move { tenant_deletion::find_leftover(&broker).await })
     }
 
     /// Runs the request of an operator in this process.

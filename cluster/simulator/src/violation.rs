@@ -104,6 +104,8 @@ pub enum ViolationKind {
     CatalogWrong,
     /// A node that cannot start has taken its sessions from a working failover instance.
     FailedStartHarms,
+    /// A session or message of a tenant exists after the tenant was deleted.
+    TenantRemains,
 }
 
 impl ViolationKind {
@@ -153,6 +155,7 @@ impl ViolationKind {
             Self::AccessNotEnforced => "access-not-enforced",
             Self::CatalogWrong => "catalog-wrong",
             Self::FailedStartHarms => "failed-start-harms",
+            Self::TenantRemains => "tenant-remains",
         }
     }
 

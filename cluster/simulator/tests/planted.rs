@@ -58,7 +58,8 @@ fn is_symptom(bug: Bug, kind: ViolationKind) -> bool {
         Bug::TenantsMerged => kind == TenantsMixed,
         Bug::QuotasIgnored => kind == MessageLost,
         Bug::TenantOvercharged => kind == AccountWrong,
-        Bug::AdmittedBeforeImport => kind == AccessNotEnforced,
+        Bug::AdmittedBeforeImport | Bug::RulesNotApplied => kind == AccessNotEnforced,
+        Bug::TenantErasedOnOneNode => kind == TenantRemains,
         Bug::ReadinessNotChecked => kind == FailedStartHarms,
         Bug::CasesRunAtEachStart => matches!(kind, FailoverLate | NotRecovered),
         Bug::BackupLacksStore => kind == BackupIncomplete,
@@ -158,11 +159,13 @@ fn failover_bugs_are_detected() {
 }
 
 #[test]
-fn bugs_in_the_start_of_a_node_are_detected() {
+fn bugs_in_the_control_of_nodes_are_detected() {
     assert_detected(&[
         Bug::AdmittedBeforeImport,
         Bug::ReadinessNotChecked,
         Bug::CasesRunAtEachStart,
+        Bug::RulesNotApplied,
+        Bug::TenantErasedOnOneNode,
     ]);
 }
 

@@ -51,6 +51,7 @@ const EXPECTED_COUNTS: &[&str] = &[
     "samples with a shortened stream",
     "samples with split pages",
     "tasks delivered within a quota",
+    "tenants deleted",
 ];
 
 /// Number of seeds that one child process runs. Each run leaks about 1 MB of memory, which the end of the process frees.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dunlin_auth::{HashingPool, ManagedAccess};
 use dunlin_catalog::files::CatalogFiles;
-use dunlin_catalog::{Catalog, CatalogStore, LocalLog, StoreOptions};
+use dunlin_catalog::{Catalog, CatalogStore, Kind, LocalLog, StoreOptions};
 use dunlin_connection::apply_read_permissions;
 use dunlin_control::{ManagedPolicies, SessionReview, SessionTerms};
 use dunlin_entries::LocalFuture;
@@ -18,6 +18,7 @@ use dunlin_router::{Router, Session};
 use tokio::time::sleep;
 
 use super::server::Server;
+use crate::bug::Bug;
 use crate::machine::Machine;
 
 /// Time that saving the catalog takes on a healthy disk.
@@ -72,9 +73,11 @@ impl Access {
     }
 
     /// Applies the users and rules of a catalog, now and after each change.
-    pub fn follow(self: Rc<Self>, catalog: &CatalogStore) {
+    pub fn follow(self: Rc<Self>, catalog: &CatalogStore, machine: &Machine) {
+        let ignores_rules = machine.environment.has_bug(Bug::RulesNotApplied) && machine.index == 1;
         catalog.observe(move |update| {
-            if let Some(access) = update.access {
+            let is_ignored = ignores_rules && update.changed.contains(Kind::Rule);
+            if let Some(access) = update.access.filter(|_| !is_ignored) {
                 self.policies.borrow_mut().replace(access);
                 self.review_sessions();
             }

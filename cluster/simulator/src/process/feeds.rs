@@ -81,7 +81,23 @@ fn catalog(features: Features, max_age: Option<Duration>, bug: Option<Bug>) -> C
     if features.has_quotas {
         catalog.extend(feeds_for_quotas(&partitioning));
     }
+    if features.has_tenant_deletion {
+        let definition = Definition {
+            id: leftovers_id(),
+            topics: vec![
+                SubscriptionBuf::new("$tenant/+/leftover/#").expect("the filter is valid"),
+            ],
+            settings: Settings::Queue(QueueSettings::default()),
+            partitioning,
+        };
+        catalog.insert(leftovers_id(), Arc::new(definition));
+    }
     catalog
+}
+
+/// Returns the ID of a queue without consumers, in which only the tenant that is deleted has messages.
+pub fn leftovers_id() -> FeedId {
+    FeedId::new(FeedKind::Queue, "leftovers").expect("the name is valid")
 }
 
 fn feeds_for_jobs(

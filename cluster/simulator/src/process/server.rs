@@ -13,7 +13,7 @@ use dunlin_node::{NODE_LISTENER, PEER_RECEIVE_MAXIMUM};
 use dunlin_session::ServerOptions;
 
 use crate::bug::Bug;
-use crate::features::{MANAGED_LISTENER, TENANTS};
+use crate::features::{LEAVING_TENANT, MANAGED_LISTENER, TENANTS};
 use crate::machine::Machine;
 
 /// Number of bytes that a connection to the simulated broker buffers in each direction.
@@ -26,6 +26,7 @@ pub struct Server {
     clients: Arc<ListenerContext>,
     tenants: [Arc<ListenerContext>; TENANTS.len()],
     managed: Arc<ListenerContext>,
+    leaving: Arc<ListenerContext>,
     nodes: Arc<ListenerContext>,
 }
 
@@ -37,13 +38,16 @@ impl Server {
             clients: clients_listener(machine, None),
             tenants: TENANTS.map(|name| clients_listener(machine, Some(name))),
             managed: managed_listener(),
+            leaving: leaving_listener(),
             nodes: nodes_listener(),
         }
     }
 
     /// Returns the listeners for clients.
     pub fn listeners(&self) -> impl Iterator<Item = &Arc<ListenerContext>> {
-        self.tenants.iter().chain([&self.clients, &self.managed])
+        self.tenants
+            .iter()
+            .chain([&self.clients, &self.managed, &self.leaving])
     }
 
     /// Creates a client connection. `pre_authenticated` is set if another node relays the connection.
@@ -125,6 +129,20 @@ fn managed_listener() -> Arc<ListenerContext> {
         .accepting_managed_rules();
     listener(
         MANAGED_LISTENER,
+        ConnectionLimits::default(),
+        ServerOptions::default(),
+        access,
+    )
+}
+
+fn leaving_listener() -> Arc<ListenerContext> {
+    let access = AccessPolicy::allow_all().with_tenancy(Tenancy {
+        tenants: [LEAVING_TENANT.to_owned()].into(),
+        listener: Some(LEAVING_TENANT.into()),
+        ..Tenancy::default()
+    });
+    listener(
+        LEAVING_TENANT,
         ConnectionLimits::default(),
         ServerOptions::default(),
         access,

@@ -32,7 +32,10 @@ pub async fn start(broker: &Broker) -> Result<(), Abort> {
         broker,
         settings: broker.catalog.settings.wanted(),
     };
-    broker.access.clone().follow(&broker.catalog);
+    broker
+        .access
+        .clone()
+        .follow(&broker.catalog, &broker.machine);
     broker.catalog.start_following();
     let options = StartOptions {
         catalog: &broker.catalog,

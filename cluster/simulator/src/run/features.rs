@@ -5,6 +5,7 @@ mod backups;
 mod catalog_changes;
 mod deployments;
 mod hogs;
+mod leaving_tenant;
 mod modest_tenant;
 mod pair;
 mod presence;
@@ -25,6 +26,7 @@ use access::ManagedClients;
 use backups::Backups;
 use deployments::Deployments;
 use hogs::BudgetFillingClients;
+use leaving_tenant::LeavingTenant;
 use modest_tenant::TenantWithinQuota;
 use pair::PublisherSubscriberPair;
 use presence::Presence;
@@ -68,6 +70,9 @@ impl Workloads {
         }
         if features.has_plugins {
             all.push(Box::new(Deployments::default()));
+        }
+        if features.has_tenant_deletion {
+            all.push(Box::new(LeavingTenant::new()));
         }
         let rng = Rng::new(seed.rotate_left(28));
         Workloads { all, rng }

@@ -80,6 +80,8 @@ fn features_revealing(bug: Bug) -> Features {
             features.is_restored = true;
         }
         Bug::ReadinessNotChecked | Bug::CasesRunAtEachStart => features.has_plugins = true,
+        Bug::RulesNotApplied => features.has_catalog = true,
+        Bug::TenantErasedOnOneNode => features.has_tenant_deletion = true,
         Bug::BackupLacksStore => features.has_backups = true,
         Bug::RemovalNotPrepared => features.has_removals = true,
         Bug::QueueKeyIgnored

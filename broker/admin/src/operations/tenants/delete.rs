@@ -1,19 +1,16 @@
 //! `DELETE tenants/{name}`: deletes all data of a tenant in the whole cluster.
 //!
-//! The tenant must have left the configuration, so that its clients can't add data meanwhile. The deletion itself publishes
-//! messages: ending connections cause events and states, and an empty message clears each retained one. So all nodes repeat
-//! their [part](super::erase) until it finds nothing. Users come last, because they keep the tenant known after a failure.
+//! The tenant must have left the configuration, so that its clients can't add data meanwhile. All nodes repeat their
+//! [part](super::erase) until it finds nothing. Users come last, because they keep the tenant known after a failure.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeSet;
 
-use dunlin_api::tenants::{DeletedMessages, TenantDeleted, Tenants};
+use dunlin_api::tenants::{TenantDeleted, Tenants};
 use dunlin_catalog::edit::Edit;
 use dunlin_config::AdminRole;
 use dunlin_subsystems::catalog::leftovers;
 use dunlin_topic::tenant;
 use hyper::StatusCode;
-use tokio::time::sleep;
 
 use super::erase;
 use crate::access::change;
@@ -24,12 +21,6 @@ use crate::http::reply::{self, Answer, Reply};
 use crate::peers::replies::NodeReply;
 use crate::peers::request::NodeRequest;
 use crate::route::Route;
-
-/// Maximum number of deletion passes over all nodes. A deletion usually needs three.
-const MAX_PASSES: usize = 8;
-/// Pause between two deletion passes, in which messages that the deletion itself has published reach their queues and
-/// streams.
-const PAUSE_BETWEEN_PASSES: Duration = Duration::from_millis(300);
 
 pub fn route() -> Route {
     let about = "Delete all data of a tenant that is no longer configured";
@@ -63,7 +54,11 @@ async fn delete(call: &Call) -> Answer<TenantDeleted> {
     let is_known = check_nodes_and_find_tenant(admin, name).await?;
     // Without tenants, `pi@home` is an ordinary user name.
     let has_users = is_known || admin.router.tenants().configured_count() > 0;
-    let mut deleted = delete_messages(call, name).await.map_err(|cause| {
+    let data = erase::data_of(admin, name);
+    let erased = data
+        .delete(async || erase_on_all_nodes(call, name).await)
+        .await;
+    let mut deleted = erased.map_err(|cause| {
         unavailable(&format!(
             "the tenant {name} is only partly deleted: {cause}; delete it again"
         ))
@@ -109,29 +104,8 @@ async fn check_nodes_and_find_tenant(admin: &Admin, name: &str) -> Answer<bool> 
     Ok(is_known)
 }
 
-/// Deletes sessions, messages and bans, until a pass finds none.
-async fn delete_messages(call: &Call, name: &str) -> Result<TenantDeleted, String> {
-    let mut total = run_deletion_pass(call, name).await?;
-    let mut is_clean = is_empty(&total);
-    for _ in 1..MAX_PASSES {
-        if is_clean {
-            break;
-        }
-        sleep(PAUSE_BETWEEN_PASSES).await;
-        // Don't count the messages that repeated passes find in queues and streams. They are not the tenant's data, but
-        // the disconnect events and empty retained messages that the previous pass has caused.
-        let found = run_deletion_pass(call, name).await?;
-        total.sessions += found.sessions;
-        total.retained_messages += found.retained_messages;
-        is_clean = is_empty(&found);
-    }
-    if !is_clean {
-        return Err("new messages keep arriving on its topics, from a bridge, a plugin or a client outside the tenants".into());
-    }
-    Ok(total)
-}
-
-async fn run_deletion_pass(call: &Call, name: &str) -> Result<TenantDeleted, String> {
+/// Has each node delete its part, and returns what they have found.
+async fn erase_on_all_nodes(call: &Call, name: &str) -> Result<Vec<TenantDeleted>, String> {
     let admin = &call.admin;
     let request = NodeRequest::delete(&call.caller, format!("/api/v1/tenants/{name}"));
     let (own, (replies, missing)) = tokio::join!(
@@ -141,32 +115,7 @@ async fn run_deletion_pass(call: &Call, name: &str) -> Result<TenantDeleted, Str
     if !missing.is_empty() {
         return Err(format!("no response from {} in time", missing.join(", ")));
     }
-    let mut total = TenantDeleted::default();
-    let mut feeds = BTreeMap::<String, u64>::new();
-    for part in replies.iter().map(parse_node_result).chain([own]) {
-        let part = part?;
-        total.sessions += part.sessions;
-        // Every node has a copy of all manual bans, so don't sum the counts.
-        total.bans = total.bans.max(part.bans);
-        for feed in part.queues_and_streams {
-            *feeds.entry(feed.name).or_default() += feed.messages;
-        }
-    }
-    // A queue or stream that is moving between nodes can be missing from all replies, so check each declared one.
-    for feed in admin.feeds.feeds.catalog().values() {
-        if admin.router.supports_feeds()
-            && (feed.partitioning.is_partitioned() || !feeds.contains_key(&feed.id.to_string()))
-        {
-            let erased = erase::in_feed(admin, &feed.id, name).await?;
-            *feeds.entry(erased.name).or_default() += erased.messages;
-        }
-    }
-    let feeds = feeds
-        .into_iter()
-        .map(|(name, messages)| DeletedMessages { name, messages });
-    total.queues_and_streams = feeds.collect();
-    total.retained_messages = erase::clear_retained_messages(admin, name).await?;
-    Ok(total)
+    replies.iter().map(parse_node_result).chain([own]).collect()
 }
 
 fn parse_node_result(reply: &NodeReply) -> Result<TenantDeleted, String> {
@@ -174,14 +123,6 @@ fn parse_node_result(reply: &NodeReply) -> Result<TenantDeleted, String> {
         let error = reply.error().unwrap_or_else(|| reply.status.to_string());
         format!("node {}: {error}", reply.node)
     })
-}
-
-fn is_empty(found: &TenantDeleted) -> bool {
-    let has_messages = found
-        .queues_and_streams
-        .iter()
-        .any(|feed| feed.messages > 0);
-    found.sessions == 0 && found.retained_messages == 0 && !has_messages
 }
 
 /// Deletes the managed users and rules of the tenant, and its entry in the list of tenants.

@@ -1,0 +1,231 @@
+//! Deletes the sessions and messages of a tenant in the whole cluster. Errors are clauses for the operator.
+//!
+//! The deletion itself publishes messages: ending connections cause events and states, and an empty message clears each
+//! retained one. So it repeats its passes over all nodes until one finds nothing.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_api::tenants::{DeletedMessages, TenantDeleted};
+use dunlin_codec::{Qos, ReasonCode};
+use dunlin_queues::{FeedId, Feeds, ManageError};
+use dunlin_router::{Dispatch, Publication, Revocation, Router, Session, revoke_if};
+use dunlin_topic::{TopicFilter, TopicName, tenant};
+use tokio::task::yield_now;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::sessions;
+
+/// Maximum number of deletion passes over all nodes. A deletion usually needs three.
+const MAX_PASSES: usize = 8;
+/// Pause between two deletion passes, in which messages that the deletion itself has published reach their queues and
+/// streams.
+const PAUSE_BETWEEN_PASSES: Duration = Duration::from_millis(300);
+/// Time limit for a tenant's sessions to end, and for each wait for the disk or other nodes. Below the 30 s for which
+/// the requesting node waits.
+const TIMEOUT: Duration = Duration::from_secs(20);
+/// Interval of the checks whether all sessions have ended.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const DISK_TIMEOUT_ERROR: &str = "timeout while writing to data_dir";
+
+/// The data of a tenant that is no longer configured, as one node reaches it.
+pub struct TenantData<'a> {
+    pub name: &'a str,
+    pub router: &'a Router,
+    pub dispatch: &'a RefCell<Dispatch>,
+    pub feeds: &'a Feeds,
+}
+
+impl TenantData<'_> {
+    /// Deletes sessions and messages, until a pass finds none. `erase_on_all_nodes` has each node run
+    /// [`erase_on_this_node`](Self::erase_on_this_node), and returns the results.
+    ///
+    /// # Errors
+    /// A node has failed, or new messages keep arriving.
+    pub async fn delete(
+        &self,
+        erase_on_all_nodes: impl AsyncFn() -> Result<Vec<TenantDeleted>, String>,
+    ) -> Result<TenantDeleted, String> {
+        let mut total = self.complete_pass(erase_on_all_nodes().await?).await?;
+        let mut is_clean = is_empty(&total);
+        for _ in 1..MAX_PASSES {
+            if is_clean {
+                break;
+            }
+            sleep(PAUSE_BETWEEN_PASSES).await;
+            // Don't count the messages that repeated passes find in queues and streams. They are not the tenant's data, but
+            // the disconnect events and empty retained messages that the previous pass has caused.
+            let found = self.complete_pass(erase_on_all_nodes().await?).await?;
+            total.sessions += found.sessions;
+            total.retained_messages += found.retained_messages;
+            is_clean = is_empty(&found);
+        }
+        if !is_clean {
+            return Err("new messages keep arriving on its topics, from a bridge, a plugin or a client outside the tenants".into());
+        }
+        Ok(total)
+    }
+
+    /// Ends the sessions on this node, and deletes the messages in its queues and streams.
+    ///
+    /// # Errors
+    /// A session doesn't end, or a queue or stream is unavailable.
+    pub async fn erase_on_this_node(&self) -> Result<TenantDeleted, String> {
+        let mut deleted = TenantDeleted {
+            sessions: self.end_sessions().await?,
+            ..TenantDeleted::default()
+        };
+        for id in self.feeds.stored() {
+            deleted
+                .queues_and_streams
+                .push(self.erase_in_feed(&id).await?);
+        }
+        Ok(deleted)
+    }
+
+    /// Waits until the deletions on this node are durable.
+    ///
+    /// # Errors
+    /// The disk is too slow.
+    pub async fn commit(&self) -> Result<(), String> {
+        let committed = self
+            .router
+            .commit_now(self.router.last_recorded_log_position());
+        timeout(TIMEOUT, committed)
+            .await
+            .map_err(|_| DISK_TIMEOUT_ERROR.into())
+    }
+
+    /// Adds up the results of all nodes, and deletes what belongs to no single node.
+    async fn complete_pass(&self, parts: Vec<TenantDeleted>) -> Result<TenantDeleted, String> {
+        let mut total = TenantDeleted::default();
+        let mut feeds = BTreeMap::<String, u64>::new();
+        for part in parts {
+            total.sessions += part.sessions;
+            // Every node has a copy of all manual bans, so don't sum the counts.
+            total.bans = total.bans.max(part.bans);
+            for feed in part.queues_and_streams {
+                *feeds.entry(feed.name).or_default() += feed.messages;
+            }
+        }
+        // A queue or stream that is moving between nodes can be missing from all replies, so check each declared one.
+        for feed in self.feeds.catalog().values() {
+            if self.router.supports_feeds()
+                && (feed.partitioning.is_partitioned() || !feeds.contains_key(&feed.id.to_string()))
+            {
+                let erased = self.erase_in_feed(&feed.id).await?;
+                *feeds.entry(erased.name).or_default() += erased.messages;
+            }
+        }
+        let feeds = feeds
+            .into_iter()
+            .map(|(name, messages)| DeletedMessages { name, messages });
+        total.queues_and_streams = feeds.collect();
+        total.retained_messages = self.clear_retained_messages().await?;
+        Ok(total)
+    }
+
+    /// Deletes the messages and dead letters of the tenant in a queue or stream on any node.
+    async fn erase_in_feed(&self, id: &FeedId) -> Result<DeletedMessages, String> {
+        let messages = match self.feeds.delete_messages_of_tenant(id, self.name).await {
+            Ok(messages) => messages,
+            // No messages are left to delete: a queue or stream that is no longer declared disappears as soon as it is
+            // empty.
+            Err(ManageError::NotFound) => 0,
+            Err(error) => return Err(format!("{id}: {error}")),
+        };
+        let name = id.whole().to_string();
+        Ok(DeletedMessages { name, messages })
+    }
+
+    /// Clears the retained messages of the tenant on all nodes, and returns their number.
+    async fn clear_retained_messages(&self) -> Result<u64, String> {
+        // Scan the topics of all tenants, because no narrower filter matches all topics that start with `$tenant/NAME:$`.
+        let filter = format!("{}#", tenant::PREFIX);
+        let filter = TopicFilter::new(&filter).map_err(|error| error.to_string())?;
+        let mut cleared = 0;
+        let mut from = None;
+        loop {
+            let page = self.router.scan_retained(filter, from.as_ref());
+            for (_, message) in &page.matches {
+                if tenant::of(message.topic()) == Some(self.name) {
+                    self.clear(message.topic()).await?;
+                    cleared += 1;
+                }
+            }
+            from = page.next;
+            if from.is_none() {
+                break;
+            }
+            yield_now().await;
+        }
+        let acks = self.dispatch.borrow_mut().request_all_acks();
+        self.dispatch.borrow_mut().flush();
+        if let Some(acks) = acks {
+            let confirmed = timeout(TIMEOUT, acks.wait()).await;
+            confirmed
+                .map_err(|_| "another node has not confirmed the deletion of retained messages")?;
+        }
+        self.commit().await?;
+        Ok(cleared)
+    }
+
+    /// Ends the sessions of the tenant without their wills, and returns their number.
+    async fn end_sessions(&self) -> Result<u64, String> {
+        let router = self.router;
+        let deadline = Instant::now() + TIMEOUT;
+        let mut ended = 0;
+        loop {
+            let mut left = 0;
+            let revoke = |session: Arc<Session>| {
+                if tenant::of(&session.client_id) == Some(self.name) {
+                    left += 1;
+                    let cause = "tenant deleted by the operator";
+                    revoke_if(
+                        router,
+                        &session,
+                        ReasonCode::AdministrativeAction,
+                        cause,
+                        |_| Some(Revocation::Session),
+                    );
+                }
+            };
+            sessions::for_each(router, revoke).await;
+            ended = ended.max(left);
+            if left == 0 {
+                return Ok(ended);
+            }
+            if Instant::now() >= deadline {
+                return Err(format!("{left} sessions have not ended yet"));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Clears a retained message. Publishes with QoS 0, so that a full queue cannot refuse the empty message.
+    async fn clear(&self, topic: &str) -> Result<(), String> {
+        let topic = TopicName::new_bounded(topic, usize::MAX).map_err(|error| error.to_string())?;
+        let deadline = Instant::now() + TIMEOUT;
+        while Instant::now() < deadline {
+            let empty = Publication::from_server(topic, Qos::AtMostOnce, true, &[]);
+            let published = self.dispatch.borrow_mut().publish(empty);
+            self.dispatch.borrow_mut().flush();
+            if let Ok(published) = published {
+                published.wait_until_queued_for_all().await;
+                return Ok(());
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Err(DISK_TIMEOUT_ERROR.into())
+    }
+}
+
+fn is_empty(found: &TenantDeleted) -> bool {
+    let has_messages = found
+        .queues_and_streams
+        .iter()
+        .any(|feed| feed.messages > 0);
+    found.sessions == 0 && found.retained_messages == 0 && !has_messages
+}
