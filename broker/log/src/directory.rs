@@ -228,13 +228,7 @@ impl DiskFile for OpenFile {
 
     fn is_deleted(&self) -> bool {
         // The name exists if another file has replaced this one.
-        #[cfg(unix)]
-        let is_unlinked = self
-            .file
-            .metadata()
-            .is_ok_and(|metadata| std::os::unix::fs::MetadataExt::nlink(&metadata) == 0);
-        #[cfg(not(unix))]
-        let is_unlinked = false;
+        let is_unlinked = file::is_unlinked(&self.file);
         // A directory that has moved has taken the file with it.
         (is_unlinked || matches!(self.path.try_exists(), Ok(false)))
             && self.path.parent().is_some_and(Path::is_dir)

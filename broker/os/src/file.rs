@@ -156,6 +156,17 @@ pub fn identity(file: &File) -> io::Result<u64> {
     }
 }
 
+/// Returns whether an open file has lost its last name. Only Unix can tell.
+pub fn is_unlinked(file: &File) -> bool {
+    cfg_select! {
+        unix => file.metadata().is_ok_and(|found| found.nlink() == 0),
+        windows => {
+            _ = file;
+            false
+        }
+    }
+}
+
 /// Whether an error means that the device or the file system has lost the data.
 pub fn is_unreadable(error: &io::Error) -> bool {
     let codes = cfg_select! {
