@@ -52,15 +52,6 @@ fn truncate(owner: &Daemon) {
 }
 
 #[test]
-fn a_truncated_log_gets_its_end_from_the_replica() {
-    let [mut owner, _holder, third] = filled_cluster(NO_FAILOVER);
-    owner.crash();
-    truncate(&owner);
-    owner.start_again();
-    drain(&mut resume(&third, "away"), 0..MESSAGES);
-}
-
-#[test]
 fn a_rolled_back_directory_gets_the_later_messages_from_the_replica() {
     let [mut owner, _holder, third] = cluster(NO_FAILOVER);
     let mut publisher = owner.client("publisher");

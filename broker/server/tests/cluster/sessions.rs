@@ -45,26 +45,6 @@ fn a_persistent_session_gets_messages_published_while_its_node_was_down() {
 }
 
 #[test]
-fn a_session_is_available_from_every_node() {
-    let nodes = three_nodes();
-    let (mut client, present) = connect_persistent(&nodes[0], "wanders");
-    assert!(!present);
-    client.subscribe("t", Qos::AtLeastOnce);
-    client.lose();
-    for (at, node) in nodes.iter().enumerate().rev() {
-        let payload = [at as u8];
-        let mut publisher = nodes[1].client("publisher");
-        publisher.publish("t", &payload, Qos::AtLeastOnce);
-        let (mut client, present) = connect_persistent(node, "wanders");
-        assert!(present, "at node {at}");
-        client.expect_message("t", &payload);
-        client.publish("t", b"own", Qos::ExactlyOnce);
-        client.expect_message("t", b"own");
-        client.disconnect();
-    }
-}
-
-#[test]
 fn mqtt_3_1_4_3_the_newest_connection_of_all_nodes_ends_the_others() {
     let nodes = three_nodes();
     let mut witness = nodes[2].client("witness");

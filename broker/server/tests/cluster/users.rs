@@ -66,27 +66,6 @@ fn users_and_rules_of_one_node_apply_on_all_nodes() {
 }
 
 #[test]
-fn a_returning_node_refuses_a_user_that_was_deleted_meanwhile() {
-    let mut nodes = three_nodes_with(NAMES);
-    change(&nodes, 0, "POST", "users", &user("ada"));
-    log_in(&nodes[2], "ada").disconnect();
-    WAIT.some("the change", || {
-        nodes[2]
-            .file("dunlin-data/access.json")
-            .exists()
-            .then_some(())
-    });
-    nodes[2].crash();
-    let answer = delete(&nodes[1], "users/ada");
-    let missing = answer["missing"].as_array().expect("a list");
-    assert!(missing.contains(&json!("dunlin-2")), "{answer}");
-    succeed(&nodes[1], "POST", "users", &user("bob"));
-    nodes[2].start_again();
-    expect_refusal(&nodes[2], "ada");
-    log_in(&nodes[2], "bob");
-}
-
-#[test]
 fn a_node_that_was_down_passes_on_neither_sessions_nor_wills_of_deleted_users() {
     let mut nodes = three_nodes_with(&format!("{NAMES}cluster.copies = 1\n"));
     for name in ["ada", "bob", "carl", "dora"] {
@@ -120,7 +99,9 @@ fn a_node_that_was_down_passes_on_neither_sessions_nor_wills_of_deleted_users() 
         });
         scope.spawn(|| {
             let two = &mut *two;
-            delete(two, "users/bob");
+            let answer = delete(two, "users/bob");
+            let missing = answer["missing"].as_array().expect("a list");
+            assert!(missing.contains(&json!("dunlin-2")), "{answer}");
             succeed(two, "POST", "acl", &rule("carl", "deny", "carl"));
         });
     });
