@@ -12,6 +12,8 @@ use tokio::time::timeout;
 
 /// Maximum size of one file.
 pub const MAX_UPLOAD_BYTES: usize = 32 << 20;
+/// Time without a further piece after which the next node is asked.
+const STALL_TIMEOUT: Duration = Duration::from_secs(4);
 /// Time limit for sending a file.
 const SEND_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -110,7 +112,7 @@ async fn fetch_from_any<S: UploadStore>(
 
 async fn receive<S: UploadStore>(mut call: Call, digest: Sha256Digest) -> io::Result<Vec<u8>> {
     let mut content = Vec::new();
-    while let FilePiece(piece) = call.receive().await?
+    while let FilePiece(piece) = timeout(STALL_TIMEOUT, call.receive()).await??
         && !piece.is_empty()
     {
         if content.len() + piece.len() > MAX_UPLOAD_BYTES {
@@ -121,4 +123,54 @@ async fn receive<S: UploadStore>(mut call: Call, digest: Sha256Digest) -> io::Re
     S::verify(content, digest)
         .await
         .ok_or(io::ErrorKind::NotFound.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::duplex;
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    const DIGEST: Sha256Digest = Sha256Digest([0; 32]);
+    const FILE_BYTES: usize = 3 * FilePiece::MAX_LENGTH;
+
+    struct OneFile;
+
+    impl UploadStore for OneFile {
+        type Error = ();
+
+        async fn load(&self, _: Sha256Digest) -> Result<Vec<u8>, ()> {
+            Ok(vec![7; FILE_BYTES])
+        }
+
+        async fn save(&self, _: Vec<u8>) -> Result<(), ()> {
+            Ok(())
+        }
+
+        async fn verify(content: Vec<u8>, _: Sha256Digest) -> Option<Vec<u8>> {
+            Some(content)
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sender_waits_for_a_busy_receiver() {
+        let (near, far) = duplex(1024);
+        let late = async {
+            sleep(SEND_TIMEOUT / 2).await;
+            receive::<OneFile>(Call::local(near), DIGEST).await
+        };
+        let (sent, received) = tokio::join!(send(Call::local(far), &OneFile, DIGEST), late);
+        sent.unwrap();
+        assert_eq!(received.unwrap().len(), FILE_BYTES);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_receiver_soon_gives_up_a_silent_sender() {
+        let (near, _far) = duplex(1024);
+        let start = Instant::now();
+        let received = receive::<OneFile>(Call::local(near), DIGEST).await;
+        assert_eq!(received.unwrap_err().kind(), io::ErrorKind::TimedOut);
+        assert_eq!(start.elapsed(), STALL_TIMEOUT);
+    }
 }

@@ -73,7 +73,8 @@ impl Frame for Confirmation {
 impl Frame for FilePiece {
     /// The encoded length of a piece has up to three bytes.
     const MAX_BYTES: u32 = 3 + FilePiece::MAX_LENGTH as u32;
-    const TIMEOUT: Duration = Duration::from_secs(4);
+    /// A sender waits this long for a busy receiver, which may have no other source. A receiver sets a shorter limit.
+    const TIMEOUT: Duration = Duration::from_secs(300);
 }
 
 impl Frame for BackupRequest {
