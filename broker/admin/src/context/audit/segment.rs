@@ -40,8 +40,9 @@ pub struct Segment {
     pub oldest_at: u64,
     pub newest_at: u64,
     pub sequences: Sequences,
-    /// Entries that were moved here from a deleted file, and so are older than those of earlier files.
-    pub moved: Sequences,
+    /// Lowest and highest sequence number of each origin's entries that were moved here from a deleted file, and so are
+    /// older than those of earlier files.
+    moved: BTreeMap<String, (u64, u64)>,
     pub usage: Usage,
     /// Number of damaged records that were reported.
     damaged: Arc<AtomicU64>,
@@ -95,7 +96,7 @@ impl Segment {
             oldest_at: u64::MAX,
             newest_at: 0,
             sequences: Sequences::default(),
-            moved: Sequences::default(),
+            moved: BTreeMap::new(),
             usage: Usage::default(),
             damaged: Arc::default(),
             disk: disk.clone(),
@@ -105,8 +106,13 @@ impl Segment {
 
     /// Adds an entry of the file to the summary, and to the `known` entries of its budget.
     pub fn add(&mut self, entry: &AuditEntry, known: &mut Sequences) {
-        if !known.lack(entry) {
-            self.moved.add(entry);
+        if !known.lack(entry)
+            && let Some((origin, sequence)) = parse_id(&entry.id)
+        {
+            let range = self.moved.entry(origin.to_owned());
+            let (lowest, highest) = range.or_insert((sequence, sequence));
+            *lowest = sequence.min(*lowest);
+            *highest = sequence.max(*highest);
         }
         known.add(entry);
         self.usage.add(entry);
@@ -114,6 +120,14 @@ impl Segment {
         self.oldest_at = self.oldest_at.min(entry.at);
         self.newest_at = self.newest_at.max(entry.at);
         self.sequences.add(entry);
+    }
+
+    /// Returns whether the file may have moved entries that are newer than `after`, but not newer than `until`.
+    pub fn has_moved_between(&self, after: &Sequences, until: &Sequences) -> bool {
+        self.moved.iter().any(|(origin, &(lowest, highest))| {
+            let end = highest.min(until.last(origin));
+            lowest <= end && after.last(origin) < end
+        })
     }
 
     /// Reads the intact records, and reports new damage.
@@ -151,5 +165,47 @@ impl Segment {
                 Record::Deleted(_) => None,
             });
         Ok(entries.collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_log::MemoryDisk;
+
+    use super::super::entry::format_id;
+    use super::*;
+
+    fn entry(origin: u64, sequence: u64) -> AuditEntry {
+        AuditEntry {
+            id: format_id(origin, sequence),
+            ..AuditEntry::default()
+        }
+    }
+
+    fn up_to(origin: u64, sequence: u64) -> Sequences {
+        let mut sequences = Sequences::default();
+        sequences.add(&entry(origin, sequence));
+        sequences
+    }
+
+    #[test]
+    fn a_batch_needs_only_files_whose_moved_entries_are_in_its_range() {
+        let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::default());
+        let mut segment = Segment::new(&disk, &Arc::default(), Budget::Tenants, 1);
+        let mut known = up_to(1, 50);
+        for sequence in [20, 10, 51] {
+            segment.add(&entry(1, sequence), &mut known);
+        }
+        for (after, until, expected) in [
+            (0, 9, false),
+            (0, 10, true),
+            (15, 15, false),
+            (19, 60, true),
+            (20, 60, false),
+        ] {
+            let found = segment.has_moved_between(&up_to(1, after), &up_to(1, until));
+            assert_eq!(found, expected, "{after} to {until}");
+        }
+        assert!(!segment.has_moved_between(&Sequences::default(), &up_to(2, 60)));
     }
 }

@@ -289,10 +289,9 @@ impl Part {
             if !known.are_behind(&first.sequences) {
                 continue;
             }
-            let others = self
-                .segments
-                .iter()
-                .filter(|other| other.name != first.name && known.are_behind(&other.moved));
+            let others = self.segments.iter().filter(|other| {
+                other.name != first.name && other.has_moved_between(known, &first.sequences)
+            });
             for segment in others.chain([first]) {
                 let mut entries = segment.entries()?;
                 entries.retain(|entry| known.lack(entry) && !first.sequences.lack(entry));
