@@ -18,7 +18,7 @@ use crate::commands::api_client::{ApiClient, ChangeError, with_query};
 use crate::commands::operator::access::url_path_for_access_change;
 use crate::commands::output::{age, count, parse};
 use crate::commands::progress::ProgressBar;
-use crate::error::{Result, format_err};
+use crate::error::{Result, bail, format_err};
 
 /// Number of users in a batch. Logins wait while the broker applies one.
 const BATCH_USERS: usize = 5_000;
@@ -60,6 +60,10 @@ impl<'a> Batches<'a> {
         let path = url_path_for_access_change(&self.options.change, CHECK_PATH, None);
         if !self.is_split {
             return self.ask(&path, rows.iter());
+        }
+        // Tenants may not read `stats`. In release 0.4.0, their share ends before one batch does.
+        if self.api.get("me")?["tenant"].is_null() {
+            check_release(&self.api.get("stats")?)?;
         }
         rows.sort_unstable_by(|row, other| row.name.cmp(&other.name));
         let mut progress = ProgressBar::new(&format!("Checking {}", count(rows.len(), "user")));
@@ -189,6 +193,17 @@ pub fn describe_hashing_time(rows: &[Row]) -> Option<String> {
         let time = age(seconds as u64);
         format!("Hashing {passwords} passwords takes about {time}. Generated passwords and hashes need no such time.")
     })
+}
+
+/// Refuses a large file for a node of release 0.4.0, which checks its limit only for each batch. `stats` is that node's.
+fn check_release(stats: &Value) -> Result<()> {
+    let release = stats["version"].as_str().unwrap_or_default();
+    if release.starts_with("0.4.") {
+        bail!(
+            "the broker runs release {release}, which allows only 25000 managed users: update all nodes first"
+        );
+    }
+    Ok(())
 }
 
 /// Says how to continue an import that has failed in the middle. Only hashes are the same in each attempt.
@@ -327,6 +342,13 @@ fn summarize(messages: &[String]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_large_file_needs_an_updated_broker() {
+        assert_eq!(check_release(&json!({ "version": "0.5.0" })), Ok(()));
+        let error = check_release(&json!({ "version": "0.4.0" })).expect_err("it is too old");
+        assert!(error.to_string().contains("update all nodes"), "{error}");
+    }
 
     #[test]
     fn similar_messages_of_batches_become_one() {
