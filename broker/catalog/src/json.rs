@@ -70,14 +70,14 @@ pub(crate) fn write_stored(
     )?)
 }
 
-/// Returns the content of the file for a backup. It has no sign-ins, so that a restore cannot undo a sign-out.
-pub fn encode_for_backup(catalog: &Catalog) -> Vec<u8> {
+/// Writes the file for a backup. It has no sign-ins, so that a restore cannot undo a sign-out.
+///
+/// # Errors
+/// `out` fails.
+pub fn write_for_backup(catalog: &Catalog, out: &mut dyn Write) -> io::Result<()> {
     let mut catalog = catalog.clone();
     catalog.set_sign_ins(&SignIns::default());
-    let mut bytes = Vec::new();
-    write(&catalog, &mut bytes)
-        .expect("strings and numbers are valid JSON, and a vector takes all bytes");
-    bytes
+    write(&catalog, out)
 }
 
 /// Reads a catalog.

@@ -11,6 +11,7 @@
 //!
 //! A store keeps its pin as long as the stream is open. `dunlin-backup` explains why the result is complete.
 
+mod catalog;
 mod collect;
 mod directory;
 mod error;
@@ -19,6 +20,7 @@ mod output;
 mod schedule;
 mod store;
 
+pub use catalog::CatalogEntry;
 pub use collect::Backup;
 pub use directory::{BackupDirectory, DEFAULT_DIRECTORY, SavedBackup};
 pub use error::BackupError;

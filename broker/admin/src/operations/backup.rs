@@ -1,10 +1,9 @@
 //! `backup`: streams a backup of the broker or of its whole cluster.
 
-use dunlin_backup::{ACCESS_ENTRY, BANS_ENTRY};
+use dunlin_backup::BANS_ENTRY;
 use dunlin_catalog::Catalog;
-use dunlin_catalog::json::encode_for_backup;
 use dunlin_config::AdminRole;
-use dunlin_subsystems::backup::{Backup, LocalStore};
+use dunlin_subsystems::backup::{Backup, CatalogEntry, LocalStore};
 use dunlin_subsystems::process::blocking::in_background;
 
 use crate::call::Call;
@@ -74,9 +73,9 @@ pub async fn begin(admin: &Admin, managed: ManagedState) -> Result<Backup, Strin
         router: admin.router.clone(),
     };
     let bans = admin.bans.encode_file(&managed.catalog);
-    let access = in_background(move || encode_for_backup(&managed.catalog)).await;
-    let mut files = vec![(ACCESS_ENTRY.into(), access), (BANS_ENTRY.into(), bans)];
+    let catalog = in_background(move || CatalogEntry::new(managed.catalog)).await;
+    let mut files = vec![(BANS_ENTRY.into(), bans)];
     files.extend(managed.files);
-    let backup = Backup::begin(&admin.name, &admin.cluster, &local, files);
+    let backup = Backup::begin(&admin.name, &admin.cluster, &local, catalog, files);
     backup.await.map_err(|error| error.to_string())
 }

@@ -143,7 +143,9 @@ fn a_file_from_a_backup_gets_none_of_the_later_changes() {
     let (disk, mut files) = large();
     let saved = files.saved.clone();
     files.save(with_users(&saved, 9_000..9_001)).unwrap();
-    replace(&disk, FILE, &json::encode_for_backup(&saved));
+    let mut backup = Vec::new();
+    json::write_for_backup(&saved, &mut backup).unwrap();
+    replace(&disk, FILE, &backup);
     disk.remove("access.json.copy").unwrap();
     assert_eq!(load(&disk).unwrap(), saved);
     assert!(disk.open("access.log.replaced").is_ok());

@@ -10,8 +10,8 @@ use dunlin_backup::{
     complete_interrupted_restore, verify,
 };
 use dunlin_catalog::files::Selection;
-use dunlin_catalog::json;
 use dunlin_log::{Directory, Disk, LogEnd, inspect, is_segment};
+use dunlin_subsystems::backup::CatalogEntry;
 use dunlin_subsystems::bans::file as bans_file;
 use dunlin_subsystems::catalog::file as catalog_file;
 use dunlin_subsystems::storage::repair::{describe_lost_end, explain};
@@ -114,14 +114,14 @@ fn save_directory(data: &Path, output: &mut dyn Write) -> Result<Manifest> {
     let mut contents = Vec::new();
     let catalog =
         catalog_file::read(data, Selection::All).context(data.join(ACCESS_ENTRY).display())?;
-    let access = catalog_file::exists(data).then(|| json::encode_for_backup(&catalog));
+    let access = catalog_file::exists(data).then(|| CatalogEntry::new(catalog.clone()));
+    entries.extend(access.as_ref().map(CatalogEntry::entry));
     let bans = bans_file::file_with_redundant_copy(&bans_file::path(data));
     let bans = bans.read_bytes().context(bans.path().display())?;
-    for (name, content) in [(ACCESS_ENTRY, access), (BANS_ENTRY, bans)] {
-        let Some(content) = content else { continue };
+    if let Some(content) = bans {
         let bytes = content.len() as u64;
         entries.push(Entry {
-            name: name.into(),
+            name: BANS_ENTRY.into(),
             bytes,
         });
         contents.push(content);
@@ -161,6 +161,10 @@ fn save_directory(data: &Path, output: &mut dyn Write) -> Result<Manifest> {
             done += length as u64;
             bar.set(done, total);
         }
+    }
+    if let Some(access) = access {
+        let written = access.write_chunks(|chunk| output.write_all(&encoder.data(chunk)));
+        written.map_err(FileError::Write)?;
     }
     for chunk in contents
         .iter()

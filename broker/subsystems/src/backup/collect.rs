@@ -12,6 +12,7 @@ use tokio::io::{AsyncReadExt, duplex};
 use tokio::sync::mpsc::Sender;
 use tokio::task::spawn_local;
 
+use super::catalog::CatalogEntry;
 use super::error::BackupError;
 use super::store::LocalStore;
 use crate::ports::{ClusterStores, ServedStore};
@@ -24,7 +25,9 @@ const READER_TIMEOUT: Duration = Duration::from_secs(300);
 /// these log segments on disk (pins them). Dropping it lets the stores delete them again.
 pub struct Backup {
     manifest: Manifest,
-    /// Content of the first entries of the backup file, such as the bans. These entries belong to no store.
+    /// First entry of the backup file.
+    catalog: CatalogEntry,
+    /// Content of the other entries that belong to no store, such as the bans.
     files: Vec<Vec<u8>>,
     stores: Vec<StoreStream>,
 }
@@ -39,7 +42,7 @@ struct StoreStream {
 
 impl Backup {
     /// Starts a backup of all session stores: decides which log segments it contains, but copies no data yet. `name` is
-    /// the name of this node, and `files` are the entries for the catalog, the bans and the uploaded files.
+    /// the name of this node, and `files` are the entries for the bans and the uploaded files.
     ///
     /// # Errors
     /// A store is unavailable, is only in memory, or changes its owner meanwhile.
@@ -47,6 +50,7 @@ impl Backup {
         name: &str,
         cluster: &impl ClusterStores,
         local: &LocalStore,
+        catalog: CatalogEntry,
         mut files: Vec<(String, Vec<u8>)>,
     ) -> Result<Self, BackupError> {
         let began_at = unix_millis(SystemTime::now());
@@ -87,6 +91,7 @@ impl Backup {
             name: name.clone(),
             bytes: content.len() as u64,
         });
+        let entries = std::iter::once(catalog.entry()).chain(entries);
         let segments = stores.iter().flat_map(|store| {
             let segments = store.segments.iter();
             segments.map(|&(number, bytes)| store.saved.segment(number, bytes))
@@ -99,6 +104,7 @@ impl Backup {
         };
         Ok(Backup {
             manifest,
+            catalog,
             files: files.into_iter().map(|(_, content)| content).collect(),
             stores,
         })
@@ -138,6 +144,10 @@ impl Backup {
         output: &Sender<Bytes>,
     ) -> Result<(), BackupError> {
         emit(output, start).await?;
+        let mut catalog = self.catalog.into_chunks();
+        while let Some(chunk) = catalog.recv().await {
+            emit(output, encoder.data(&chunk)).await?;
+        }
         for chunk in self.files.iter().flat_map(|it| it.chunks(CHUNK_BYTES)) {
             emit(output, encoder.data(chunk)).await?;
         }
