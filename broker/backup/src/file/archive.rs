@@ -5,10 +5,10 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::sync::Arc;
 
-use dunlin_log::{Disk, DiskFile, SyncPoint};
+use dunlin_log::{Disk, DiskFile, FileRange, FileReader, SyncPoint};
 use dunlin_os::file::FileExt;
 
-use super::frames::{CHUNK_BYTES, HEADER_BYTES, chunks};
+use super::frames::{CHUNK_BYTES, HEADER_BYTES};
 use super::manifest::{LOCATIONS_ENTRY, Manifest, SavedStore};
 use super::verify::verify;
 use crate::error::FileError;
@@ -64,19 +64,22 @@ impl Archive {
         Archive { manifest, entries }
     }
 
+    /// Returns a reader of an entry, or `None` if the backup has no such entry.
+    pub fn reader(&self, name: &str) -> Option<FileReader> {
+        let entry = self.entries.get(name)?;
+        Some(FileRange::new(Arc::new(entry.clone()), 0..entry.bytes).reader())
+    }
+
     /// Reads an entry into memory. Returns `None` if the backup has no such entry.
     ///
     /// # Errors
     /// The file cannot be read.
     pub fn read(&self, name: &str) -> Result<Option<Vec<u8>>, FileError> {
-        let Some(entry) = self.entries.get(name) else {
+        let Some(mut reader) = self.reader(name) else {
             return Ok(None);
         };
-        let mut bytes = vec![0; entry.bytes as usize];
-        for (offset, length) in chunks(entry.bytes) {
-            let chunk = &mut bytes[offset as usize..][..length];
-            entry.read_at(offset, chunk).map_err(FileError::Read)?;
-        }
+        let mut bytes = Vec::new();
+        reader.read_to_end(&mut bytes).map_err(FileError::Read)?;
         Ok(Some(bytes))
     }
 

@@ -73,6 +73,18 @@ fn files_have_the_bytes_of_version_1() {
 }
 
 #[test]
+fn the_reader_of_an_entry_skips_the_headers_of_its_frames() {
+    let content = "0123456".repeat(100_000);
+    let mut manifest = manifest();
+    manifest.entries.truncate(1);
+    manifest.entries[0].bytes = content.len() as u64;
+    let file = file_with(&encode(&manifest, &[content.clone().into_bytes()]));
+    let archive = Archive::open(file, &mut |_, _| ()).expect("a backup");
+    let reader = archive.reader("bans.json").expect("an entry");
+    assert_eq!(io::read_to_string(reader).expect("a file"), content);
+}
+
+#[test]
 fn every_truncation_and_every_changed_bit_is_detected() {
     let golden = VERSION_1.concat();
     for length in 0..golden.len() {

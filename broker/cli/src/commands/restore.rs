@@ -109,8 +109,8 @@ fn unpack(
 ) -> Result<(String, Tenants)> {
     // The files with users and bans are replaced even if the backup lacks them, so that no previous users or bans
     // remain.
-    let access = archive.read(ACCESS_ENTRY).context(path.display())?;
-    let catalog = access.map_or(Ok(Catalog::default()), |bytes| json::read(&mut &bytes[..]));
+    let access = archive.reader(ACCESS_ENTRY);
+    let catalog = access.map_or(Ok(Catalog::default()), |mut file| json::read(&mut file));
     let mut catalog = catalog.context(path.join(ACCESS_ENTRY).display())?;
     let bans = archive.read(BANS_ENTRY).context(path.display())?;
     let settings = catalog.settings().current();
