@@ -133,7 +133,7 @@ impl CatalogFiles {
         Ok(catalog)
     }
 
-    /// Makes a catalog durable.
+    /// Makes a catalog durable. Call [`compact`](Self::compact) afterwards.
     ///
     /// # Errors
     /// A file cannot be written.
@@ -146,6 +146,17 @@ impl CatalogFiles {
         }
         self.saved = catalog;
         Ok(())
+    }
+
+    /// Rewrites `access.json` if half of the stored bytes are outdated. This takes seconds for a large catalog.
+    pub fn compact(&mut self) {
+        let max_bytes = 2 * self.saved.entries.bytes() as u64 + SLACK_BYTES;
+        if let Some(log_bytes) = self.log_bytes
+            && self.file.bytes + log_bytes > max_bytes
+            && let Err(error) = self.rewrite(&self.saved.clone(), true)
+        {
+            tracing::warn!(%error, "cannot rewrite access.json, so access.log keeps growing; no change is lost");
+        }
     }
 
     /// Completes `access.json`, unless that would take long or undo an edit.
@@ -183,10 +194,6 @@ impl CatalogFiles {
             .log()
             .append(start, |out| write_change(&self.saved, catalog, out))?;
         self.log_bytes = Some(end);
-        let is_wasteful = self.file.bytes + end > 2 * catalog.entries.bytes() as u64 + SLACK_BYTES;
-        if is_wasteful && let Err(error) = self.rewrite(catalog, true) {
-            tracing::warn!(%error, "cannot rewrite access.json, so access.log keeps growing; no change is lost");
-        }
         Ok(())
     }
 

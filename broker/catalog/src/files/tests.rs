@@ -80,7 +80,7 @@ fn a_change_of_a_large_catalog_appends_one_record_with_the_bytes_of_release_0_5(
 }
 
 #[test]
-fn outdated_changes_are_dropped() {
+fn outdated_changes_are_dropped_only_after_a_change_is_durable() {
     let (disk, mut files) = large();
     for round in 0..20 {
         let mut next = files.saved.next();
@@ -91,7 +91,10 @@ fn outdated_changes_are_dropped() {
                 .map(|name| (name, ["a", HASH][round % 2])),
         );
         next.set_users(&users);
+        let file = files.file;
         files.save(next).unwrap();
+        assert_eq!(files.file, file);
+        files.compact();
         assert!(files.file.bytes + files.log_bytes.unwrap() < 3 * SLACK_BYTES);
     }
     assert_eq!(load(&disk).unwrap(), files.saved);

@@ -11,6 +11,7 @@ use dunlin_catalog::{Catalog, CatalogStore, LocalLog, SharedLog, StoreOptions};
 use dunlin_config::{Config, InvalidConfig, LoadedConfig, StoreKind};
 use dunlin_log::Directory;
 use parking_lot::Mutex;
+use tokio::task::spawn_blocking;
 
 use crate::ports::LocalFuture;
 use crate::process::blocking::in_background;
@@ -167,6 +168,11 @@ impl LocalLog for DataDirLog {
     fn save(&self, catalog: Catalog) -> LocalFuture<'_, Result<(), String>> {
         Box::pin(async move {
             let saved = self.run(|files| files.save(catalog)).await;
+            if saved.is_ok() {
+                // The change is durable, and must take effect without waiting for a rewrite.
+                let files = self.files.clone();
+                spawn_blocking(move || files.lock().compact());
+            }
             saved.map_err(|error| format!("cannot write {}: {error}", self.path.display()))
         })
     }

@@ -128,6 +128,9 @@ impl LocalLog for SimulatedLog {
                 self.disk.crash_at(self.disk.operations() + rng.below(16));
             }
             let saved = self.files.borrow_mut().save(catalog);
+            if saved.is_ok() {
+                self.files.borrow_mut().compact();
+            }
             self.disk.restart();
             saved.map_err(|error| error.to_string())
         })
