@@ -207,6 +207,20 @@ fn an_edit_is_combined_with_the_later_changes() {
 }
 
 #[test]
+fn an_invalid_record_loads_only_if_the_copy_shows_that_it_is_no_edit() {
+    let disk = disk();
+    let mut catalog = with_users(&Catalog::default(), 0..1);
+    catalog.set_users(&[("valve", "invalid")]);
+    let mut files = CatalogFiles::new(disk.clone());
+    files.save(catalog.clone()).unwrap();
+    assert_eq!(load(&disk).unwrap(), catalog);
+
+    disk.remove("access.json.copy").unwrap();
+    let error = load(&disk).unwrap_err().to_string();
+    assert!(error.starts_with("user \"valve\""), "{error}");
+}
+
+#[test]
 fn an_older_file_is_damage_unless_its_copy_is_deleted() {
     let (disk, mut files) = large();
     let older = content(&disk, FILE);
