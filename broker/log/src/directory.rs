@@ -24,7 +24,7 @@ const LOCK: &str = "lock";
 pub struct Directory {
     path: PathBuf,
     /// Descriptor of the directory, for syncing file names and measuring free space.
-    names: OpenDirectory,
+    names: Arc<OpenDirectory>,
     /// The lock file, locked so that no other process uses the directory. The operating system releases the lock when
     /// the process ends, even after a crash.
     _lock: Option<File>,
@@ -37,7 +37,7 @@ impl Directory {
         match Directory::open_locked(&path) {
             Ok((names, lock)) => Ok(Directory {
                 path,
-                names,
+                names: Arc::new(names),
                 _lock: Some(lock),
             }),
             Err(cause) => Err(DirectoryError { path, cause }),
@@ -51,7 +51,7 @@ impl Directory {
         match OpenDirectory::open(&path).map_err(Cause::Open) {
             Ok(names) => Ok(Directory {
                 path,
-                names,
+                names: Arc::new(names),
                 _lock: None,
             }),
             Err(cause) => Err(DirectoryError { path, cause }),
@@ -87,6 +87,7 @@ impl Directory {
         Ok(Box::new(OpenFile {
             file,
             path: path.into(),
+            directory: self.names.clone(),
             tail: Mutex::default(),
         }))
     }
@@ -165,6 +166,7 @@ impl Disk for Directory {
 struct OpenFile {
     file: File,
     path: Arc<Path>,
+    directory: Arc<OpenDirectory>,
     tail: Mutex<MappedTail>,
 }
 
@@ -226,12 +228,23 @@ impl DiskFile for OpenFile {
         file::identity(&self.file).unwrap_or(0)
     }
 
-    fn is_deleted(&self) -> bool {
+    fn is_deleted(&self) -> io::Result<bool> {
         // The name exists if another file has replaced this one.
         let is_unlinked = file::is_unlinked(&self.file);
-        // A directory that has moved has taken the file with it.
-        (is_unlinked || matches!(self.path.try_exists(), Ok(false)))
-            && self.path.parent().is_some_and(Path::is_dir)
+        if !is_unlinked && !matches!(self.path.try_exists(), Ok(false)) {
+            return Ok(false);
+        }
+        let parent = directory::parent(&self.path);
+        let found = OpenDirectory::open(parent).and_then(|found| found.identity());
+        if found.ok() == Some(self.directory.identity()?) {
+            return Ok(true);
+        }
+        if is_unlinked {
+            let error = format!("{} was deleted", parent.display());
+            return Err(io::Error::new(io::ErrorKind::NotFound, error));
+        }
+        // The directory was moved or unmounted, and has taken the file with it.
+        Ok(false)
     }
 
     fn preallocate_final_file_size(&self, bytes: u64) {

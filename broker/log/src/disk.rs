@@ -96,8 +96,11 @@ pub trait DiskFile: Send + Sync {
     }
 
     /// Returns whether the name under which the file was opened is known to no longer refer to it.
-    fn is_deleted(&self) -> bool {
-        false
+    ///
+    /// # Errors
+    /// The file is gone together with its directory, so it cannot be restored.
+    fn is_deleted(&self) -> io::Result<bool> {
+        Ok(false)
     }
 
     /// Hints that a new file will grow to `bytes` through [`DiskFile::write_deferred`], so that the file system can

@@ -242,9 +242,9 @@ impl DiskFile for Handle {
         self.disk.state.lock().identity
     }
 
-    fn is_deleted(&self) -> bool {
+    fn is_deleted(&self) -> io::Result<bool> {
         let state = self.disk.state.lock();
-        !state.names.values().any(|file| *file == self.file)
+        Ok(!state.names.values().any(|file| *file == self.file))
     }
 
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {

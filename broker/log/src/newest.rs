@@ -56,7 +56,7 @@ impl NewestSegment {
         let current = self.current.lock();
         let (segment, file) = &*current;
         let mut file = file.lock();
-        if !file.is_deleted() {
+        if !file.is_deleted()? {
             return Ok(());
         }
         let name = file_name(*segment);

@@ -99,3 +99,40 @@ fn a_real_file_is_restored_after_it_was_deleted_moved_or_replaced() {
         assert_eq!(records(disk()), expected, "{change}");
     }
 }
+
+#[test]
+fn nothing_is_committed_after_the_directory_was_deleted() {
+    for is_replaced in [false, true] {
+        let parent = tempfile::tempdir().unwrap();
+        let path = parent.path().join("data");
+        let (log, _) = open(Directory::open(&path).unwrap(), options()).unwrap();
+        commit(&log, b"before");
+        std::fs::remove_dir_all(&path).unwrap();
+        if is_replaced {
+            std::fs::create_dir(&path).unwrap();
+        }
+        log.append(b"after", Urgency::Now);
+        assert!(log.commit().is_err());
+        assert!(!path.join(FIRST).exists());
+    }
+}
+
+#[test]
+fn the_log_stays_in_a_directory_that_has_moved() {
+    for is_replaced in [false, true] {
+        let parent = tempfile::tempdir().unwrap();
+        let path = parent.path().join("data");
+        let moved = parent.path().join("moved");
+        let (log, _) = open(Directory::open(&path).unwrap(), options()).unwrap();
+        commit(&log, b"before");
+        std::fs::rename(&path, &moved).unwrap();
+        if is_replaced {
+            std::fs::create_dir(&path).unwrap();
+        }
+        commit(&log, b"after");
+        drop(log);
+        assert!(!path.join(FIRST).exists());
+        let found = records(Directory::open(&moved).unwrap());
+        assert_eq!(found, [&b"before"[..], b"after"]);
+    }
+}
