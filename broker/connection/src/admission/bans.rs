@@ -33,7 +33,7 @@ const CLIENT_SLOTS: usize = 4096;
 const REFUSAL_DELAY: Duration = Duration::from_millis(500);
 /// Period in which a client's abnormally closed connections are added up for automatic bans.
 const BROKEN_CONNECTIONS_WINDOW: Duration = Duration::from_secs(60);
-/// Time for which expired and lifted manual bans are kept if their end cannot be stored in the managed document.
+/// Time for which expired and lifted manual bans are kept if their end cannot be stored in the catalog.
 const RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// Clients to which a ban applies.

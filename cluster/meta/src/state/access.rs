@@ -47,7 +47,7 @@ impl StagedEdit {
 }
 
 impl Access {
-    /// Sets entries and deletes those with an empty value, if the document has this version.
+    /// Sets entries and deletes those with an empty value, if the catalog has this version.
     pub fn edit(
         &mut self,
         version: u64,
