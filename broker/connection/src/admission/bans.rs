@@ -302,6 +302,14 @@ impl BanList {
         all
     }
 
+    /// Calls `visit` for each active ban. Connecting clients wait meanwhile, and `visit` must not use this list.
+    pub fn for_each_active(&self, now: WallTime, mut visit: impl FnMut(&BanTarget, &Ban)) {
+        let bans = self.bans.lock();
+        for (target, ban) in bans.iter().filter(|(_, ban)| !ban.is_expired(now)) {
+            visit(target, ban);
+        }
+    }
+
     /// Returns all bans, including recently expired or lifted manual ones.
     pub fn list_with_lifted(&self, now: WallTime) -> Vec<(BanTarget, Ban)> {
         let mut bans = self.bans.lock();

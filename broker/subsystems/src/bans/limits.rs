@@ -1,6 +1,6 @@
 //! Limits of manual bans. Tenants have their own, so that they cannot keep the operator from banning.
 
-use dunlin_connection::{Ban, BanTarget, MAX_BANS};
+use dunlin_connection::{Ban, BanList, BanTarget, MAX_BANS};
 
 const MAX_OF_OPERATOR: usize = 10_000;
 const MAX_OF_ALL_TENANTS: usize = MAX_BANS - MAX_OF_OPERATOR;
@@ -21,24 +21,20 @@ pub enum BanLimit {
     AllTenants,
 }
 
-/// Checks that there is room for `ban` next to the `active` ones.
-pub(super) fn check(
-    active: &[(BanTarget, Ban)],
-    target: &BanTarget,
-    ban: &Ban,
-) -> Result<(), BanLimit> {
+/// Checks that there is room for `ban` next to the active ones in `table`.
+pub(super) fn check(table: &BanList, target: &BanTarget, ban: &Ban) -> Result<(), BanLimit> {
     let mut own = weight(target, ban);
     let mut of_other_tenants = 0;
-    for (other, known) in active {
+    table.for_each_active(ban.updated_at, |other, known| {
         if other == target || known.operator.is_none() {
-            continue;
+            return;
         }
         if known.tenant == ban.tenant {
             own += weight(other, known);
         } else if known.tenant.is_some() {
             of_other_tenants += weight(other, known);
         }
-    }
+    });
     match ban.tenant {
         None if own > MAX_OF_OPERATOR => Err(BanLimit::Operator),
         Some(_) if own > MAX_PER_TENANT => Err(BanLimit::Tenant),
@@ -48,5 +44,38 @@ pub(super) fn check(
 }
 
 fn weight(target: &BanTarget, ban: &Ban) -> usize {
-    (target.to_string().len() + ban.reason.len()).div_ceil(UNIT_BYTES)
+    let value_bytes = match target {
+        BanTarget::Client(name) | BanTarget::User(name) => name.len(),
+        BanTarget::Address(_) | BanTarget::Device(..) => target.to_string().len(),
+    };
+    (value_bytes + ban.reason.len()).div_ceil(UNIT_BYTES)
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_time::WallTime;
+
+    use super::*;
+
+    #[test]
+    fn only_other_active_bans_count_towards_a_limit() {
+        let client = |number: usize| BanTarget::Client(number.to_string().into());
+        let ban = Ban {
+            until: None,
+            reason: String::new(),
+            operator: Some("ada".into()),
+            tenant: Some("acme".into()),
+            updated_at: WallTime(5),
+            version: 5,
+        };
+        let table = BanList::default();
+        for number in 0..MAX_PER_TENANT {
+            table.restore(client(number), ban.clone());
+        }
+        let new = client(MAX_PER_TENANT);
+        assert_eq!(check(&table, &new, &ban), Err(BanLimit::Tenant));
+        assert_eq!(check(&table, &client(0), &ban), Ok(()));
+        assert!(table.lift(&client(0), WallTime(5), 6));
+        assert_eq!(check(&table, &new, &ban), Ok(()));
+    }
 }

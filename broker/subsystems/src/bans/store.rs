@@ -118,7 +118,7 @@ impl BanStore {
     /// # Errors
     /// The operator or the tenant has too many bans.
     pub fn add(&self, target: BanTarget, ban: Ban) -> Result<(), BanLimit> {
-        limits::check(&self.table().list(ban.updated_at), &target, &ban)?;
+        limits::check(self.table(), &target, &ban)?;
         self.changed.borrow_mut().insert(target.clone());
         self.table()
             .add(target, ban, None)
