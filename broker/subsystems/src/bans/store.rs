@@ -21,7 +21,7 @@ use tokio::time::sleep;
 use super::file::{self, BanFile, BansError};
 use super::limits::{self, BanLimit};
 
-/// Minimum interval between two writes of the file in the background.
+/// Time between a change of the table and the write of the file in the background.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
 type TableEntries = Vec<(BanTarget, Ban)>;
@@ -341,10 +341,11 @@ impl BanStore {
                 tracing::warn!(%error, "cannot write bans.json in data_dir, retrying; a restart may lose automatic and pending bans");
             }
             has_failed = written.is_err();
-            sleep(WRITE_INTERVAL).await;
             if !has_failed {
                 self.table().changed().await;
             }
+            // Meanwhile, a new permanent ban reaches the catalog. It then leaves the file unchanged, which saves the write.
+            sleep(WRITE_INTERVAL).await;
         }
     }
 }
