@@ -66,7 +66,11 @@ pub enum Kind {
 
 /// Kinds of the records in which two catalogs differ.
 #[derive(Clone, Debug, Default)]
-pub struct Kinds(BTreeSet<Kind>);
+pub struct Kinds {
+    kinds: BTreeSet<Kind>,
+    /// Whether both catalogs require logins, and the newer one has each user of the older one, with its generation.
+    keeps_users: bool,
+}
 
 impl Kind {
     pub(crate) fn of(key: &str) -> Kind {
@@ -91,13 +95,21 @@ impl Kind {
 
 impl Kinds {
     pub fn contains(&self, kind: Kind) -> bool {
-        self.0.contains(&kind)
+        self.kinds.contains(&kind)
     }
 
     /// Returns whether more than bans and sign-ins differ.
     pub fn has_access(&self) -> bool {
-        let mut kinds = self.0.iter();
+        let mut kinds = self.kinds.iter();
         kinds.any(|kind| *kind != Kind::Head && !kind.is_ban_or_sign_in())
+    }
+
+    /// Returns whether further users or new passwords are the only change of access. The first user doesn't count,
+    /// because it ends the access of unverified clients.
+    pub fn only_adds_users(&self) -> bool {
+        let is_harmless =
+            |kind: &Kind| matches!(kind, Kind::Head | Kind::User) || kind.is_ban_or_sign_in();
+        self.keeps_users && self.contains(Kind::User) && self.kinds.iter().all(is_harmless)
     }
 }
 
@@ -140,13 +152,21 @@ impl Catalog {
     /// Returns the kinds of the records that differ from those of `older`.
     pub fn kinds_changed_since(&self, older: &Catalog) -> Kinds {
         let mut kinds = BTreeSet::new();
-        for (key, _) in self.entries.changes_since(&older.entries) {
-            kinds.insert(Kind::of(key));
-        }
-        if self.head().requires_logins != older.head().requires_logins {
+        let requires_logins = self.head().requires_logins;
+        let mut keeps_users = requires_logins;
+        if requires_logins != older.head().requires_logins {
             kinds.insert(Kind::User);
+            keeps_users = false;
         }
-        Kinds(kinds)
+        let existed = |name: &str| older.entries.get(&format!("{USER}{name}")).is_some();
+        for (key, value) in self.entries.changes_since(&older.entries) {
+            kinds.insert(Kind::of(key));
+            let is_deleted = key.starts_with(USER) && value.is_empty();
+            if keeps_users && (is_deleted || key.strip_prefix(GENERATION).is_some_and(existed)) {
+                keeps_users = false;
+            }
+        }
+        Kinds { kinds, keeps_users }
     }
 
     pub(crate) fn read<T: DeserializeOwned>(&self, key: &str) -> Option<T> {

@@ -93,3 +93,34 @@ impl UserList for Catalog {
         UserGeneration::new(version.unwrap_or_default())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_further_users_and_passwords_count_as_additions() {
+        let with_user = |base: &Catalog, name: &str, hash: &str| {
+            let mut next = base.next();
+            next.set_users(&[(name, hash)]);
+            next
+        };
+        let empty = Catalog::default();
+        let base = with_user(&empty, "ada", "HASH");
+        assert!(!base.kinds_changed_since(&empty).only_adds_users());
+
+        let only_adds = |next: &Catalog| next.kinds_changed_since(&base).only_adds_users();
+        assert!(only_adds(&with_user(&base, "bob", "HASH")));
+        assert!(only_adds(&with_user(&base, "ada", "OTHER")));
+        for key in ["rule/1", "tenant/acme", "tenant-user/bob", "later/kind"] {
+            let mut next = with_user(&base, "bob", "HASH");
+            next.entries.set(key, "x");
+            assert!(!only_adds(&next), "{key}");
+        }
+
+        let mut deleted = with_user(&base, "bob", "HASH");
+        deleted.remove_users(&BTreeSet::from(["ada".to_owned()]));
+        assert!(!only_adds(&deleted));
+        assert!(!only_adds(&with_user(&deleted, "ada", "HASH")));
+    }
+}

@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::SystemTime;
 
 use dunlin_auth::{AccessPolicy, HashingPool, ManagedAccess};
+use dunlin_catalog::{Kind, Kinds};
 use dunlin_config::Config;
 use dunlin_connection::{ListenerContext, PreAuthenticated};
 use dunlin_control::{ManagedPolicies, ReviewCompletion, SessionReview, SessionTerms};
@@ -124,6 +125,7 @@ impl Listeners {
             .filter_map(RunningListener::context)
             .collect();
         dunlin_connection::apply_read_permissions(router, session, &contexts);
+        self.review.note_arrival(session);
     }
 
     /// Returns the names and access policies of the open listeners.
@@ -140,7 +142,7 @@ impl Listeners {
 
     /// Replaces the managed users and rules of all listeners, with the same effects on clients as a reload. Reads no
     /// files, so an invalid file cannot delay the deletion of a user.
-    pub fn set_managed(&mut self, managed: &ManagedAccess, have_rules_changed: bool) {
+    pub fn set_managed(&mut self, managed: &ManagedAccess, changed: &Kinds) {
         self.managed.replace(managed);
         let running = self.running.iter().filter_map(RunningListener::context);
         let mut contexts: Vec<_> = running.collect();
@@ -149,12 +151,17 @@ impl Listeners {
             contexts = self.managed.contexts();
             contexts.dedup_by_key(|context| context.key.clone());
         }
-        self.review.apply_to_all_sessions(SessionTerms {
+        let terms = SessionTerms {
             listeners: Some(contexts).filter(|contexts| !contexts.is_empty()),
             policies: self.connection_policies(),
             ..SessionTerms::default()
-        });
-        if have_rules_changed {
+        };
+        if changed.only_adds_users() {
+            self.review.apply_added_users(terms);
+        } else {
+            self.review.apply_to_all_sessions(terms);
+        }
+        if changed.contains(Kind::Rule) {
             self.hide_retained_of_unauthorized_publishers();
         }
     }

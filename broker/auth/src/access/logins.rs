@@ -36,6 +36,12 @@ impl AccessPolicy {
         }
     }
 
+    /// Returns whether a further managed user can end a login other than [`Login::Unknown`]. That needs a plugin, which
+    /// may have accepted the same name.
+    pub fn may_lose_logins_to_new_users(&self) -> bool {
+        self.uses_managed_users() && self.authenticators.len() > usize::from(self.has_passwords())
+    }
+
     /// Returns whether this policy may still accept a client, judging only by its user name and whether it is local.
     /// `username` is `None` for an anonymous client.
     pub fn still_admits(&self, username: Option<&str>, is_local: bool) -> bool {

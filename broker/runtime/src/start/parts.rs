@@ -203,9 +203,7 @@ fn apply_catalog(
         if let (Some(access), Some(listeners), Some(bridges)) =
             (update.access, listeners.upgrade(), bridges.upgrade())
         {
-            listeners
-                .borrow_mut()
-                .set_managed(access, update.changed.contains(Kind::Rule));
+            listeners.borrow_mut().set_managed(access, update.changed);
             bridges.borrow_mut().set_managed(access);
         }
     });

@@ -79,7 +79,11 @@ impl Access {
             let is_ignored = ignores_rules && update.changed.contains(Kind::Rule);
             if let Some(access) = update.access.filter(|_| !is_ignored) {
                 self.policies.borrow_mut().replace(access);
-                self.review_sessions();
+                if update.changed.only_adds_users() {
+                    self.review.apply_added_users(self.terms());
+                } else {
+                    self.review.apply_to_all_sessions(self.terms());
+                }
             }
         });
     }
@@ -87,7 +91,7 @@ impl Access {
     /// Ends the restored sessions of deleted users.
     pub fn review_restored_logins(&self) {
         self.has_current_users.set(true);
-        self.review_sessions();
+        self.review.apply_to_all_sessions(self.terms());
     }
 
     /// Applies the rules to a session that comes from another node.
@@ -95,7 +99,7 @@ impl Access {
         apply_read_permissions(&self.router, session, &self.policies.borrow().contexts());
     }
 
-    fn review_sessions(&self) {
+    fn terms(&self) -> SessionTerms {
         let listeners = self.policies.borrow().contexts();
         let mut policies = Vec::new();
         if self.has_current_users.get() {
@@ -103,11 +107,11 @@ impl Access {
                 policies.push((listener.name.clone(), listener.access.load_full()));
             }
         }
-        self.review.apply_to_all_sessions(SessionTerms {
+        SessionTerms {
             listeners: Some(listeners),
             policies,
             ..SessionTerms::default()
-        });
+        }
     }
 }
 

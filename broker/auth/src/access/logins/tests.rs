@@ -103,6 +103,24 @@ async fn a_new_user_displaces_only_clients_that_could_not_log_in_again() {
 }
 
 #[test]
+fn without_a_plugin_a_further_user_ends_no_login() {
+    assert!(policy("", &[]).may_lose_logins_to_new_users());
+    let with_user = |name: &str| {
+        let users = vec![(name.to_owned(), HASH.to_owned(), 1_u64)];
+        let managed = ManagedAccess::new(Arc::default()).expect("randomness");
+        let configured = AccessPolicy::allow_all().with_managed_users_enabled(false);
+        configured.with_managed(&managed.with_users(Arc::new(users)))
+    };
+    let before = with_user("bob");
+    let after = with_user("ada");
+    assert!(!after.may_lose_logins_to_new_users());
+    for login in (1..=6).map(Login::decode) {
+        let status = |policy: &AccessPolicy| policy.login_status(login, Some("ada"), true);
+        assert!(status(&after) <= status(&before), "{login:?}");
+    }
+}
+
+#[test]
 fn logins_of_other_nodes_and_older_releases_get_a_source() {
     let policy = policy("# deleted user ada:2\nada:H\n", &[("bob", 0)]);
     let status = |login, user| policy.login_status(login, Some(user), false);
