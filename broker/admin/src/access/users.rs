@@ -75,17 +75,18 @@ fn list(listing: &Listing) -> Users {
     let configured = Vec::from_iter(configured.filter(|(name, _)| listing.matches(name)));
     let catalog = &listing.catalog;
     let is_listed = |name: &&str| listing.own_users.contains(name) && listing.matches(name);
+    let (cursor, known_count) = split_count(&listing.after, catalog);
     let managed_count = if listing.is_filtered() {
-        catalog.user_names().filter(is_listed).count()
+        known_count.unwrap_or_else(|| catalog.user_names().filter(is_listed).count())
     } else {
         catalog.user_count()
     };
     let total = managed_count + configured.len();
 
     // The cursor is `NAME :FILE`, with an empty file for a managed user.
-    let after = match listing.after.rsplit_once(" :") {
+    let after = match cursor.rsplit_once(" :") {
         Some((name, file)) => (name, Some(Some(file).filter(|file| !file.is_empty()))),
-        None => (listing.after.as_str(), None),
+        None => (cursor, None),
     };
     let managed = catalog
         .users_from(after.0)
@@ -105,10 +106,14 @@ fn list(listing: &Listing) -> Users {
     found.truncate(listing.limit);
     found.sort_unstable();
     let last = found.last().filter(|_| has_more);
+    let mut next = last.map(|(name, file)| format!("{name} :{}", file.unwrap_or_default()));
+    if listing.is_filtered() {
+        next = next.map(|cursor| with_count(&cursor, catalog, managed_count));
+    }
     let page = AccessPage {
         version: catalog.version,
         total,
-        next: last.map(|(name, file)| format!("{name} :{}", file.unwrap_or_default())),
+        next,
     };
     let users = found.into_iter();
     let users = users.map(|(name, file)| User {
@@ -120,6 +125,24 @@ fn list(listing: &Listing) -> Users {
     });
     let users = users.collect();
     Users { users, page }
+}
+
+/// Appends the number of matching managed users to a cursor, so that the next page need not read all names again.
+fn with_count(cursor: &str, catalog: &Catalog, count: usize) -> String {
+    format!("{cursor} ~{}.{count}", catalog.version)
+}
+
+/// Undoes [`with_count`]. Leaves out the number if the users may have changed since.
+fn split_count<'a>(after: &'a str, catalog: &Catalog) -> (&'a str, Option<usize>) {
+    if let Some((cursor, suffix)) = after.rsplit_once(" ~")
+        && cursor.contains(" :")
+        && let Some((version, count)) = suffix.split_once('.')
+        && let (Ok(version), Ok(count)) = (version.parse::<u64>(), count.parse::<u32>())
+    {
+        let is_current = catalog.has_access_of_version(version);
+        return (cursor, is_current.then_some(count as usize));
+    }
+    (after, None)
 }
 
 async fn create(call: &Call, user: NewUser) -> Answer<UserCreated> {
@@ -325,4 +348,21 @@ async fn hash(password: Value) -> Answer<String> {
     let hashed = spawn_blocking(move || hash_password(password.as_bytes())).await;
     let hashed = hashed.map_err(|error| failed(error.to_string()))?;
     hashed.map_err(|error| failed(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cursor_keeps_its_count_until_the_users_change() {
+        let catalog = Catalog::default();
+        for cursor in ["ada :", "ada :users", "ada ~0.1 :"] {
+            let after = with_count(cursor, &catalog, 7);
+            assert_eq!(split_count(&after, &catalog), (cursor, Some(7)));
+            assert_eq!(split_count(&after, &catalog.next()), (cursor, None));
+            assert_eq!(split_count(cursor, &catalog), (cursor, None));
+        }
+        assert_eq!(split_count("ada ~0.1", &catalog), ("ada ~0.1", None));
+    }
 }
