@@ -296,7 +296,10 @@ fn read_file(file: Option<Verified>, selection: Selection) -> io::Result<Stored>
 }
 
 fn required(log: Option<IntactRecords>) -> io::Result<IntactRecords> {
-    log.ok_or_else(|| invalid("is missing, although it has the latest changes (to do without them, change `format` to 2)"))
+    log.ok_or_else(|| {
+invalid("is missing, although it has the latest changes (to do without them, delete access.json.copy, \
+             and change `format` in access.json to 2)")
+})
 }
 
 fn parts(log: &IntactRecords) -> impl Iterator<Item = io::Result<Part>> {
