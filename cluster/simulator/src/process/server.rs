@@ -37,7 +37,7 @@ impl Server {
             admissions: Admissions::new(AdmissionLimits::default()).for_listener(None),
             clients: clients_listener(machine, None),
             tenants: TENANTS.map(|name| clients_listener(machine, Some(name))),
-            managed: managed_listener(),
+            managed: managed_listener(machine),
             leaving: leaving_listener(),
             nodes: nodes_listener(),
         }
@@ -106,33 +106,38 @@ fn clients_listener(machine: &Machine, tenant: Option<&str>) -> Arc<ListenerCont
             ..Tenancy::default()
         });
     }
-    let is_silent = bug == Some(Bug::EventsNotPublished) && machine.index == 1;
-    let limits = ConnectionLimits {
-        presence: (features.has_presence && !is_silent).then(|| ConnectEventNodeAndPort {
-            node: format!("node-{}", machine.index),
-            port: None,
-        }),
-        ..ConnectionLimits::default()
-    };
     listener(
         tenant.unwrap_or("simulated"),
-        limits,
+        client_limits(machine),
         ServerOptions::default(),
         access,
     )
 }
 
 /// Returns a listener that admits everybody until it has managed users, and allows everything until it has managed rules.
-fn managed_listener() -> Arc<ListenerContext> {
+fn managed_listener(machine: &Machine) -> Arc<ListenerContext> {
     let access = AccessPolicy::allow_all()
         .with_managed_users_enabled(true)
         .accepting_managed_rules();
     listener(
         MANAGED_LISTENER,
-        ConnectionLimits::default(),
+        client_limits(machine),
         ServerOptions::default(),
         access,
     )
+}
+
+fn client_limits(machine: &Machine) -> ConnectionLimits {
+    let environment = &machine.environment;
+    let is_silent = environment.bug == Some(Bug::EventsNotPublished) && machine.index == 1;
+    let has_presence = environment.settings.features.has_presence && !is_silent;
+    ConnectionLimits {
+        presence: has_presence.then(|| ConnectEventNodeAndPort {
+            node: format!("node-{}", machine.index),
+            port: None,
+        }),
+        ..ConnectionLimits::default()
+    }
 }
 
 fn leaving_listener() -> Arc<ListenerContext> {
