@@ -519,4 +519,7 @@ async fn a_node_with_rules_admits_others_only_after_their_import() {
     one.node.propose(import).await.unwrap();
     let (two, _) = Broker::start("two", Some((&one, &token))).await;
     assert_eq!(dunlin_entries::SharedLog::latest(&*two.node).version, 9);
+    for broker in [&one, &two] {
+        broker.node.stop().await;
+    }
 }
