@@ -18,6 +18,8 @@ use crate::time::SimTime;
 
 /// Maximum number of bytes from the start of each frame that the simulator prints in its debug output.
 const LOGGED_FRAME_BYTES: usize = 96;
+/// Number of bytes of each write to a stream that are logged. They include the first records of a replicated batch.
+const LOGGED_STREAM_BYTES: usize = 256;
 
 /// One direction between two nodes: the sender, then the receiver.
 pub type Direction = (NodeId, NodeId);
@@ -282,6 +284,8 @@ impl NetworkState {
     ) {
         if self.direction_state(direction).link == link {
             self.trace.hash_length_and_first_bytes(&bytes);
+            let start = &bytes[..bytes.len().min(LOGGED_STREAM_BYTES)];
+            tracing::trace!(now = ?self.now, to = %direction.1, "stream {}", start.escape_ascii());
             let pipe = pipe.clone();
             let bulk_bytes = pipe.is_bulk.then_some(bytes.len());
             self.schedule_in_order(direction, bulk_bytes, |direction| Event::Bytes {
