@@ -25,6 +25,7 @@
 //!  users rules feeds tenants             records
 //!  bans sign_ins
 //!  catalog  error                        versions and kinds of records
+//!  observed                              a value for whose changes tasks can wait
 //! ```
 #![forbid(unsafe_code)]
 
@@ -39,6 +40,7 @@ pub mod files;
 mod follow;
 pub mod json;
 pub mod objects;
+mod observed;
 pub mod plan;
 pub mod rules;
 pub mod settings;

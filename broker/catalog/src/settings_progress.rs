@@ -5,14 +5,15 @@
 use std::collections::VecDeque;
 
 use dunlin_config::managed::ManagedSettings;
-use tokio::sync::watch;
+
+use crate::observed::Observed;
 
 /// Number of checked changes that are remembered. Several operators can make changes at the same time.
 const MAX_CHECKED: usize = 8;
 
 /// Progress of applying the managed settings. Clones share their state.
 #[derive(Clone, Default)]
-pub struct SettingsProgress(watch::Sender<State>);
+pub struct SettingsProgress(Observed<State>);
 
 #[derive(Default)]
 struct State {
@@ -33,44 +34,40 @@ struct State {
 impl SettingsProgress {
     /// Returns the settings that should be in effect.
     pub fn wanted(&self) -> ManagedSettings {
-        self.0.borrow().wanted.clone()
+        self.0.read().wanted.clone()
     }
 
     /// Returns whether other settings than the wanted ones are in effect.
     pub fn is_pending(&self) -> bool {
-        self.0.borrow().is_pending
+        self.0.read().is_pending
     }
 
     /// Returns why the last attempt to apply the wanted settings has failed.
     pub fn error(&self) -> Option<String> {
-        self.0.borrow().error.clone()
+        self.0.read().error.clone()
     }
 
     /// Returns whether new clients must be refused, because this node has missed a change or cannot apply it. A node that
     /// has checked a change keeps accepting clients while it switches: the operator's request is still waiting for it.
     pub fn is_outdated(&self) -> bool {
-        let state = self.0.borrow();
+        let state = self.0.read();
         state.is_unreadable || state.is_pending && !state.was_checked
     }
 
     /// Waits until there are settings that this node has not tried to apply. Cancel safe.
     pub async fn wait_for_change(&self) {
-        // Waiting cannot fail, because `self` is a sender.
-        let _ = self
-            .0
-            .subscribe()
+        self.0
             .wait_for(|state| state.is_pending && state.error.is_none())
             .await;
     }
 
     pub(crate) async fn wait_until_applied(&self) {
-        // Waiting cannot fail, because `self` is a sender.
-        let _ = self.0.subscribe().wait_for(|state| !state.is_pending).await;
+        self.0.wait_for(|state| !state.is_pending).await;
     }
 
     /// Records that this node has accepted a change that is about to be committed.
     pub fn record_check(&self, settings: ManagedSettings) {
-        self.0.send_modify(|state| {
+        self.0.modify(|state| {
             state.checked.push_front(settings);
             state.checked.truncate(MAX_CHECKED);
         });
@@ -78,7 +75,7 @@ impl SettingsProgress {
 
     /// Records the settings that are in effect.
     pub fn set_running(&self, settings: ManagedSettings) {
-        self.0.send_modify(|state| {
+        self.0.modify(|state| {
             state.is_pending = state.wanted != settings;
             state.running = settings;
             state.error = None;
@@ -87,7 +84,7 @@ impl SettingsProgress {
 
     /// Records that `settings` could not be applied.
     pub fn set_failed(&self, settings: &ManagedSettings, error: String) {
-        self.0.send_modify(|state| {
+        self.0.modify(|state| {
             if state.is_pending && state.wanted == *settings {
                 state.error = Some(error);
                 state.was_checked = false;
@@ -98,12 +95,12 @@ impl SettingsProgress {
     /// Sets the newest settings, which are `None` if they can't be parsed.
     pub(crate) fn set_wanted(&self, settings: Option<ManagedSettings>) {
         self.0
-            .send_modify(|state| state.is_unreadable = settings.is_none());
+            .modify(|state| state.is_unreadable = settings.is_none());
         let Some(settings) = settings.filter(|settings| *settings != self.wanted()) else {
             return;
         };
         let was_outdated = self.is_outdated();
-        self.0.send_modify(|state| {
+        self.0.modify(|state| {
             state.was_checked = !was_outdated && state.checked.contains(&settings);
             state.checked.retain(|checked| *checked != settings);
             state.is_pending = state.running != settings;

@@ -10,12 +10,13 @@ use std::time::Duration;
 
 use dunlin_auth::{ManagedAccess, Tenancy, placeholder_advice};
 use dunlin_entries::{CommitError, LocalFuture, SharedLog};
-use tokio::sync::{Mutex, Notify, watch};
+use tokio::sync::{Mutex, Notify};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 
 use crate::catalog::{Catalog, Kind, Kinds, RULE};
 use crate::follow::{self, Adoption};
+use crate::observed::Observed;
 use crate::settings_progress::SettingsProgress;
 use crate::waiter::{CatalogWaiter, wait_for_version};
 
@@ -75,7 +76,7 @@ pub struct CatalogStore {
     catalog: RefCell<Catalog>,
     access: RefCell<ManagedAccess>,
     /// Version that all observers have applied.
-    applied: watch::Sender<u64>,
+    applied: Observed<u64>,
     observers: RefCell<Vec<Observer>>,
     /// Tenants in the configuration of this node.
     tenancy: RefCell<Tenancy>,
@@ -106,7 +107,7 @@ impl CatalogStore {
             is_failover: options.is_failover,
             catalog: RefCell::default(),
             access: RefCell::new(options.access),
-            applied: watch::Sender::new(0),
+            applied: Observed::default(),
             observers: RefCell::default(),
             tenancy: RefCell::default(),
             is_recording: Cell::new(false),
@@ -176,7 +177,7 @@ impl CatalogStore {
     pub fn waiter(&self) -> CatalogWaiter {
         CatalogWaiter {
             log: self.shared.clone(),
-            applied: self.applied.subscribe(),
+            applied: self.applied.clone(),
             settings: self.settings.clone(),
             is_failover: self.is_failover,
         }
@@ -184,7 +185,7 @@ impl CatalogStore {
 
     /// Waits a short time until this version or a later one is in effect. Returns whether it is.
     pub async fn wait_for(&self, version: u64) -> bool {
-        wait_for_version(self.applied.subscribe(), version).await
+        wait_for_version(&self.applied, version).await
     }
 
     /// Returns whether changes can be stored.
@@ -313,7 +314,7 @@ impl CatalogStore {
                 "managed users and rules applied"
             );
         }
-        self.applied.send_replace(catalog.version);
+        self.applied.modify(|applied| *applied = catalog.version);
         changed
     }
 

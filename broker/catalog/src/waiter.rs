@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_entries::SharedLog;
-use tokio::sync::watch;
 use tokio::time::timeout;
 
+use crate::observed::Observed;
 use crate::settings_progress::SettingsProgress;
 
 /// Maximum time to wait until a version of the metadata log is in effect on this node.
@@ -17,7 +17,7 @@ const PARENT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Lets any thread wait until this node has applied the users and rules of its metadata log.
 pub struct CatalogWaiter {
     pub(crate) log: Option<Arc<dyn SharedLog>>,
-    pub(crate) applied: watch::Receiver<u64>,
+    pub(crate) applied: Observed<u64>,
     pub(crate) settings: SettingsProgress,
     pub(crate) is_failover: bool,
 }
@@ -27,8 +27,8 @@ impl CatalogWaiter {
     /// short time, or if the managed settings are outdated.
     pub async fn wait_until_up_to_date(&self) -> bool {
         let logged = self.log.as_deref().map_or(0, |log| log.latest().version);
-        let applied = *self.applied.borrow();
-        let has_users = applied >= logged || wait_for_version(self.applied.clone(), logged).await;
+        let applied = *self.applied.read();
+        let has_users = applied >= logged || wait_for_version(&self.applied, logged).await;
         // A failover instance can wait for its settings, because its clients have logged in at another node. On a node,
         // the outdated plugins have already accepted the client.
         if has_users && self.is_failover {
@@ -40,7 +40,7 @@ impl CatalogWaiter {
     }
 }
 
-pub(crate) async fn wait_for_version(mut applied: watch::Receiver<u64>, version: u64) -> bool {
+pub(crate) async fn wait_for_version(applied: &Observed<u64>, version: u64) -> bool {
     let reached = applied.wait_for(|applied| *applied >= version);
-    matches!(timeout(APPLY_TIMEOUT, reached).await, Ok(Ok(_)))
+    timeout(APPLY_TIMEOUT, reached).await.is_ok()
 }
