@@ -312,9 +312,15 @@ impl crate::client::Dial for Daemon {
 
 impl Drop for Daemon {
     fn drop(&mut self) {
+        let ended = self.process.try_wait();
         // The process may have ended already.
         let _ = self.process.kill();
         let _ = self.process.wait();
+        if std::thread::panicking() {
+            eprintln!("exit of the broker before the failure: {ended:?}; end of its unread log:");
+            let unread: Vec<String> = self.log.try_iter().collect();
+            eprintln!("{}", unread[unread.len().saturating_sub(30)..].join("\n"));
+        }
     }
 }
 
