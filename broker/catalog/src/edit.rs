@@ -281,6 +281,7 @@ pub fn create_rules(next: &mut Catalog, added: &[RuleRecord]) -> Result<(), Edit
             .or_default()
             .push((*id, rule));
     }
+    let mut last_id = next.last_rule_id();
     for rule in added {
         check_rule(rule).map_err(EditError::Invalid)?;
         let group = groups.entry((&rule.clients, &rule.user)).or_default();
@@ -294,13 +295,14 @@ pub fn create_rules(next: &mut Catalog, added: &[RuleRecord]) -> Result<(), Edit
                 "limit of {MAX_RULES_PER_GROUP} managed rules for the same clients reached: combine some with wildcards"
             )));
         }
-        let id = next.head().last_rule.checked_add(1);
+        let id = last_id.checked_add(1);
         let Some(id) = id.filter(|_| next.rule_count() < MAX_RULES) else {
             return Err(EditError::Conflict(format!(
                 "limit of {MAX_RULES} managed rules reached: delete some, or use access.acl_file"
             )));
         };
         group.push((id, rule));
+        last_id = id;
         next.change_head(|head| head.last_rule = id);
         next.set_rule(id, rule);
     }
@@ -430,6 +432,28 @@ mod tests {
             Some(EditError::Conflict(text)) => assert!(text.contains(expected), "{text}"),
             other => panic!("{other:?}"),
         }
+    }
+
+    #[test]
+    fn a_new_rule_never_replaces_one_that_was_added_by_hand() {
+        let mut catalog = Catalog::default();
+        catalog.change_head(|head| head.last_rule = 1);
+        catalog.set_rule(2, &rule("ada", "a"));
+        catalog.set_rule(10, &rule("ada", "b"));
+        create_rules(&mut catalog, &[rule("ada", "c"), rule("ada", "d")]).unwrap();
+        assert_eq!(Vec::from_iter(catalog.rules().into_keys()), [2, 10, 11, 12]);
+        catalog.remove_rule(12);
+        assert_eq!(catalog.last_rule_id(), 12);
+    }
+
+    #[test]
+    fn deleting_a_user_that_was_added_by_hand_still_requires_logins() {
+        let mut catalog = Catalog::default();
+        catalog.entries.set("user/ada", "HASH");
+        catalog.remove_users(&["bob".into()].into());
+        assert!(!catalog.head().requires_logins);
+        catalog.remove_users(&["ada".into()].into());
+        assert!(catalog.head().requires_logins);
     }
 
     #[test]

@@ -89,7 +89,7 @@ pub fn read(input: &mut dyn BufRead) -> io::Result<Catalog> {
 }
 
 pub(crate) fn read_stored(input: &mut dyn BufRead, selection: Selection) -> io::Result<Stored> {
-    let (format, catalog) = match selection {
+    let (format, mut catalog) = match selection {
         Selection::All => {
             let Contents { format, document } = parse::<Document<Users, Generations>>(input)?;
             let mut catalog = document.without_users();
@@ -104,6 +104,11 @@ pub(crate) fn read_stored(input: &mut dyn BufRead, selection: Selection) -> io::
             (format, document.without_users())
         }
     };
+    // After an edit, the head may still say that there were only bans and sign-ins. A new cluster would then drop the rest.
+    let objects = catalog.user_count() + catalog.rule_count() + catalog.feed_ids().count();
+    if objects > 0 && catalog.head().access_version == Some(0) {
+        catalog.change_head(|head| head.access_version = None);
+    }
     let has_log = format == FORMAT_WITH_LOG;
     Ok(Stored { catalog, has_log })
 }

@@ -20,6 +20,14 @@ impl Catalog {
         self.read(&key_of(id))
     }
 
+    /// Returns the highest ID that a rule has or had. A rule that was added to `access.json` by hand can be ahead of the head.
+    pub fn last_rule_id(&self) -> u32 {
+        // Keys are sorted as text, so the last one need not have the highest ID.
+        let rules = self.entries.within(RULE);
+        let ids = rules.filter_map(|(id, _)| id.parse::<u32>().ok());
+        ids.fold(self.head().last_rule, u32::max)
+    }
+
     /// Returns all rules by ID.
     pub fn rules(&self) -> BTreeMap<u32, RuleRecord> {
         let rules = self.read_all(RULE);

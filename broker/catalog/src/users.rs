@@ -66,6 +66,10 @@ impl Catalog {
     }
 
     pub(crate) fn remove_users(&mut self, names: &BTreeSet<String>) {
+        // The head doesn't know of users that were added to `access.json` by hand.
+        if names.iter().any(|name| self.has_user(name)) {
+            self.change_head(|head| head.requires_logins = true);
+        }
         for prefix in [GENERATION, USER] {
             self.entries
                 .extend(names.iter().map(|name| (format!("{prefix}{name}"), "")));

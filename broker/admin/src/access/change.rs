@@ -126,7 +126,7 @@ pub fn audit(call: &Call, base: &Catalog, edit: &Edit, is_confirmed: bool) {
         Edit::DeleteUser { name, .. } => ("delete user", Some(name), None),
         Edit::DeleteTenant { .. } => ("delete tenant", None, None),
         Edit::ImportUsers { .. } => ("import users", None, None),
-        Edit::CreateRule(rule) => ("create rule", None, Some((base.head().last_rule + 1, rule))),
+        Edit::CreateRule(rule) => ("create rule", None, Some((base.last_rule_id() + 1, rule))),
         Edit::DeleteRule(id) => {
             deleted_rule = base.rule(*id);
             (

@@ -91,7 +91,7 @@ async fn create(call: &Call, rule: RuleRecord) -> Answer<RuleCreated> {
     let warnings = warnings_for_new_rule(call, &scope, &base, &others, &rule);
     Ok(RuleCreated {
         change,
-        id: base.head().last_rule + 1,
+        id: base.last_rule_id() + 1,
         warnings: (!warnings.is_empty()).then_some(warnings),
     })
 }

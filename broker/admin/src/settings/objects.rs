@@ -186,7 +186,8 @@ pub fn audit_plan(call: &Call, base: &Catalog, plan: &Plan, is_confirmed: bool) 
     let mut base = base.clone();
     for rule in &plan.changes.added_rules {
         audit(call, &base, &Edit::CreateRule(rule.clone()), is_confirmed);
-        base.change_head(|head| head.last_rule += 1);
+        let id = base.last_rule_id() + 1;
+        base.change_head(|head| head.last_rule = id);
     }
 }
 

@@ -112,6 +112,13 @@ fn entries_that_cannot_be_parsed_are_kept() {
 }
 
 #[test]
+fn users_and_rules_that_were_added_by_hand_count_as_a_change_of_access() {
+    let text = file(1, "", "").replace(r#""last_rule":2"#, r#""last_rule":2,"access_version":0"#);
+    let catalog = read(&mut text.as_bytes()).expect("a valid file");
+    assert_eq!(catalog.access_version(), 3);
+}
+
+#[test]
 fn a_byte_order_mark_is_ignored() {
     let text = format!("\u{feff}{}", file(1, "", ""));
     let catalog = read_stored(&mut text.as_bytes(), Selection::WithoutUsers)
