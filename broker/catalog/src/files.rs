@@ -82,11 +82,11 @@ impl CatalogFiles {
     /// Reads the catalog, and changes no file. It is empty if there are none.
     ///
     /// # Errors
-    /// A file cannot be read, or is invalid and has no intact copy.
+    /// A file cannot be read, or is invalid and has no intact copy, or the file needs a log that is missing or doesn't fit it.
     pub fn read(&self, selection: Selection) -> io::Result<Catalog> {
         let mut stored = read_file(self.file().verify()?, selection)?;
         if stored.has_log {
-            replay(
+            continue_file(
                 &mut stored.catalog,
                 &required(self.log().verify()?)?,
                 selection,
@@ -120,7 +120,7 @@ impl CatalogFiles {
                     "a file is damaged or incomplete, rewriting it from its intact copy"
                 );
             }
-            if replay(&mut catalog, &log, Selection::All)? {
+            if continue_file(&mut catalog, &log, Selection::All)? {
                 self.log_bytes = Some(log.bytes);
             }
         }
@@ -231,6 +231,11 @@ impl CatalogFiles {
         if bytes > SMALL_BYTES && self.disk.free_bytes()? < 3 * bytes as u64 {
             return Err(ErrorKind::StorageFull.into());
         }
+        let is_compaction = self.log_bytes.is_some() && *catalog == self.saved;
+        if has_log && !is_compaction && self.log().exists() {
+            // A crash must not leave a file that needs a log next to the log of another one, which would stop the start.
+            self.rewrite(catalog, false)?;
+        }
         if has_log && !self.log().exists() {
             self.log().clear()?;
         }
@@ -309,6 +314,31 @@ fn parts(log: &IntactRecords) -> impl Iterator<Item = io::Result<Part>> {
             .and_then(|content| serde_json::from_slice(&content).ok());
         part.ok_or_else(|| invalid("has an invalid record"))
     })
+}
+
+/// Applies the log to the catalog of a file that needs it. Returns `false` if the file has all its changes already, as
+/// after a crash during a rewrite. Any other log that doesn't fit is an error, because removed access would return.
+fn continue_file(
+    catalog: &mut Catalog,
+    log: &IntactRecords,
+    selection: Selection,
+) -> io::Result<bool> {
+    if replay(catalog, log, selection)? {
+        return Ok(true);
+    }
+    let Some(Part { origin, base, .. }) = parts(log).next().transpose()? else {
+        return Ok(true);
+    };
+    // Versions alone prove nothing, because an edit can raise the file's version to the last one of the log.
+    let mut replayed = catalog.clone();
+    replayed.version = base;
+    if replay(&mut replayed, log, selection)? && replayed == *catalog {
+        return Ok(false);
+    }
+    Err(invalid(&format!(
+        "has the latest changes, but continues `version` {base} and `origin` {origin:?}, which {FILE} doesn't have (delete \
+         {FILE}.copy; then undo your edit of these fields, or change `format` in {FILE} to 2 to do without the changes)"
+    )))
 }
 
 /// Applies the changes of the log. Returns `false` if the log begins at another version, and so belongs to another file.

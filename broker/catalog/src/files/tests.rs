@@ -44,6 +44,14 @@ fn replace(disk: &Arc<dyn Disk>, name: &str, bytes: &[u8]) {
     disk.create(name).unwrap().write_at(0, bytes).unwrap();
 }
 
+/// Edits `access.json` as the manual describes.
+fn edit(disk: &Arc<dyn Disk>, from: &str, to: &str) {
+    let text = String::from_utf8(content(disk, FILE)).unwrap();
+    assert!(text.contains(from));
+    replace(disk, FILE, text.replacen(from, to, 1).as_bytes());
+    dunlin_log::ignore_not_found(disk.remove("access.json.copy")).unwrap();
+}
+
 fn load(disk: &Arc<dyn Disk>) -> io::Result<Catalog> {
     CatalogFiles::new(disk.clone()).load()
 }
@@ -232,6 +240,49 @@ fn an_older_file_is_damage_unless_its_copy_is_deleted() {
 
     replace(&disk, FILE, &older);
     disk.remove("access.json.copy").unwrap();
+    assert_eq!(load(&disk).unwrap_err().kind(), ErrorKind::InvalidData);
+    edit(&disk, "\"format\": 3", "\"format\": 2");
     assert_eq!(load(&disk).unwrap().user_count(), 200);
     assert!(content(&disk, LOG).is_empty() && disk.open("access.log.replaced").is_ok());
+}
+
+#[test]
+fn an_edited_version_stops_every_start_until_it_is_restored() {
+    // The log leads from version 1 to 3.
+    for version in [0, 2, 3, 4] {
+        let (disk, files) = large();
+        let edited = format!("\"version\": {version}");
+        edit(&disk, "\"version\": 1", &edited);
+        // The first attempt writes a new copy, which must not make the edit acceptable.
+        for _ in 0..2 {
+            let error = load(&disk).unwrap_err().to_string();
+            assert!(error.contains("continues `version` 1 "), "{error}");
+        }
+        assert!(files.read(Selection::All).is_err());
+        edit(&disk, &edited, "\"version\": 1");
+        assert_eq!(load(&disk).unwrap(), files.saved);
+    }
+}
+
+#[test]
+fn a_crash_before_a_compaction_clears_the_log_stops_no_start() {
+    let (disk, mut files) = large();
+    let log = content(&disk, LOG);
+    let saved = files.saved.clone();
+    files.rewrite(&saved, true).unwrap();
+    replace(&disk, LOG, &log);
+    assert_eq!(files.read(Selection::WithoutUsers).unwrap().version, 3);
+    assert_eq!(load(&disk).unwrap(), saved);
+    assert!(content(&disk, LOG).is_empty());
+}
+
+#[test]
+fn the_catalog_of_a_cluster_replaces_files_that_do_not_fit() {
+    let (disk, _) = large();
+    edit(&disk, "\"version\": 1", "\"version\": 2");
+    let mut files = CatalogFiles::new(disk.clone());
+    assert!(files.load().is_err());
+    let shared = with_users(&Catalog::default(), 0..300);
+    files.save(shared.clone()).unwrap();
+    assert_eq!(load(&disk).unwrap(), shared);
 }

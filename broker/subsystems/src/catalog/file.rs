@@ -25,7 +25,7 @@ pub enum CatalogError {
     Check(PathBuf, io::Error),
     /// The file cannot be loaded at startup.
     #[error(
-        "{0}: cannot read the managed users and rules: {1}; if this names a line or record of access.json, correct or remove it there; otherwise, remove access.json.copy, access.log and access.log.copy if they exist, then restore access.json from a backup, or delete it to start without them and without the managed settings, queues and bans"
+        "{0}: cannot read the managed users and rules: {1}; if this names a line, record or field of access.json, correct it there, or remove the record; otherwise, remove access.json.copy, access.log and access.log.copy if they exist, then restore access.json from a backup, or delete it to start without them and without the managed settings, queues and bans"
     )]
     Load(PathBuf, io::Error),
     #[error(transparent)]
