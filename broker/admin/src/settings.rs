@@ -10,6 +10,7 @@ mod edits;
 mod listing;
 mod objects;
 mod parsed_edit;
+mod plugin_warnings;
 mod status;
 mod uploads;
 

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use dunlin_api::settings::SettingsChanged;
 use dunlin_catalog::objects::ObjectChanges;
-use dunlin_catalog::plan::{Plan, Wanted};
+use dunlin_catalog::plan::{Mode, Plan, Wanted};
 use dunlin_catalog::settings::{Revision, SettingsHistory};
 use dunlin_catalog::{Catalog, CommitError, Kind};
 use dunlin_config::managed::ManagedSettings;
@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::check::{check_on_all_nodes, expect_writable, refusal};
 use super::objects::{CONFIRM, Review, audit_plan, shorten};
+use super::plugin_warnings::{self, access_plugins};
 use super::status::wait_until_applied;
 use crate::access::change::{commit_failure, requested_version};
 use crate::call::Call;
@@ -99,6 +100,16 @@ async fn try_change(
         let changes = stored.changes_to(&next, [&admin.schemas_for(&stored), &checked.schemas]);
         result.changes = changes.iter().map(ToString::to_string).collect();
         result.changes.extend(plan.differences.iter().cloned());
+        let before = access_plugins(admin.listeners.borrow().plugins());
+        let after = &checked.access_plugins;
+        result
+            .warnings
+            .extend(plugin_warnings::for_removal(&before, after));
+        if wanted.mode == Mode::Rollback {
+            result
+                .warnings
+                .extend(plugin_warnings::for_rollback(after, &stored, &next));
+        }
         review = Review::new(call, catalog, &plan).await?;
         result.warnings.append(&mut review.warnings);
         result.warnings.extend(review.effects.iter().cloned());

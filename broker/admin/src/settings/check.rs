@@ -11,6 +11,7 @@ use hyper::StatusCode;
 use serde_json::json;
 use tokio::task::spawn_local;
 
+use super::plugin_warnings::{AccessPlugin, access_plugins};
 use super::status::{self, UNREACHABLE};
 use crate::call::Call;
 use crate::context::Admin;
@@ -25,6 +26,8 @@ pub struct Checked {
     pub nodes: Vec<NodeSettings>,
     /// Schemas of the new plugins.
     pub schemas: PluginSchemas,
+    /// New plugins that decide about access.
+    pub access_plugins: Vec<AccessPlugin>,
 }
 
 /// Returns why the managed settings cannot be changed through this node.
@@ -109,7 +112,7 @@ pub async fn check_on_all_nodes(
         ));
     }
     failures.extend(silent.into_iter().map(|node| (node, TOO_SLOW.into())));
-    let Some(schemas) = own.ok().filter(|_| failures.is_empty()) else {
+    let Some((schemas, access_plugins)) = own.ok().filter(|_| failures.is_empty()) else {
         return Err(refusal(describe_failures(&failures)));
     };
     for node in nodes.iter_mut().filter(|node| node.state != UNREACHABLE) {
@@ -117,7 +120,11 @@ pub async fn check_on_all_nodes(
         node.error = None;
         node.ignored.clear();
     }
-    Ok(Checked { nodes, schemas })
+    Ok(Checked {
+        nodes,
+        schemas,
+        access_plugins,
+    })
 }
 
 pub async fn check_for_node(call: &Call, candidate: SettingsCandidate) -> Answer<NoContent> {
@@ -138,7 +145,7 @@ async fn check_on_this_node(
     admin: &Admin,
     next: &ManagedSettings,
     dry_run: bool,
-) -> Result<PluginSchemas, String> {
+) -> Result<(PluginSchemas, Vec<AccessPlugin>), String> {
     let running = admin.config.running();
     let progress = &admin.catalog.settings;
     running
@@ -152,7 +159,7 @@ async fn check_on_this_node(
     if !dry_run {
         progress.record_check(next.clone());
     }
-    Ok(plugins.schemas())
+    Ok((plugins.schemas(), access_plugins(&plugins)))
 }
 
 /// Lists each error once, with the nodes that have reported it.
