@@ -33,7 +33,7 @@ impl Catalog {
             Kind::User => match key.strip_prefix(USER) {
                 Some(name) => {
                     let parsed = PasswordHash::parse(value).map(drop);
-                    parsed.map_err(|problem| InvalidRecord::User(name.into(), problem))
+                    parsed.map_err(|error| InvalidRecord::User(name.into(), error.problem().into()))
                 }
                 None => parse::<u64>(key, value).map(drop),
             },

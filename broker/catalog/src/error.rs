@@ -1,6 +1,6 @@
 //! Errors in records.
 
-use dunlin_auth::{InvalidFilter, InvalidHash};
+use dunlin_auth::InvalidFilter;
 use dunlin_config::InvalidFeed;
 use dunlin_queues::FeedId;
 
@@ -27,8 +27,9 @@ pub enum InvalidRecord {
     Malformed(String),
     #[error("unknown entry {0:?}")]
     Unknown(String),
+    /// The name of a user, and the problem of its password hash.
     #[error("user {0:?}: {1}")]
-    User(String, InvalidHash),
+    User(String, String),
     #[error("rule {0}: {1}")]
     Rule(u32, RuleError),
     #[error("{0}: {1}")]

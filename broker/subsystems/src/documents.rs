@@ -28,7 +28,9 @@ pub fn verify_access_and_ban_files(data_dir: &Path, heals: bool) -> ScrubPass {
         Err(error) if error.kind() == ErrorKind::InvalidData => {
             let fix = match name {
                 LOG => format!("delete both, and restore {FILE} from a backup"),
-                _ => format!("delete {name}.copy, and restore {name} from a backup"),
+                _ => format!(
+                    "if this names a line or record, correct it in {name}; otherwise, delete {name}.copy, and restore {name} from a backup"
+                ),
             };
             pass.errors.push(format!("{name}: {error}; {fix}"));
         }
@@ -54,4 +56,18 @@ fn check_file(file: &ProtectedFile, heals: bool) -> Checked {
 fn check_log(log: &MirroredRecords, heals: bool) -> Checked {
     let found = if heals { log.heal()? } else { log.verify()? };
     Ok(found.map(|found| (found.bytes, found.outdated)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_advice_for_a_typo_is_to_correct_it() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join(FILE), "{,").unwrap();
+        let errors = verify_access_and_ban_files(directory.path(), false).errors;
+        let expected = "line 1 is invalid; if this names a line or record, correct it";
+        assert!(errors[0].contains(expected), "{errors:?}");
+    }
 }

@@ -32,6 +32,16 @@ pub enum InvalidHash {
     Encoding(String),
 }
 
+impl InvalidHash {
+    /// Returns the problem without the advice, which is for password files.
+    pub fn problem(&self) -> &str {
+        match self {
+            InvalidHash::Format(problem) => problem,
+            InvalidHash::Cost(problem) | InvalidHash::Encoding(problem) => problem,
+        }
+    }
+}
+
 /// Parses a decimal number from 1 to `max`.
 pub(super) fn parse_bounded(what: &str, digits: &str, max: u32) -> Result<u32, InvalidHash> {
     let is_decimal = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());

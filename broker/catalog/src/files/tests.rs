@@ -225,7 +225,7 @@ fn an_invalid_record_loads_only_if_the_copy_shows_that_it_is_no_edit() {
 
     disk.remove("access.json.copy").unwrap();
     let error = load(&disk).unwrap_err().to_string();
-    assert!(error.starts_with("user \"valve\""), "{error}");
+    assert_eq!(error, "user \"valve\": the password is not hashed");
 }
 
 #[test]
