@@ -36,6 +36,23 @@ pub fn get(api: &ApiOptions, key: Option<&str>) -> Result<()> {
         let list = lists.get(key).cloned().unwrap_or_else(|| json!([]));
         return show(api, &list, |list: Value| format_toml(&json!({ key: list })));
     }
+    if let Some((list @ ("queues" | "streams"), name)) = key.split_once('.')
+        && let Some(text) = &settings.catalog_toml
+    {
+        let lists = parse_toml(Path::new(list), text)?;
+        if let Some(entry) = find_entry(&lists[list], name) {
+            return show(api, entry, |entry: Value| {
+                format_toml(&json!({ list: [entry] }))
+            });
+        }
+        if let Some((name, field)) = name.rsplit_once('.')
+            && let Some(value) = find_entry(&lists[list], name).and_then(|entry| entry.get(field))
+        {
+            return show(api, value, |value: Value| {
+                format!("{}\n", format_value(&value))
+            });
+        }
+    }
     let key: SettingKey = key.parse()?;
     let in_effect = join(settings.objects.iter().filter(|object| !object.ignored))?;
     let value = match key.find(&in_effect) {
@@ -85,6 +102,12 @@ pub fn status(api: &ApiOptions) -> Result<()> {
     show(api, &answer, |SettingsStatus { nodes }| {
         describe_nodes(&nodes)
     })
+}
+
+/// Finds a queue or stream by its name, which may be in double quotes.
+fn find_entry<'l>(list: &'l Value, name: &str) -> Option<&'l Value> {
+    let name = name.trim_matches('"');
+    list.as_array()?.iter().find(|entry| entry["name"] == name)
 }
 
 /// Returns the default of a key, or the value of one that cannot be managed.
@@ -149,4 +172,18 @@ fn join<'s>(objects: impl Iterator<Item = &'s SettingsObject>) -> Result<Value> 
             .set(&mut document, object.value.clone())?;
     }
     Ok(document)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_queue_is_found_by_its_name() {
+        let list = json!([{ "name": "jobs" }, { "name": "a.b" }]);
+        assert_eq!(find_entry(&list, "jobs"), Some(&list[0]));
+        assert_eq!(find_entry(&list, "\"a.b\""), Some(&list[1]));
+        assert_eq!(find_entry(&list, "other"), None);
+        assert_eq!(find_entry(&Value::Null, "jobs"), None);
+    }
 }
