@@ -23,7 +23,7 @@ pub struct DecodedText {
 impl DecodedText {
     /// Text of the warning about a [line that was read as Latin-1](Self::latin_1_line). It follows the file name and
     /// line number.
-    pub const LATIN_1_WARNING: &str = "is not UTF-8 and was read as Latin-1; check its special characters, and save the file as UTF-8";
+    pub const LATIN_1_WARNING: &str = "is not UTF-8 and was read as Windows-1252; check its special characters, and save the file as UTF-8";
 
     /// Decodes UTF-8 or UTF-16, with LF, CRLF or CR as line breaks. Lines that are not UTF-8 are read as Latin-1
     /// (Windows-1252). Returns `None` for binary data.

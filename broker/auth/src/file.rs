@@ -74,7 +74,7 @@ pub(crate) fn read_text(file: &Path, max_bytes: u64) -> Result<String, FileError
         decoded.ok_or_else(|| FileError::new(file, "not a text file; save it as UTF-8"))?;
     if let Some(line) = decoded.latin_1_line {
         let problem = FileError::at_line(file, line, DecodedText::LATIN_1_WARNING);
-        tracing::warn!(%problem, "a password or ACL file is not UTF-8, reading it as Latin-1; names and topics with special characters may not match until it is saved as UTF-8");
+        tracing::warn!(%problem, "a password or ACL file is not UTF-8, reading it as Windows-1252; names and topics with special characters may not match until it is saved as UTF-8");
     }
     // A line with an invisible character is often valid but means something else: `topic deny a` with a no-break space
     // denies nothing.

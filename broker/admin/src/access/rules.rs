@@ -178,8 +178,9 @@ fn require_confirmation(call: &Call, effect: Option<String>) -> Answer<()> {
     }
     match effect.filter(|_| call.flag(CONFIRM.name) != Some(true)) {
         Some(effect) => {
-            let what =
-                format!("{effect} To continue, add confirm=true, or --yes on the command line.");
+            let what = format!(
+                "{effect} To continue, add --yes on the command line, or confirm=true in an API request."
+            );
             Err(reply::error(StatusCode::PRECONDITION_REQUIRED, &what))
         }
         None => Ok(()),

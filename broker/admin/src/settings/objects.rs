@@ -85,7 +85,7 @@ impl Review {
         };
         let body = Unconfirmed {
             error: format!(
-                "{}\nNothing was changed. To continue, add confirm={confirm}, or {flag} on the command line.",
+                "{}\nNothing was changed. To continue, add {flag} on the command line, or confirm={confirm} in an API request.",
                 self.effects.join("\n")
             ),
             changes: Vec::new(),

@@ -26,7 +26,7 @@ pub enum UsersCommand {
         #[command(flatten)]
         change: ChangeOptions,
     },
-    /// Create the users of a CSV or JSON file, all of them or none
+    /// Create the users of a CSV or JSON file: all or none up to 25,000, and more in batches
     Import(UserImportOptions),
     /// Write the managed users with their password hashes as CSV
     Export(UserExportOptions),

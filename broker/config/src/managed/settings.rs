@@ -229,7 +229,7 @@ fn collect_objects<'j>(
             .concat()
             .join(", ");
         return Err(refuse(&format!(
-            "cannot be managed; use the configuration file, or one of {all}"
+            "cannot be managed; use the configuration file, or one of {all}; a file for `dunlin config apply` can also have queues, streams and acl"
         )));
     }
     Ok(())

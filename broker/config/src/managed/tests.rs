@@ -77,6 +77,7 @@ fn only_reloadable_objects_can_be_managed() {
         ("limits.sessions", "needs a restart"),
         ("managed.hosts", "cannot be managed"),
         ("admin.token", "cannot be managed"),
+        ("admin.token", "queues, streams and acl"),
         ("queues.q.key", "dunlin queues"),
         ("tenants.a", "must be a table"),
         ("rate_limits.3.user", "from 0 to 0"),
