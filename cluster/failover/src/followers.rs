@@ -81,6 +81,8 @@ pub(crate) struct Plan {
     /// Whether a node with a full disk has to serve as a follower, because too few other nodes have room. The owner
     /// then accepts no new messages, and uses that node's remaining space only to record deliveries.
     pub needs_follower_with_full_disk: bool,
+    /// Whether the metadata log lists an outdated replica that will not catch up, and that the followers make unnecessary.
+    pub has_surplus_replica: bool,
 }
 
 /// State of the replication to one other node.
@@ -286,12 +288,26 @@ impl Followers {
         );
         let mut used = streams.iter().chain(&followers);
         let needs_follower_with_full_disk = lacks_room && used.any(|node| view.is_disk_full(*node));
+        // A listed follower may be lost, so only those that have caught up replace an outdated replica.
+        let has_caught_up = |node: &NodeId| {
+            let peer = self.peers.get(node);
+            peer.is_some_and(|peer| peer.caught_up_at.is_some())
+        };
+        let is_surplus = |node: NodeId| {
+            state.preferred_owner(id).map(|owner| owner.node.id) != Some(node)
+                && !store.placement.contains(&node)
+                && !streams.contains(&node)
+        };
+        let has_surplus_replica = followers.len() >= wanted.max(1)
+            && followers.iter().all(has_caught_up)
+            && store.outdated.iter().any(|it| is_surplus(it.node));
         Plan {
             streams,
             followers,
             wanted,
             needed,
             needs_follower_with_full_disk,
+            has_surplus_replica,
         }
     }
 

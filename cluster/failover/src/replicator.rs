@@ -113,8 +113,8 @@ impl Replicator {
         }
     }
 
-    /// Starts and ends streams. Returns a command if the metadata log should name other followers, or lacks the
-    /// configured number of copies.
+    /// Starts and ends streams. Returns a command if the metadata log should name other followers, should forget an
+    /// outdated replica, or lacks the configured number of copies.
     fn update(&mut self, view: &ClusterView) -> Option<Command> {
         let Some((id, store)) = own_store(view) else {
             if view.is_partitioned {
@@ -157,7 +157,10 @@ impl Replicator {
         if store.wanted_copies != Some(count) {
             return Some(Command::WantCopies { store: id, count });
         }
-        if plan.followers == store.followers {
+        // Naming the same followers again drops the outdated replicas that were still needed the last time.
+        let drops_replica =
+            plan.has_surplus_replica && self.sources.log.repairs().pending().is_empty();
+        if plan.followers == store.followers && !drops_replica {
             return None;
         }
         Some(self.set_followers_command(&situation, plan))

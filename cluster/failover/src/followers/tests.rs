@@ -53,7 +53,7 @@ impl Owner {
         self.plan_once(second)
     }
 
-    fn plan_once(&mut self, second: u64) -> Vec<u64> {
+    fn decide(&mut self, second: u64) -> Plan {
         let situation = OwnerContext {
             view: &self.view,
             store: (StoreId::new(1).expect("not 0"), &self.store),
@@ -61,9 +61,12 @@ impl Owner {
             log_bytes: self.log_bytes,
             is_stopping: false,
         };
-        let plan = self
-            .followers
-            .plan(&situation, self.start + Duration::from_secs(second));
+        self.followers
+            .plan(&situation, self.start + Duration::from_secs(second))
+    }
+
+    fn plan_once(&mut self, second: u64) -> Vec<u64> {
+        let plan = self.decide(second);
         let dropped = self
             .store
             .followers
@@ -166,6 +169,25 @@ fn a_follower_stays_until_the_placed_node_has_caught_up() {
         (owner.plan(9), owner.store.followers),
         (vec![3], vec![id(3)])
     );
+}
+
+#[test]
+fn an_outdated_replica_is_surplus_once_the_placement_has_returned_to_a_working_follower() {
+    let mut owner = Owner::new(2, 1 << 30);
+    owner.store.outdated = vec![OutdatedReplica {
+        node: id(3),
+        since: UnixTime(0),
+        is_promoted: false,
+    }];
+    owner.store.placement = vec![id(2)];
+    assert!(!owner.decide(0).has_surplus_replica);
+    owner.record(2, &RETURN, 1);
+    owner.store.placement = vec![id(3)];
+    assert!(!owner.decide(1).has_surplus_replica);
+    owner.store.placement = vec![id(2)];
+    assert!(owner.decide(2).has_surplus_replica);
+    owner.record(2, &[StreamEvent::Failed], 3);
+    assert!(!owner.decide(3).has_surplus_replica);
 }
 
 #[test]
