@@ -30,6 +30,8 @@ const MAX_VERIFIED: usize = 400_000;
 #[derive(Debug)]
 pub struct HashingPool {
     concurrent: usize,
+    /// Whether hashes are computed on the caller's thread.
+    is_inline: bool,
     /// One permit for each hash that may be computed at the same time.
     slots: Arc<Semaphore>,
     /// One permit for each client whose password may be verified or wait for verification at the same time.
@@ -62,6 +64,7 @@ pub(super) struct Slot<'a> {
     network_permit: OwnedSemaphorePermit,
     _queue_slot: SemaphorePermit<'a>,
     hash_time: &'a Mutex<Duration>,
+    is_inline: bool,
 }
 
 impl HashingPool {
@@ -72,12 +75,22 @@ impl HashingPool {
         let max_waiting = max_waiting.min(Semaphore::MAX_PERMITS / 2);
         Self {
             concurrent,
+            is_inline: false,
             slots: Arc::new(Semaphore::new(concurrent)),
             queue_slots: Semaphore::new(concurrent + max_waiting),
             max_waiting,
             hash_time: Mutex::default(),
             verified: OnceLock::new(),
             network_queues: Mutex::default(),
+        }
+    }
+
+    /// Creates a pool that blocks the caller's thread for each hash. Only for simulations, whose results must not depend
+    /// on the timing of another thread.
+    pub fn inline() -> Self {
+        Self {
+            is_inline: true,
+            ..Self::new(1, 0)
         }
     }
 
@@ -109,6 +122,7 @@ impl HashingPool {
             network_permit,
             _queue_slot: queue_slot,
             hash_time: &self.hash_time,
+            is_inline: self.is_inline,
         })
     }
 
@@ -136,11 +150,14 @@ impl Default for HashingPool {
 }
 
 impl Slot<'_> {
-    /// Runs `task` on a blocking thread. Returns `None` if the runtime is shutting down.
+    /// Runs `task` on a blocking thread, unless the pool is inline. Returns `None` if the runtime is shutting down.
     pub(super) async fn run<T: Send + 'static>(
         self,
         task: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
+        if self.is_inline {
+            return Some(task());
+        }
         let (slot, network_permit) = (self.slot, self.network_permit);
         let result = spawn_blocking(move || {
             let start = Instant::now();

@@ -38,7 +38,8 @@ pub fn open(machine: &Machine, node: &Arc<Node>, has_files: bool) -> io::Result<
             files: files.into(),
         }));
     }
-    let pool = Arc::new(HashingPool::new(1, 0));
+    // Once the last user is deleted, passwords are verified against a slow dummy hash.
+    let pool = Arc::new(HashingPool::inline());
     Ok(CatalogStore::new(StoreOptions {
         stored,
         local,
