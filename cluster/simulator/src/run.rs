@@ -481,15 +481,7 @@ impl Run {
                     device.handle_deadline(world, false);
                 }
             }
-            let arrived = stores::count_arrived_sessions(world);
             self.run_for(Duration::from_millis(500))?;
-            // Partitions spread one at a time and without a time limit, which can take minutes on a slow network. Moves
-            // that only fail stay enabled, so that the check notices if they block the cluster.
-            if self.world.cluster.now + RECOVERY_TIMEOUT / 2 > end
-                && stores::count_arrived_sessions(&self.world) > arrived
-            {
-                self.world.cluster.environment.moves_sessions.set(false);
-            }
         }
         Ok(())
     }

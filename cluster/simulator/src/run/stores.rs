@@ -1,6 +1,5 @@
 //! Checks that stores fail over in time and return, and that replicas receive only what they lack.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::process::Process;
@@ -94,15 +93,6 @@ pub fn reason_not_yet_recovered(world: &World) -> Option<String> {
         };
         Some(format!("store {id} {problem}"))
     })
-}
-
-/// Returns how many sessions have moved to the processes that exist now.
-pub fn count_arrived_sessions(world: &World) -> u64 {
-    let nodes = world.cluster.nodes.iter();
-    nodes
-        .filter_map(|node| node.process.as_ref())
-        .map(|process| process.node.moves().arrived.load(Ordering::Relaxed))
-        .sum()
 }
 
 /// Counts the replicated bytes, and checks that no stream has sent data that was on the receiver's disk.
