@@ -14,7 +14,7 @@ use dunlin_log::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{Catalog, Kind};
+use crate::catalog::{Catalog, Kind, RULE};
 use crate::follow::is_successor;
 pub use crate::json::Selection;
 use crate::json::{self, Stored};
@@ -302,8 +302,10 @@ fn read_file(file: Option<Verified>, selection: Selection) -> io::Result<Stored>
 
 fn required(log: Option<IntactRecords>) -> io::Result<IntactRecords> {
     log.ok_or_else(|| {
-invalid("is missing, although it has the latest changes (to do without them, delete access.json.copy, \
-             and change `format` in access.json to 2)")
+        invalid(
+            "is missing, although it has the latest changes (to do without them, delete access.json.copy, \
+             and change `format` in access.json to 2)",
+        )
 })
 }
 
@@ -345,6 +347,7 @@ fn continue_file(
 fn replay(catalog: &mut Catalog, log: &IntactRecords, selection: Selection) -> io::Result<bool> {
     let origin = catalog.head().origin;
     let mut next = catalog.entries.clone();
+    let mut replaced_rule = None;
     for (index, part) in parts(log).enumerate() {
         let mut part = part?;
         if part.origin != origin || part.base != catalog.version {
@@ -361,13 +364,30 @@ fn replay(catalog: &mut Catalog, log: &IntactRecords, selection: Selection) -> i
         if selection == Selection::WithoutUsers {
             part.entries.retain(|key, _| Kind::of(key) != Kind::User);
         }
+        replaced_rule = replaced_rule.or_else(|| find_replaced_rule(catalog, &part.entries));
         next.extend(part.entries);
         if part.is_last {
             catalog.version = part.version;
             catalog.entries = next.clone();
         }
     }
-    Ok(true)
+    match replaced_rule {
+        None => Ok(true),
+        Some(id) => Err(invalid(&format!(
+            "creates a rule with the ID {id}, which another rule in {FILE} has (delete {FILE}.copy, and give each rule that \
+             you have added an ID above {})",
+            catalog.last_rule_id()
+        ))),
+    }
+}
+
+/// Returns the ID of a rule that `changes` would overwrite. No change does that, so the rule was added by hand.
+fn find_replaced_rule(catalog: &Catalog, changes: &Changes) -> Option<String> {
+    changes.iter().find_map(|(key, new)| {
+        let id = key.strip_prefix(RULE)?;
+        let old = catalog.entries.get(key)?;
+        (!new.is_empty() && new != old).then(|| id.to_owned())
+    })
 }
 
 fn invalid(problem: &str) -> io::Error {

@@ -3,6 +3,8 @@
 use dunlin_log::MemoryDisk;
 
 use super::*;
+use crate::edit::create_rules;
+use crate::rules::RuleRecord;
 
 const HASH: &str = "$2b$04$......................0123456789012345678901234567890";
 
@@ -212,6 +214,33 @@ fn an_edit_is_combined_with_the_later_changes() {
         error.starts_with("user \"pump-0\"") && !error.contains("secret"),
         "{error}"
     );
+}
+
+#[test]
+fn the_log_never_replaces_a_rule_that_was_added_by_hand() {
+    let rule = |access: &str| RuleRecord {
+        clients: "all".into(),
+        user: None,
+        access: access.into(),
+        topic: "plant/#".into(),
+    };
+    let (disk, mut files) = large();
+    let mut next = files.saved.next();
+    create_rules(&mut next, &[rule("read")]).unwrap();
+    files.save(next).unwrap();
+
+    let mut file: serde_json::Value = serde_json::from_slice(&content(&disk, FILE)).unwrap();
+    let mut add_by_hand = |id: &str| {
+        file["rules"] = serde_json::json!({ id: rule("deny") });
+        replace(&disk, FILE, file.to_string().as_bytes());
+        dunlin_log::ignore_not_found(disk.remove("access.json.copy")).unwrap();
+    };
+    add_by_hand("1");
+    let error = load(&disk).unwrap_err().to_string();
+    assert!(error.contains("an ID above 1"), "{error}");
+    add_by_hand("2");
+    let rules = Vec::from_iter(load(&disk).unwrap().rules().into_values());
+    assert_eq!(rules, [rule("read"), rule("deny")]);
 }
 
 #[test]
