@@ -231,7 +231,7 @@ fn the_log_never_replaces_a_rule_that_was_added_by_hand() {
 
     let mut file: serde_json::Value = serde_json::from_slice(&content(&disk, FILE)).unwrap();
     let mut add_by_hand = |id: &str| {
-        file["rules"] = serde_json::json!({ id: rule("deny") });
+        file["document"]["rules"] = serde_json::json!({ id: rule("deny") });
         replace(&disk, FILE, file.to_string().as_bytes());
         dunlin_log::ignore_not_found(disk.remove("access.json.copy")).unwrap();
     };
