@@ -103,7 +103,7 @@ impl Cluster {
         let is_slow = state.is_slow || !state.machine.hardware.sync_time.get().is_zero();
         for node in self.nodes_on(index) {
             if is_slow {
-                self.incidents.begin(node, IncidentKind::SlowDisk, self.now);
+                self.begin_incident(node, IncidentKind::SlowDisk);
             } else {
                 self.incidents.end(node, IncidentKind::SlowDisk, self.now);
             }

@@ -52,6 +52,14 @@ impl Cluster {
         }
     }
 
+    /// Records the beginning of an incident, unless the node is a failover instance that has been replaced. Such an
+    /// instance may still run, but it serves no store, and nothing would end its incident.
+    pub(super) fn begin_incident(&mut self, index: NodeIndex, kind: IncidentKind) {
+        if !self.nodes[index].is_in(Phase::Over) {
+            self.incidents.begin(index, kind, self.now);
+        }
+    }
+
     /// Returns whether a node serves clients, has a working disk, and has links to all running members.
     fn has_recovered(&self, index: NodeIndex) -> bool {
         let node = &self.nodes[index];
@@ -138,5 +146,61 @@ impl Cluster {
             state.member(node.id()).is_err()
                 && (state.store(instance.store).is_none() || self.is_served(instance.store))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::cluster::node::{Instance, SimulatedNode};
+    use crate::environment::{Environment, Settings};
+    use crate::features::Features;
+    use crate::machine::Loader;
+    use crate::network::NetworkConditions;
+    use crate::rng::Rng;
+
+    const INSTANCE: NodeIndex = 1;
+
+    /// Returns a cluster of one machine, with a failover instance that has been started.
+    fn cluster_with_instance(phase: Phase) -> Cluster {
+        let settings = Settings::random(&mut Rng::new(1), Features::default());
+        let conditions = NetworkConditions {
+            delay: Duration::from_millis(1),
+            max_frames_in_flight: 20,
+            bulk_bytes_per_second: 1 << 20,
+        };
+        let mut cluster = Cluster::new(1, Environment::new(1, settings, conditions, None));
+        let store = StoreId::new(1).expect("the number is valid");
+        let info = cluster.environment.new_node("instance".into());
+        let mut node = SimulatedNode::new(info, 0, Some(Instance { store, phase }));
+        let disk = cluster.machines[0].machine.data.borrow().own.store.clone();
+        node.loader = Some(Box::new(Loader::new(disk, &cluster.environment)));
+        cluster.nodes.push(node);
+        cluster
+    }
+
+    #[test]
+    fn stop_of_an_instance_is_only_an_incident_until_it_is_replaced() {
+        let mut serving = cluster_with_instance(Phase::Started);
+        serving.begin_incident(INSTANCE, IncidentKind::Stopping);
+        assert!(!serving.is_settled());
+
+        let mut replaced = cluster_with_instance(Phase::Over);
+        replaced.begin_incident(INSTANCE, IncidentKind::Stopping);
+        assert!(replaced.is_settled());
+    }
+
+    #[test]
+    fn cluster_settles_after_a_replaced_instance_has_exited_with_a_stuck_disk() {
+        let mut cluster = cluster_with_instance(Phase::Over);
+        cluster.set_slow(0, true);
+        assert!(!cluster.is_settled());
+
+        cluster.stop_process(INSTANCE);
+        cluster.set_slow(0, false);
+        cluster.now += 2 * GRACE_TIME;
+        assert!(cluster.is_settled());
     }
 }

@@ -136,8 +136,7 @@ impl Cluster {
         let was_stopping = process.is_stopping();
         let outcome = process.run(self.now, !self.machines[node.machine].is_slow);
         if process.is_stopping() && !was_stopping {
-            self.incidents
-                .begin(index, IncidentKind::Stopping, self.now);
+            self.begin_incident(index, IncidentKind::Stopping);
         }
         outcome
     }
@@ -229,8 +228,7 @@ impl Cluster {
             Some(process) => {
                 process.shut_down();
                 node.next_tick = self.now;
-                self.incidents
-                    .begin(index, IncidentKind::Stopping, self.now);
+                self.begin_incident(index, IncidentKind::Stopping);
                 self.log(|| format!("node {index} shuts down"));
             }
             None => self.end_process(index, false),
