@@ -20,8 +20,7 @@ use crate::violation::{Violation, ViolationKind};
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Longest time for which a tenant's usage counter, such as its queued bytes, may be off from the measured usage by an
-/// unchanging amount before that is a violation. Brief errors are normal: a message is counted before it is stored, and
-/// the copy of a moving session is counted before it is listed.
+/// unchanging amount before that is a violation. Brief errors are normal: a message is counted before it is stored.
 const MAX_USAGE_MISMATCH_DURATION: Duration = Duration::from_secs(5);
 
 /// Part of the queue of a clean session that its tenant isn't charged for.
@@ -213,7 +212,7 @@ fn measure(process: &Process) -> Option<UsageMetrics> {
                 .queued_bytes()
                 .saturating_sub(QUEUE_BYTES_EXEMPT_FROM_TENANT_QUOTA);
             add(client_id, UsageMetric::BufferedBytes, bytes);
-        } else if tenant::of(client_id).is_some() {
+        } else if tenant::of(client_id).is_some() && !session.is_copy_for_tenant() {
             add(client_id, UsageMetric::Sessions, 1);
             add(
                 client_id,
