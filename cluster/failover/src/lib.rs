@@ -50,8 +50,8 @@ pub use handover::OutgoingHandover;
 pub use host::{FailoverHost, InstanceOptions, InstanceState, StandbyState};
 pub use removal::{RemovalObstacle, complete_removal, removal_obstacles};
 pub use repair::{
-    CheckDepth, ReplicaRepair, StoreCheck, check_before_serving, check_own_store, needs_repair,
-    own_store, repair_replica, repair_returned_log,
+    CheckDepth, RemainingDamage, ReplicaRepair, StoreCheck, check_before_serving, check_own_store,
+    needs_repair, own_store, remaining_damage, repair_replica, repair_returned_log,
 };
 pub use replicator::replicate;
 pub use returning::{ReturnStep, Returning};

@@ -27,15 +27,26 @@ const ABSENCE_GRACE: Duration = Duration::from_secs(3);
 /// Interval at which a starting node checks whether it knows the state of the cluster.
 const CLUSTER_STATE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Result of [`check_own_store`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Result of [`check_own_store`]. `unrepaired` lists the segments with damage that no other copy could repair.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreCheck {
     /// The other copies have nothing that this one lacks.
-    Unchanged,
+    Unchanged { unrepaired: Vec<u64> },
     /// The files have changed, so a store that is already open must be opened again.
-    Repaired,
+    Repaired { unrepaired: Vec<u64> },
     /// A failover instance serves the store meanwhile.
     TakenOver(FailoverRecord),
+}
+
+/// Result of [`remaining_damage`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RemainingDamage {
+    /// The log is intact and complete.
+    None,
+    /// The log is damaged or may be incomplete, and the other copies couldn't help.
+    Unrepairable,
+    /// The log has damage for which no other copy was asked, so it must be checked again before it is opened.
+    New,
 }
 
 /// Result of [`repair_replica`].
@@ -53,15 +64,24 @@ pub struct ReplicaRepair {
 /// The disk failed.
 pub fn needs_repair(disk: &dyn Disk) -> io::Result<bool> {
     let end = LogEnd::examine(disk)?;
-    let is_doubtful = match end.state {
-        EndState::Complete => false,
-        // A store that is marked as possibly lacking records must be repaired before it is opened. Opening commits
-        // changes and so writes a new end mark (the file that records how far the log is complete), which would hide
-        // the missing records.
-        EndState::Unknown => end.is_torn || OutdatedMark(disk).exists()?,
-        EndState::Lost => true,
-    };
-    Ok(is_doubtful || !damaged_segments(disk, &end)?.is_empty())
+    Ok(is_end_doubtful(disk, &end)? || !damaged_segments(disk, &end)?.is_empty())
+}
+
+/// Examines a log again after [`check_own_store`] has left the segments in `unrepaired` damaged. A failing disk may
+/// have damaged further files since the check has read them.
+///
+/// # Errors
+/// The disk failed.
+pub fn remaining_damage(disk: &dyn Disk, unrepaired: &[u64]) -> io::Result<RemainingDamage> {
+    let end = LogEnd::examine(disk)?;
+    let damaged = with_lost_end(damaged_segments(disk, &end)?, &end);
+    if damaged.iter().any(|segment| !unrepaired.contains(segment)) {
+        Ok(RemainingDamage::New)
+    } else if !damaged.is_empty() || is_end_doubtful(disk, &end)? {
+        Ok(RemainingDamage::Unrepairable)
+    } else {
+        Ok(RemainingDamage::None)
+    }
 }
 
 /// Compares the log of a node that is not up yet with its other copies, and fetches what the log lacks. Waits for as
@@ -79,7 +99,7 @@ pub async fn check_own_store(
 ) -> io::Result<StoreCheck> {
     let store = own_store(node).await?;
     let grace_end = Instant::now() + ABSENCE_GRACE;
-    let mut result = StoreCheck::Unchanged;
+    let mut has_changed = false;
     loop {
         let holders = NodesWithCopy::find(node, store).await?;
         if let Some(record) = holders.failover_record_if_owned_elsewhere() {
@@ -89,7 +109,7 @@ pub async fn check_own_store(
         check.add_damaged(damaged);
         check.compare_and_repair().await?;
         if check.has_changed() {
-            result = StoreCheck::Repaired;
+            has_changed = true;
         }
         let absent = check.absent();
         match check.last_step() {
@@ -102,7 +122,14 @@ pub async fn check_own_store(
                 let is_over = || Instant::now() >= grace_end;
                 holders.wait_for_any(&absent, is_over).await;
             }
-            _ => return Ok(result),
+            _ => {
+                let unrepaired = with_lost_end(check.damaged().to_vec(), check.end());
+                return Ok(if has_changed {
+                    StoreCheck::Repaired { unrepaired }
+                } else {
+                    StoreCheck::Unchanged { unrepaired }
+                });
+            }
         }
     }
 }
@@ -215,4 +242,84 @@ pub async fn repair_replica(
         repaired,
         remaining,
     })
+}
+
+fn is_end_doubtful(disk: &dyn Disk, end: &LogEnd) -> io::Result<bool> {
+    Ok(match end.state {
+        EndState::Complete => false,
+        // A store that is marked as possibly lacking records must be repaired before it is opened. Opening commits
+        // changes and so writes a new end mark (the file that records how far the log is complete), which would hide
+        // the missing records.
+        EndState::Unknown => end.is_torn || OutdatedMark(disk).exists()?,
+        EndState::Lost => true,
+    })
+}
+
+/// Adds the segment in which the log should end to `damaged`, if the log ends too early. [`damaged_segments`] doesn't
+/// list a newest segment whose file is missing.
+fn with_lost_end(mut damaged: Vec<u64>, end: &LogEnd) -> Vec<u64> {
+    if end.state == EndState::Lost
+        && let Some(marked) = end.marked
+        && !damaged.contains(&marked.segment)
+    {
+        damaged.push(marked.segment);
+    }
+    damaged
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use dunlin_log::{FaultyDisk, FileDamage, Log, Options, Urgency, segment_name};
+
+    use super::*;
+
+    /// Returns a log with records in the segments 1 and 3, and an attachment in 2.
+    fn filled() -> FaultyDisk {
+        let disk = FaultyDisk::new(0);
+        let options = Options {
+            segment_bytes: 4096,
+            low_space_bytes: 0,
+            ..Options::default()
+        };
+        let shared = Arc::new(disk.clone());
+        let log = Log::open(shared, options, &mut |_, _| Ok(()), &mut |_| ()).unwrap();
+        log.append(&[1; 600], Urgency::Now);
+        assert_eq!(log.append_attachment(&[2; 5000]), 2);
+        log.append(&[3; 600], Urgency::Now);
+        log.commit_all().unwrap();
+        disk
+    }
+
+    fn remaining(disk: &FaultyDisk, unrepaired: &[u64]) -> RemainingDamage {
+        remaining_damage(disk, unrepaired).unwrap()
+    }
+
+    #[test]
+    fn an_attachment_that_loses_its_header_after_a_check_is_checked_again() {
+        let disk = filled();
+        disk.damage(&segment_name(2), &FileDamage::Unreadable(3584..4096));
+        assert_eq!(remaining(&disk, &[]), RemainingDamage::None);
+        disk.damage(&segment_name(2), &FileDamage::Zeroed(0..512));
+        assert_eq!(remaining(&disk, &[]), RemainingDamage::New);
+    }
+
+    #[test]
+    fn only_damage_that_the_check_has_left_is_unrepairable() {
+        let disk = filled();
+        disk.damage(&segment_name(1), &FileDamage::Zeroed(100..200));
+        assert_eq!(remaining(&disk, &[1]), RemainingDamage::Unrepairable);
+        disk.damage(&segment_name(2), &FileDamage::Missing);
+        assert_eq!(remaining(&disk, &[1]), RemainingDamage::New);
+        assert_eq!(remaining(&disk, &[1, 2]), RemainingDamage::Unrepairable);
+    }
+
+    #[test]
+    fn an_end_that_is_lost_after_a_check_is_checked_again() {
+        let disk = filled();
+        disk.damage(&segment_name(3), &FileDamage::Missing);
+        assert_eq!(remaining(&disk, &[]), RemainingDamage::New);
+        assert_eq!(remaining(&disk, &[3]), RemainingDamage::Unrepairable);
+    }
 }

@@ -59,6 +59,10 @@ impl<'a> CopyCheck<'a> {
         &self.damaged
     }
 
+    pub fn end(&self) -> &LogEnd {
+        &self.end
+    }
+
     pub fn add_damaged(&mut self, segments: &[u64]) {
         self.damaged.extend(segments);
         self.damaged.sort_unstable();

@@ -67,7 +67,10 @@ pub enum CopierReport {
     },
     /// The child process has compared this node's store with the copies on other nodes. Either the store now has all
     /// their data, or another node has taken the store over, which is now recorded in the data directory.
-    Checked,
+    Checked {
+        /// Segments with damage that no other copy could repair.
+        unrepaired: Vec<u64>,
+    },
     /// This node was removed from its cluster.
     Removed,
     /// The child process that fetches this node's store from other nodes has failed with this error.
@@ -206,12 +209,16 @@ async fn check(
     report: impl Fn(StartupWaitReason),
 ) -> Result<CopierReport, ClusterError> {
     let checked = repair::check_store(node, config, CheckDepth::Records, Vec::new(), report);
-    if let StoreCheck::TakenOver(record) = checked.await.map_err(ClusterError::Repair)? {
-        record
-            .save(&directory(config))
-            .map_err(ClusterError::DataDir)?;
-    }
-    Ok(CopierReport::Checked)
+    let unrepaired = match checked.await.map_err(ClusterError::Repair)? {
+        StoreCheck::Unchanged { unrepaired } | StoreCheck::Repaired { unrepaired } => unrepaired,
+        StoreCheck::TakenOver(record) => {
+            record
+                .save(&directory(config))
+                .map_err(ClusterError::DataDir)?;
+            Vec::new()
+        }
+    };
+    Ok(CopierReport::Checked { unrepaired })
 }
 
 /// Receives replicas, but only if this node could start.

@@ -3,7 +3,7 @@
 use std::io;
 
 use dunlin_config::{LoadedConfig, StoreKind};
-use dunlin_failover::needs_repair;
+use dunlin_failover::{RemainingDamage, needs_repair, remaining_damage};
 use dunlin_log::Directory;
 use dunlin_node::{
     FailoverRecord, archive_removed_node_data, complete_failback, has_log, is_member,
@@ -19,6 +19,9 @@ use super::returning::{repair_store, take_store_back};
 use crate::error::ClusterError;
 use crate::view::{PreparedStore, StartupWaitReason};
 use crate::wait_requests::CopierRequests;
+
+/// Number of repairs in one start that may be followed by new damage, before the start fails.
+const MAX_REPAIRS: u32 = 5;
 
 /// Repairs a damaged store from other nodes. If another node has taken over this node's sessions, waits until they are
 /// back. Passes the reason for each wait to `on_wait`.
@@ -44,7 +47,8 @@ pub async fn prepare_data_dir(
         preload: None,
         is_unchecked: has_copies,
     };
-    loop {
+    let mut repairs = 0;
+    let remaining = loop {
         if let Some(record) = failover()? {
             // The copier checks the rest of the configuration. Only this process has the inherited sockets.
             sockets.check_addresses(config)?;
@@ -60,15 +64,25 @@ pub async fn prepare_data_dir(
         if !has_copies || prepared.preload.is_some() || !is_damaged(loaded).await? {
             return Ok(prepared);
         }
-        repair_store(loaded, requests, &on_wait).await?;
-        if failover()?.is_none() {
-            break;
+        let unrepaired = repair_store(loaded, requests, &on_wait).await?;
+        if failover()?.is_some() {
+            continue;
         }
-    }
-    if is_log_deleted(loaded).map_err(failed)? {
-        return Err(ClusterError::LogDeleted(data.clone()));
-    }
-    mark_unrepairable(data, is_damaged(loaded).await?).map_err(failed)?;
+        if is_log_deleted(loaded).map_err(failed)? {
+            return Err(ClusterError::LogDeleted(data.clone()));
+        }
+        let remaining = examine_again(loaded, unrepaired).await?;
+        if remaining != RemainingDamage::New {
+            break remaining;
+        }
+        // New damage must not be marked as unrepairable: `auto_repair` would give up data that other nodes still have.
+        repairs += 1;
+        if repairs == MAX_REPAIRS {
+            let problem = format!("new damage has appeared after each of {MAX_REPAIRS} repairs");
+            return Err(ClusterError::Repair(io::Error::other(problem)));
+        }
+    };
+    mark_unrepairable(data, remaining == RemainingDamage::Unrepairable).map_err(failed)?;
     Ok(PreparedStore::default())
 }
 
@@ -94,6 +108,16 @@ async fn is_damaged(loaded: &LoadedConfig) -> Result<bool, ClusterError> {
         Ok(is_log_deleted(loaded)? || spawn_blocking(move || needs_repair(&disk)).await??)
     };
     checked.await.map_err(ClusterError::Repair)
+}
+
+async fn examine_again(
+    loaded: &LoadedConfig,
+    unrepaired: Vec<u64>,
+) -> Result<RemainingDamage, ClusterError> {
+    let disk = Directory::open(&loaded.config.data_dir)?;
+    let examined = spawn_blocking(move || remaining_damage(&disk, &unrepaired)).await;
+    let examined = examined.map_err(io::Error::from).flatten();
+    examined.map_err(ClusterError::Repair)
 }
 
 fn is_log_deleted(loaded: &LoadedConfig) -> io::Result<bool> {

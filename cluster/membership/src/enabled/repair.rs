@@ -111,7 +111,7 @@ pub async fn check_store(
         never = waiting::report_changes(node, || activity.borrow().clone(), report) => match never {},
     };
     // After other results, this process ends, and the other nodes forget its reason.
-    if matches!(checked, StoreCheck::Unchanged) && *activity.borrow() != COMPARING_ACTIVITY {
+    if matches!(checked, StoreCheck::Unchanged { .. }) && *activity.borrow() != COMPARING_ACTIVITY {
         report_startup_wait(node, config, "");
     }
     Ok(checked)

@@ -70,7 +70,7 @@ pub async fn take_store_back(
             record.keep_outdated_log(data).map_err(failed)?;
         }
         CopierReport::Returned { .. }
-        | CopierReport::Checked
+        | CopierReport::Checked { .. }
         | CopierReport::Load
         | CopierReport::Answer(_)
         | CopierReport::Waiting(_) => {}
@@ -84,7 +84,7 @@ pub async fn take_store_back(
 
 /// Repairs this node's damaged store with a child process, which fetches the missing data from other nodes. If another
 /// node has taken the store over, the child process only records that in the data directory, so that a failback can
-/// follow.
+/// follow. Returns the segments with damage that no other copy could repair.
 ///
 /// # Errors
 /// Fails like [`take_store_back`].
@@ -92,7 +92,7 @@ pub async fn repair_store(
     loaded: &LoadedConfig,
     requests: &CopierRequests,
     on_wait: impl Fn(StartupWaitReason),
-) -> Result<(), ClusterError> {
+) -> Result<Vec<u64>, ClusterError> {
     let data = &loaded.config.data_dir;
     let _lock = Directory::open(data)?;
     tracing::warn!(
@@ -103,8 +103,9 @@ pub async fn repair_store(
         .map_err(ClusterError::Repair)?;
     match report {
         CopierReport::Failed(error) => Err(ClusterError::Copier(error)),
-        CopierReport::Removed => removal::rejoin(loaded),
-        _ => Ok(()),
+        CopierReport::Removed => removal::rejoin(loaded).map(|()| Vec::new()),
+        CopierReport::Checked { unrepaired } => Ok(unrepaired),
+        _ => Ok(Vec::new()),
     }
 }
 

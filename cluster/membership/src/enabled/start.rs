@@ -123,9 +123,9 @@ pub async fn check_store(
         () = removal::wait_until_removed(node) => return removal::rejoin(loaded),
     };
     match checked {
-        Ok(StoreCheck::Unchanged) => {}
+        Ok(StoreCheck::Unchanged { .. }) => {}
         Ok(_) if loaded.is_failover => removal::exit_for_restart(),
-        Ok(StoreCheck::Repaired) => removal::restart_process(),
+        Ok(StoreCheck::Repaired { .. }) => removal::restart_process(),
         // `restart_on_failover` ends this process.
         Ok(StoreCheck::TakenOver(_)) => std::future::pending().await,
         // The node has stopped. `wait_until_ready` returns the reason.

@@ -3,7 +3,6 @@
 use std::io;
 use std::time::Duration;
 
-use dunlin_failover::needs_repair;
 use dunlin_log::{FaultyDisk, LogEnd, inspect};
 use dunlin_meta::NodeId;
 use dunlin_peer::exit_notice::ExitSecret;
@@ -167,7 +166,7 @@ impl Cluster {
         let role = match (node.instance, state.machine.data.borrow().failover) {
             (Some(_), _) => Role::Instance(loader.min_run_time),
             (None, Some(record)) => Role::Copier(Some(record)),
-            (None, None) if !loader.is_checked && needs_repair(&loader.disk)? => Role::Copier(None),
+            (None, None) if loader.needs_repair()? => Role::Copier(None),
             (None, None) => Role::Node,
         };
         let options = ProcessOptions {

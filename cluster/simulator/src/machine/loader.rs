@@ -1,8 +1,9 @@
 //! A process that loads a session store, which takes simulated time.
 
+use std::io;
 use std::time::Duration;
 
-use dunlin_failover::StandbyState;
+use dunlin_failover::{RemainingDamage, StandbyState, needs_repair, remaining_damage};
 use dunlin_log::FaultyDisk;
 use dunlin_store::Preload;
 
@@ -27,6 +28,8 @@ pub struct Loader {
     /// Whether the store was already compared with its replicas on other nodes, by the helper process that fetches and
     /// repairs a store before the node starts (`Role::Copier`).
     pub is_checked: bool,
+    /// Segments that no other copy could repair, if the store has just been through a repair.
+    pub unrepaired: Option<Vec<u64>>,
     failures: u32,
 }
 
@@ -38,6 +41,7 @@ impl Loader {
             preload: Preload::default(),
             min_run_time: Duration::ZERO,
             is_checked: false,
+            unrepaired: None,
             failures: 0,
         }
     }
@@ -46,6 +50,14 @@ impl Loader {
     pub fn without_loading(self, now: SimTime) -> Self {
         let ready_at = now + START_TIME;
         Loader { ready_at, ..self }
+    }
+
+    /// Returns whether a node must repair the store before it opens it, as in the server's `prepare_data_dir`.
+    pub fn needs_repair(&self) -> io::Result<bool> {
+        Ok(match &self.unrepaired {
+            Some(unrepaired) => remaining_damage(&self.disk, unrepaired)? == RemainingDamage::New,
+            None => !self.is_checked && needs_repair(&self.disk)?,
+        })
     }
 
     /// Reads what another process has added to the log since the last call.

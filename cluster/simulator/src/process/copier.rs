@@ -67,11 +67,17 @@ pub async fn repair(broker: &Broker) -> io::Result<Exit> {
         checked = check_store(broker, CheckDepth::Records) => checked?,
     };
     let mut data = broker.machine.data.borrow_mut();
-    if let StoreCheck::TakenOver(record) = checked {
-        data.failover = Some(record);
-        return Ok(Exit::Restart(None));
+    match checked {
+        StoreCheck::Unchanged { unrepaired } | StoreCheck::Repaired { unrepaired } => {
+            let mut loader = load_checked(broker, &data.own.store);
+            loader.unrepaired = Some(unrepaired);
+            Ok(Exit::Restart(Some(loader)))
+        }
+        StoreCheck::TakenOver(record) => {
+            data.failover = Some(record);
+            Ok(Exit::Restart(None))
+        }
     }
-    Ok(Exit::Restart(Some(load_checked(broker, &data.own.store))))
 }
 
 fn load_checked(broker: &Broker, log: &FaultyDisk) -> Box<Loader> {

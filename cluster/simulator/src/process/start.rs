@@ -107,8 +107,8 @@ impl StartSteps for Steps<'_> {
             checked = check_store(self.broker, CheckDepth::End) => checked,
         };
         match checked {
-            Ok(StoreCheck::Unchanged) => Ok(()),
-            Ok(StoreCheck::Repaired) => Err(Ok(Exit::Restart(None))),
+            Ok(StoreCheck::Unchanged { .. }) => Ok(()),
+            Ok(StoreCheck::Repaired { .. }) => Err(Ok(Exit::Restart(None))),
             // The process restarts when it has recorded the failover.
             Ok(StoreCheck::TakenOver(_)) => pending().await,
             Err(error) => Err(Err(error)),
