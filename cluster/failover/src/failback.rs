@@ -8,7 +8,7 @@ use dunlin_router::{Router, SHARED_MESSAGES_ON_DISK_QUEUE_ID};
 use tokio::time::{Instant, sleep, timeout};
 
 /// Interval at which a failover instance checks whether it is still needed.
-const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Time for which a failover instance must have been unneeded before it stops, because its messages to other nodes may
 /// still be unconfirmed.
 const SETTLE_TIME: Duration = Duration::from_millis(600);
@@ -30,7 +30,7 @@ impl Failback {
     }
 
     /// Returns whether the instance should stop now. `can_end` is the result of [`can_fail_back`].
-    fn poll(&mut self, view: &ClusterView, can_end: bool, now: Instant) -> bool {
+    pub(crate) fn poll(&mut self, view: &ClusterView, can_end: bool, now: Instant) -> bool {
         let store = view.state.member(view.me).map(|member| member.store);
         let owner = store
             .ok()

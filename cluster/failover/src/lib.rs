@@ -24,7 +24,7 @@
 //!
 //! The state machines `takeover.rs`, `upkeep.rs`, `failback.rs` and `returning.rs` only decide. `coordinator.rs` and
 //! `stopping.rs` carry out their decisions through [`FailoverHost`], which the broker implements with processes, and the
-//! simulator without.
+//! simulator without. `starting.rs` gives a store back early if the start of the whole cluster depends on that.
 #![forbid(unsafe_code)]
 
 mod coordinator;
@@ -37,6 +37,7 @@ mod removal;
 mod repair;
 mod replicator;
 mod returning;
+mod starting;
 mod stopping;
 mod takeover;
 #[cfg(test)]
@@ -55,4 +56,5 @@ pub use repair::{
 };
 pub use replicator::replicate;
 pub use returning::{ReturnStep, Returning};
+pub use starting::fail_back_unless_ready;
 pub use stopping::SessionMove;

@@ -139,7 +139,7 @@ fn log_failure(error: &str) {
 
 /// Gives the store back to the node that it belongs to, or deletes it if that node was removed. Also removes this
 /// failover instance from the cluster.
-async fn return_store_to_original_node(node: &Node, router: &Router) {
+pub(crate) async fn return_store_to_original_node(node: &Node, router: &Router) {
     let returned = async {
         let store = node.store_id().ok_or("this instance is not a member")?;
         router

@@ -90,6 +90,7 @@ impl Cluster {
     pub async fn wait_until_ready(
         &self,
         _: &LoadedConfig,
+        _: &Router,
         _: impl Fn(StartupWaitReason),
     ) -> Result<(), ClusterError> {
         Ok(())

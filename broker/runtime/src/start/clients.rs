@@ -115,7 +115,8 @@ impl StartSteps for Steps<'_> {
 
     async fn wait_until_ready(&mut self) -> Result<(), Error> {
         let cluster = &self.parts.core.cluster;
-        let ready = cluster.wait_until_ready(self.loaded, report_wait(self.startup));
+        let router = &self.parts.core.router;
+        let ready = cluster.wait_until_ready(self.loaded, router, report_wait(self.startup));
         wait_for_cluster(&mut self.listeners, self.loaded, &mut self.refuse_at, ready).await
     }
 

@@ -9,7 +9,7 @@ use dunlin_api::cluster::Cluster as ClusterStatus;
 use dunlin_catalog::SharedLog;
 use dunlin_config::{Config, LoadedConfig};
 use dunlin_connection::SessionLocator;
-use dunlin_failover::Failback;
+use dunlin_failover::{Failback, fail_back_unless_ready};
 use dunlin_journal::FormatVersion;
 use dunlin_log::DiskState;
 use dunlin_node::{
@@ -141,15 +141,22 @@ impl Cluster {
     ///
     /// # Errors
     /// The node has stopped, the data directory cannot be written, or the node was removed from its cluster and cannot
-    /// rejoin it.
+    /// rejoin it. A failover instance that gives its store back during the wait counts as removed.
     pub async fn wait_until_ready(
         &self,
         loaded: &LoadedConfig,
+        router: &Router,
         report: impl Fn(StartupWaitReason),
     ) -> Result<(), ClusterError> {
-        match &self.0 {
-            Some(node) => start::wait_until_ready(node, loaded, report).await,
-            None => Ok(()),
+        let Some(node) = &self.0 else {
+            return Ok(());
+        };
+        let ready = start::wait_until_ready(node, loaded, report);
+        if loaded.is_failover {
+            let outcome = fail_back_unless_ready(node, router, ready).await;
+            outcome.unwrap_or(Err(ClusterError::Removed))
+        } else {
+            ready.await
         }
     }
 

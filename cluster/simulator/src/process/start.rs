@@ -11,7 +11,7 @@ use dunlin_catalog::Catalog;
 use dunlin_catalog::files::{CatalogFiles, Selection};
 use dunlin_config::managed::ManagedSettings;
 use dunlin_control::{ReadinessChecks, StartOptions, StartSteps, start_node};
-use dunlin_failover::{CheckDepth, StoreCheck};
+use dunlin_failover::{CheckDepth, StoreCheck, fail_back_unless_ready};
 use tokio::time::{Instant, sleep};
 
 use super::broker::{Broker, Exit, Role};
@@ -122,8 +122,17 @@ impl StartSteps for Steps<'_> {
     }
 
     async fn wait_until_ready(&mut self) -> Result<(), Abort> {
-        let ready = self.broker.node.wait_until_ready().await;
-        ready.map_err(|_| Ok(Exit::Stopped))
+        let Broker { node, router, .. } = self.broker;
+        let ready = node.wait_until_ready();
+        let outcome = if self.broker.role == Role::Node {
+            Some(ready.await)
+        } else {
+            fail_back_unless_ready(node, router, ready).await
+        };
+        match outcome {
+            Some(Ok(())) => Ok(()),
+            Some(Err(_)) | None => Err(Ok(Exit::Stopped)),
+        }
     }
 
     /// No run restores a backup in several parts.
