@@ -23,8 +23,8 @@ const MAX_PASSES: usize = 8;
 /// Pause between two deletion passes, in which messages that the deletion itself has published reach their queues and
 /// streams.
 const PAUSE_BETWEEN_PASSES: Duration = Duration::from_millis(300);
-/// Time limit for a tenant's sessions to end, and for each wait for the disk or other nodes. Below the 30 s for which
-/// the requesting node waits.
+/// Time limit for a tenant's sessions to end and for moving queues and streams to arrive, and for each wait for the disk
+/// or other nodes. Below the 30 s for which the requesting node waits.
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// Interval of the checks whether all sessions have ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -71,16 +71,18 @@ impl TenantData<'_> {
     /// Ends the sessions on this node, and deletes the messages in its queues and streams.
     ///
     /// # Errors
-    /// A session doesn't end, or a queue or stream is unavailable.
+    /// A session doesn't end, or a queue or stream stays unavailable.
     pub async fn erase_on_this_node(&self) -> Result<TenantDeleted, String> {
+        // One deadline for all steps, so that this node replies while the requesting node still waits.
+        let deadline = Instant::now() + TIMEOUT;
         let mut deleted = TenantDeleted {
-            sessions: self.end_sessions().await?,
+            sessions: self.end_sessions(deadline).await?,
             ..TenantDeleted::default()
         };
         for id in self.feeds.stored() {
             deleted
                 .queues_and_streams
-                .push(self.erase_in_feed(&id).await?);
+                .push(self.erase_in_feed(&id, deadline).await?);
         }
         Ok(deleted)
     }
@@ -110,12 +112,13 @@ impl TenantData<'_> {
                 *feeds.entry(feed.name).or_default() += feed.messages;
             }
         }
+        let deadline = Instant::now() + TIMEOUT;
         // A queue or stream that is moving between nodes can be missing from all replies, so check each declared one.
         for feed in self.feeds.catalog().values() {
             if self.router.supports_feeds()
                 && (feed.partitioning.is_partitioned() || !feeds.contains_key(&feed.id.to_string()))
             {
-                let erased = self.erase_in_feed(&feed.id).await?;
+                let erased = self.erase_in_feed(&feed.id, deadline).await?;
                 *feeds.entry(erased.name).or_default() += erased.messages;
             }
         }
@@ -127,9 +130,17 @@ impl TenantData<'_> {
         Ok(total)
     }
 
-    /// Deletes the messages and dead letters of the tenant in a queue or stream on any node.
-    async fn erase_in_feed(&self, id: &FeedId) -> Result<DeletedMessages, String> {
-        let messages = match self.feeds.delete_messages_of_tenant(id, self.name).await {
+    /// Deletes the messages and dead letters of the tenant in a queue or stream on any node. Waits until `deadline` for
+    /// partitions that are moving.
+    async fn erase_in_feed(
+        &self,
+        id: &FeedId,
+        deadline: Instant,
+    ) -> Result<DeletedMessages, String> {
+        let deletion = self
+            .feeds
+            .delete_messages_of_tenant(id, self.name, deadline);
+        let messages = match deletion.await {
             Ok(messages) => messages,
             // No messages are left to delete: a queue or stream that is no longer declared disappears as soon as it is
             // empty.
@@ -173,9 +184,8 @@ impl TenantData<'_> {
     }
 
     /// Ends the sessions of the tenant without their wills, and returns their number.
-    async fn end_sessions(&self) -> Result<u64, String> {
+    async fn end_sessions(&self, deadline: Instant) -> Result<u64, String> {
         let router = self.router;
-        let deadline = Instant::now() + TIMEOUT;
         let mut ended = 0;
         loop {
             let mut left = 0;

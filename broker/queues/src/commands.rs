@@ -10,6 +10,7 @@ use crate::definition::FeedId;
 use crate::feeds::Feeds;
 use crate::link::{FrameToConsumer, Item, Request};
 use crate::management::{Command, DeadLetter, FeedStatus, ManageError, Reply, Selection};
+use crate::routing::RETRY_INTERVAL;
 
 /// Time for which an operator waits for the state of a feed.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -137,14 +138,29 @@ impl Feeds {
             .await
     }
 
-    /// Deletes the messages and dead letters of a tenant, and returns their number.
+    /// Deletes the messages and dead letters of a tenant, and returns their number. Waits until `deadline` for hosts that
+    /// are unavailable, for example during a move. The number lacks what a host has deleted if it stops before its reply.
     pub async fn delete_messages_of_tenant(
         &self,
         id: &FeedId,
         tenant: &str,
+        deadline: Instant,
     ) -> Result<u64, ManageError> {
-        self.execute_and_count(id, Command::DeleteTenant(tenant.into()))
-            .await
+        let command = Command::DeleteTenant(tenant.into());
+        let mut deleted = None;
+        // Retry each partition on its own: while partitions spread, there may be no moment at which all are available.
+        for id in self.sessions_of(id) {
+            loop {
+                match self.execute_on_all(&id, &command, &mut deleted).await {
+                    Err(ManageError::Unavailable) if Instant::now() < deadline => {
+                        sleep(RETRY_INTERVAL).await;
+                    }
+                    Ok(()) | Err(ManageError::NotFound) => break,
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        deleted.ok_or(ManageError::NotFound)
     }
 
     /// Returns the declared and the stored partitions of a feed, or only `id` if it is a partition or has none.
@@ -217,5 +233,89 @@ impl Feeds {
                 _ => return Err(ManageError::Unavailable),
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use dunlin_router::Partitioning;
+
+    use super::*;
+    use crate::definition::{Catalog, Definition, FeedKind, QueueSettings, Settings};
+
+    const TEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+    /// Deletes a tenant in a queue with three partitions. `host` gets the index of a partition and a command, and
+    /// returns the reply. `None` ends the link, like a host that stops for a move.
+    async fn delete_tenant(
+        wait: Duration,
+        mut host: impl FnMut(u16, &Command) -> Option<Reply>,
+    ) -> Result<u64, ManageError> {
+        let id = jobs();
+        let definition = Definition {
+            id: id.clone(),
+            topics: Vec::new(),
+            settings: Settings::Queue(QueueSettings::default()),
+            partitioning: Partitioning::new(3, None).unwrap(),
+        };
+        let feeds = Feeds::default();
+        feeds.declare(Catalog::from([(id.clone(), Arc::new(definition))]));
+        let mut links = feeds.0.new_links.lock().take().unwrap();
+        let serve = async {
+            while let Some((partition, peer)) = links.recv().await {
+                if let Request::Manage(command) = &peer.request
+                    && let Some(reply) = host(partition.partition_index().unwrap(), command)
+                {
+                    peer.offer(FrameToConsumer::Reply(reply));
+                }
+            }
+        };
+        let deadline = Instant::now() + wait;
+        tokio::select! {
+            deleted = feeds.delete_messages_of_tenant(&id, "acme", deadline) => deleted,
+            _ = timeout(TEST_TIMEOUT, serve) => panic!("the deletion does not end"),
+        }
+    }
+
+    fn jobs() -> FeedId {
+        FeedId::new(FeedKind::Queue, "jobs").unwrap()
+    }
+
+    /// Returns the reply of a host that has ten messages of the tenant.
+    fn reply_to(command: &Command) -> Reply {
+        match command {
+            Command::Status => Reply::Status(Box::new(FeedStatus::empty(jobs()))),
+            _ => Reply::Count(10),
+        }
+    }
+
+    #[tokio::test]
+    async fn deletion_of_a_tenant_waits_for_each_moving_partition() {
+        let mut requests = [0_u32; 3];
+        let host = |index: u16, command: &Command| {
+            let count = &mut requests[usize::from(index)];
+            *count += 1;
+            // The first request is for the status, and the third one for the deletion.
+            (!matches!(*count, 1 | 3)).then(|| reply_to(command))
+        };
+        assert_eq!(delete_tenant(TEST_TIMEOUT, host).await, Ok(30));
+    }
+
+    #[tokio::test]
+    async fn deletion_of_a_tenant_fails_if_a_partition_stays_unavailable() {
+        let host = |index: u16, command: &Command| (index != 1).then(|| reply_to(command));
+        let deleted = delete_tenant(3 * RETRY_INTERVAL, host).await;
+        assert_eq!(deleted, Err(ManageError::Unavailable));
+    }
+
+    #[tokio::test]
+    async fn deletion_of_a_tenant_continues_after_a_partition_that_is_gone() {
+        let host = |index: u16, command: &Command| match index {
+            0 => Some(Reply::Failed(ManageError::NotFound)),
+            _ => Some(reply_to(command)),
+        };
+        assert_eq!(delete_tenant(TEST_TIMEOUT, host).await, Ok(20));
     }
 }
