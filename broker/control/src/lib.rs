@@ -28,7 +28,7 @@ pub use policies::ManagedPolicies;
 pub use readiness::{Readiness, ReadinessChecks, keep_checking};
 pub use review::{ReviewCompletion, SessionReview};
 pub use session_terms::SessionTerms;
-pub use start::{StartOptions, StartSteps, start_node};
+pub use start::{LOST_NODES_DELAY, StartOptions, StartSteps, start_node};
 pub use tenant_data::TenantData;
 pub use uploads::{
     MAX_UPLOAD_BYTES, Peers, UploadStore, fetch_uploads, files_lack_majority, serve_uploads,

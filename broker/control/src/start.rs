@@ -4,11 +4,16 @@
 //! settings of its cluster.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use dunlin_catalog::CatalogStore;
 use dunlin_config::managed::ManagedSettings;
 
 use crate::client_gate::ClientGate;
+
+/// Time in [`StartSteps::wait_until_ready`] after which a node lets operators remove lost nodes. All nodes may be waiting for
+/// the store of one.
+pub const LOST_NODES_DELAY: Duration = Duration::from_secs(5);
 
 /// The steps of a start. [`start_node`] decides their order.
 pub trait StartSteps {

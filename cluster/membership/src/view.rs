@@ -89,8 +89,8 @@ pub struct StartupWaitReason {
     /// What the node waits for, such as `waiting for two and three: ...`.
     pub text: String,
     pub has_leader: bool,
-    /// Whether the node waits for another node that has a copy of its store. The operator may have to remove that other
-    /// node.
+    /// Whether the node waits for another node that has a copy of its store, or for longer than usual, as for a missing store.
+    /// The operator may have to remove a lost node.
     pub awaits_copy: bool,
 }
 

@@ -313,6 +313,11 @@ impl Process {
             .is_some_and(|state| awaits_import(self.broker.has_access_document, state))
     }
 
+    /// Returns whether the node lets operators remove lost nodes, although it is not ready.
+    pub fn is_start_overdue(&self) -> bool {
+        self.broker.is_start_overdue.get()
+    }
+
     /// Returns the number of the plugin in effect, or 0.
     pub fn plugin(&self) -> u64 {
         self.broker.plugin.get()

@@ -165,7 +165,7 @@ impl Startup {
         Credentials::new(self.waiting_tokens.borrow().accepted(), [].into())
     }
 
-    /// Returns whether this node cannot start until another node, which has a replica of its store, becomes available.
+    /// Returns whether this node may be unable to start until another node with a copy of a store returns, or is removed.
     pub(super) fn awaits_copy(&self) -> bool {
         matches!(&*self.stage.borrow(), StartupStage::Waiting(wait) if wait.awaits_copy)
     }

@@ -25,7 +25,7 @@ const TIMEOUT: Duration = Duration::from_secs(25);
 /// Interval at which an audit entry checks whether the broker has started.
 const START_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Handles a request for the cluster status or for the removal of a node, while this node waits for a replica of its
+/// Handles a request for the cluster status or for the removal of a node, while this node waits for the copy of a
 /// store. Returns `None` for other requests, and if this node isn't waiting.
 pub async fn handle(
     startup: &Rc<Startup>,

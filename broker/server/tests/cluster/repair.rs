@@ -109,6 +109,35 @@ fn a_waiting_node_accepts_the_token_that_it_has_created_earlier() {
     remove_lost_node(Some(&("0".repeat(48) + "\n")));
 }
 
+#[test]
+fn a_lost_node_is_removed_while_all_others_wait_for_its_store() {
+    let mut nodes = three_nodes_with("cluster.name = \"n{node}\"\ncluster.copies = 1\n");
+    nodes.iter_mut().for_each(Daemon::crash);
+    let [mut first, mut second, _lost] = nodes;
+    first.begin_again();
+    second.begin_again();
+    WAIT.ok(|| local_command(&first, &["status"]));
+    assert_eq!(first.http("GET", "/readyz", "").0, 503);
+    WAIT.ok(|| local_command(&first, &["remove", "n2"]));
+    first.expect_start();
+    second.expect_start();
+}
+
+/// Runs `dunlin cluster` without a token. Returns its output, or its error.
+fn local_command(node: &Daemon, arguments: &[&str]) -> Result<String, String> {
+    let mut command = Command::new(binary());
+    command.arg("cluster").args(arguments);
+    let output = command
+        .args(["--admin", &node.admin().to_string()])
+        .output();
+    let output = output.expect("it runs");
+    let text = |bytes| String::from_utf8(bytes).expect("text");
+    let has_succeeded = output.status.success();
+    has_succeeded
+        .then(|| text(output.stdout))
+        .ok_or_else(|| text(output.stderr))
+}
+
 /// Removes a lost node with a command to a waiting one, which has `kept_token` in its data directory.
 fn remove_lost_node(kept_token: Option<&str>) {
     let settings = "cluster.name = \"n{node}\"\ncluster.copies = 3\ncluster.min_copies = 2\n";
@@ -137,21 +166,8 @@ fn remove_lost_node(kept_token: Option<&str>) {
     }
     owner.begin_again();
     holder.begin_again();
-    let local_command = |arguments: &[&str]| {
-        let mut command = Command::new(binary());
-        command.arg("cluster").args(arguments);
-        let output = command
-            .args(["--admin", &owner.admin().to_string()])
-            .output();
-        let output = output.expect("it runs");
-        let text = |bytes| String::from_utf8(bytes).expect("text");
-        let has_succeeded = output.status.success();
-        has_succeeded
-            .then(|| text(output.stdout))
-            .ok_or_else(|| text(output.stderr))
-    };
     WAIT.ok(|| {
-        let text = local_command(&["status", "--json"])?;
+        let text = local_command(&owner, &["status", "--json"])?;
         let status: serde_json::Value = serde_json::from_str(&text).map_err(|_| text.clone())?;
         let mut members = status["nodes"].as_array().into_iter().flatten();
         let are_down = members.all(|member| member["status"] == "down");
@@ -167,7 +183,7 @@ fn remove_lost_node(kept_token: Option<&str>) {
     if kept_token.is_none() {
         assert_eq!(owner.http("POST", path, "").0, 401);
     }
-    local_command(&["remove", "n2"]).expect("it is removed");
+    local_command(&owner, &["remove", "n2"]).expect("it is removed");
     owner.expect_start();
     holder.expect_start();
     drain(&mut resume(&holder, "away"), 0..MESSAGES);

@@ -196,7 +196,7 @@ async fn copy(
     let reporter = node.clone();
     let _watch = DiskWatch::start(config, move |disk| reporter.report_disk(disk))?;
     tokio::select! {
-        never = waiting::report_changes(&node, activity, report) => match never {},
+        never = waiting::report_changes(&node, activity, None, report) => match never {},
         error = keep_checking(Checks { node: &node, local }, &*node, &checks) => Err(error.into()),
         returned = wait_for_store(&node, config, record, parent, loads, &readiness) => returned,
         () = removal::wait_until_removed(&node) => Ok(CopierReport::Removed),

@@ -108,7 +108,7 @@ pub async fn check_store(
     };
     let checked = tokio::select! {
         checked = checked => checked?,
-        never = waiting::report_changes(node, || activity.borrow().clone(), report) => match never {},
+        never = waiting::report_changes(node, || activity.borrow().clone(), None, report) => match never {},
     };
     // After other results, this process ends, and the other nodes forget its reason.
     if matches!(checked, StoreCheck::Unchanged { .. }) && *activity.borrow() != COMPARING_ACTIVITY {

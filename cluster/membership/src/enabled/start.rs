@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use dunlin_config::LoadedConfig;
+use dunlin_control::LOST_NODES_DELAY;
 use dunlin_failover::{CheckDepth, StoreCheck};
 use dunlin_journal::FormatVersion;
 use dunlin_net::with_ipv4_fallback;
@@ -151,7 +152,7 @@ pub async fn wait_until_ready(
             ready => ready.map_err(ClusterError::NotReady)?,
         },
         () = removal::wait_until_removed(node) => return removal::rejoin(loaded),
-        never = waiting::report_changes(node, || "catching up with the cluster".into(), &report) => match never {},
+        never = waiting::report_changes(node, || "catching up with the cluster".into(), Some(LOST_NODES_DELAY), &report) => match never {},
     }
     let config = &loaded.config;
     match &config.cluster.instance {

@@ -14,14 +14,19 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Calls `report` whenever the reason for the node's wait changes, and logs the missing nodes. `activity` describes
-/// what the node does once it is connected to a majority.
+/// what the node does once it is connected to a majority. After `awaits_copy_after`, a node with a leader is reported as
+/// waiting for a copy.
 pub async fn report_changes(
     node: &Node,
     activity: impl Fn() -> String,
+    awaits_copy_after: Option<Duration>,
     report: impl Fn(StartupWaitReason),
 ) -> Infallible {
-    let (mut reported, mut logged_at) = (None, Instant::now());
-    while let Some(wait) = describe_startup_wait(node, &activity()).await {
+    let began_at = Instant::now();
+    let (mut reported, mut logged_at) = (None, began_at);
+    while let Some(mut wait) = describe_startup_wait(node, &activity()).await {
+        let is_overdue = awaits_copy_after.is_some_and(|delay| began_at.elapsed() >= delay);
+        wait.awaits_copy = wait.has_leader && is_overdue;
         if logged_at.elapsed() >= LOG_INTERVAL {
             logged_at = Instant::now();
             let missing = node.unreachable_members().await;

@@ -119,6 +119,8 @@ pub struct Broker {
     pub checks_store: Cell<bool>,
     /// Whether the node has started with a catalog on its disk.
     pub has_access_document: bool,
+    /// Whether the node has waited for so long to get ready that it lets operators remove lost nodes.
+    pub is_start_overdue: Cell<bool>,
     /// Number of the plugin in effect, or 0.
     pub plugin: Cell<u64>,
     /// Whether the start waits for the file or the code of a plugin.
@@ -261,6 +263,7 @@ impl Broker {
         }
         let broker = Broker {
             has_access_document: catalog.current().version > 0,
+            is_start_overdue: Cell::new(false),
             plugin: Cell::new(0),
             is_loading_plugins: Cell::new(false),
             gate,

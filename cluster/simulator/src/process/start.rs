@@ -10,7 +10,7 @@ use std::time::Duration;
 use dunlin_catalog::Catalog;
 use dunlin_catalog::files::{CatalogFiles, Selection};
 use dunlin_config::managed::ManagedSettings;
-use dunlin_control::{ReadinessChecks, StartOptions, StartSteps, start_node};
+use dunlin_control::{LOST_NODES_DELAY, ReadinessChecks, StartOptions, StartSteps, start_node};
 use dunlin_failover::{CheckDepth, StoreCheck, fail_back_unless_ready};
 use tokio::time::{Instant, sleep};
 
@@ -123,12 +123,24 @@ impl StartSteps for Steps<'_> {
 
     async fn wait_until_ready(&mut self) -> Result<(), Abort> {
         let Broker { node, router, .. } = self.broker;
-        let ready = node.wait_until_ready();
+        let accept_removals = async {
+            sleep(LOST_NODES_DELAY).await;
+            self.broker.is_start_overdue.set(true);
+            pending().await
+        };
+        let ready = async {
+            tokio::select! {
+                biased;
+                ready = node.wait_until_ready() => ready,
+                never = accept_removals => never,
+            }
+        };
         let outcome = if self.broker.role == Role::Node {
             Some(ready.await)
         } else {
             fail_back_unless_ready(node, router, ready).await
         };
+        self.broker.is_start_overdue.set(false);
         match outcome {
             Some(Ok(())) => Ok(()),
             Some(Err(_)) | None => Err(Ok(Exit::Stopped)),

@@ -316,7 +316,9 @@ impl World {
             let may_be_asked = |node: &MachineIndex| {
                 let process = cluster.nodes[*node].running();
                 process.is_some_and(|process| {
-                    process.is_store_copier_process() || process.awaits_import()
+                    process.is_store_copier_process()
+                        || process.is_start_overdue()
+                        || process.awaits_import()
                 })
             };
             let unready: Vec<_> = (0..cluster.machines.len()).filter(may_be_asked).collect();
