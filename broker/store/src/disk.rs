@@ -53,6 +53,8 @@ pub struct DiskStore {
     /// Disk budget of all backlogs, in bytes.
     pub(crate) backlog_limit: AtomicU64,
     pub(crate) damaged_at_start: recovery::DamageAtStart,
+    /// Whether the log was marked as outdated when the store was opened.
+    pub(crate) has_reset_ids: bool,
     pub(crate) damage: Damage,
     pub(crate) page_cache: PageCache,
     /// While the disk budget for backlogs is used up, the session whose backlog is the first to be limited: the largest
@@ -99,6 +101,7 @@ impl DiskStore {
             has_backlogs: state.format.has_backlogs().into(),
             backlog_limit: u64::MAX.into(),
             damaged_at_start,
+            has_reset_ids: false,
             downtime: Mutex::default(),
             journal: SharedJournal::new(state),
         })
@@ -466,6 +469,10 @@ impl Store for DiskStore {
 
     fn expedite(&self, commit: Commit) {
         self.log.expedite(Position(commit.0));
+    }
+
+    fn has_reset_ids(&self) -> bool {
+        self.has_reset_ids
     }
 
     fn record_format(&self) -> FormatVersion {

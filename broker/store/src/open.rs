@@ -44,7 +44,7 @@ impl DiskStore {
         clock: Clock,
         progress: &mut dyn FnMut(RecoveryProgress),
     ) -> Result<Self, OpenError> {
-        let store = if !preload.cursor.is_at_start()
+        let mut store = if !preload.cursor.is_at_start()
             && let Ok(store) =
                 Self::open_from_preload(storage.clone(), options.clone(), preload, progress)
         {
@@ -63,7 +63,7 @@ impl DiskStore {
     /// Since the copy was made, clients may have released the IDs of their QoS 2 messages and used them for new ones. A
     /// duplicate is better than a loss, so such IDs are freed.
     fn reset_ids_if_replica_is_outdated(
-        &self,
+        &mut self,
         disk: &dyn Disk,
         now_ms: u64,
     ) -> Result<(), OpenError> {
@@ -91,6 +91,7 @@ impl DiskStore {
             self.record(changes, Urgency::Later);
         }
         self.log.commit_all().map_err(failed)?;
+        self.has_reset_ids = true;
         OutdatedMark(disk).remove().map_err(failed)
     }
 
@@ -167,8 +168,12 @@ mod tests {
         drop(store);
 
         assert!(trim_replica(&files).unwrap());
-        let progress = open().unwrap().progress(session);
+        let outdated = open().unwrap();
+        assert!(outdated.has_reset_ids());
+        let progress = outdated.progress(session);
+        drop(outdated);
         let restarted = open().unwrap();
+        assert!(!restarted.has_reset_ids());
         assert_eq!(restarted.progress(session), progress);
         (progress, restarted.format())
     }

@@ -3,6 +3,7 @@
 //! The node stays down and receives the log like any follower, into its outdated log. Once it has caught up, it loads
 //! the log and follows it. The instance keeps the store as long as the node reports a reason why it is not ready.
 
+use dunlin_meta::Incarnation;
 use dunlin_node::{ClusterView, FailoverRecord};
 
 /// Next step of a returning node.
@@ -57,6 +58,18 @@ impl Returning {
                     is_unchanged: is_unchanged && is_complete,
                 }
             }
+            // The store had already returned when this node noticed the failover, so nothing was copied back. The
+            // default incarnation only means that the metadata log was discarded.
+            Some(store)
+                if store.owner == view.me
+                    && store.incarnation == self.record.since
+                    && self.record.since != Incarnation::default() =>
+            {
+                ReturnStep::Returned {
+                    is_complete: false,
+                    is_unchanged: false,
+                }
+            }
             // This node loads its log once it is a follower, which means that it has caught up. That requires an
             // up-to-date view of the cluster: an older view could come from a data directory that was rolled back, and
             // a log that is loaded is not compared with other copies again.
@@ -94,5 +107,20 @@ mod tests {
         );
         view.is_current = true;
         assert_eq!(returning.poll(&view, 0, 0), ReturnStep::Load);
+    }
+
+    #[test]
+    fn a_store_that_returned_before_the_failover_was_noticed_is_incomplete() {
+        let state = three_nodes();
+        let store = state.member(id(1)).expect("a member").store;
+        let since = state.store(store).expect("a store").incarnation;
+        let mut returning = Returning::new(FailoverRecord { store, since });
+        assert_eq!(
+            returning.poll(&view_of(&state, 1), 0, 0),
+            ReturnStep::Returned {
+                is_complete: false,
+                is_unchanged: false
+            }
+        );
     }
 }

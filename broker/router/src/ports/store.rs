@@ -175,6 +175,12 @@ pub trait Store: Send + Sync + 'static {
     /// Commits the changes up to a position as soon as possible, as if they had [`Urgency::Now`].
     fn expedite(&self, _commit: Commit) {}
 
+    /// Returns whether the store was opened as an outdated copy, and so has given up the stream offsets and packet IDs
+    /// that lost changes may have used. The default is for stores that start empty.
+    fn has_reset_ids(&self) -> bool {
+        true
+    }
+
     /// Returns the format version of new records.
     fn record_format(&self) -> FormatVersion {
         FormatVersion::OLDEST

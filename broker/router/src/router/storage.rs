@@ -53,6 +53,12 @@ impl Router {
         }
     }
 
+    /// Returns whether the store was opened as an outdated copy; see
+    /// [`Store::has_reset_ids`](crate::ports::Store::has_reset_ids).
+    pub fn has_store_reset_ids(&self) -> bool {
+        self.store.has_reset_ids()
+    }
+
     /// Returns the format version of new records, which all nodes can read.
     pub fn record_format(&self) -> FormatVersion {
         self.store.record_format()

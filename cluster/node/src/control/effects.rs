@@ -166,8 +166,8 @@ impl Effects {
     ) {
         let process = state.member(self.me).map_or(0, |member| member.process);
         proposals.handle_own_node_up(epoch, process);
-        // `is_up` is false if the `Up` entry was proposed before this node restarted. The links then use a higher epoch
-        // than the entry's, so that they refuse messages addressed to the process before the restart.
+        // `is_up` is false if the `Up` entry was proposed before this node restarted, or learned of a missed failover.
+        // The links then use a higher epoch than the entry's, so that they refuse messages addressed to that epoch.
         let own_epoch = epoch.0 + u64::from(!proposals.is_up);
         self.routing.links.set_own_epoch(Epoch(own_epoch));
         if proposals.is_up {

@@ -132,8 +132,7 @@ impl Metadata {
     /// Keeps this node down, because another node served its session store when this process
     /// started. The node restarts when it gets the store back.
     pub fn stay_down_until_failback(&mut self) {
-        self.member.proposals.is_failed_over = true;
-        self.member.effects.routing.links.set_lacks_store(true);
+        self.member.stay_down_until_failback();
     }
 
     /// Runs the metadata thread until the node is stopped. After an error, the process must exit.
@@ -220,6 +219,11 @@ impl Metadata {
         }
         self.upgrade_old_log(now)?;
         self.poll_during_store_check(now);
+        let proposals = &self.member.proposals;
+        let waits_for_store = proposals.checks_store || proposals.is_failed_over;
+        if !waits_for_store && self.consensus.has_caught_up_since_start() {
+            self.member.stay_down_if_failover_was_missed();
+        }
         self.member
             .sync_retained(|node| self.conditions.is_disk_full(node), now);
         self.member.prepare_next_proposal_batch();

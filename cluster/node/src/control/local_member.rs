@@ -75,7 +75,7 @@ impl LocalMember {
     ) -> Self {
         let me = proposals.node_id();
         LocalMember {
-            state_machine: StateMachine::new(me, proposals.process()),
+            state_machine: StateMachine::new(me, proposals.process(), router.has_store_reset_ids()),
             proposals,
             lost_members: LostMemberRemovals::default(),
             reports: AppliedReports::default(),
@@ -161,7 +161,37 @@ impl LocalMember {
         }
     }
 
+    /// Keeps this process down if the session store has returned from a failover that this node has missed, and returns
+    /// whether it has. Otherwise, streams would reuse the offsets that the failover instance has assigned. The node
+    /// then restarts as after any failover. The cluster state must be current.
+    pub fn stay_down_if_failover_was_missed(&mut self) -> bool {
+        let is_missed = self.state_machine.detect_missed_failover();
+        if is_missed {
+            self.stay_down_until_failback();
+        }
+        is_missed
+    }
+
+    /// Keeps this process from coming up, and from accepting messages of other nodes.
+    pub fn stay_down_until_failback(&mut self) {
+        self.proposals.is_failed_over = true;
+        self.effects.routing.links.set_lacks_store(true);
+    }
+
+    /// Returns whether the `changes` that led to the current state mark this process as up.
+    fn marks_own_process_up(&self, changes: &[Change]) -> bool {
+        let me = self.node_id();
+        let is_own_up = |change: &Change| matches!(change, Change::Up { node, .. } if *node == me);
+        let member = self.state_machine.state().member(me);
+        changes.iter().any(is_own_up)
+            && member.is_ok_and(|member| member.process == self.proposals.process())
+    }
+
     fn perform(&mut self, changes: Vec<Change>) {
+        // This process may have proposed `Up` before it has applied the entries of a failover.
+        if self.marks_own_process_up(&changes) && !self.stay_down_if_failover_was_missed() {
+            self.state_machine.continue_from_own_copy();
+        }
         let state = self.state_machine.state();
         // The broker must know of changed users and rules before this node becomes ready.
         if let Some(document) = state.access()

@@ -17,7 +17,8 @@ pub(crate) const FAILOVER_FILE: &str = "displaced";
 pub struct FailoverRecord {
     pub store: StoreId,
     /// Incarnation of the store when this node noticed that another node serves it. An incarnation
-    /// is a period in which one owner continuously serves the store.
+    /// is a period in which one owner continuously serves the store. If the store had already returned
+    /// when this node noticed the failover, the incarnation is one of this node.
     pub since: Incarnation,
 }
 
@@ -26,7 +27,7 @@ wire_struct! {
 }
 
 impl FailoverRecord {
-    /// Creates the record for a node whose session store is owned by another node.
+    /// Creates the record for a node whose session store is or was owned by another node.
     pub(crate) fn from_state(state: &ClusterState, node: NodeId) -> Option<Self> {
         let store = state.member(node).ok()?.store;
         let since = state.store(store)?.incarnation;

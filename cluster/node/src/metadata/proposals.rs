@@ -29,8 +29,8 @@ pub(crate) struct Proposals {
     pub is_too_slow: bool,
     /// Whether the node is stopping, so that it must not be marked as up again.
     pub is_leaving: bool,
-    /// Whether another node served this node's session store when this process started. This
-    /// process then stays down, and the node restarts when it gets the store back.
+    /// Whether another node served this node's session store when this process started, or has served it unnoticed.
+    /// This process then stays down, and the node restarts when it has the store back.
     pub is_failed_over: bool,
     /// Whether this node has closed its clients because it has no link to a node that is up. It
     /// does not come up again before the link works.
@@ -267,7 +267,7 @@ impl Proposals {
         let rest = waiting.into_iter().zip(replies);
         (self.waiting, self.replies) = rest.filter(|(command, _)| !is_over(command)).unzip();
         self.epoch = epoch;
-        self.is_up = process == self.process;
+        self.is_up = process == self.process && !self.is_failed_over;
         self.in_flight = None;
         self.sequence = 0;
     }

@@ -14,6 +14,8 @@ pub(crate) struct StateMachine {
     state: Arc<ClusterState>,
     failover: Option<FailoverRecord>,
     has_full_replica: bool,
+    /// Whether this process has opened its session store as an outdated copy, and has not been up since.
+    has_reset_ids: bool,
 }
 
 /// Result of a log entry that was not refused as a whole.
@@ -27,13 +29,14 @@ pub(crate) struct AppliedEntry {
 }
 
 impl StateMachine {
-    pub fn new(me: NodeId, process: u64) -> Self {
+    pub fn new(me: NodeId, process: u64, has_reset_ids: bool) -> Self {
         StateMachine {
             me,
             process,
             state: Arc::default(),
             failover: None,
             has_full_replica: true,
+            has_reset_ids,
         }
     }
 
@@ -47,7 +50,8 @@ impl StateMachine {
         self.state.clone()
     }
 
-    /// Set if another node serves this node's session store, so that this process cannot come up.
+    /// Set if another node serves this node's session store, or has served it unnoticed, so that this process cannot
+    /// come up.
     pub fn failover(&self) -> Option<FailoverRecord> {
         self.failover
     }
@@ -57,6 +61,23 @@ impl StateMachine {
         if !self.serves_own_session_store() {
             self.failover = FailoverRecord::from_state(&self.state, self.me);
         }
+    }
+
+    /// Records a failover and returns `true` if the session store has left this node and returned, and this process
+    /// still treats its outdated copy as complete. The state must be current.
+    pub fn detect_missed_failover(&mut self) -> bool {
+        let is_missed =
+            !self.has_full_replica && !self.has_reset_ids && self.serves_own_session_store();
+        if is_missed {
+            self.failover = FailoverRecord::from_state(&self.state, self.me);
+        }
+        is_missed
+    }
+
+    /// Records that this process is up, so that the history of the session store continues from its copy.
+    pub fn continue_from_own_copy(&mut self) {
+        self.has_full_replica = true;
+        self.has_reset_ids = false;
     }
 
     /// Returns whether this node has an up-to-date copy of its own sessions after a failover. That is the case while
@@ -115,6 +136,11 @@ impl StateMachine {
         // log entry that named it as the follower may have been replaced by the snapshot.
         self.has_full_replica |=
             self.serves_own_session_store() && !serves_own_session_store(&older, self.me);
+        // A node only copies its store back while it knows of the failover, so it has no replica if the snapshot
+        // replaces both the failover and the return.
+        if self.has_store_left_and_returned_since(&older) {
+            self.has_full_replica = false;
+        }
         let mut changes = Vec::new();
         self.state.changes_since(&older, |change| {
             changes.push(change);
@@ -131,6 +157,23 @@ impl StateMachine {
         serves_own_session_store(&self.state, self.me)
     }
 
+    /// Returns whether this node owns its session store in both the `older` and the current state, but has lost the
+    /// store in between and has not been up since.
+    fn has_store_left_and_returned_since(&self, older: &ClusterState) -> bool {
+        let Ok(member) = self.state.member(self.me) else {
+            return false;
+        };
+        let Some(before) = older.store(member.store) else {
+            return false;
+        };
+        self.state.store(member.store).is_some_and(|store| {
+            before.owner == self.me
+                && store.owner == self.me
+                && store.incarnation > before.incarnation
+                && store.incarnation.0 > member.epoch.0
+        })
+    }
+
     /// Updates whether this node has a complete replica of its session store after a change of the
     /// cluster state.
     fn update_replica_status(&mut self, change: &Change) {
@@ -142,6 +185,9 @@ impl StateMachine {
                     "each session store has one owner: {node} is up in {epoch:?}, but {owner:?} serves its store"
                 );
             }
+            // A restarted process applies old entries again. `Up` doesn't prove that an outdated copy was dealt with,
+            // because a process can propose it before it learns of the failover.
+            Change::Ready { node } if *node == self.me => self.has_full_replica = true,
             Change::StoreAssigned { store: id } => {
                 let is_own = |member: &Member| member.store == *id;
                 if self.state.member(self.me).is_ok_and(is_own)

@@ -52,7 +52,8 @@ pub struct ClusterView {
     pub is_up: bool,
     /// Whether this node has closed its clients because it has no link to a node that is up.
     pub is_partitioned: bool,
-    /// Set if another node has taken over this node's session store. This node cannot come up while that is the case.
+    /// Set if another node has taken over this node's session store, even if the store has returned unnoticed. This
+    /// process cannot come up then.
     pub failover: Option<FailoverRecord>,
     /// Whether this node has an up-to-date copy of its own sessions after a failover. Once the session store has
     /// returned to this node, says whether the copy was up to date at that moment. Also `true` if there was no

@@ -351,6 +351,75 @@ fn after_a_failover_the_owner_knows_whether_its_replica_is_complete() {
     }
 }
 
+/// Lets a failover instance take the store of node 1, and removes the instance before node 1 has a replica.
+fn fail_over_and_lose_instance(member: &mut LocalMember) {
+    let store = StoreId::new(1).expect("not 0");
+    follow(member, store, 1, 2);
+    let epoch = member.proposals.epoch;
+    command(member, 2, Command::Down { node: id(1), epoch });
+    let failover = Command::StartFailover {
+        node: node(4),
+        store,
+        parent: id(2),
+    };
+    command(member, 2, failover);
+    up(member, 4);
+    command(member, 2, Command::Remove { node: id(4) });
+    assert!(member.state_machine.serves_own_session_store());
+}
+
+#[test]
+fn a_process_that_missed_a_failover_stays_down_even_if_it_has_proposed_up() {
+    let member = &mut three_nodes();
+    fail_over_and_lose_instance(member);
+    up(member, 1);
+    assert!(member.state_machine.failover().is_some());
+    assert!(!member.proposals.is_up);
+    assert_eq!(member.proposals.next_to_send(Instant::now()), None);
+    let links = &member.effects.routing.links;
+    assert!(!links.accepts(member.proposals.epoch));
+}
+
+#[test]
+fn a_missed_failover_is_noticed_in_a_snapshot() {
+    let mut other = three_nodes();
+    fail_over_and_lose_instance(&mut other);
+    let mut member = three_nodes();
+    member.replace_state(other.state_machine.state().clone());
+    assert!(member.stay_down_if_failover_was_missed());
+    assert_eq!(member.proposals.next_to_send(Instant::now()), None);
+}
+
+#[test]
+fn a_restarted_process_comes_up_after_a_missed_failover_once_it_has_reset_its_ids() {
+    for has_reset_ids in [false, true] {
+        let member = &mut three_nodes();
+        let state = member.state_machine.state().clone();
+        member.state_machine = StateMachine::new(id(1), 0, has_reset_ids);
+        member.state_machine.replace(state);
+        fail_over_and_lose_instance(member);
+        up(member, 1);
+        assert_eq!(member.proposals.is_up, has_reset_ids);
+        assert_eq!(member.stay_down_if_failover_was_missed(), !has_reset_ids);
+    }
+}
+
+#[test]
+fn a_failover_is_not_missed_if_an_earlier_process_was_ready_after_it() {
+    let member = &mut three_nodes();
+    fail_over_and_lose_instance(member);
+    let earlier = Proposal::Up {
+        node: node(1),
+        previous_epoch: member.proposals.epoch,
+        process: 1,
+    };
+    write(member, &earlier);
+    command(member, 1, Command::Ready);
+    up(member, 1);
+    assert!(member.proposals.is_up);
+    assert_eq!(member.state_machine.failover(), None);
+}
+
 #[tokio::test]
 async fn a_node_is_ready_once_stale_sessions_are_deleted_durably() {
     let files = Arc::new(MemoryDisk::default());
