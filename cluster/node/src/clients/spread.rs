@@ -19,6 +19,13 @@ const FIRST_POSTPONEMENT: Duration = Duration::from_secs(30);
 /// Limit for the time of a postponement, which doubles with each further one.
 const MAX_POSTPONEMENT: Duration = Duration::from_secs(480);
 
+/// Time from the stop of a session to the end of its move, beyond which the node rests before the next optional move.
+const SLOW_MOVE: Duration = Duration::from_secs(1);
+
+/// Time after a slow move in which readers and the queues between nodes catch up. Without it, a slow network would have one
+/// partition or another paused for as long as they spread.
+const REST_AFTER_SLOW_MOVE: Duration = Duration::from_secs(2);
+
 /// Spread sessions that this node can run, and the one that is leaving it.
 #[derive(Default)]
 pub(crate) struct SpreadSessions(Mutex<State>);
@@ -29,8 +36,10 @@ struct State {
     claimed: BTreeMap<Arc<str>, Option<Instant>>,
     /// Client IDs that a [`Departure`] has reserved.
     departing: Vec<String>,
-    /// Whether the sessions in `departing` were told to stop, and must not start again.
-    are_stopping: bool,
+    /// Time at which the sessions in `departing` were told to stop. They must not start again.
+    stopping_since: Option<Instant>,
+    /// Time until which no optional move begins.
+    rests_until: Option<Instant>,
     last_departure: Option<Instant>,
     /// Start and length of the last postponement of each session's move. Bounded by `claimed`.
     postponed: BTreeMap<Arc<str>, (Instant, Duration)>,
@@ -86,7 +95,7 @@ impl SpreadSessions {
     /// Returns whether a session has been told to stop for a move that hasn't ended.
     pub fn is_stopping(&self, client_id: &str) -> bool {
         let state = self.0.lock();
-        state.are_stopping && state.departing.iter().any(|other| other == client_id)
+        state.stopping_since.is_some() && state.departing.iter().any(|other| other == client_id)
     }
 
     /// Suspends the optional moves of a session, including the current one.
@@ -106,6 +115,12 @@ impl SpreadSessions {
         last.is_some_and(|(since, time)| since.elapsed() < time)
     }
 
+    /// Returns whether optional moves must wait, because the last one was slow.
+    pub fn is_resting(&self) -> bool {
+        let until = self.0.lock().rests_until;
+        until.is_some_and(|until| Instant::now() < until)
+    }
+
     /// Returns whether another node has been taking a session from this one within the last `time`.
     pub fn had_departure_within(&self, time: Duration) -> bool {
         let state = self.0.lock();
@@ -115,7 +130,7 @@ impl SpreadSessions {
 
 impl Departure<'_> {
     pub fn set_stopping(&self) {
-        self.0.0.lock().are_stopping = true;
+        self.0.0.lock().stopping_since = Some(Instant::now());
     }
 }
 
@@ -123,8 +138,12 @@ impl Drop for Departure<'_> {
     fn drop(&mut self) {
         let mut state = self.0.0.lock();
         state.departing.clear();
-        state.are_stopping = false;
-        state.last_departure = Some(Instant::now());
+        let now = Instant::now();
+        let stopped_at = state.stopping_since.take();
+        if stopped_at.is_some_and(|at| now - at > SLOW_MOVE) {
+            state.rests_until = Some(now + REST_AFTER_SLOW_MOVE);
+        }
+        state.last_departure = Some(now);
     }
 }
 
@@ -133,6 +152,22 @@ mod tests {
     use tokio::time::advance;
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_rests_only_after_a_slow_move() {
+        let spread = SpreadSessions::default();
+        for (stopped_ms, must_rest) in [(1_000, false), (1_001, true)] {
+            let departure = spread.begin_departure(&["$stream.log".into()]);
+            // The copy of the backlog pauses nobody.
+            advance(Duration::from_secs(60)).await;
+            departure.as_ref().expect("a departure").set_stopping();
+            advance(Duration::from_millis(stopped_ms)).await;
+            drop(departure);
+            assert_eq!(spread.is_resting(), must_rest);
+        }
+        advance(Duration::from_secs(2)).await;
+        assert!(!spread.is_resting());
+    }
 
     #[tokio::test(start_paused = true)]
     async fn the_postponements_of_a_session_grow_and_affect_no_other() {

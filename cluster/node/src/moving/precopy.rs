@@ -56,7 +56,8 @@ impl<'n> Reserved<'n> {
                 .iter()
                 .all(|client_id| client_id.starts_with(DEAD_LETTERS_CLIENT_ID_PREFIX));
         let is_postponed = |client_id: &String| node.moves().spread.is_postponed(client_id);
-        if is_optional && client_ids.iter().any(is_postponed) {
+        let must_wait = node.moves().spread.is_resting() || client_ids.iter().any(is_postponed);
+        if is_optional && must_wait {
             return Err(MoveFrame::Busy {});
         }
         let sessions = client_ids
