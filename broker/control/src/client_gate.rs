@@ -48,8 +48,9 @@ impl SessionLocator for ClientGate {
             // Locate the session before waiting for current users and rules: `locate` may wait until a node that was
             // cut off is ready again, and only then does the node learn of missed changes. Connections check their user
             // again after this call.
+            let is_relayed = request.is_relayed;
             let location = self.locator.locate(request).await?;
-            if access_update_waiter.wait_until_up_to_date().await {
+            if access_update_waiter.wait_until_up_to_date(is_relayed).await {
                 Ok(location)
             } else {
                 Err(LocateError::OutdatedAccess)
