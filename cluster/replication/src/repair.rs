@@ -163,10 +163,11 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
             None => own.state == EndState::Lost && own.marked.is_some_and(|it| it.segment > last),
         };
         let has_shared_part = !own.is_copied && own.oldest <= last && own.valid >= longest;
-        if !(is_last_everywhere && has_later_loss && has_shared_part)
-            || LogPatcher(disk).valid_end(last)? < longest
-            || !self.has_remote_copy_without_data_loss().await
-        {
+        if !(is_last_everywhere && has_later_loss && has_shared_part) {
+            return Ok(());
+        }
+        let kept = LogPatcher(disk).valid_end(last)?;
+        if kept < longest || !self.has_remote_copy_without_loss_after(kept).await {
             return Ok(());
         }
         if let Some(first) = first {
@@ -199,7 +200,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
         // Don't overwrite the unreadable sectors if the local log is known to lack committed data, or if all other
         // copies may have lost data too. The sectors may then hold the only copy of acknowledged changes, and the read
         // error may be temporary.
-        if own.state == EndState::Lost || !self.has_remote_copy_without_data_loss().await {
+        if own.state == EndState::Lost || !self.has_remote_copy_without_loss_after(end).await {
             return Ok(());
         }
         if LogPatcher(disk).overwrite_unreadable_sectors_if_any(end.segment)? {
@@ -211,9 +212,15 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
         Ok(())
     }
 
-    async fn has_remote_copy_without_data_loss(&mut self) -> bool {
-        for source in self.sources.values_mut() {
-            if source.is_current && source.reaches_its_recorded_end().await {
+    /// Returns whether another current copy has lost no acknowledged data after `end`. It may be damaged before `end`.
+    async fn has_remote_copy_without_loss_after(&mut self, end: LogOffset) -> bool {
+        for source in self.sources.values_mut().filter(|source| source.is_current) {
+            if source.reaches_its_recorded_end().await {
+                return true;
+            }
+            // A copy that doesn't reach an inexact mark may have been truncated, and have had data after that mark.
+            let mark = source.read_mark().await;
+            if mark.is_some_and(|mark| mark.is_exact && mark.end <= end) {
                 return true;
             }
         }
@@ -402,6 +409,12 @@ async fn acknowledged_end(
         marked
     } else if source.is_current && source.reaches_its_recorded_end().await {
         marked.max(source.end)
+    } else if source.is_current
+        && let Some(mark) = source.read_mark().await
+    {
+        // The remote copy reports its end at its own damage, but may have the later batches. Its mark is the limit that
+        // would apply after its repair, which can't take place while this node is down.
+        marked.max(mark.end)
     } else {
         // The local end mark records how far the log was written, but after a power failure it may lag behind. The
         // remote copy can't tell how much more was acknowledged either, so assume that all local data was.

@@ -110,7 +110,8 @@ impl<'a> NodesWithCopy<'a> {
     async fn open(&self, node: NodeId) -> io::Result<RemoteCopy<LinkStream>> {
         let call = self.node.call(node, &Request::Repair {}).await?;
         let stream = call.into_stream();
-        RemoteCopy::open(stream, self.store, self.current.contains(&node)).await
+        let is_current = self.current.contains(&node);
+        RemoteCopy::open(stream, self.store, is_current, self.view.state.version()).await
     }
 
     /// Waits until it is worth retrying a repair, because one of the `absent` nodes is back or the copies have changed,

@@ -20,6 +20,8 @@ pub(super) enum RepairRequest {
     /// Asks whether the copy that `Describe` has selected still has all data up to its end mark, the offset that it has
     /// recorded as written. If not, the copy has lost data.
     CheckMark {},
+    /// Asks for the end mark of the copy that `Describe` has selected.
+    ReadMark {},
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +36,12 @@ pub(super) enum RepairResponse {
     },
     Mark {
         is_reached: bool,
+    },
+    /// Response to `ReadMark`. `segment` is 0 if the end mark is missing, or was copied from elsewhere.
+    MarkOffset {
+        segment: u64,
+        offset: u64,
+        is_exact: bool,
     },
 }
 
@@ -53,11 +61,13 @@ wire_enum! {
         1 Describe { store } since 5
         2 Read { segment offset bytes } since 5
         3 CheckMark {} since 5
+        4 ReadMark {} since 6
     }
     RepairResponse {
         1 Described { copy } since 5
         2 Data { bytes } since 5
         3 Mark { is_reached } since 5
+        4 MarkOffset { segment offset is_exact } since 6
     }
 }
 
@@ -81,7 +91,7 @@ mod tests {
     use crate::golden::expect_kinds;
 
     #[test]
-    fn repair_frames_have_the_bytes_of_version_5() {
+    fn repair_frames_have_the_bytes_of_versions_5_and_6() {
         let store = StoreId::new(2).expect("not 0");
         let read = RepairRequest::Read {
             segment: 3,
@@ -92,7 +102,13 @@ mod tests {
             (RepairRequest::Describe { store }, "01 02"),
             (read, "02 03 04 05"),
             (RepairRequest::CheckMark {}, "03"),
+            (RepairRequest::ReadMark {}, "04"),
         ]);
+        let mark = RepairResponse::MarkOffset {
+            segment: 2,
+            offset: 3,
+            is_exact: true,
+        };
         let copy = CopyDescription {
             is_complete: true,
             position: 2,
@@ -112,6 +128,7 @@ mod tests {
             ),
             (RepairResponse::Data { bytes }, "02 02 07 08"),
             (RepairResponse::Mark { is_reached: true }, "03 01"),
+            (mark, "04 02 03 01"),
         ]);
     }
 }

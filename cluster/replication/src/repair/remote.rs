@@ -6,6 +6,7 @@ use std::io;
 use dunlin_framing::FrameStream;
 use dunlin_log::{LogEnd, LogOffset, SegmentImage};
 use dunlin_meta::StoreId;
+use dunlin_meta::wire::Versioned;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::frame::{RepairRequest, RepairResponse};
@@ -15,6 +16,7 @@ use crate::frame::PIECE_BYTES;
 pub struct RemoteCopy<S> {
     /// `None` after a request has failed.
     stream: Option<S>,
+    cluster_version: u16,
     /// Whether the metadata log says that this copy has all acknowledged changes.
     pub(super) is_current: bool,
     is_complete: bool,
@@ -26,12 +28,24 @@ pub struct RemoteCopy<S> {
     pub(super) fetched_bytes: u64,
 }
 
+/// The end mark of a [`RemoteCopy`].
+pub(super) struct RemoteMark {
+    pub end: LogOffset,
+    /// Whether the copy has confirmed nothing after `end`. After a reboot, `end` is only a lower limit.
+    pub is_exact: bool,
+}
+
 impl<S: AsyncRead + AsyncWrite + Unpin> RemoteCopy<S> {
     /// Asks [`serve_copy`](crate::serve_copy) at the other end of a stream for its copy of a store.
     ///
     /// # Errors
     /// The other node didn't answer.
-    pub async fn open(mut stream: S, store: StoreId, is_current: bool) -> io::Result<Self> {
+    pub async fn open(
+        mut stream: S,
+        store: StoreId,
+        is_current: bool,
+        cluster_version: u16,
+    ) -> io::Result<Self> {
         let response =
             request_from_remote_copy(&mut stream, &RepairRequest::Describe { store }).await?;
         let RepairResponse::Described { copy } = response else {
@@ -40,6 +54,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RemoteCopy<S> {
         let files = copy.extents.iter().filter(|file| file.bytes > 0);
         Ok(RemoteCopy {
             stream: Some(stream),
+            cluster_version,
             is_current,
             is_complete: copy.is_complete,
             position: copy.position,
@@ -91,6 +106,29 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RemoteCopy<S> {
         is_reached
     }
 
+    /// Returns the end mark of this copy, which tells how far the copy went before it was damaged. Returns `None` if it
+    /// has no mark of its own, or the node can't tell.
+    pub(super) async fn read_mark(&mut self) -> Option<RemoteMark> {
+        let request = RepairRequest::ReadMark {};
+        // A node without a copy would close the stream, and then count as absent.
+        if self.files.is_empty() || request.introduced_in() > self.cluster_version {
+            return None;
+        }
+        let mut stream = self.stream.take()?;
+        let response = request_from_remote_copy(&mut stream, &request).await;
+        let Ok(RepairResponse::MarkOffset {
+            segment,
+            offset,
+            is_exact,
+        }) = response
+        else {
+            return None;
+        };
+        self.stream = Some(stream);
+        let end = LogOffset { segment, offset };
+        (segment > 0).then_some(RemoteMark { end, is_exact })
+    }
+
     /// Returns whether segments are missing, as in a replica whose catch-up was interrupted.
     pub(super) fn has_gap(&self) -> bool {
         !(self.oldest..=self.end.segment).all(|segment| self.files.contains_key(&segment))
@@ -117,7 +155,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RemoteCopy<S> {
             {
                 RepairResponse::Data { bytes } if bytes.0.is_empty() => break,
                 RepairResponse::Data { bytes } => content.extend(bytes.0),
-                RepairResponse::Described { .. } | RepairResponse::Mark { .. } => return None,
+                RepairResponse::Described { .. }
+                | RepairResponse::Mark { .. }
+                | RepairResponse::MarkOffset { .. } => return None,
             }
         }
         self.stream = Some(stream);

@@ -25,7 +25,7 @@ pub async fn serve_copy(
         return Err(io::ErrorKind::InvalidData.into());
     };
     let disk = open(store).await?;
-    let (copy, is_reached) = disk.as_ref().map(describe).transpose()?.unwrap_or_default();
+    let (copy, end) = disk.as_ref().map(describe).transpose()?.unwrap_or_default();
     stream.send(&RepairResponse::Described { copy }).await?;
     let files = disk.map(LogReplica::new);
     // The other node checks its own files between two requests, which can take long.
@@ -42,7 +42,17 @@ pub async fn serve_copy(
                 let bytes = LogBytes(files.read(segment, offset, bytes.min(PIECE_BYTES as u64))?);
                 RepairResponse::Data { bytes }
             }
-            RepairRequest::CheckMark {} => RepairResponse::Mark { is_reached },
+            RepairRequest::CheckMark {} => RepairResponse::Mark {
+                is_reached: end.is_some_and(|end| end.state != EndState::Lost),
+            },
+            RepairRequest::ReadMark {} => {
+                let marked = end.and_then(|end| end.marked).unwrap_or_default();
+                RepairResponse::MarkOffset {
+                    segment: marked.segment,
+                    offset: marked.offset,
+                    is_exact: end.is_some_and(|end| end.is_exact),
+                }
+            }
             RepairRequest::Describe { .. } => break,
         };
         stream.send(&response).await?;
@@ -50,9 +60,9 @@ pub async fn serve_copy(
     Ok(())
 }
 
-/// Returns the description of a copy of a log, and whether its data reaches its end mark, the offset that it has
-/// recorded as written. An end mark that was copied from elsewhere together with the files doesn't count.
-fn describe(disk: &Arc<dyn Disk>) -> io::Result<(CopyDescription, bool)> {
+/// Returns the description of a copy of a log, and its end if it has an end mark, the offset that it has recorded as
+/// written. An end mark that was copied from elsewhere together with the files doesn't count.
+fn describe(disk: &Arc<dyn Disk>) -> io::Result<(CopyDescription, Option<LogEnd>)> {
     let end = LogEnd::examine(&**disk)?;
     let files = LogReplica::new(disk.clone()).files()?.into_iter();
     let copy = CopyDescription {
@@ -66,5 +76,5 @@ fn describe(disk: &Arc<dyn Disk>) -> io::Result<(CopyDescription, bool)> {
             .collect(),
     };
     let has_own_mark = end.marked.is_some() && !end.is_copied;
-    Ok((copy, has_own_mark && end.state != EndState::Lost))
+    Ok((copy, has_own_mark.then_some(end)))
 }

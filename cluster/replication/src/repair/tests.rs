@@ -11,6 +11,8 @@ use dunlin_meta::StoreId;
 
 use super::*;
 
+const CLUSTER_VERSION: u16 = 6;
+
 const DAMAGES: [fn(&mut Vec<u8>, usize); 4] = [
     |file, at| file[at] ^= 1,
     |file, at| file.truncate(at),
@@ -93,7 +95,7 @@ async fn repair(own: &(impl Disk + Clone), other: &MemoryDisk, is_other_current:
     let repaired = async {
         let store = StoreId::new(1).expect("not 0");
         let mut repair = Repair::new(own, true);
-        let source = RemoteCopy::open(near, store, is_other_current).await?;
+        let source = RemoteCopy::open(near, store, is_other_current, CLUSTER_VERSION).await?;
         repair.sources.insert(NodeId(NonZeroU64::MIN), source);
         repair.fetch_end().await?;
         repair.fetch_end_from_outdated_copies().await?;
@@ -343,6 +345,56 @@ async fn damage_after_the_end_of_a_complete_copy_is_cut_off() {
     assert_eq!(records(&own), records(&follower));
 }
 
+/// Returns a copy with an end mark at `mark`, which is exact unless the machine was rebooted since.
+fn with_mark(content: &MemoryDisk, mark: LogOffset, is_exact: bool) -> FaultyDisk {
+    // In the first boot of a `FaultyDisk`, no mark is exact.
+    let disk = FaultyDisk::with_content(content, 1).rebooted(1);
+    LogEnd::expect(&disk, mark).expect("it is written");
+    if is_exact { disk } else { disk.rebooted(1) }
+}
+
+#[tokio::test]
+async fn an_unreadable_end_is_restored_up_to_the_mark_of_a_copy_with_earlier_damage() {
+    let name = segment_name(4);
+    let intact = filled();
+    let end = LogEnd::examine(&intact).expect("a log").valid;
+    let at = |offset| LogOffset { segment: 4, offset };
+    let preallocated = intact.copy();
+    change(&preallocated, 4, |file| file.resize(4096, 0));
+    for (other, is_current, version, is_restored) in [
+        (with_mark(&intact, end, true), true, 6, true),
+        (with_mark(&intact, end, false), true, 6, true),
+        // The other copy has lost its last batch too.
+        (with_mark(&intact, at(3308), true), true, 6, false),
+        (with_mark(&intact, end, true).copy(1), true, 6, false),
+        (with_mark(&intact, end, true), false, 6, false),
+        (with_mark(&intact, end, true), true, 5, false),
+    ] {
+        other.damage(&name, &FileDamage::Unreadable(512..1024));
+        let own = with_mark(&preallocated, at(700), false);
+        own.damage(&name, &FileDamage::Unreadable(2048..4096));
+        let before = own.content(&name);
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let repaired = async {
+            let store = StoreId::new(1).expect("not 0");
+            let mut repair = Repair::new(&own, true);
+            let source = RemoteCopy::open(near, store, is_current, version).await?;
+            repair.sources.insert(NodeId(NonZeroU64::MIN), source);
+            repair.fetch_end().await?;
+            repair.repair_segment(4, u64::MAX).await
+        };
+        let other: Arc<dyn Disk> = Arc::new(other);
+        let served = serve_copy(far, async |_| Ok(Some(other)));
+        let (is_intact, ()) = tokio::try_join!(repaired, served).expect("the disks work");
+        assert_eq!(is_intact, is_restored);
+        if is_restored {
+            assert_eq!(records(&own), records(&intact));
+        } else {
+            assert!(own.content(&name) == before);
+        }
+    }
+}
+
 /// Repairs a copy whose segment 4 has an unreadable end, and returns whether that was overwritten.
 async fn gives_up_end(own: &FaultyDisk, other: FaultyDisk, is_current: bool) -> bool {
     own.damage(&segment_name(4), &FileDamage::Unreadable(3072..3584));
@@ -352,7 +404,7 @@ async fn gives_up_end(own: &FaultyDisk, other: FaultyDisk, is_current: bool) -> 
     let repaired = async {
         let store = StoreId::new(1).expect("not 0");
         let mut repair = Repair::new(own, true);
-        let source = RemoteCopy::open(near, store, is_current).await?;
+        let source = RemoteCopy::open(near, store, is_current, CLUSTER_VERSION).await?;
         repair.sources.insert(NodeId(NonZeroU64::MIN), source);
         repair.fetch_end().await?;
         repair.repair_segment(4, u64::MAX).await?;
@@ -388,6 +440,13 @@ async fn an_unreadable_end_is_given_up_only_behind_the_end_marks_of_two_current_
         let own = rebooted(&longer, late);
         assert!(!gives_up_end(&own, rebooted(&torn, mark), true).await);
     }
+
+    // A copy with earlier damage only counts if its mark is exact.
+    change(&torn, 4, |file| file[200] ^= 1);
+    let own = rebooted(&longer, early);
+    assert!(!gives_up_end(&own, with_mark(&torn, early, false), true).await);
+    assert!(!gives_up_end(&own, with_mark(&torn, late, true), true).await);
+    assert!(gives_up_end(&own, with_mark(&torn, early, true), true).await);
 }
 
 #[tokio::test]
@@ -405,10 +464,15 @@ async fn a_damaged_segment_is_given_up_only_if_a_current_copy_has_never_begun_it
         LogEnd::expect(&disk, mark).expect("it is written");
         disk.rebooted(1)
     };
-    for (mark, is_current, is_given_up) in [
-        (early, true, true),
-        (early, false, false),
-        (late, true, false),
+    let flipped = torn.copy();
+    change(&flipped, 4, |file| file[200] ^= 1);
+    for (other, is_current, is_given_up) in [
+        (rebooted(&torn, early), true, true),
+        (rebooted(&torn, early), false, false),
+        (rebooted(&torn, late), true, false),
+        (with_mark(&flipped, early, true), true, true),
+        (with_mark(&flipped, early, false), true, false),
+        (with_mark(&flipped, late, true), true, false),
     ] {
         let own = rebooted(&longer, late);
         let (near, far) = tokio::io::duplex(1 << 16);
@@ -416,13 +480,13 @@ async fn a_damaged_segment_is_given_up_only_if_a_current_copy_has_never_begun_it
         let repaired = async {
             let store = StoreId::new(1).expect("not 0");
             let mut repair = Repair::new(&own, true);
-            let source = RemoteCopy::open(near, store, is_current).await?;
+            let source = RemoteCopy::open(near, store, is_current, CLUSTER_VERSION).await?;
             repair.sources.insert(NodeId(NonZeroU64::MIN), source);
             repair
                 .cut_off_unreplicated_damaged_segments(&mut remaining)
                 .await
         };
-        let other: Arc<dyn Disk> = Arc::new(rebooted(&torn, mark));
+        let other: Arc<dyn Disk> = Arc::new(other);
         let served = serve_copy(far, async |_| Ok(Some(other)));
         tokio::try_join!(repaired, served).expect("the disks work");
         assert_eq!(remaining.is_empty(), is_given_up);
