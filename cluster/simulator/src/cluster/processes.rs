@@ -157,6 +157,7 @@ impl Cluster {
         let state = &mut self.machines[node.machine];
         state.apply_size_limit_to_store_disk();
         state.update_health(self.now);
+        loader.discard_unusable_preload();
         if environment.has_bug(Bug::ShorterLogTrusted)
             && inspect(&loader.disk, &mut |_, _| Ok(()), &mut |_| ()).is_ok()
         {

@@ -52,6 +52,17 @@ impl Loader {
         Loader { ready_at, ..self }
     }
 
+    /// Discards what was read during a failback if the files were damaged since, so that the store is checked. The
+    /// server's `keep_if_usable` does this when the loading is complete, directly before the store is opened.
+    pub fn discard_unusable_preload(&mut self) {
+        let is_failback = self.is_checked && self.unrepaired.is_none();
+        // Read a snapshot, because operations on the disk itself would count towards a scheduled crash.
+        if is_failback && !self.preload.can_open(&self.disk.snapshot()) {
+            self.preload = Preload::default();
+            self.is_checked = false;
+        }
+    }
+
     /// Returns whether a node must repair the store before it opens it, as in the server's `prepare_data_dir`.
     pub fn needs_repair(&self) -> io::Result<bool> {
         Ok(match &self.unrepaired {
@@ -72,5 +83,43 @@ impl Loader {
         } else {
             StandbyState::Loaded
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use dunlin_log::{FileDamage, Log, Options, Urgency, segment_name};
+
+    use super::*;
+
+    #[test]
+    fn a_store_that_is_damaged_between_its_failback_and_its_opening_is_repaired() {
+        let disk = FaultyDisk::new(0);
+        let options = Options {
+            segment_bytes: 4096,
+            low_space_bytes: 0,
+            ..Options::default()
+        };
+        let shared = Arc::new(disk.clone());
+        let log = Log::open(shared, options, &mut |_, _| Ok(()), &mut |_| ()).unwrap();
+        log.append(&[1; 600], Urgency::Now);
+        log.commit_all().unwrap();
+        let mut loader = Loader {
+            disk: disk.clone(),
+            ready_at: SimTime::ZERO,
+            preload: Preload::default(),
+            min_run_time: Duration::ZERO,
+            is_checked: true,
+            unrepaired: None,
+            failures: 0,
+        };
+        loader.discard_unusable_preload();
+        assert!(loader.is_checked);
+
+        disk.damage(&segment_name(1), &FileDamage::Unreadable(512..1024));
+        loader.discard_unusable_preload();
+        assert!(loader.needs_repair().unwrap());
     }
 }
