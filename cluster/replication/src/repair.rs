@@ -411,9 +411,9 @@ async fn acknowledged_end(
         marked.max(source.end)
     } else if source.is_current
         && let Some(mark) = source.read_mark().await
+        && mark.is_exact
     {
-        // The remote copy reports its end at its own damage, but may have the later batches. Its mark is the limit that
-        // would apply after its repair, which can't take place while this node is down.
+        // The remote copy reports its end at its own damage, but nothing was acknowledged after its mark.
         marked.max(mark.end)
     } else {
         // The local end mark records how far the log was written, but after a power failure it may lag behind. The

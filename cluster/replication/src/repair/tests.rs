@@ -363,7 +363,7 @@ async fn an_unreadable_end_is_restored_up_to_the_mark_of_a_copy_with_earlier_dam
     change(&preallocated, 4, |file| file.resize(4096, 0));
     for (other, is_current, version, is_restored) in [
         (with_mark(&intact, end, true), true, 6, true),
-        (with_mark(&intact, end, false), true, 6, true),
+        (with_mark(&intact, end, false), true, 6, false),
         // The other copy has lost its last batch too.
         (with_mark(&intact, at(3308), true), true, 6, false),
         (with_mark(&intact, end, true).copy(1), true, 6, false),
