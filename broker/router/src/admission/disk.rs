@@ -41,6 +41,13 @@ impl DiskBytesByCategory {
     pub fn total(&self) -> u64 {
         self.0.iter().sum()
     }
+
+    /// Lowers the size of each category to its size in `other`, if that is less.
+    pub fn limit_to(&mut self, other: DiskBytesByCategory) {
+        for (bytes, max_bytes) in self.0.iter_mut().zip(other.0) {
+            *bytes = max_bytes.min(*bytes);
+        }
+    }
 }
 
 /// Returns the category of stored messages (such as those of sessions, or those of declared queues) that must be
@@ -65,6 +72,21 @@ pub fn category_exceeding_its_disk_share(
         DiskUsageCategory::LimitedFeeds,
     ];
     groups.into_iter().find(|group| sizes.get(*group) > 0)
+}
+
+/// Returns the category that must be limited together with [`DiskUsageCategory::OverQuota`], because the `used` bytes
+/// exceed the disk budget `limit` even without that category. A tenant can refill it between any two checks of the
+/// budget, so the next category can't wait until it is empty.
+pub fn category_limited_with_over_quota(
+    mut sizes: DiskBytesByCategory,
+    used: u64,
+    limit: u64,
+) -> Option<DiskUsageCategory> {
+    let over_quota = std::mem::take(&mut sizes.0[DiskUsageCategory::OverQuota as usize]);
+    if over_quota == 0 || used.saturating_sub(over_quota) <= limit {
+        return None;
+    }
+    category_exceeding_its_disk_share(sizes, limit)
 }
 
 /// Returns the bytes of the disk budget that are reserved for tenants: the sum of their quotas, or 0 if that sum
@@ -137,6 +159,22 @@ mod tests {
                 expected,
                 "{sizes:?}"
             );
+        }
+    }
+
+    #[test]
+    fn the_next_group_pays_what_messages_over_quota_cannot_cover() {
+        let table = [
+            ([0, 95, 0, 0, 0], None),
+            ([20, 80, 10, 0, 0], None),
+            ([20, 81, 10, 0, 0], Some(Sessions)),
+            ([1, 10, 81, 0, 0], Some(Feeds)),
+            ([1, 0, 0, 0, 95], None),
+        ];
+        for (sizes, expected) in table {
+            let sizes = DiskBytesByCategory(sizes);
+            let next = category_limited_with_over_quota(sizes, sizes.total(), 90);
+            assert_eq!(next, expected, "{sizes:?}");
         }
     }
 

@@ -5,6 +5,8 @@
 //! | from 95 % | The largest owners of that group are full, and their [`WhenFull`] applies. All others can grow. |
 //! | above 100 % | These owners drop messages. If they refuse messages instead, the others drop as much as they grow. |
 //!
+//! If the budget is exceeded even without the messages over quota, the next group is limited at the same time.
+//!
 //! Only growth causes drops, so a lower budget drops nothing by itself.
 
 use std::cmp::Reverse;
@@ -14,7 +16,8 @@ use std::time::Duration;
 
 use dunlin_router::admission::Shortage;
 use dunlin_router::admission::disk::{
-    DiskBytesByCategory, DiskUsageCategory, category_exceeding_its_disk_share, promised_to_tenants,
+    DiskBytesByCategory, DiskUsageCategory, category_exceeding_its_disk_share,
+    category_limited_with_over_quota, promised_to_tenants,
 };
 use dunlin_router::{Session, WhenFull};
 
@@ -141,7 +144,8 @@ impl Pager {
         owners: &mut Owners,
         space: BacklogSpace,
     ) -> Vec<Arc<Session>> {
-        let group = category_exceeding_its_disk_share(owners.sizes, space.limit);
+        let next_group = category_limited_with_over_quota(owners.sizes, space.used, space.limit);
+        let group = next_group.or(category_exceeding_its_disk_share(owners.sizes, space.limit));
         let largest = group.and_then(|group| owners.of(group).next());
         let can_drop = largest.is_some_and(|owner| owner.when_full != WhenFull::Refuse);
         *self.store.largest_over_budget.lock() = largest.map(|owner| owner.session.clone());
@@ -161,15 +165,24 @@ impl Pager {
             ceiling = (before.ceiling + before.tolerated_growth_of_largest_backlog(largest))
                 .max(space.limit);
             has_handled_growth = true;
-            if can_drop && let Some(group) = group {
+            let mut target = ceiling;
+            if next_group.is_some() {
+                let first = DiskUsageCategory::OverQuota;
                 has_excess =
-                    self.drop_from_largest_backlogs_in_group(owners, group, ceiling, u64::MAX);
+                    self.drop_from_largest_backlogs_in_group(owners, first, ceiling, u64::MAX);
+                // Some messages over quota can only be dropped by a later check. Other groups don't pay for them.
+                target += droppable_sizes(owners).get(first);
+            }
+            if can_drop && let Some(group) = group {
+                has_excess |=
+                    self.drop_from_largest_backlogs_in_group(owners, group, target, u64::MAX);
             }
             if !can_drop {
                 let sizes = droppable_sizes(owners);
                 for group in GROUPS_IN_DROP_ORDER {
                     let growth = sizes.get(group).saturating_sub(before.droppable.get(group));
-                    self.drop_from_largest_backlogs_in_group(owners, group, ceiling, growth);
+                    has_excess |=
+                        self.drop_from_largest_backlogs_in_group(owners, group, target, growth);
                 }
             }
             owners
@@ -184,6 +197,11 @@ impl Pager {
             ceiling = ceiling.min(used).max(space.limit);
         } else {
             ceiling = used.max(space.limit);
+        }
+        // Growth that this check has not made room for still counts as growth in the next check.
+        let mut droppable = droppable_sizes(owners);
+        if has_excess && let Some(before) = &before {
+            droppable.limit_to(before.droppable);
         }
 
         // If the disk budget is exceeded and the largest offending backlog may not drop messages, every group of
@@ -211,7 +229,7 @@ impl Pager {
             ceiling,
             has_excess,
             deferred_total,
-            droppable: droppable_sizes(owners),
+            droppable,
             largest: largest.map(|owner| (owner.session.id, owner.bytes)),
             max_session_bytes,
         });

@@ -31,7 +31,7 @@ pub(super) struct BudgetCheck {
     pub has_excess: bool,
     pub deferred_total: u64,
     /// Total bytes of the backlogs whose policy allows dropping messages, for each category of the disk budget (client
-    /// sessions, declared queues and streams, and so on).
+    /// sessions, declared queues and streams, and so on). Excludes growth for which messages must still be dropped.
     pub droppable: DiskBytesByCategory,
     /// Session ID and size in bytes of the largest backlog within the category of backlogs (such as client sessions)
     /// that uses more than its share of the disk budget.

@@ -9,6 +9,7 @@ use dunlin_journal::QueuePart;
 use dunlin_log::{FaultyDisk, MemoryDisk, segment_name};
 use dunlin_metrics::Counter;
 use dunlin_router::ports::Store;
+use dunlin_router::{FeedSession, QueueLimits, WhenFull};
 use proptest::prelude::*;
 
 use self::broker::{Broker, OPTIONS, PAYLOAD_BYTES};
@@ -260,6 +261,44 @@ fn a_drained_queue_keeps_no_memory() {
             .capacity(),
         0
     );
+}
+
+#[test]
+fn a_tenant_that_keeps_exceeding_its_quota_lifts_no_limit_of_others() {
+    let options = PagerOptions {
+        disk_bytes: 128 << 10,
+        ..OPTIONS
+    };
+    let broker = Broker::with_sessions(MemoryDisk::default(), options, &[("a", "a")]);
+    let quotas = [("acme", Some(1 << 10))];
+    broker
+        .router
+        .tenants()
+        .set_configured_tenants(quotas.into_iter());
+    let counters = broker.router.metrics().register_thread();
+    let stream = FeedSession::open(&broker.router, "$stream.log", &counters);
+    stream.assign_first_stream_offset(false);
+    stream.set_limits(Some(QueueLimits {
+        when_full: WhenFull::DropOldest,
+        ..QueueLimits::FEED
+    }));
+    broker.subscribe(stream.session(), "$tenant/+/log");
+
+    // Every check of the budget finds new messages over quota, but fewer than the session has received.
+    for round in 0..100 {
+        for (topic, count) in [("$tenant/acme/log", 3), ("a", 20)] {
+            for _ in 0..count {
+                broker.try_publish(topic, &[0; PAYLOAD_BYTES], None, &[]);
+            }
+        }
+        broker.run_after(Duration::from_millis(200));
+        let space = broker.store.backlog_space();
+        assert!(
+            space.used < space.limit / 2 * 3,
+            "{space:?} in round {round}"
+        );
+    }
+    assert!(broker.router.dropped_message_count("$stream.log") > 0);
 }
 
 #[test]

@@ -77,24 +77,28 @@ impl Broker {
     ) -> Self {
         let broker = Self::start(disk, options).unwrap();
         for (client_id, filter) in sessions {
-            let request = SubscribeRequest {
-                subscription: SubscriptionBuf::new(*filter).unwrap(),
-                options: SubscriptionOptions {
-                    qos: Qos::AtLeastOnce,
-                    no_local: false,
-                    retain_as_published: false,
-                    retain_handling: RetainHandling::DoNotSend,
-                },
-                identifier: None,
-                unchecked: false,
-            };
             let session = broker.attach(client_id);
-            let counters = broker.router.metrics().register_thread();
-            broker.router.subscribe(&session, request, &counters);
+            broker.subscribe(&session, filter);
             broker.detach(&session, u32::MAX);
         }
         broker.run();
         broker
+    }
+
+    pub fn subscribe(&self, session: &Arc<Session>, filter: &str) {
+        let request = SubscribeRequest {
+            subscription: SubscriptionBuf::new(filter).unwrap(),
+            options: SubscriptionOptions {
+                qos: Qos::AtLeastOnce,
+                no_local: false,
+                retain_as_published: false,
+                retain_handling: RetainHandling::DoNotSend,
+            },
+            identifier: None,
+            unchecked: false,
+        };
+        let counters = self.router.metrics().register_thread();
+        self.router.subscribe(session, request, &counters);
     }
 
     pub fn session(&self, client_id: &str) -> Arc<Session> {
@@ -139,6 +143,19 @@ impl Broker {
         expiry: Option<Duration>,
         provenance: &[u8],
     ) {
+        let had_room = self.try_publish(topic, payload, expiry, provenance);
+        assert!(had_room, "a queue is full");
+        self.run();
+    }
+
+    /// Publishes a message without running the pager. Returns whether all queues had room.
+    pub fn try_publish(
+        &self,
+        topic: &str,
+        payload: &[u8],
+        expiry: Option<Duration>,
+        provenance: &[u8],
+    ) -> bool {
         let parts = MessageParts {
             publisher: SessionId::SERVER,
             qos: Qos::AtLeastOnce,
@@ -151,8 +168,7 @@ impl Broker {
         };
         let message = Message::new(parts, &mut Vec::new());
         let published = (self.dispatch.borrow_mut()).publish_message(&message, Origin::Untracked);
-        assert_eq!(published.full, 0);
-        self.run();
+        published.full == 0
     }
 
     /// Connects a client, which acknowledges up to `limit` messages. Returns their numbers.
@@ -193,9 +209,14 @@ impl Broker {
     /// Lets enough time pass for several sweeps.
     pub fn settle(&self) {
         for _ in 0..10 {
-            self.clock.advance(Duration::from_secs(2));
-            self.run();
+            self.run_after(Duration::from_secs(2));
         }
+    }
+
+    /// Advances the clock, and then runs until everything is idle.
+    pub fn run_after(&self, time: Duration) {
+        self.clock.advance(time);
+        self.run();
     }
 
     /// Lets the pager run for several sweeps while the log writes nothing, as on a full or stalled disk.
