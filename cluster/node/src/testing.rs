@@ -2,6 +2,8 @@
 
 mod states;
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use bytes::Bytes;
 use dunlin_meta::NodeId;
 use dunlin_peer::{BoxFuture, Channel, LinkStream, PeerStatus, SendError, Transport};
@@ -15,6 +17,8 @@ pub(crate) struct MockTransport {
     frames: Mutex<Vec<(NodeId, Bytes)>>,
     /// Number of frames that are still accepted, or `None` if unlimited.
     pub capacity: Mutex<Option<usize>>,
+    /// Whether other nodes refuse links because this node was removed from the cluster.
+    pub is_removed: AtomicBool,
 }
 
 impl MockTransport {
@@ -44,6 +48,10 @@ impl Transport for MockTransport {
 
     fn status(&self) -> Vec<PeerStatus> {
         Vec::new()
+    }
+
+    fn is_refused_as_removed(&self) -> bool {
+        self.is_removed.load(Ordering::Relaxed)
     }
 
     fn shut_down(&self) -> BoxFuture<()> {

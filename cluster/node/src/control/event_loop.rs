@@ -182,7 +182,10 @@ impl Metadata {
         }
         self.run_due_tasks(now)?;
         Ok(match self.shutdown_deadline {
-            Some(end) => self.member.proposals.is_up && now < end,
+            // A removed node gets no more log entries, so it would wait in vain to be marked as down.
+            Some(end) => {
+                self.member.proposals.is_up && now < end && !self.transport.is_refused_as_removed()
+            }
             None => true,
         })
     }
@@ -468,5 +471,43 @@ impl Metadata {
         proposals.push(Command::Down { node, epoch }, None);
         self.member.stop_serving();
         self.shutdown_deadline = Some(now + SHUTDOWN_TIMEOUT);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::Ordering;
+
+    use dunlin_log::MemoryDisk;
+    use dunlin_router::Router;
+    use dunlin_router::ports::NoStore;
+    use dunlin_time::Clock;
+
+    use super::*;
+    use crate::metadata::saved_log::SavedLog;
+    use crate::node::builder::tests::node_builder;
+    use crate::node::inbox::TransportInbox;
+    use crate::testing::MockTransport;
+
+    #[tokio::test]
+    async fn a_removed_node_stops_without_being_marked_as_down() {
+        let clock = Clock::start();
+        let transport = Arc::new(MockTransport::default());
+        let router = Router::new(Default::default(), clock, Arc::new(NoStore), Arc::default());
+        let builder = node_builder(&router, clock, &transport);
+        let log = SavedLog::open(Arc::new(MemoryDisk::default()), 1).expect("an empty disk");
+        let parts = builder.build(TransportInbox::new(), log);
+        let mut metadata = parts.expect("a complete node").metadata;
+        let mut now = Instant::now();
+        for _ in 0..50 {
+            now += TICK;
+            assert!(metadata.turn(now).expect("a working disk"));
+        }
+
+        // A single node would apply its own proposal at once, so only the deadline of the shutdown is set.
+        metadata.shutdown_deadline = Some(now + SHUTDOWN_TIMEOUT);
+        assert!(metadata.turn(now).expect("a working disk"));
+        transport.is_removed.store(true, Ordering::Relaxed);
+        assert!(!metadata.turn(now).expect("a working disk"));
     }
 }

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -432,16 +433,25 @@ impl Source<'_> {
     }
 
     /// Determines which sessions have moved to the target, deletes them here and returns them. Resumes the sessions
-    /// that stay on this node.
+    /// that stay on this node. Never returns if this node stops or is removed before it knows the outcome.
     async fn delete_moved_and_resume_other_sessions(
-        self,
+        mut self,
         dispatch: &RefCell<Dispatch>,
     ) -> Vec<(ClientHash, MoveGuard)> {
         let clients: Vec<_> = self.held.iter().map(|it| it.client).collect();
         let staying = if self.has_exported {
-            assign_sessions_to_store(self.node, self.store, &clients, self.began_at)
-                .await
-                .1
+            let outcome =
+                assign_sessions_to_store(self.node, self.store, &clients, self.began_at).await;
+            let Some((_, staying)) = outcome else {
+                // The sessions may have moved, so their connections must not continue or publish wills.
+                for held in &mut self.held {
+                    if let Some(connection) = held.connection.take() {
+                        connection.close_after_session_moved();
+                    }
+                }
+                return pending().await;
+            };
+            staying
         } else {
             clients.into_iter().collect()
         };

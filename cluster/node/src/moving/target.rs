@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashSet};
+use std::future::pending;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -99,7 +100,8 @@ impl Target {
         router.is_durable() && !is_stopping && !is_short && self.node.not_ready_reason().is_none()
     }
 
-    /// Moves sessions from another node to this one. Returns their number.
+    /// Moves sessions from another node to this one. Returns their number. Never returns if this node stops or is
+    /// removed before it knows the outcome.
     pub async fn take_sessions(
         self: &Rc<Self>,
         from: NodeId,
@@ -133,8 +135,11 @@ impl Target {
         let (result, assigned) = match batch.copy(offers).await {
             Ok(clients) if clients.is_empty() => (Ok(()), HashSet::new()),
             Ok(clients) => {
-                let (result, assigned) =
-                    assign_sessions_to_store(node, batch.store, &clients, began_at).await;
+                let outcome = assign_sessions_to_store(node, batch.store, &clients, began_at).await;
+                let Some((result, assigned)) = outcome else {
+                    batch.close_relays();
+                    return pending().await;
+                };
                 (result.map_err(MoveError::from), assigned)
             }
             Err(error) => (Err(error), HashSet::new()),
@@ -428,6 +433,15 @@ impl Batch<'_> {
         // copies without a replica.
         self.check_replica().await?;
         Ok(clients)
+    }
+
+    /// Disconnects the clients whose relays are paused for the move.
+    fn close_relays(&mut self) {
+        for copy in self.copies.values_mut() {
+            if let Some((relay, _)) = copy.offer.connection.take() {
+                relay.close();
+            }
+        }
     }
 
     fn has_shared_subscriptions(&self) -> bool {
