@@ -21,6 +21,9 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time without contact after which a voter is replaced, if another node can take its place.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// Time without contact after which a change of voters no longer relies on a node. Covers three heartbeats.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+
 #[derive(Default)]
 pub(crate) struct LeaderTasks {
     pub expiry: LeaseExpiry,
@@ -218,7 +221,11 @@ impl LeaderTasks {
             now.saturating_duration_since(last_contact) > REPLACEMENT_TIMEOUT
         };
         let is_leaving = |node| self.leaving.contains_key(&node);
-        choose_voters(consensus, state, me, is_leaving, is_lost);
+        let is_responsive = |node: NodeId| {
+            let is_recent = |at: &Instant| now.saturating_duration_since(*at) < RESPONSE_TIMEOUT;
+            node == me || self.expiry.last_contact.get(&node).is_some_and(is_recent)
+        };
+        choose_voters(consensus, state, me, is_leaving, is_lost, is_responsive);
         raise_version(state, proposals);
         self.propose_deferred(consensus, state, me, now);
         let is_completing = self

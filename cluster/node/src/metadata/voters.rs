@@ -6,13 +6,15 @@ use crate::metadata::consensus::Consensus;
 
 /// Updates Raft's voters and learners to match the cluster members in the metadata log, with at most the configured
 /// number of voters. Nodes for which `is_leaving` returns `true` are being removed from the cluster. `is_lost` returns
-/// `true` for nodes with which the leader has had no contact for a long time.
+/// `true` for nodes with which the leader has had no contact for a long time, and `is_responsive` for nodes that it has
+/// just heard from.
 pub(crate) fn choose_voters(
     consensus: &mut Consensus,
     state: &ClusterState,
     me: NodeId,
     is_leaving: impl Fn(NodeId) -> bool,
     is_lost: impl Fn(NodeId) -> bool,
+    is_responsive: impl Fn(NodeId) -> bool,
 ) {
     let (voters, learners) = consensus.voters_and_learners();
     let members: Vec<_> = state.members().map(|member| member.node.id).collect();
@@ -56,7 +58,8 @@ pub(crate) fn choose_voters(
     if voters.iter().any(|voter| is_leaving(*voter)) {
         exclude_down_voters_if_no_majority(&mut candidates);
     }
-    let chosen_voters = choose(candidates, usize::from(wanted_voters));
+    let preferred = choose(candidates, usize::from(wanted_voters));
+    let chosen_voters = next_voters(&voters, preferred, is_responsive);
     let is_known = |node: &NodeId| voters.contains(node) || learners.contains(node);
     let mut demoted: Vec<_> = voters
         .iter()
@@ -131,6 +134,23 @@ fn choose(mut candidates: Vec<Candidate<'_>>, chosen_voters: usize) -> Vec<NodeI
     chosen.into_iter().map(|it| it.node).collect()
 }
 
+/// Returns the `preferred` voters if a majority of them responds, and otherwise the `current` ones.
+///
+/// A change of voters can't be undone without a majority of the new voters, and a failed node counts as up until its
+/// lease has expired. So the change waits until silent nodes respond or are marked as down.
+fn next_voters(
+    current: &[NodeId],
+    preferred: Vec<NodeId>,
+    is_responsive: impl Fn(NodeId) -> bool,
+) -> Vec<NodeId> {
+    let responsive = preferred.iter().filter(|node| is_responsive(**node));
+    if 2 * responsive.count() > preferred.len() {
+        preferred
+    } else {
+        current.to_vec()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -203,6 +223,21 @@ mod tests {
                 expected
             );
         }
+    }
+
+    #[test]
+    fn the_voters_only_change_if_a_majority_of_the_new_ones_responds() {
+        let current = [1, 2, 3, 4, 5].map(id);
+        // Nodes 4 and 5 have failed, but may still count as up.
+        let is_responsive = |node: NodeId| node.0.get() <= 3;
+        let next = |preferred: &[u64]| {
+            let preferred = preferred.iter().copied().map(id).collect();
+            next_voters(&current, preferred, is_responsive)
+        };
+        assert_eq!(next(&[1, 4]), current);
+        assert_eq!(next(&[1, 4, 5]), current);
+        assert_eq!(next(&[1, 2, 4]), [1, 2, 4].map(id));
+        assert_eq!(next(&[1]), [id(1)]);
     }
 
     #[test]
