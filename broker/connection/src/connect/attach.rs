@@ -10,7 +10,7 @@ use dunlin_codec::ReasonCode;
 use dunlin_metrics::{Counter, Incident};
 use dunlin_router::{
     AttachError, AttachRequest, Attached, ClientInfo, NODE_ISOLATED, Presence, Revocation, Router,
-    Session,
+    ServiceState, Session,
 };
 use dunlin_session::{Failure, Negotiated};
 
@@ -180,8 +180,8 @@ impl ConnectingClient {
         attached.session.set_client_info(client_info);
     }
 
-    /// Tells a new connection to close if the broker began to shut down, or the client was banned or lost access, while the
-    /// client was connecting.
+    /// Tells a new connection to close if the broker began to shut down, the node lost its lease, or the client was banned
+    /// or lost access, while the client was connecting.
     fn close_if_no_longer_admitted(
         &self,
         session: &Arc<Session>,
@@ -194,6 +194,11 @@ impl ConnectingClient {
         if router.is_shutting_down() {
             let message = "the server is shutting down";
             session.disconnect(ReasonCode::ServerShuttingDown, message);
+        }
+        // The same applies to the end of the lease. Once the node is marked as down, no node confirms the backup of a
+        // presence record, so the connection would wait for that forever, and keep its client ID.
+        if router.service_state(router.now().monotonic) == ServiceState::Expired {
+            session.disconnect(ReasonCode::UseAnotherServer, NODE_ISOLATED);
         }
         let user = principal.username();
         if self.check_bans(negotiated, user).is_err() {
