@@ -36,7 +36,10 @@ const SLOW_RECEIVE_MAXIMUM: NonZeroU16 = NonZeroU16::new(2).unwrap();
 /// An event that a simulated client reports.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ClientEvent {
-    Connected,
+    /// The broker accepted the connection, this long after CONNECT.
+    Connected {
+        waited: Duration,
+    },
     /// The broker no longer has the client's persistent session, and has started a new one. [`ClientEvent::Connected`]
     /// follows.
     SessionLost,
@@ -386,7 +389,8 @@ impl Client {
                         }
                         self.has_session = true;
                         self.state = ClientState::Connected(Box::new(connected.client));
-                        events.push(ClientEvent::Connected);
+                        let waited = now.monotonic - self.opened_at.monotonic;
+                        events.push(ClientEvent::Connected { waited });
                         Ok(())
                     }
                     Ok(ConnectResponse::Challenge(_)) => Err("unexpected AUTH challenge".into()),

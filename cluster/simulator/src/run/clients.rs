@@ -169,7 +169,7 @@ impl Clients {
         event: ClientEvent,
     ) -> Result<bool, Violation> {
         match event {
-            ClientEvent::Connected => {
+            ClientEvent::Connected { .. } => {
                 let is_own = |number| world.checker.publisher_of(number) == session;
                 world.full_disks.reconnected(is_own);
                 let mut connected = self.connected.iter();

@@ -249,7 +249,7 @@ impl Device {
 
     fn handle_event(&mut self, world: &mut World, index: ConnectionIndex, event: &ClientEvent) {
         match *event {
-            ClientEvent::Connected => {
+            ClientEvent::Connected { .. } => {
                 world.checker.counts.add("connections with a will");
                 let owner = world
                     .cluster

@@ -160,10 +160,10 @@ impl FeedClient {
                 event,
             )?;
             match (event, self.role) {
-                (ClientEvent::Connected, Role::Consumer { .. }) => {
+                (ClientEvent::Connected { .. }, Role::Consumer { .. }) => {
                     subscribe(world, *node, client, "$queue/jobs")
                 }
-                (ClientEvent::Connected, Role::Reader | Role::SlowReader) => {
+                (ClientEvent::Connected { .. }, Role::Reader | Role::SlowReader) => {
                     world.feeds.reader_connected(client_id);
                     subscribe(world, *node, client, "$stream/jobs@earliest");
                 }

@@ -71,7 +71,7 @@ impl Watchers {
                     event,
                 )?;
                 match *event {
-                    ClientEvent::Connected if !watcher.is_subscribed => {
+                    ClientEvent::Connected { .. } if !watcher.is_subscribed => {
                         if let Some(process) = &world.cluster.nodes[*node].process {
                             client.subscribe(process.now(), FILTER, Qos::ExactlyOnce);
                         }

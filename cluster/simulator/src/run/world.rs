@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::Range;
 
 use dunlin_meta::StoreId;
 use dunlin_router::Partition;
@@ -45,8 +46,8 @@ pub struct World {
     /// Client IDs of the persistent sessions that may be lost, because they were created after the last update of an
     /// outdated replica from which their store has continued.
     pub rolled_back_sessions: BTreeSet<String>,
-    /// When each client has received its CONNACKs.
-    pub accepted_at: BTreeMap<String, Vec<SimTime>>,
+    /// Times from CONNECT to CONNACK of each client's accepted connections.
+    pub accepted_at: BTreeMap<String, Vec<Range<SimTime>>>,
     pub session_stores: SessionStores,
     pub rollbacks: Vec<Rollback>,
     /// Machine whose node an operator is removing.
@@ -87,18 +88,19 @@ impl World {
         let description = format!("{client} at node {node}: {event:?}");
         self.trace.add(description.as_bytes());
         self.cluster.log(|| description.clone());
-        if *event == ClientEvent::Connected {
+        if let ClientEvent::Connected { waited } = event {
+            let now = self.cluster.now;
             self.accepted_at
                 .entry(client_id.into())
                 .or_default()
-                .push(self.cluster.now);
+                .push(now.saturating_sub(*waited)..now);
             self.locate_sessions();
         }
         if is_persistent {
             self.check_connect_during_planned_stop(client_id, node, event);
             if *event == ClientEvent::SessionLost {
                 self.sessions_begun_at.remove(client_id);
-            } else if *event == ClientEvent::Connected {
+            } else if matches!(event, ClientEvent::Connected { .. }) {
                 self.sessions_begun_at
                     .entry(client_id.into())
                     .or_insert(self.cluster.now);
@@ -115,7 +117,7 @@ impl World {
             ClientEvent::SessionLost if !self.rolled_back_sessions.remove(client_id) => {
                 Err(ViolationKind::ProtocolError.because(description))
             }
-            ClientEvent::Connected
+            ClientEvent::Connected { .. }
             | ClientEvent::Acknowledged { accepted: true, .. }
             | ClientEvent::Message { .. }
             | ClientEvent::Job { .. }

@@ -160,7 +160,7 @@ impl ManagedClients {
         let counts = &mut world.checker.counts;
         let is_locked_out = || self.is_locked_out(login.user, login.binding_version);
         let problem = match *event {
-            ClientEvent::Connected if is_locked_out() => {
+            ClientEvent::Connected { .. } if is_locked_out() => {
                 format!(
                     "{name} has logged in, although version {} refuses it",
                     login.binding_version

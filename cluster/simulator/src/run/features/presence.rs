@@ -107,9 +107,10 @@ impl Presence {
             .clone()
             .filter(|(at, event)| *at >= since && event.is_connected);
         let settled = world.cluster.incidents.settled_after(since);
+        // The event is published between CONNECT and CONNACK, so that of an earlier CONNECT may precede the subscription.
         let accepted = world.accepted_at[client_id]
             .iter()
-            .filter(|at| **at > settled)
+            .filter(|attempt| attempt.start >= since && attempt.end > settled)
             .count();
         let reported = connects.clone().count();
         if reported < accepted {
@@ -149,7 +150,7 @@ impl Workload for Presence {
                     self.subscribed_at.get_or_insert(world.cluster.now);
                 }
                 ClientEvent::Closed => self.offline.push(world.cluster.now..SimTime::MAX),
-                ClientEvent::Connected => self.connected(world),
+                ClientEvent::Connected { .. } => self.connected(world),
                 ClientEvent::Presence(event) => {
                     world.checker.counts.add("client events delivered");
                     self.received(world, event)?;

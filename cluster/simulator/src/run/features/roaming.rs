@@ -140,7 +140,9 @@ impl RoamingClient {
         }
         if events.contains(&ClientEvent::Closed) {
             self.close(world);
-        } else if events.contains(&ClientEvent::Connected)
+        } else if events
+            .iter()
+            .any(|event| matches!(event, ClientEvent::Connected { .. }))
             && let Some(filter) = self.filter
             && let Some((client, now)) = self.connected(world)
         {
