@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use dunlin_journal::StreamName;
 use dunlin_topic::SubscriptionBuf;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -73,21 +74,31 @@ async fn confirm_subscriptions_from_routing_table(
     {
         let topics = &definition.topics;
         // A host on this node reports only after a commit, which `cluster.min_copies` can hold back until other nodes have
-        // started.
+        // started. The publishers on this node wait for that commit, too.
         let local = context.router.session(&id.client_id());
         let subscribed = local.map_or_else(Vec::new, |session| {
             context.router.subscriptions_of(&session)
         });
         let is_kept = topics.iter().all(|topic| subscribed.contains(topic))
-            || context
-                .placement
-                .has_persistent_routes_to_session(&id.client_id(), topics)
-                .await;
+            || has_durable_routes(&context.placement, &id.client_id(), topics).await;
         if is_kept && is_unconfirmed() {
             return record_report(context, id, reports, topics.clone());
         }
         sleep(5 * RETRY_INTERVAL).await;
     }
+}
+
+/// Returns whether the messages that this node queues for the store of a queue or stream reach it, even after a crash.
+async fn has_durable_routes(
+    placement: &impl Placement,
+    client_id: &str,
+    topics: &[SubscriptionBuf],
+) -> bool {
+    // A host announces its routes at once, but records its name only when its session is committed.
+    placement.knows_stream(StreamName::of(client_id)).await
+        && placement
+            .has_persistent_routes_to_session(client_id, topics)
+            .await
 }
 
 pub(crate) fn set_active_topic_filters<P>(

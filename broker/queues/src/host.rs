@@ -110,9 +110,8 @@ impl<P: Placement> Host<P> {
         // The queue or stream runs in its own task, because it is woken much more often than the rest of the host.
         let host = self.clone();
         tasks.spawn_local(async move { match host.run_engine().await {} });
-        if self.id.kind() == FeedKind::Stream {
-            tasks.spawn_local(self.clone().record_stream_name_in_cluster());
-        }
+        // This task begins after `follow_definition` has subscribed, so its commit includes the subscriptions.
+        tasks.spawn_local(self.clone().record_name_in_cluster());
         let accept = async {
             while let Some(peer) = links.recv().await {
                 // Finished tasks stay in the set until they are joined.
@@ -178,10 +177,11 @@ impl<P: Placement> Host<P> {
         }
     }
 
-    /// Records the name of this stream in the cluster, so that the name is still known if the store is lost.
-    async fn record_stream_name_in_cluster(self: Rc<Self>) {
-        // Commit the creation of the stream before recording its name. Otherwise, a crash could leave only the name,
-        // and the recreated stream would be mistaken for the successor of a lost one, whose offsets don't start at 0.
+    /// Records the name of this queue or stream in the cluster once its session is durable. Other nodes then rely on its
+    /// routes, and the name of a stream is still known if the store is lost.
+    async fn record_name_in_cluster(self: Rc<Self>) {
+        // Without this commit, a crash could leave only the name. Messages that other nodes have queued would find no
+        // session, and a recreated stream would be mistaken for the successor of a lost one, whose offsets don't start at 0.
         let router = &self.context.router;
         router.commit_now(router.last_recorded_log_position()).await;
         let name = StreamName::of(&self.id.client_id());

@@ -23,11 +23,11 @@ pub trait Placement: 'static {
     /// Returns whether this node has the session or may create it. The session then stays until [`Placement::unclaim`].
     fn claim(&self, client_id: &str) -> impl Future<Output = bool>;
 
-    /// Returns whether the cluster may have had a stream with this name.
+    /// Returns whether the cluster may have had a durable queue or stream with this name.
     fn knows_stream(&self, name: StreamName) -> impl Future<Output = bool>;
 
-    /// Records the name of a stream in the cluster metadata, so that a later stream with this name doesn't reuse its
-    /// offsets. If the cluster can't record the name yet, waits until it can.
+    /// Records the name of a durable queue or stream in the cluster metadata, so that other nodes rely on its routes, and
+    /// a later stream with this name doesn't reuse its offsets. If the cluster can't record the name yet, waits until it can.
     fn record_stream_name_in_metadata(&self, name: StreamName) -> impl Future<Output = ()>;
 
     /// Allows a claimed session to move to another node.

@@ -118,14 +118,9 @@ impl Cluster {
         None
     }
 
-    pub fn serve_nodes(
-        &self,
-        _: &Arc<Router>,
-        _: &Rc<RefCell<Dispatch>>,
-        _: &ConnectorFactory,
-        _: &Config,
-    ) {
-    }
+    pub fn serve_replicas(&self, _: &Config) {}
+
+    pub fn serve_nodes(&self, _: &Arc<Router>, _: &Rc<RefCell<Dispatch>>, _: &ConnectorFactory) {}
 
     pub fn dispatcher(&self) -> Option<&Dispatcher> {
         None

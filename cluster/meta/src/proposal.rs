@@ -156,7 +156,7 @@ pub enum Command {
         /// Number of nodes that should store the data, including the owner.
         count: u16,
     },
-    /// Records that a stream has assigned offsets to messages. A later stream with the same name must not reuse these
+    /// Records that the session of a queue or stream is durable. A later stream with the same name must not reuse its
     /// offsets.
     NameStream {
         /// Hash of the name.

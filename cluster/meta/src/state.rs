@@ -59,7 +59,7 @@ pub struct ClusterState {
     pub(crate) sessions: Sessions,
     pub(crate) tokens: Tokens,
     pub(crate) access: Access,
-    /// Hashes of the names of current and earlier streams.
+    /// Hashes of the names of current and earlier queues and streams.
     pub(crate) stream_names: Arc<BTreeSet<u64>>,
 }
 

@@ -1,6 +1,6 @@
 //! Tests of a queue on another node, which keeps its end of a link open and sends nothing.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::pending;
 use std::io;
 use std::sync::Arc;
@@ -13,10 +13,12 @@ use dunlin_time::Clock;
 use dunlin_topic::SubscriptionBuf;
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::Notify;
+use tokio::task::LocalSet;
 
 use super::*;
+use crate::active_topics::watch_topics;
 use crate::claiming;
-use crate::definition::FeedKind;
+use crate::definition::{Catalog, Definition, FeedKind, QueueSettings};
 use crate::feeds::Feeds;
 use crate::memory::FeedMemory;
 use crate::placement::MoveRequest;
@@ -26,6 +28,8 @@ use crate::placement::MoveRequest;
 struct Elsewhere {
     accepted: RefCell<Vec<DuplexStream>>,
     failover: Notify,
+    /// Whether the other node has not committed its sessions yet.
+    is_uncommitted: Cell<bool>,
 }
 
 impl Placement for Elsewhere {
@@ -36,7 +40,7 @@ impl Placement for Elsewhere {
     }
 
     async fn knows_stream(&self, _: StreamName) -> bool {
-        true
+        !self.is_uncommitted.get()
     }
 
     async fn record_stream_name_in_metadata(&self, _: StreamName) {}
@@ -104,6 +108,30 @@ async fn a_link_ends_at_a_failover_although_the_old_node_keeps_it_open() {
     // The silence of the other node would only end the link after five seconds.
     timeout(Duration::from_secs(3), routing).await.unwrap();
     assert!(link.receive_frame().await.is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_routed_queue_is_only_open_once_its_session_is_committed() {
+    let context = context();
+    context.placement.is_uncommitted.set(true);
+    let id = FeedId::new(FeedKind::Queue, "jobs").unwrap();
+    let definition = Definition {
+        id: id.clone(),
+        topics: vec![SubscriptionBuf::new("jobs/#").unwrap()],
+        settings: Settings::Queue(QueueSettings::default()),
+        partitioning: id.partitioning().clone(),
+    };
+    let catalog = Catalog::from([(id.clone(), Arc::new(definition))]);
+    context.feeds.declare(catalog);
+    let test = async {
+        let _watchers = watch_topics(&context, &[id]);
+        let mut opened = pin!(context.feeds.wait_until_open(|_| true));
+        assert!(timeout(Duration::from_secs(5), &mut opened).await.is_err());
+
+        context.placement.is_uncommitted.set(false);
+        timeout(Duration::from_secs(1), opened).await.unwrap();
+    };
+    LocalSet::new().run_until(test).await;
 }
 
 #[tokio::test]

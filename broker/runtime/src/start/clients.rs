@@ -148,6 +148,8 @@ impl StartSteps for Steps<'_> {
     }
 
     async fn open(&mut self, prepared: Prepared) -> Result<(), Error> {
+        // A new queue or stream on another node may need a replica here before it can take messages.
+        self.parts.core.cluster.serve_replicas(&self.loaded.config);
         start_bridges_and_feeds(self.parts, self.loaded, prepared).await?;
         self.listeners.open(&self.loaded.config)
     }

@@ -22,7 +22,7 @@ pub fn serve_nodes(parts: &Parts, loaded: &LoadedConfig, startup: &Rc<Startup>) 
         dispatch,
         ..
     } = &parts.core;
-    cluster.serve_nodes(router, dispatch, &parts.node_connectors, config);
+    cluster.serve_nodes(router, dispatch, &parts.node_connectors);
     if let Some(dispatcher) = cluster.dispatcher() {
         register_handlers(dispatcher, parts, startup.clone());
         dispatcher.close_unserved();

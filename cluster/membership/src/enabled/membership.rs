@@ -210,16 +210,22 @@ impl Cluster {
         Some(Arc::new(WaitingSessionLocator(ClusterSessionLocator(node))))
     }
 
-    /// Serves the messages, replicas, moves and revocations of other nodes.
+    /// Starts to store the replicas that other nodes send.
+    pub fn serve_replicas(&self, config: &Config) {
+        if let Some(node) = &self.0 {
+            peers::serve_replicas(node, config);
+        }
+    }
+
+    /// Serves the messages, moves and revocations of other nodes.
     pub fn serve_nodes(
         &self,
         router: &Arc<Router>,
         dispatch: &Rc<RefCell<Dispatch>>,
         connectors: &ConnectorFactory,
-        config: &Config,
     ) {
         if let Some(node) = &self.0 {
-            peers::serve(node, router, dispatch, connectors, config);
+            peers::serve(node, router, dispatch, connectors);
         }
     }
 

@@ -16,13 +16,12 @@ use tokio::task::spawn_local;
 
 use super::{problems, replication};
 
-/// Serves the messages, replicas, moves and revocations of other nodes.
+/// Serves the messages, moves and revocations of other nodes.
 pub fn serve(
     node: &Arc<Node>,
     router: &Arc<Router>,
     dispatch: &Rc<RefCell<Dispatch>>,
     connectors: &ConnectorFactory,
-    config: &Config,
 ) {
     let nodes = connectors.create_for_nodes(NODE_LISTENER, PEER_RECEIVE_MAXIMUM.get());
     let connector = nodes.clone();
@@ -39,9 +38,13 @@ pub fn serve(
     dispatcher.queued_messages.serve(async move |call, ()| {
         nodes.accept(AcceptedConnection::from_stream(call.into_stream()))
     });
+}
+
+/// Stores the replicas that other nodes send.
+pub fn serve_replicas(node: &Arc<Node>, config: &Config) {
     let own = node.clone();
     let config = config.clone();
-    dispatcher.replica.serve(async move |call, ()| {
+    node.dispatcher().replica.serve(async move |call, ()| {
         replication::receive_replica(&own, call.into_stream(), &config, None)
     });
 }

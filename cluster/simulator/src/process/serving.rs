@@ -22,7 +22,6 @@ use super::shutdown::shut_down;
 use super::start::start;
 use super::{clock, plugins, scrub};
 use crate::bug::Bug;
-use crate::machine::receiving::receive_replica;
 
 /// Interval at which a node checks whether it still has its store.
 const FAILOVER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -193,17 +192,6 @@ fn register_handlers(broker: &Rc<Broker>) {
     dispatcher.queued_messages.serve(async move |call, ()| {
         let connection = own.server.new_connection_from_peer_node(call.into_stream());
         spawn_local(serve(own.server.worker.clone(), connection));
-        Ok(())
-    });
-    let own = broker.clone();
-    dispatcher.replica.serve(async move |call, ()| {
-        receive_replica(
-            own.machine.clone(),
-            own.node.clone(),
-            call.into_stream(),
-            None,
-        )
-        .await;
         Ok(())
     });
     let own = broker.clone();

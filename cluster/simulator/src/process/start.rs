@@ -18,6 +18,7 @@ use super::broker::{Broker, Exit, Role};
 use super::repair::check_store;
 use super::{feeds, plugins, uploads};
 use crate::bug::Bug;
+use crate::machine::receiving::receive_replica;
 
 /// Time for which a starting node looks for a node that has an uploaded file, as in the server.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
@@ -158,6 +159,7 @@ impl StartSteps for Steps<'_> {
     }
 
     async fn open(&mut self, _: u64) -> Result<(), Abort> {
+        serve_replicas(self.broker);
         feeds::start(self.broker).await;
         Ok(())
     }
@@ -185,6 +187,16 @@ impl ReadinessChecks for &Broker {
     async fn check_own_configuration(&self) -> Result<(), Infallible> {
         Ok(())
     }
+}
+
+fn serve_replicas(broker: &Broker) {
+    let machine = broker.machine.clone();
+    let node = broker.node.clone();
+    let dispatcher = broker.node.dispatcher();
+    dispatcher.replica.serve(async move |call, ()| {
+        receive_replica(machine.clone(), node.clone(), call.into_stream(), None).await;
+        Ok(())
+    });
 }
 
 fn fail(error: String) -> Abort {
