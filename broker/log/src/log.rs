@@ -323,6 +323,14 @@ impl Log {
     /// too full to write the remaining records at the end.
     pub fn run(&self) -> Result<(), CommitError> {
         self.commit_until_closed()?;
+        self.sync_end_mark()
+    }
+
+    /// Makes the end mark durable, so that a loss of the batches committed so far is noticed even after a power failure.
+    ///
+    /// # Errors
+    /// The disk has failed, and the process has to end.
+    pub fn sync_end_mark(&self) -> Result<(), CommitError> {
         self.committer.lock().writer.sync_end_mark()
     }
 

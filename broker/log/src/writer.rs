@@ -202,7 +202,7 @@ impl Writer {
         updated.map_err(|error| write_error("writing the file", END_MARK, error))
     }
 
-    /// Makes the end mark durable, at a clean stop.
+    /// Makes the end mark durable.
     pub fn sync_end_mark(&self) -> Result<(), CommitError> {
         let synced = self.end_mark.sync();
         synced.map_err(|error| CommitError::new(format!("syncing the file {END_MARK}"), error))

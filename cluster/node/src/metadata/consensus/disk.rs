@@ -265,7 +265,9 @@ impl LogFiles {
                 return Err(io::Error::new(io::ErrorKind::StorageFull, why));
             }
         }
-        Ok(())
+        // Raft confirms these records next. If they were damaged and a power failure had reverted the end mark, they
+        // would look like a torn write, and this node could help to elect a leader that lacks them.
+        self.log.sync_end_mark().map_err(io::Error::other)
     }
 
     /// Writes a snapshot that replaces all applied log entries.
@@ -345,9 +347,39 @@ impl LogFiles {
 mod tests {
     use std::sync::Arc;
 
-    use dunlin_log::{MemoryDisk, inspect};
+    use dunlin_log::{EndState, FaultyDisk, FileDamage, LogEnd, MemoryDisk, inspect};
 
     use super::*;
+
+    #[test]
+    fn the_loss_of_a_confirmed_entry_is_noticed_after_a_power_failure() {
+        for seed in 0..20 {
+            let disk = FaultyDisk::new(seed);
+            let (log, _) = restore(Arc::new(disk.clone()), log_options(0)).expect("an empty disk");
+            let mut files = LogFiles::new(log, 0).expect("a disk");
+            let mut last_write = files.log.end();
+            for index in 1..=3 {
+                let entry = Entry {
+                    index,
+                    term: 1,
+                    ..Entry::default()
+                };
+                last_write = files.log.end();
+                files
+                    .write(&HardState::default(), &[entry], true)
+                    .expect("there is room");
+            }
+            // The last write vanishes without a trace, or a part of it remains.
+            for remaining_bytes in [0, 20] {
+                let disk = disk.rebooted(seed);
+                let state = || LogEnd::examine(&disk).expect("a disk").state;
+                assert_eq!(state(), EndState::Complete, "seed {seed}");
+                let damage = FileDamage::Truncated(last_write.offset + remaining_bytes);
+                disk.damage(&segment_name(last_write.segment), &damage);
+                assert_eq!(state(), EndState::Lost, "seed {seed}");
+            }
+        }
+    }
 
     #[test]
     fn a_snapshot_and_later_entries_are_written_atomically() {
