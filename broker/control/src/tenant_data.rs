@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dunlin_api::tenants::{DeletedMessages, TenantDeleted};
 use dunlin_codec::{Qos, ReasonCode};
-use dunlin_queues::{FeedId, Feeds, ManageError};
+use dunlin_queues::{FeedId, Feeds};
 use dunlin_router::{Dispatch, Publication, Revocation, Router, Session, revoke_if};
 use dunlin_topic::{TopicFilter, TopicName, tenant};
 use tokio::task::yield_now;
@@ -75,16 +75,13 @@ impl TenantData<'_> {
     pub async fn erase_on_this_node(&self) -> Result<TenantDeleted, String> {
         // One deadline for all steps, so that this node replies while the requesting node still waits.
         let deadline = Instant::now() + TIMEOUT;
-        let mut deleted = TenantDeleted {
-            sessions: self.end_sessions(deadline).await?,
+        let sessions = self.end_sessions(deadline).await?;
+        let stored = Vec::from_iter(self.feeds.stored());
+        Ok(TenantDeleted {
+            sessions,
+            queues_and_streams: self.erase_in_feeds(&stored, deadline).await?,
             ..TenantDeleted::default()
-        };
-        for id in self.feeds.stored() {
-            deleted
-                .queues_and_streams
-                .push(self.erase_in_feed(&id, deadline).await?);
-        }
-        Ok(deleted)
+        })
     }
 
     /// Waits until the deletions on this node are durable.
@@ -114,13 +111,16 @@ impl TenantData<'_> {
         }
         let deadline = Instant::now() + TIMEOUT;
         // A queue or stream that is moving between nodes can be missing from all replies, so check each declared one.
+        let mut declared = Vec::new();
         for feed in self.feeds.catalog().values() {
             if self.router.supports_feeds()
                 && (feed.partitioning.is_partitioned() || !feeds.contains_key(&feed.id.to_string()))
             {
-                let erased = self.erase_in_feed(&feed.id, deadline).await?;
-                *feeds.entry(erased.name).or_default() += erased.messages;
+                declared.push(feed.id.clone());
             }
+        }
+        for erased in self.erase_in_feeds(&declared, deadline).await? {
+            *feeds.entry(erased.name).or_default() += erased.messages;
         }
         let feeds = feeds
             .into_iter()
@@ -130,25 +130,23 @@ impl TenantData<'_> {
         Ok(total)
     }
 
-    /// Deletes the messages and dead letters of the tenant in a queue or stream on any node. Waits until `deadline` for
+    /// Deletes the messages and dead letters of the tenant in queues and streams on any node. Waits until `deadline` for
     /// partitions that are moving.
-    async fn erase_in_feed(
+    async fn erase_in_feeds(
         &self,
-        id: &FeedId,
+        ids: &[FeedId],
         deadline: Instant,
-    ) -> Result<DeletedMessages, String> {
-        let deletion = self
+    ) -> Result<Vec<DeletedMessages>, String> {
+        let counts = self
             .feeds
-            .delete_messages_of_tenant(id, self.name, deadline);
-        let messages = match deletion.await {
-            Ok(messages) => messages,
-            // No messages are left to delete: a queue or stream that is no longer declared disappears as soon as it is
-            // empty.
-            Err(ManageError::NotFound) => 0,
-            Err(error) => return Err(format!("{id}: {error}")),
-        };
-        let name = id.whole().to_string();
-        Ok(DeletedMessages { name, messages })
+            .delete_messages_of_tenant(ids, self.name, deadline)
+            .await
+            .map_err(|(id, error)| format!("{id}: {error}"))?;
+        let deleted = counts.into_iter().map(|(id, messages)| DeletedMessages {
+            name: id.to_string(),
+            messages,
+        });
+        Ok(deleted.collect())
     }
 
     /// Clears the retained messages of the tenant on all nodes, and returns their number.

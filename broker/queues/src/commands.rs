@@ -1,8 +1,9 @@
 //! Sends the commands of operators to the host of a queue or stream, or to those of all its partitions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::stream::{self, StreamExt};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::dead_letter;
@@ -18,6 +19,9 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for management requests that may have to read many stored messages, such as purging a queue, listing dead
 /// letters or reading the history of a stream.
 pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Maximum number of queues, streams and partitions in which one call deletes the messages of a tenant at a time.
+const MAX_CONCURRENT_DELETIONS: usize = 32;
 
 /// Size at which no more dead letters are requested for a list.
 const MAX_LIST_BYTES: usize = 256 << 10;
@@ -138,29 +142,55 @@ impl Feeds {
             .await
     }
 
-    /// Deletes the messages and dead letters of a tenant, and returns their number. Waits until `deadline` for hosts that
-    /// are unavailable, for example during a move. The number lacks what a host has deleted if it stops before its reply.
+    /// Deletes the messages and dead letters of a tenant in the feeds or partitions `ids`, and returns their number for
+    /// each whole feed. Waits until `deadline` for hosts that are unavailable, for example during a move. A number lacks
+    /// what a host has deleted if it stops before its reply. An error names the feed or partition that has failed.
     pub async fn delete_messages_of_tenant(
         &self,
-        id: &FeedId,
+        ids: &[FeedId],
         tenant: &str,
         deadline: Instant,
-    ) -> Result<u64, ManageError> {
-        let command = Command::DeleteTenant(tenant.into());
-        let mut deleted = None;
+    ) -> Result<BTreeMap<FeedId, u64>, (FeedId, ManageError)> {
+        let command = &Command::DeleteTenant(tenant.into());
+        let sessions = BTreeSet::from_iter(ids.iter().flat_map(|id| self.sessions_of(id)));
         // Retry each partition on its own: while partitions spread, there may be no moment at which all are available.
-        for id in self.sessions_of(id) {
-            loop {
-                match self.execute_on_all(&id, &command, &mut deleted).await {
-                    Err(ManageError::Unavailable) if Instant::now() < deadline => {
-                        sleep(RETRY_INTERVAL).await;
-                    }
-                    Ok(()) | Err(ManageError::NotFound) => break,
-                    Err(error) => return Err(error),
-                }
+        let delete = |id: FeedId| async move {
+            let result = self.execute_with_retries(&id, command, deadline).await;
+            (id, result)
+        };
+        // Each partition waits for round trips and a commit, and perhaps for a move. These waits must not add up.
+        let mut deletions = stream::iter(sessions)
+            .map(delete)
+            .buffer_unordered(MAX_CONCURRENT_DELETIONS);
+        let mut deleted = BTreeMap::<FeedId, u64>::new();
+        while let Some((id, result)) = deletions.next().await {
+            match result {
+                Ok(count) => *deleted.entry(id.whole()).or_default() += count,
+                Err(error) => return Err((id, error)),
             }
         }
-        deleted.ok_or(ManageError::NotFound)
+        Ok(deleted)
+    }
+
+    /// Executes a command, and returns the number of affected messages. Repeats it until `deadline` while the host is
+    /// unavailable.
+    async fn execute_with_retries(
+        &self,
+        id: &FeedId,
+        command: &Command,
+        deadline: Instant,
+    ) -> Result<u64, ManageError> {
+        let mut total = None;
+        loop {
+            match self.execute_on_all(id, command, &mut total).await {
+                Err(ManageError::Unavailable) if Instant::now() < deadline => {
+                    sleep(RETRY_INTERVAL).await;
+                }
+                // A feed that is no longer declared disappears as soon as it is empty.
+                Ok(()) | Err(ManageError::NotFound) => return Ok(total.unwrap_or(0)),
+                Err(error) => return Err(error),
+            }
+        }
     }
 
     /// Returns the declared and the stored partitions of a feed, or only `id` if it is a partition or has none.
@@ -273,8 +303,11 @@ mod tests {
             }
         };
         let deadline = Instant::now() + wait;
+        let ids = [id];
         tokio::select! {
-            deleted = feeds.delete_messages_of_tenant(&id, "acme", deadline) => deleted,
+            deleted = feeds.delete_messages_of_tenant(&ids, "acme", deadline) => {
+                deleted.map(|counts| counts[&jobs()]).map_err(|(_, error)| error)
+            }
             _ = timeout(TEST_TIMEOUT, serve) => panic!("the deletion does not end"),
         }
     }
@@ -301,6 +334,19 @@ mod tests {
             (!matches!(*count, 1 | 3)).then(|| reply_to(command))
         };
         assert_eq!(delete_tenant(TEST_TIMEOUT, host).await, Ok(30));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn deletion_of_a_tenant_lets_no_partition_wait_for_another() {
+        let mut is_asked = [false; 3];
+        let host = |index: u16, command: &Command| {
+            if matches!(command, Command::Status) {
+                return Some(reply_to(command));
+            }
+            is_asked[usize::from(index)] = true;
+            (!is_asked.contains(&false)).then(|| reply_to(command))
+        };
+        assert_eq!(delete_tenant(TEST_TIMEOUT / 2, host).await, Ok(30));
     }
 
     #[tokio::test]
