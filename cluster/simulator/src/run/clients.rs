@@ -41,6 +41,8 @@ pub struct Clients {
 /// A simulated client that has a connection to a node.
 struct ConnectedClient {
     node: MachineIndex,
+    /// Node that had the clean session at CONNACK. It differs from `node` if the client is relayed.
+    owner: Option<NodeIndex>,
     client_id: String,
     session: SessionIndex,
     client: Client,
@@ -76,6 +78,9 @@ impl Clients {
             has_progress |= world.poll_client(connected.node, &mut connected.client, &mut events);
             let (node, session) = (connected.node, connected.session);
             for event in &events {
+                if matches!(event, ClientEvent::Connected { .. }) && !connected.is_persistent {
+                    connected.owner = world.cluster.node_with_session(&connected.client_id, false);
+                }
                 world.record_and_check_client_event(
                     format_args!("session {session}"),
                     &connected.client_id,
@@ -107,6 +112,7 @@ impl Clients {
     ) {
         let ConnectedClient {
             node,
+            owner,
             client_id,
             session,
             client,
@@ -116,7 +122,8 @@ impl Clients {
         if is_persistent {
             world.checker.record_connection_lost(session)
         } else {
-            let owner = world.cluster.node_with_session(&client_id, false);
+            // No node has the session any more if its node has crashed.
+            let owner = world.cluster.node_with_session(&client_id, false).or(owner);
             world
                 .checker
                 .closed(session, owner.unwrap_or(node), world.cluster.now)
@@ -247,6 +254,7 @@ impl Clients {
             client,
             client_id,
             is_persistent,
+            ..
         } = &mut self.connected[index];
         let (node, session, is_persistent) = (*node, *session, *is_persistent);
         let Some(process) = &world.cluster.nodes[node].process else {
@@ -366,6 +374,7 @@ impl Clients {
         client.message_expiry = world.cluster.environment.settings.max_age();
         self.connected.push(ConnectedClient {
             node,
+            owner: None,
             session,
             client,
             client_id,
