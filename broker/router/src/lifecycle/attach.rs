@@ -1,6 +1,7 @@
 //! Assignment of sessions to new connections: creates, resumes or takes over a session.
 
 use std::cell::RefCell;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +23,9 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of [`HANDOVER_TIMEOUT`] periods that a new connection waits for its session while messages with very
 /// many recipients are being queued, which can delay the old connection.
 const MAX_HANDOVER_ROUNDS: u32 = 10;
+/// Interval at which a connection that waits for the confirmation of a will checks whether a newer connection has
+/// claimed its session.
+const TAKEOVER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Maximum time that a new connection waits while the store has a backlog of uncommitted changes.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -59,7 +63,7 @@ impl Router {
             self.queues
                 .flush_mailboxes_from_thread(self.settings().workers);
         }
-        let (session, detached) = match self.sessions.claim(&request, self.memory_pressure())? {
+        let (session, mut detached) = match self.sessions.claim(&request, self.memory_pressure())? {
             ClaimResult::New(session) => {
                 let dispatch = dispatch.borrow();
                 return Ok(self.start_session(session, &request, &dispatch));
@@ -79,13 +83,32 @@ impl Router {
             // The new connection deletes the previous connection's will from the store, so other nodes must confirm
             // that will first.
             dispatch.borrow_mut().flush();
-            let is_confirmed = Box::pin(self.unconfirmed_wills.wait_for(session.id)).await;
-            if !is_confirmed {
-                self.release(&session, detached, self.now(), &mut dispatch.borrow_mut());
-                return Err(AttachError::UnconfirmedWill);
-            }
+            detached = Box::pin(self.wait_for_will(&session, detached, dispatch)).await?;
         }
         self.resume_or_replace(&request, session, detached, &mut dispatch.borrow_mut())
+    }
+
+    /// Waits until the will of the client's previous connection may be deleted from the store, and returns `detached`.
+    /// Gives up the session and fails if that takes too long, or if a newer connection claims the session.
+    async fn wait_for_will(
+        &self,
+        session: &Arc<Session>,
+        mut detached: Box<DetachedSession>,
+        dispatch: &RefCell<Dispatch>,
+    ) -> Result<Box<DetachedSession>, AttachError> {
+        let mut confirmed = pin!(self.unconfirmed_wills.wait_for(session.id));
+        loop {
+            // The confirmation can take longer than `HANDOVER_TIMEOUT`, so a newer connection gets the session now, and
+            // waits for the will itself.
+            detached = session.hand_over(detached).ok_or(AttachError::Superseded)?;
+            match tokio::time::timeout(TAKEOVER_CHECK_INTERVAL, &mut confirmed).await {
+                Ok(true) => return Ok(detached),
+                Ok(false) => break,
+                Err(_) => {}
+            }
+        }
+        self.release(session, detached, self.now(), &mut dispatch.borrow_mut());
+        Err(AttachError::UnconfirmedWill)
     }
 
     /// If the new connection would add changes to the store, waits up to `STORE_TIMEOUT` while the store has too many

@@ -64,6 +64,24 @@ async fn the_next_connection_waits_until_other_nodes_have_the_will() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_newer_connection_replaces_one_that_waits_for_the_will() {
+    for qos in [Qos::AtMostOnce, Qos::AtLeastOnce] {
+        let (broker, store, acks) = publish_will(qos, 60).await;
+        let mut older = std::pin::pin!(broker.attach("meter", true));
+        let waited = timeout(Duration::from_millis(120), &mut older).await;
+        assert!(waited.is_err());
+
+        let mut newer = std::pin::pin!(broker.attach("meter", true));
+        let (older, waited) = tokio::join!(older, timeout(Duration::from_secs(2), &mut newer));
+        assert!(waited.is_err(), "the newer connection waits for the will");
+        assert_eq!(older.unwrap_err(), AttachError::Superseded);
+        assert!(store.has_will.load(Ordering::Relaxed));
+        acks.confirm(1);
+        assert!(newer.await.unwrap().state.is_some());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_next_connection_is_refused_while_a_will_with_qos_1_is_unconfirmed() {
     let (broker, store, acks) = publish_will(Qos::AtLeastOnce, 60).await;
     let refused = broker.attach("meter", true).await;
