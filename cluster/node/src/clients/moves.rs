@@ -49,6 +49,8 @@ struct State {
     wanted_bridges: BTreeSet<Arc<str>>,
     stores: Stores,
     hurries_until: Option<Instant>,
+    /// End of the rebalance that an operator has requested.
+    rebalances_until: Option<Instant>,
     /// Time of the last warning about a backlog that can't move.
     warned_at: Option<Instant>,
 }
@@ -164,6 +166,18 @@ impl SessionMoves {
             .is_some_and(|until| Instant::now() < until)
     }
 
+    /// Suspends the move delay, and lets this node take its share of queues, streams and partitions, for a limited time.
+    pub(crate) fn begin_rebalance(&self) {
+        self.suspend_move_delay();
+        self.state.lock().rebalances_until = Some(Instant::now() + IMMEDIATE_MOVES_DURATION);
+    }
+
+    /// Returns whether an operator has recently requested a rebalance. The removal of a node doesn't count as one.
+    pub(crate) fn is_rebalancing(&self) -> bool {
+        let until = self.state.lock().rebalances_until;
+        until.is_some_and(|until| Instant::now() < until)
+    }
+
     /// Begins a move. Returns `None` if something else is about to use the client's session on this node.
     pub(crate) fn begin(
         self: &Arc<Self>,
@@ -270,5 +284,27 @@ impl Drop for MoveGuard {
     fn drop(&mut self) {
         self.moves.state.lock().moving.remove(&self.client_id);
         self.moves.ended.notify_waiters();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_request_begins_a_rebalance() {
+        let moves = SessionMoves::new(0);
+        // The removal of a node does this.
+        moves.suspend_move_delay();
+        assert!(!moves.is_rebalancing());
+        advance(IMMEDIATE_MOVES_DURATION).await;
+
+        moves.begin_rebalance();
+        assert!(moves.is_rebalancing());
+        assert!(moves.is_move_delay_suspended());
+        advance(IMMEDIATE_MOVES_DURATION).await;
+        assert!(!moves.is_rebalancing());
     }
 }

@@ -103,7 +103,7 @@ pub async fn expedite_session_moves(node: &Node) -> bool {
             return false;
         }
     }
-    node.moves().suspend_move_delay();
+    node.moves().begin_rebalance();
     !owners.is_empty()
 }
 

@@ -45,7 +45,7 @@ async fn serve(
             MoveFrame::Flush { index } => {
                 wait_until_published_messages_delivered(node, &router, index).await?
             }
-            MoveFrame::Hurry {} => node.moves().suspend_move_delay(),
+            MoveFrame::Hurry {} => node.moves().begin_rebalance(),
             MoveFrame::Reserve {
                 client_ids,
                 free_bytes,

@@ -49,7 +49,7 @@ struct History {
 }
 
 /// Takes this node's share for as long as it runs. Unless `may_balance`, sessions only move at the request of an
-/// operator, and after the removal of a node.
+/// operator, and out of the store of a removed node.
 pub(super) async fn take_share(target: &Rc<Target>, may_balance: impl Fn() -> bool) {
     let node = &target.node;
     let mut history = History::default();
@@ -60,7 +60,7 @@ pub(super) async fn take_share(target: &Rc<Target>, may_balance: impl Fn() -> bo
         if !target.has_room() {
             continue;
         }
-        let may_balance = may_balance() || node.moves().is_move_delay_suspended();
+        let may_balance = may_balance() || node.moves().is_rebalancing();
         let Some(client_id) = choose(node, &mut history, may_balance) else {
             continue;
         };
