@@ -90,8 +90,11 @@ impl Forwarding {
                 unsent.clear();
                 unsent.reserve(CHUNK_BYTES);
                 match from_remote.read_buf(&mut unsent).await {
-                    Ok(count @ 1..) => received_bytes += count as u64,
-                    _ => break,
+                    Ok(0) => break,
+                    Ok(count) => received_bytes += count as u64,
+                    // The link has failed, so the other node may already have published the will. Even a paused relay
+                    // ends now, or its client would keep sending to a connection that no longer exists.
+                    Err(error) => return Err(error),
                 }
             }
             status.has_remote_closed.set(true);
@@ -241,9 +244,63 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Upstream<'_, R, W> {
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{duplex, join};
+    use std::pin::{Pin, pin};
+    use std::task::{Context, Poll};
+
+    use tokio::io::{ReadBuf, duplex, join, sink};
 
     use super::*;
+
+    /// End of a stream from another node: an error if the link has failed, and a regular end otherwise.
+    struct StreamEnd {
+        has_link_failed: bool,
+    }
+
+    impl AsyncRead for StreamEnd {
+        fn poll_read(
+            self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+            _: &mut ReadBuf<'_>,
+        ) -> Poll<io::Result<()>> {
+            if self.has_link_failed {
+                Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()))
+            } else {
+                Poll::Ready(Ok(()))
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_paused_relay_outlasts_the_end_of_its_stream_but_not_a_failed_link() {
+        const STEP: Duration = Duration::from_millis(10);
+        for has_link_failed in [true, false] {
+            let relays = Arc::new(Relays::new(0));
+            let (from_owner, owner) = duplex(64);
+            let from_owner = from_owner.chain(StreamEnd { has_link_failed });
+            let (stream, _client) = duplex(64);
+            let forwarding = Forwarding {
+                remote: Box::new(join(from_owner, sink())),
+                unsent: Vec::new(),
+                forwarded_bytes: 0,
+                registration: Some(MoveRegistration {
+                    relays: relays.clone(),
+                    id: 0,
+                    client_id: "meter".into(),
+                }),
+            };
+            let mut input = Vec::new();
+            let mut relay = pin!(forwarding.run(stream, &mut input, PAUSE_TIMEOUT));
+            assert!(timeout(STEP, &mut relay).await.is_err());
+            let open = relays.take_waiting(Duration::ZERO, 1).pop();
+            let pausing = open.expect("the relay has registered").pause();
+            assert!(timeout(STEP, &mut relay).await.is_err());
+            let _paused = pausing.await.expect("the relay has paused");
+
+            drop(owner);
+            let ended = timeout(STEP, &mut relay).await;
+            assert_eq!(matches!(ended, Ok(Err(_))), has_link_failed);
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn the_last_packets_of_a_client_are_forwarded_after_a_write_to_it_has_failed() {
