@@ -17,6 +17,7 @@ mod divergence;
 mod elections;
 mod entries;
 mod message;
+mod missed_failover;
 mod progress;
 mod recovery;
 mod repair;
@@ -95,6 +96,11 @@ pub(crate) trait ConsensusHandler {
     fn install_snapshot(&mut self, index: u64) -> Option<ClusterState>;
     /// Returns the cluster state after the last applied entry.
     fn state(&self) -> &ClusterState;
+    /// Returns whether the session store has returned to this node without a complete replica, and this node has not
+    /// been up with it since. A snapshot doesn't show that, so it is saved separately.
+    fn has_missed_failover(&self) -> bool {
+        false
+    }
 }
 
 /// Raft instance of one node.
@@ -191,6 +197,11 @@ impl Consensus {
     /// Returns whether this process has applied all entries that were committed when it started.
     pub fn has_caught_up_since_start(&self) -> bool {
         self.catch_up.is_complete(&self.raw)
+    }
+
+    /// Returns the last saved result of [`ConsensusHandler::has_missed_failover`].
+    pub fn has_missed_failover(&self) -> bool {
+        self.disk.has_missed_failover()
     }
 
     /// Returns whether an entry of the current term is applied. All entries that earlier leaders have committed are
@@ -401,6 +412,8 @@ impl Consensus {
                 let state = handler.install_snapshot(metadata.index);
                 let state = state.ok_or_else(|| io::Error::other("snapshot without a state"))?;
                 self.raw.mut_store().install(metadata.clone());
+                self.disk
+                    .set_missed_failover(handler.has_missed_failover())?;
                 self.disk.snapshot(self.raw.store(), &state)?;
             }
             let entries = ready.take_entries();
@@ -424,6 +437,8 @@ impl Consensus {
             self.catch_up.request(&mut self.raw);
         }
         self.save_recovery()?;
+        self.disk
+            .set_missed_failover(handler.has_missed_failover())?;
         self.disk.compact(self.raw.mut_store(), handler.state())?;
         Ok(())
     }

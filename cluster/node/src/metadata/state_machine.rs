@@ -66,12 +66,26 @@ impl StateMachine {
     /// Records a failover and returns `true` if the session store has left this node and returned, and this process
     /// still treats its outdated copy as complete. The state must be current.
     pub fn detect_missed_failover(&mut self) -> bool {
-        let is_missed =
-            !self.has_full_replica && !self.has_reset_ids && self.serves_own_session_store();
+        let is_missed = self.has_missed_failover() && !self.has_reset_ids;
         if is_missed {
             self.failover = FailoverRecord::from_state(&self.state, self.me);
         }
         is_missed
+    }
+
+    /// Returns whether the session store has returned to this node without a complete replica, and this node has not
+    /// been up with it since.
+    pub fn has_missed_failover(&self) -> bool {
+        !self.has_full_replica && self.serves_own_session_store()
+    }
+
+    /// Records that an earlier process has missed a failover. Call it with the state from the snapshot on disk. Does
+    /// nothing unless the store has just returned in that state: the failover is then either in the entries that follow,
+    /// or this node has been up since.
+    pub fn restore_missed_failover(&mut self) {
+        if self.has_store_returned_since_last_up() {
+            self.has_full_replica = false;
+        }
     }
 
     /// Records that this process is up, so that the history of the session store continues from its copy.
@@ -166,12 +180,19 @@ impl StateMachine {
         let Some(before) = older.store(member.store) else {
             return false;
         };
-        self.state.store(member.store).is_some_and(|store| {
-            before.owner == self.me
-                && store.owner == self.me
-                && store.incarnation > before.incarnation
-                && store.incarnation.0 > member.epoch.0
-        })
+        let store = self.state.store(member.store);
+        before.owner == self.me
+            && store.is_some_and(|store| store.incarnation > before.incarnation)
+            && self.has_store_returned_since_last_up()
+    }
+
+    /// Returns whether this node owns its session store, and has got it after it was last marked as up.
+    fn has_store_returned_since_last_up(&self) -> bool {
+        let Ok(member) = self.state.member(self.me) else {
+            return false;
+        };
+        let store = self.state.store(member.store);
+        store.is_some_and(|store| store.owner == self.me && store.incarnation.0 > member.epoch.0)
     }
 
     /// Updates whether this node has a complete replica of its session store after a change of the

@@ -18,6 +18,7 @@ use super::entries::Entries;
 use super::message::{
     put_entries, put_hard_state, put_metadata, read_entries, read_hard_state, read_metadata,
 };
+use super::missed_failover::MissedFailoverMark;
 
 /// End of the names of segments that were set aside.
 const DAMAGED_SUFFIX: &str = ".damaged";
@@ -181,6 +182,7 @@ pub(super) struct LogFiles {
     seed: u64,
     /// Whether the log has an [`OutdatedMark`].
     is_outdated: bool,
+    missed_failover: MissedFailoverMark,
     /// Size of the entries since the last snapshot that are only on disk.
     evicted_bytes: usize,
     unfinished: Option<UnfinishedSnapshot>,
@@ -197,10 +199,12 @@ struct UnfinishedSnapshot {
 impl LogFiles {
     pub fn new(log: Log, seed: u64) -> io::Result<Self> {
         let is_outdated = OutdatedMark(&**log.disk()).exists()?;
+        let missed_failover = MissedFailoverMark::read(&**log.disk())?;
         Ok(LogFiles {
             log,
             seed,
             is_outdated,
+            missed_failover,
             evicted_bytes: 0,
             unfinished: None,
             scratch: Vec::new(),
@@ -220,6 +224,15 @@ impl LogFiles {
         }
         self.is_outdated = is_outdated;
         Ok(())
+    }
+
+    pub fn has_missed_failover(&self) -> bool {
+        self.missed_failover.is_set()
+    }
+
+    /// Records whether this node has missed a failover. Call it before a snapshot replaces the evidence.
+    pub fn set_missed_failover(&mut self, is_missed: bool) -> io::Result<()> {
+        self.missed_failover.update(&**self.log.disk(), is_missed)
     }
 
     /// Deletes all files and writes the log again from memory. First marks the log as possibly incomplete, so that the
