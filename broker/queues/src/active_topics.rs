@@ -20,6 +20,9 @@ use crate::routing::RETRY_INTERVAL;
 /// filters are looked up in the cluster's routing table instead.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// First cluster version in which all hosts of queues record their names. Release 0.4.0 only records those of streams.
+const QUEUE_NAMES_VERSION: u16 = 6;
+
 /// Topic filters of each partition of a feed, once they are known.
 type Reports = RefCell<Vec<Option<Vec<SubscriptionBuf>>>>;
 
@@ -80,7 +83,7 @@ async fn confirm_subscriptions_from_routing_table(
             context.router.subscriptions_of(&session)
         });
         let is_kept = topics.iter().all(|topic| subscribed.contains(topic))
-            || has_durable_routes(&context.placement, &id.client_id(), topics).await;
+            || has_durable_routes(context, id, topics).await;
         if is_kept && is_unconfirmed() {
             return record_report(context, id, reports, topics.clone());
         }
@@ -89,16 +92,23 @@ async fn confirm_subscriptions_from_routing_table(
 }
 
 /// Returns whether the messages that this node queues for the store of a queue or stream reach it, even after a crash.
+/// Before [`QUEUE_NAMES_VERSION`], the routes of a queue are taken as proof of that.
 async fn has_durable_routes(
-    placement: &impl Placement,
-    client_id: &str,
+    context: &HostContext<impl Placement>,
+    id: &FeedId,
     topics: &[SubscriptionBuf],
 ) -> bool {
+    let placement = &context.placement;
+    let client_id = id.client_id();
+    let needs_name =
+        id.kind() == FeedKind::Stream || context.router.cluster_version() >= QUEUE_NAMES_VERSION;
     // A host announces its routes at once, but records its name only when its session is committed.
-    placement.knows_stream(StreamName::of(client_id)).await
-        && placement
-            .has_persistent_routes_to_session(client_id, topics)
-            .await
+    if needs_name && !placement.knows_stream(StreamName::of(&client_id)).await {
+        return false;
+    }
+    placement
+        .has_persistent_routes_to_session(&client_id, topics)
+        .await
 }
 
 pub(crate) fn set_active_topic_filters<P>(

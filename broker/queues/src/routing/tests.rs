@@ -95,6 +95,19 @@ fn context() -> Rc<HostContext<Elsewhere>> {
     })
 }
 
+fn declare_queue(context: &HostContext<Elsewhere>) -> FeedId {
+    let id = FeedId::new(FeedKind::Queue, "jobs").unwrap();
+    let definition = Definition {
+        id: id.clone(),
+        topics: vec![SubscriptionBuf::new("jobs/#").unwrap()],
+        settings: Settings::Queue(QueueSettings::default()),
+        partitioning: id.partitioning().clone(),
+    };
+    let catalog = Catalog::from([(id.clone(), Arc::new(definition))]);
+    context.feeds.declare(catalog);
+    id
+}
+
 #[tokio::test]
 async fn a_link_ends_at_a_failover_although_the_old_node_keeps_it_open() {
     let context = context();
@@ -114,15 +127,8 @@ async fn a_link_ends_at_a_failover_although_the_old_node_keeps_it_open() {
 async fn a_routed_queue_is_only_open_once_its_session_is_committed() {
     let context = context();
     context.placement.is_uncommitted.set(true);
-    let id = FeedId::new(FeedKind::Queue, "jobs").unwrap();
-    let definition = Definition {
-        id: id.clone(),
-        topics: vec![SubscriptionBuf::new("jobs/#").unwrap()],
-        settings: Settings::Queue(QueueSettings::default()),
-        partitioning: id.partitioning().clone(),
-    };
-    let catalog = Catalog::from([(id.clone(), Arc::new(definition))]);
-    context.feeds.declare(catalog);
+    context.router.set_cluster_version(6);
+    let id = declare_queue(&context);
     let test = async {
         let _watchers = watch_topics(&context, &[id]);
         let mut opened = pin!(context.feeds.wait_until_open(|_| true));
@@ -130,6 +136,20 @@ async fn a_routed_queue_is_only_open_once_its_session_is_committed() {
 
         context.placement.is_uncommitted.set(false);
         timeout(Duration::from_secs(1), opened).await.unwrap();
+    };
+    LocalSet::new().run_until(test).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_routed_queue_is_open_without_its_name_in_cluster_version_5() {
+    let context = context();
+    context.placement.is_uncommitted.set(true);
+    context.router.set_cluster_version(5);
+    let id = declare_queue(&context);
+    let test = async {
+        let _watchers = watch_topics(&context, &[id]);
+        let opened = context.feeds.wait_until_open(|_| true);
+        timeout(Duration::from_secs(2), opened).await.unwrap();
     };
     LocalSet::new().run_until(test).await;
 }
