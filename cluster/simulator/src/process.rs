@@ -496,6 +496,7 @@ impl Process {
                 while woken.take() {
                     // The result doesn't matter, because some tasks never end.
                     let _ = Pin::new(&mut *tasks).poll(&mut Context::from_waker(&waker));
+                    broker.arriving.forget_finished();
                     must_yield = true;
                     if let Some(exit) = exit.take() {
                         return exit.map(Some);

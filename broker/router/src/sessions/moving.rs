@@ -1,7 +1,5 @@
 //! State of a session's queue while the session moves between nodes.
 
-use dunlin_topic::tenant;
-
 use super::backlog_transfer::BacklogTransfer;
 use super::inbox::Inbox;
 use super::session::Session;
@@ -19,14 +17,9 @@ impl Inbox {
 }
 
 impl Session {
-    pub(crate) fn is_moving(&self) -> bool {
+    /// Returns whether the session is moving to or from another node. Always `false` for a declared queue or stream.
+    pub fn is_moving(&self) -> bool {
         self.inbox.lock().is_moving()
-    }
-
-    /// Returns whether this is the copy of a tenant's session that is moving here. The tenant still pays for the original.
-    pub fn is_copy_for_tenant(&self) -> bool {
-        let inbox = self.inbox.lock();
-        inbox.is_moving() && inbox.account().is_none() && tenant::of(&self.client_id).is_some()
     }
 
     /// Marks the session as moving to or from another node, or clears the mark with `None`. During a move, `transfer`

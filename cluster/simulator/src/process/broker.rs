@@ -31,6 +31,7 @@ use tokio::sync::Notify;
 
 use super::catalog::{self, Access};
 use super::clock::ProcessClock;
+use super::moves::ArrivingCopies;
 use super::server::Server;
 use crate::bug::Bug;
 use crate::features::{DISK_BUDGET_BYTES, QUOTA_BYTES, TENANTS};
@@ -114,6 +115,7 @@ pub struct Broker {
     pub catalog: Rc<CatalogStore>,
     pub access: Rc<Access>,
     pub feeds: Feeds,
+    pub arriving: ArrivingCopies,
     pub coordinator: FailoverCoordinator<SimulatedHost>,
     /// Whether nothing may be written yet, because the store is being compared with its other copies.
     pub checks_store: Cell<bool>,
@@ -264,6 +266,7 @@ impl Broker {
         let broker = Broker {
             has_access_document: catalog.current().version > 0,
             is_start_overdue: Cell::new(false),
+            arriving: ArrivingCopies::default(),
             plugin: Cell::new(0),
             is_loading_plugins: Cell::new(false),
             gate,

@@ -19,6 +19,11 @@ impl Process {
             .flatten()
     }
 
+    /// Returns whether a session is the copy of one that is still moving to this process.
+    pub fn is_arriving_copy(&self, session: &Arc<Session>) -> bool {
+        self.broker.arriving.contains(session)
+    }
+
     /// Returns the messages of a session from the store's memory and files, or `None` if a file is damaged or not written yet.
     pub fn read_queue(&self, session: &Session) -> Option<Vec<Message>> {
         let snapshot = self.store()?.snapshot_queue(session.id)?;

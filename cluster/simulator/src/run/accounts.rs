@@ -212,7 +212,8 @@ fn measure(process: &Process) -> Option<UsageMetrics> {
                 .queued_bytes()
                 .saturating_sub(QUEUE_BYTES_EXEMPT_FROM_TENANT_QUOTA);
             add(client_id, UsageMetric::BufferedBytes, bytes);
-        } else if tenant::of(client_id).is_some() && !session.is_copy_for_tenant() {
+        } else if tenant::of(client_id).is_some() && !process.is_arriving_copy(&session) {
+            // The tenant pays for the original of a moving session, and not for its copy.
             add(client_id, UsageMetric::Sessions, 1);
             add(
                 client_id,
