@@ -1,5 +1,6 @@
 //! A simulated process, which runs the real broker and cluster code with its own clocks.
 
+mod arriving;
 mod backup;
 mod broker;
 mod catalog;

@@ -29,9 +29,9 @@ use dunlin_router::{Dispatch, Presence, Router, Settings};
 use dunlin_store::{DiskStore, NextStep, Pager, PagerOptions, Preload};
 use tokio::sync::Notify;
 
+use super::arriving::ArrivingCopies;
 use super::catalog::{self, Access};
 use super::clock::ProcessClock;
-use super::moves::ArrivingCopies;
 use super::server::Server;
 use crate::bug::Bug;
 use crate::features::{DISK_BUDGET_BYTES, QUOTA_BYTES, TENANTS};

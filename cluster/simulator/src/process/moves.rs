@@ -1,8 +1,7 @@
 //! Moves of persistent sessions to a simulated node.
 
-use std::cell::RefCell;
 use std::rc::Rc;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_node::move_sessions_here;
@@ -13,30 +12,6 @@ use crate::bug::Bug;
 
 /// Values of `cluster.move_after`, of which each process picks one. Most are shorter than a connection usually lasts.
 const MOVE_AFTER_CHOICES_MS: [u64; 4] = [0, 300, 2_000, 60_000];
-
-/// Copies of the sessions that are moving to a process.
-#[derive(Default)]
-pub struct ArrivingCopies(RefCell<Vec<Weak<Session>>>);
-
-impl ArrivingCopies {
-    pub fn contains(&self, session: &Arc<Session>) -> bool {
-        let copies = self.0.borrow();
-        copies
-            .iter()
-            .any(|copy| copy.as_ptr() == Arc::as_ptr(session))
-    }
-
-    /// Forgets the copies that were discarded or have become originals. Must be called whenever tasks have run, because
-    /// such an original is marked as moving again when it departs.
-    pub fn forget_finished(&self) {
-        let mut copies = self.0.borrow_mut();
-        copies.retain(|copy| copy.upgrade().is_some_and(|session| session.is_moving()));
-    }
-
-    fn add(&self, session: &Arc<Session>) {
-        self.0.borrow_mut().push(Arc::downgrade(session));
-    }
-}
 
 /// Moves sessions to this node for as long as it runs.
 pub async fn take_sessions(broker: Rc<Broker>) {
