@@ -75,6 +75,7 @@ impl ClusterState {
             let returned = transition.reassign_unserved_stores_to_original_nodes();
             debug_assert_eq!(returned, Ok(()), "stranded stores and their nodes exist");
         }
+        transition.track_outdated_own_copies();
         let made = transition.made;
         debug_assert_eq!(
             invariants::check(self),

@@ -98,6 +98,10 @@ enum Item {
     Leaving {
         node: NodeId,
     },
+    /// Member whose copy of its own session store is outdated.
+    OutdatedOwnCopy {
+        node: NodeId,
+    },
     /// Configured number of copies of a session store.
     WantedCopies {
         store: StoreId,
@@ -149,6 +153,7 @@ wire_enum! {
         61 WantedCopies { store count } since 5
         68 StreamName { name } since 5
         69 PartitionRoute { store partition filter interest } since 5
+        70 OutdatedOwnCopy { node } since 6
     }
     MemberStatus { 0 Down {} 1 Starting {} 2 Ready {} }
 }
@@ -199,6 +204,7 @@ impl ClusterState {
         let members = self.members().cloned();
         let removed = self.members.removed.iter().copied();
         let leaving = self.members.leaving.iter().copied();
+        let outdated = self.members.with_outdated_copy.iter().copied();
         let failovers = self.members.failover_parents.iter();
         let leases = self.members.leases_ms.iter();
         let stores = self.stores();
@@ -212,6 +218,7 @@ impl ClusterState {
             .chain(members.map(|member| Item::Member { member }))
             .chain(removed.map(|node| Item::Removed { node }))
             .chain(leaving.map(|node| Item::Leaving { node }))
+            .chain(outdated.map(|node| Item::OutdatedOwnCopy { node }))
             .chain(failovers.map(|(&node, &parent)| Item::Failover { node, parent }))
             .chain(leases.map(|(&node, &lease_ms)| Item::Lease { node, lease_ms }))
             .chain(
@@ -463,6 +470,9 @@ impl SnapshotDecoder {
             }
             Item::Leaving { node } => {
                 state.members.leaving.insert(node);
+            }
+            Item::OutdatedOwnCopy { node } => {
+                state.members.with_outdated_copy.insert(node);
             }
             Item::WantedCopies { store, count } => {
                 let store = state.stores.by_id.get_mut(&store);

@@ -91,6 +91,12 @@ impl ClusterState {
         self.stream_names.contains(&name) || self.stream_names.len() >= MAX_STREAM_NAMES
     }
 
+    /// Returns whether a member's copy of its own session store may lack what a failover instance has acknowledged. That
+    /// lasts until the member has a current replica, or is ready with the store. Always `false` before cluster version 6.
+    pub fn has_outdated_own_copy(&self, node: NodeId) -> bool {
+        self.members.with_outdated_copy.contains(&node)
+    }
+
     /// Returns whether a member is leaving, which means that it will be removed once other nodes have its data.
     pub fn is_leaving(&self, node: NodeId) -> bool {
         self.members.leaving.contains(&node)

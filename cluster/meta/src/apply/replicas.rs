@@ -4,7 +4,11 @@ use crate::apply::transition::Transition;
 use crate::changes::Change;
 use crate::ids::{Incarnation, NodeId, StoreId, UnixTime};
 use crate::refusal::Refusal;
+use crate::state::ClusterState;
 use crate::state::members::MemberStatus;
+
+/// First cluster version that records whose copy of its own session store is outdated.
+const OUTDATED_OWN_COPIES_VERSION: u16 = 6;
 
 impl Transition<'_> {
     pub fn set_followers(
@@ -123,6 +127,30 @@ impl Transition<'_> {
         parent.map_or(Ok(()), |_| self.remove(before))
     }
 
+    /// Records for which members the changes of this entry have made the copy of their own session store outdated, or
+    /// current again. A member that gets a snapshot instead of the entries couldn't tell that it has missed a failover.
+    pub fn track_outdated_own_copies(&mut self) {
+        if self.state.version < OUTDATED_OWN_COPIES_VERSION {
+            return;
+        }
+        for change in &self.made {
+            match *change {
+                // `Up` proves nothing, because a process can propose it before it learns of the failover.
+                Change::Ready { node } => {
+                    self.state.members.with_outdated_copy.remove(&node);
+                }
+                Change::StoreAssigned { store } => self.state.update_own_copy(store),
+                // A failover can be under way when the cluster reaches the version.
+                Change::Version { .. } => {
+                    for store in Vec::from_iter(self.state.stores.by_id.keys().copied()) {
+                        self.state.update_own_copy(store);
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
     fn check_distinct_members(&self, nodes: &[NodeId]) -> Result<(), Refusal> {
         for (place, node) in nodes.iter().enumerate() {
             self.state.member(*node)?;
@@ -131,5 +159,20 @@ impl Transition<'_> {
             }
         }
         Ok(())
+    }
+}
+
+impl ClusterState {
+    /// Records whether the preferred owner of a session store has a current copy, if another node serves the store.
+    fn update_own_copy(&mut self, id: StoreId) {
+        let (Some(store), Some(member)) = (self.store(id), self.preferred_owner(id)) else {
+            return;
+        };
+        let node = member.node.id;
+        if store.followers.contains(&node) {
+            self.members.with_outdated_copy.remove(&node);
+        } else if store.owner != node {
+            self.members.with_outdated_copy.insert(node);
+        }
     }
 }

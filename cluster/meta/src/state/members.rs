@@ -105,6 +105,8 @@ pub(crate) struct Members {
     pub failover_parents: BTreeMap<NodeId, NodeId>,
     /// Duration of the leases of each member that has announced one, in milliseconds.
     pub leases_ms: BTreeMap<NodeId, u64>,
+    /// Members whose copy of their own session store is outdated after a failover. Recorded from cluster version 6.
+    pub with_outdated_copy: BTreeSet<NodeId>,
 }
 
 impl Members {
@@ -177,6 +179,7 @@ impl Members {
         self.leaving.remove(&node);
         self.failover_parents.remove(&node);
         self.leases_ms.remove(&node);
+        self.with_outdated_copy.remove(&node);
     }
 
     /// Returns the failover instances that a node has started.

@@ -411,11 +411,11 @@ fn snapshots_of_a_failover_have_the_bytes_of_version_1() {
     restore.add(&written).expect("version 1");
     assert_eq!(restore.finish(), Ok(state));
     // Together with the snapshots in `snapshots_have_the_bytes_of_version_1`, `voters.rs`, `access.rs`, `leases.rs`,
-    // `leaving.rs`, `streams.rs`, `rules/moves.rs` and `rules/replicas.rs`, this one contains all kinds of items.
+    // `leaving.rs`, `own_copies.rs`, `streams.rs`, `rules/moves.rs` and `rules/replicas.rs`, this one contains all kinds of items.
     expect_numbers(
         (1..=10)
             .chain(40..=44)
-            .chain([50, 55, 60, 61, 68, 69])
+            .chain([50, 55, 60, 61, 68, 69, 70])
             .collect(),
         |kind| SnapshotDecoder::default().add(&[1, 0, kind]),
     );

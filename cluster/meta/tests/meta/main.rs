@@ -7,6 +7,7 @@ mod bytes;
 mod golden;
 mod leases;
 mod leaving;
+mod own_copies;
 mod replicas;
 mod rules;
 mod streams;

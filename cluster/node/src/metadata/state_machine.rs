@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use dunlin_meta::{Change, ClusterState, Member, NodeId, Proposal, Refusal};
+use dunlin_meta::{Change, ClusterState, Incarnation, Member, NodeId, Proposal, Refusal};
 
 use crate::metadata::failover_record::FailoverRecord;
 
@@ -146,6 +146,7 @@ impl StateMachine {
     /// Replaces the cluster state with one from disk or from a snapshot, and returns all changes.
     pub fn replace(&mut self, state: ClusterState) -> Vec<Change> {
         let older = std::mem::replace(&mut self.state, Arc::new(state));
+        // The next two rules only decide about failovers before cluster version 6, which the state doesn't record.
         // Assumes that a node that gets its session store back had a complete replica, because the
         // log entry that named it as the follower may have been replaced by the snapshot.
         self.has_full_replica |=
@@ -161,6 +162,14 @@ impl StateMachine {
         });
         for change in &changes {
             self.update_replica_status(change);
+        }
+        // If the store hasn't changed hands, this process may already continue from its copy.
+        let is_outdated = self.state.has_outdated_own_copy(self.me);
+        let has_changed_hands =
+            own_incarnation(&self.state, self.me) != own_incarnation(&older, self.me);
+        if is_outdated != older.has_outdated_own_copy(self.me) || (is_outdated && has_changed_hands)
+        {
+            self.has_full_replica = !is_outdated;
         }
         changes
     }
@@ -221,6 +230,11 @@ impl StateMachine {
             _ => {}
         }
     }
+}
+
+/// Returns the incarnation of the session store that was created for a node.
+fn own_incarnation(state: &ClusterState, node: NodeId) -> Option<Incarnation> {
+    Some(state.store(state.member(node).ok()?.store)?.incarnation)
 }
 
 /// Returns whether a node serves its own session store.

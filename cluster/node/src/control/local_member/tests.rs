@@ -1,3 +1,5 @@
+mod failover;
+
 use std::cell::RefCell;
 use std::pin::Pin;
 use std::task::{Context, Wake, Waker};
@@ -29,6 +31,8 @@ use crate::messages::peers::Peers;
 use crate::messages::routing_table::RoutingTable;
 use crate::testing::{MockTransport, id};
 
+const NEWEST: u16 = Versions::SUPPORTED.newest;
+
 fn node(number: u64) -> NodeInfo {
     NodeInfo {
         id: id(number),
@@ -40,7 +44,7 @@ fn node(number: u64) -> NodeInfo {
 }
 
 /// Creates a cluster with one node, which is up.
-fn bootstrap(store: Arc<dyn Store>) -> LocalMember {
+fn bootstrap(store: Arc<dyn Store>, version: u16) -> LocalMember {
     let (transport, clock) = (Arc::new(MockTransport::default()), Clock::start());
     let router = Router::new(
         Default::default(),
@@ -79,7 +83,8 @@ fn bootstrap(store: Arc<dyn Store>) -> LocalMember {
         id: 1,
         client_id_key: [2; 16],
     };
-    let first_node = node(1);
+    let mut first_node = node(1);
+    first_node.versions.newest = version;
     write(
         &mut member,
         &Proposal::Bootstrap {
@@ -129,7 +134,7 @@ pub(crate) fn command(member: &mut LocalMember, from: u64, command: Command) {
 
 #[test]
 fn a_batch_contained_in_a_snapshot_is_complete() {
-    let mut member = bootstrap(Arc::new(NoStore));
+    let mut member = bootstrap(Arc::new(NoStore), NEWEST);
     let (reply, mut outcome) = oneshot::channel();
     let command = Command::Voters { count: 5 };
     member.proposals.push(command, Some(reply));
@@ -180,7 +185,7 @@ fn an_entry_of_a_newer_version_is_a_fatal_error() {
 
 #[test]
 fn a_command_that_older_members_do_not_support_is_refused() {
-    let mut member = bootstrap(Arc::new(NoStore));
+    let mut member = bootstrap(Arc::new(NoStore), NEWEST);
     let (reply, mut outcome) = oneshot::channel();
     let command = Command::Voters { count: 5 };
     member.proposals.push(command, Some(reply));
@@ -195,7 +200,7 @@ fn a_command_that_older_members_do_not_support_is_refused() {
 
 #[test]
 fn readiness_does_not_carry_over_to_the_next_process() {
-    let mut member = bootstrap(Arc::new(NoStore));
+    let mut member = bootstrap(Arc::new(NoStore), NEWEST);
     let serves = |member: &mut LocalMember| {
         command(member, 1, Command::Ready);
         member.serve_until(LeaseEnd::NEVER, Duration::from_secs(5));
@@ -256,11 +261,10 @@ fn follow(member: &mut LocalMember, store_id: StoreId, owner: u64, follower: u64
 
 /// Creates a cluster and returns the state machine of one of its three nodes.
 pub(crate) fn three_nodes() -> LocalMember {
-    three_nodes_with_store(Arc::new(NoStore))
+    add_two_nodes(bootstrap(Arc::new(NoStore), NEWEST))
 }
 
-fn three_nodes_with_store(store: Arc<dyn Store>) -> LocalMember {
-    let mut member = bootstrap(store);
+fn add_two_nodes(mut member: LocalMember) -> LocalMember {
     let (token, now, expires) = (TokenHash([1; 32]), UnixTime(1), UnixTime(2));
     let add = Command::AddToken {
         token,
@@ -285,165 +289,12 @@ fn a_waiting_node_refuses_a_removal_that_it_cannot_propose() {
     assert!(matches!(outcome.try_recv(), Ok(Err(_))));
 }
 
-#[test]
-fn batches_of_a_node_are_refused_once_its_store_has_failed_over() {
-    let member = &mut three_nodes();
-    let routing = member.effects.routing.clone();
-    let failed = member.state_machine.state().member(id(2));
-    let (store, epoch) = failed.map(|it| (it.store, it.epoch)).expect("a member");
-    follow(member, store, 2, 3);
-    command(member, 3, Command::Down { node: id(2), epoch });
-    assert!(!routing.links.was_store_failed_over_in(id(2), epoch));
-    let failover = Command::StartFailover {
-        node: node(4),
-        store,
-        parent: id(3),
-    };
-    command(member, 3, failover);
-    assert!(routing.links.was_store_failed_over_in(id(2), epoch));
-    // The node may send in its next epoch before this one has applied the failback.
-    let next = Epoch(member.state_machine.state().last_applied() + 1);
-    assert!(!routing.links.was_store_failed_over_in(id(2), next));
-}
-
-#[test]
-fn after_a_failover_the_owner_knows_whether_its_replica_is_complete() {
-    let store_id = StoreId::new(1).expect("not 0");
-    for is_named in [true, false] {
-        let member = &mut three_nodes();
-        follow(member, store_id, 1, 2);
-        let (own_epoch, epoch) = (id(1), member.proposals.epoch);
-        command(
-            member,
-            2,
-            Command::Down {
-                node: own_epoch,
-                epoch,
-            },
-        );
-        let (node, parent) = (node(4), id(2));
-        command(
-            member,
-            2,
-            Command::StartFailover {
-                node,
-                store: store_id,
-                parent,
-            },
-        );
-        up(member, 4);
-        follow(member, store_id, 4, 1);
-        if !is_named {
-            follow(member, store_id, 4, 3);
-            command(member, 2, Command::Remove { node: id(3) });
-        }
-        command(member, 2, Command::Remove { node: id(4) });
-        assert_eq!(
-            member
-                .state_machine
-                .state()
-                .store(store_id)
-                .expect("a store")
-                .owner,
-            own_epoch
-        );
-        assert_eq!(member.state_machine.has_full_replica(), is_named);
-    }
-}
-
-/// Lets a failover instance take the store of node 1, and removes the instance before node 1 has a replica.
-fn fail_over_and_lose_instance(member: &mut LocalMember) {
-    let store = StoreId::new(1).expect("not 0");
-    follow(member, store, 1, 2);
-    let epoch = member.proposals.epoch;
-    command(member, 2, Command::Down { node: id(1), epoch });
-    let failover = Command::StartFailover {
-        node: node(4),
-        store,
-        parent: id(2),
-    };
-    command(member, 2, failover);
-    up(member, 4);
-    command(member, 2, Command::Remove { node: id(4) });
-    assert!(member.state_machine.serves_own_session_store());
-}
-
-#[test]
-fn a_process_that_missed_a_failover_stays_down_even_if_it_has_proposed_up() {
-    let member = &mut three_nodes();
-    fail_over_and_lose_instance(member);
-    up(member, 1);
-    assert!(member.state_machine.failover().is_some());
-    assert!(!member.proposals.is_up);
-    assert_eq!(member.proposals.next_to_send(Instant::now()), None);
-    let links = &member.effects.routing.links;
-    assert!(!links.accepts(member.proposals.epoch));
-}
-
-#[test]
-fn a_missed_failover_is_noticed_in_a_snapshot() {
-    let mut other = three_nodes();
-    fail_over_and_lose_instance(&mut other);
-    let mut member = three_nodes();
-    member.replace_state(other.state_machine.state().clone());
-    assert!(member.stay_down_if_failover_was_missed());
-    assert_eq!(member.proposals.next_to_send(Instant::now()), None);
-}
-
-#[test]
-fn a_missed_failover_is_restored_unless_the_node_was_up_after_it() {
-    let restore = |member: &LocalMember| {
-        let mut restarted = StateMachine::new(id(1), 1, false);
-        restarted.replace(member.state_machine.state().clone());
-        assert!(!restarted.has_missed_failover());
-        restarted.restore_missed_failover();
-        restarted.detect_missed_failover()
-    };
-    let mut member = three_nodes();
-    assert!(!restore(&member));
-    fail_over_and_lose_instance(&mut member);
-    assert!(member.state_machine.has_missed_failover());
-    assert!(restore(&member));
-    up(&mut member, 1);
-    assert!(!restore(&member));
-}
-
-#[test]
-fn a_restarted_process_comes_up_after_a_missed_failover_once_it_has_reset_its_ids() {
-    for has_reset_ids in [false, true] {
-        let member = &mut three_nodes();
-        let state = member.state_machine.state().clone();
-        member.state_machine = StateMachine::new(id(1), 0, has_reset_ids);
-        member.state_machine.replace(state);
-        fail_over_and_lose_instance(member);
-        up(member, 1);
-        assert_eq!(member.proposals.is_up, has_reset_ids);
-        assert_eq!(member.stay_down_if_failover_was_missed(), !has_reset_ids);
-    }
-}
-
-#[test]
-fn a_failover_is_not_missed_if_an_earlier_process_was_ready_after_it() {
-    let member = &mut three_nodes();
-    fail_over_and_lose_instance(member);
-    let earlier = Proposal::Up {
-        node: node(1),
-        previous_epoch: member.proposals.epoch,
-        process: 1,
-    };
-    write(member, &earlier);
-    command(member, 1, Command::Ready);
-    up(member, 1);
-    assert!(member.proposals.is_up);
-    assert_eq!(member.state_machine.failover(), None);
-}
-
 #[tokio::test]
 async fn a_node_is_ready_once_stale_sessions_are_deleted_durably() {
     let files = Arc::new(MemoryDisk::default());
     let store = DiskStore::open(files, Options::default(), &mut |_| ()).expect("an empty disk");
     let store = Arc::new(store);
-    let member = &mut three_nodes_with_store(store.clone());
+    let member = &mut add_two_nodes(bootstrap(store.clone(), NEWEST));
     let router = member.router.clone();
     let dispatch = RefCell::new(router.dispatch(None, Arc::default()));
     let client_id = "client".into();
@@ -632,7 +483,7 @@ fn the_directory_is_up_to_date_when_the_caller_of_a_proposal_wakes() {
             assert!(self.0.session(self.1).is_some());
         }
     }
-    let mut member = bootstrap(Arc::new(NoStore));
+    let mut member = bootstrap(Arc::new(NoStore), NEWEST);
     let directory = member.effects.directory.clone();
     let client = directory.client_hash("$stream.log").unwrap();
     let store = directory.own_store().unwrap();

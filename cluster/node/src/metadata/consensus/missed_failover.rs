@@ -1,6 +1,6 @@
 //! The mark on a metadata log whose node has got its session store back without a complete replica.
 //!
-//! A snapshot doesn't show whether a store has returned with a complete replica, so only the process that has replaced
+//! Before cluster version 6, a snapshot doesn't show whether a store has returned with a complete replica, so only the process that has replaced
 //! the older state knows it. The mark passes that on to later processes. A failover record can't do so, because it
 //! makes the next process trim the store's log before that log is repaired.
 
