@@ -20,9 +20,6 @@ use crate::routing::RETRY_INTERVAL;
 /// filters are looked up in the cluster's routing table instead.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// First cluster version in which all hosts of queues record their names. Release 0.4.0 only records those of streams.
-const QUEUE_NAMES_VERSION: u16 = 6;
-
 /// Topic filters of each partition of a feed, once they are known.
 type Reports = RefCell<Vec<Option<Vec<SubscriptionBuf>>>>;
 
@@ -92,7 +89,6 @@ async fn confirm_subscriptions_from_routing_table(
 }
 
 /// Returns whether the messages that this node queues for the store of a queue or stream reach it, even after a crash.
-/// Before [`QUEUE_NAMES_VERSION`], the routes of a queue are taken as proof of that.
 async fn has_durable_routes(
     context: &HostContext<impl Placement>,
     id: &FeedId,
@@ -100,14 +96,12 @@ async fn has_durable_routes(
 ) -> bool {
     let placement = &context.placement;
     let client_id = id.client_id();
-    let needs_name =
-        id.kind() == FeedKind::Stream || context.router.cluster_version() >= QUEUE_NAMES_VERSION;
-    // A host announces its routes at once, but records its name only when its session is committed.
-    if needs_name && !placement.knows_stream(StreamName::of(&client_id)).await {
+    // Before cluster version 6, only the name of a stream shows that its session is durable.
+    if id.kind() == FeedKind::Stream && !placement.knows_stream(StreamName::of(&client_id)).await {
         return false;
     }
     placement
-        .has_persistent_routes_to_session(&client_id, topics)
+        .has_durable_routes_to_session(&client_id, topics)
         .await
 }
 

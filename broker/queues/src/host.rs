@@ -110,8 +110,10 @@ impl<P: Placement> Host<P> {
         // The queue or stream runs in its own task, because it is woken much more often than the rest of the host.
         let host = self.clone();
         tasks.spawn_local(async move { match host.run_engine().await {} });
-        // This task begins after `follow_definition` has subscribed, so its commit includes the subscriptions.
-        tasks.spawn_local(self.clone().record_name_in_cluster());
+        if self.id.kind() == FeedKind::Stream {
+            // This task begins after `follow_definition` has subscribed, so its commit includes the subscriptions.
+            tasks.spawn_local(self.clone().record_name_in_cluster());
+        }
         let accept = async {
             while let Some(peer) = links.recv().await {
                 // Finished tasks stay in the set until they are joined.
@@ -177,11 +179,11 @@ impl<P: Placement> Host<P> {
         }
     }
 
-    /// Records the name of this queue or stream in the cluster once its session is durable. Other nodes then rely on its
-    /// routes, and the name of a stream is still known if the store is lost.
+    /// Records the name of this stream in the cluster once its session is durable, so that it is still known if the store
+    /// is lost.
     async fn record_name_in_cluster(self: Rc<Self>) {
-        // Without this commit, a crash could leave only the name. Messages that other nodes have queued would find no
-        // session, and a recreated stream would be mistaken for the successor of a lost one, whose offsets don't start at 0.
+        // Without this commit, a crash could leave only the name. A recreated stream would then be mistaken for the
+        // successor of a lost one, whose offsets don't start at 0.
         let router = &self.context.router;
         router.commit_now(router.last_recorded_log_position()).await;
         let name = StreamName::of(&self.id.client_id());
@@ -211,6 +213,7 @@ impl<P: Placement> Host<P> {
     async fn follow_definition(&self) -> StopReason {
         let mut declared = self.context.feeds.0.declared.subscribe();
         let mut applied = None;
+        let mut is_recorded = false;
         let Some(key) = self.definition().map(|definition| key_of(&definition)) else {
             return self.keep_messages_while_undeclared().await;
         };
@@ -230,6 +233,11 @@ impl<P: Placement> Host<P> {
                 }
                 self.set_topics(&definition.topics).await;
                 applied = Some(definition);
+                is_recorded = false;
+            }
+            if !is_recorded {
+                let topics = self.topics.borrow().clone().unwrap_or_default();
+                is_recorded = self.record_durable_filters(&topics).await;
             }
             let _ = timeout(4 * CHECK_INTERVAL, declared.changed()).await;
         }
@@ -281,6 +289,10 @@ impl<P: Placement> Host<P> {
                 .filter(|topic| topics.contains(topic));
             self.report_subscribed_topics(kept.collect());
             sleep(TOPIC_REMOVAL_DELAY).await;
+            // Otherwise, a topic that is added again would count as durable at once.
+            while !self.record_durable_filters(&[]).await && !self.session.has_ended() {
+                sleep(CHECK_INTERVAL).await;
+            }
         }
         if !self.session.set_filters(topics).await {
             tracing::error!(
@@ -291,6 +303,13 @@ impl<P: Placement> Host<P> {
         let subscribed = self.context.router.subscriptions_of(self.session.session());
         let taken = topics.iter().filter(|topic| subscribed.contains(topic));
         self.report_subscribed_topics(taken.cloned().collect());
+    }
+
+    /// Tells nodes that get no report from this host which of its topics they can rely on.
+    async fn record_durable_filters(&self, topics: &[SubscriptionBuf]) -> bool {
+        let placement = &self.context.placement;
+        let client_id = self.id.client_id();
+        placement.record_durable_filters(&client_id, topics).await
     }
 
     fn report_subscribed_topics(&self, topics: Vec<SubscriptionBuf>) {

@@ -23,12 +23,20 @@ pub trait Placement: 'static {
     /// Returns whether this node has the session or may create it. The session then stays until [`Placement::unclaim`].
     fn claim(&self, client_id: &str) -> impl Future<Output = bool>;
 
-    /// Returns whether the cluster may have had a durable queue or stream with this name.
+    /// Returns whether the cluster may have had a stream with this name.
     fn knows_stream(&self, name: StreamName) -> impl Future<Output = bool>;
 
-    /// Records the name of a durable queue or stream in the cluster metadata, so that other nodes rely on its routes, and
-    /// a later stream with this name doesn't reuse its offsets. If the cluster can't record the name yet, waits until it can.
+    /// Records the name of a durable stream in the cluster metadata, so that a later stream with this name doesn't reuse
+    /// its offsets. If the cluster can't record the name yet, waits until it can.
     fn record_stream_name_in_metadata(&self, name: StreamName) -> impl Future<Output = ()>;
+
+    /// Records in the cluster metadata which subscriptions of a claimed session would survive a crash. Returns `false` if
+    /// the cluster can't record them now.
+    fn record_durable_filters(
+        &self,
+        client_id: &str,
+        topics: &[SubscriptionBuf],
+    ) -> impl Future<Output = bool>;
 
     /// Allows a claimed session to move to another node.
     fn unclaim(&self, client_id: &str);
@@ -57,8 +65,9 @@ pub trait Placement: 'static {
     fn is_session_on_other_node(&self, client_id: &str) -> bool;
 
     /// Returns whether the cluster metadata has persistent routes for all `topics` to the store with this client's
-    /// session. Other nodes then queue matching messages for that store, even while its node is down.
-    fn has_persistent_routes_to_session(
+    /// session, and the session's subscriptions to them are durable. Matching messages then reach the session, even if
+    /// its node is down.
+    fn has_durable_routes_to_session(
         &self,
         client_id: &str,
         topics: &[SubscriptionBuf],
@@ -88,6 +97,10 @@ impl Placement for SingleNode {
 
     async fn record_stream_name_in_metadata(&self, _: StreamName) {}
 
+    async fn record_durable_filters(&self, _: &str, _: &[SubscriptionBuf]) -> bool {
+        true
+    }
+
     fn unclaim(&self, _: &str) {}
 
     async fn release(&self, _: &str) {}
@@ -108,7 +121,7 @@ impl Placement for SingleNode {
         false
     }
 
-    async fn has_persistent_routes_to_session(&self, _: &str, _: &[SubscriptionBuf]) -> bool {
+    async fn has_durable_routes_to_session(&self, _: &str, _: &[SubscriptionBuf]) -> bool {
         false
     }
 

@@ -183,6 +183,12 @@ impl Transition<'_> {
                 }
                 Ok(())
             }
+            Command::DurableFilters { client, filters } => {
+                let session = state.session(client).ok_or(Refusal::NoSuchSession)?;
+                state.stores.owned_by(from, session.store)?;
+                state.sessions.set_durable_filters(client, filters);
+                Ok(())
+            }
             Command::Role { node, role } => {
                 state.members.get_mut(node)?.role = role;
                 Ok(())

@@ -70,6 +70,7 @@ wire_enum! {
         42 CompleteRemoval { node has_stopped } since 5
         48 NameStream { name } since 5
         49 PartitionRoute { store partition filter interest } since 5
+        50 DurableFilters { client filters } since 6
     }
     RaftRole { 0 Learner {} 1 Voter {} }
     RetainedState { 0 Loading {} 1 Ready {} 2 Stale {} }

@@ -156,11 +156,18 @@ pub enum Command {
         /// Number of nodes that should store the data, including the owner.
         count: u16,
     },
-    /// Records that the session of a queue or stream is durable. A later stream with the same name must not reuse its
-    /// offsets.
+    /// Records the name of a stream. A later stream with the same name must not reuse its offsets.
     NameStream {
         /// Hash of the name.
         name: u64,
+    },
+    /// Sets the subscriptions of a queue or stream that would survive a crash. Its routes don't show that, because they
+    /// are announced at once, and may belong to other sessions. The proposer must own the session's store.
+    DurableFilters {
+        /// Hash of the session's client ID.
+        client: ClientHash,
+        /// [Hashes](crate::hash::hash) of the topic filters.
+        filters: Vec<u64>,
     },
     /// Records a member as a Raft voter or learner. The command is still part of the log format, but no node proposes
     /// it or uses the recorded role, because the leader chooses the voters.

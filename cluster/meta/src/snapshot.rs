@@ -75,6 +75,11 @@ enum Item {
         client: ClientHash,
         session: PersistentSession,
     },
+    /// Hashes of the durable topic filters of a queue or stream.
+    DurableFilters {
+        client: ClientHash,
+        filters: Vec<u64>,
+    },
     End,
     Failover {
         node: NodeId,
@@ -154,6 +159,7 @@ wire_enum! {
         68 StreamName { name } since 5
         69 PartitionRoute { store partition filter interest } since 5
         70 OutdatedOwnCopy { node } since 6
+        71 DurableFilters { client filters } since 6
     }
     MemberStatus { 0 Down {} 1 Starting {} 2 Ready {} }
 }
@@ -248,7 +254,15 @@ impl ClusterState {
             .stream_names
             .iter()
             .map(|&name| Item::StreamName { name });
-        staged.chain(names).chain(self.cluster.map(|_| Item::End))
+        let filters = self.sessions.durable_filters.iter();
+        let filters = filters.map(|(&client, filters)| Item::DurableFilters {
+            client,
+            filters: filters.clone(),
+        });
+        staged
+            .chain(names)
+            .chain(filters)
+            .chain(self.cluster.map(|_| Item::End))
     }
 }
 
@@ -455,6 +469,9 @@ impl SnapshotDecoder {
             }
             Item::Session { client, session } => {
                 state.sessions.by_client.insert(client, session);
+            }
+            Item::DurableFilters { client, filters } => {
+                state.sessions.set_durable_filters(client, filters);
             }
             Item::Failover { node, parent } => {
                 state.members.failover_parents.insert(node, parent);

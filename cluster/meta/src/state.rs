@@ -34,6 +34,9 @@ pub(crate) const AUTOMATIC_VOTERS_VERSION: u16 = 2;
 /// First cluster version with several followers per session store, outdated replicas and their placement.
 const REPLICA_SETS_VERSION: u16 = 4;
 
+/// First cluster version that records the durable topic filters of queues and streams.
+const DURABLE_FILTERS_VERSION: u16 = 6;
+
 /// Maximum number of stream names that a cluster remembers. At this limit, every name counts as already used.
 const MAX_STREAM_NAMES: usize = 65_536;
 
@@ -59,7 +62,7 @@ pub struct ClusterState {
     pub(crate) sessions: Sessions,
     pub(crate) tokens: Tokens,
     pub(crate) access: Access,
-    /// Hashes of the names of current and earlier queues and streams.
+    /// Hashes of the names of current and earlier streams.
     pub(crate) stream_names: Arc<BTreeSet<u64>>,
 }
 
@@ -177,6 +180,14 @@ impl ClusterState {
     /// Returns the persistent session of a client.
     pub fn session(&self, client: ClientHash) -> Option<PersistentSession> {
         self.sessions.by_client.get(&client).copied()
+    }
+
+    /// Returns the hashes of the [durable topic filters](crate::Command::DurableFilters) of a queue or stream, or `None`
+    /// if the cluster version is too old to record them.
+    pub fn durable_filters(&self, client: ClientHash) -> Option<&[u64]> {
+        let filters = self.sessions.durable_filters.get(&client);
+        let filters = filters.map(Vec::as_slice).unwrap_or_default();
+        (self.version >= DURABLE_FILTERS_VERSION).then_some(filters)
     }
 
     /// Returns all persistent sessions.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use dunlin_journal::StreamName;
 use dunlin_meta::Command;
+use dunlin_meta::hash::hash;
 use dunlin_peer::LinkStream;
 use dunlin_queues::{MoveRequest, Placement};
 use dunlin_service::Request;
@@ -17,8 +18,11 @@ use crate::messages::interests::route_name;
 use crate::moving::planning::BRIDGE_DELAY;
 use crate::node::Node;
 
-/// Interval between attempts to record the name of a stream.
-const STREAM_NAME_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between attempts to write to the metadata log.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Maximum number of durable topic filters that are recorded for a queue or stream, so that they fit into a log entry.
+const MAX_DURABLE_FILTERS: usize = 16 * 1024;
 
 /// Time after which a bridge, queue or stream that was stopped for a move starts again on its old node.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -49,7 +53,27 @@ impl Placement for ClusterPlacement {
             if self.0.propose(Command::NameStream { name }).await.is_ok() {
                 return;
             }
-            sleep(STREAM_NAME_RETRY_INTERVAL).await;
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    async fn record_durable_filters(&self, client_id: &str, topics: &[SubscriptionBuf]) -> bool {
+        let hashes = topics.iter().take(MAX_DURABLE_FILTERS).map(hash_of_filter);
+        let filters = Vec::from_iter(hashes);
+        let (Some(view), Some(client)) = (
+            self.0.view().await,
+            self.0.directory().client_hash(client_id),
+        ) else {
+            return false;
+        };
+        match view.state.durable_filters(client) {
+            Some(recorded) if recorded == filters => true,
+            Some(_) => {
+                let command = Command::DurableFilters { client, filters };
+                self.0.propose(command).await.is_ok()
+            }
+            // An older cluster has nothing to withdraw.
+            None => filters.is_empty(),
         }
     }
 
@@ -91,7 +115,7 @@ impl Placement for ClusterPlacement {
         self.0.is_session_local(client_id) == Some(false)
     }
 
-    async fn has_persistent_routes_to_session(
+    async fn has_durable_routes_to_session(
         &self,
         client_id: &str,
         topics: &[SubscriptionBuf],
@@ -102,6 +126,12 @@ impl Placement for ClusterPlacement {
         ) else {
             return false;
         };
+        if let Some(durable) = view.state.durable_filters(client) {
+            let mut hashes = topics.iter().map(hash_of_filter);
+            if !hashes.all(|filter| durable.contains(&filter)) {
+                return false;
+            }
+        }
         let store = (view.state.session(client)).and_then(|it| view.state.store(it.store));
         store.is_some_and(|store| {
             topics
@@ -161,4 +191,8 @@ pub async fn is_permanent_owner_of_local_sessions(node: &Node) -> bool {
         || node.moves().spread.had_departure_within(2 * BRIDGE_DELAY);
     let may_move = is_instance && is_in_demand;
     !may_return && !may_move && node.not_ready_reason().is_none()
+}
+
+fn hash_of_filter(topic: &SubscriptionBuf) -> u64 {
+    hash(topic.as_str().as_bytes())
 }

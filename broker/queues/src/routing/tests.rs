@@ -40,10 +40,14 @@ impl Placement for Elsewhere {
     }
 
     async fn knows_stream(&self, _: StreamName) -> bool {
-        !self.is_uncommitted.get()
+        true
     }
 
     async fn record_stream_name_in_metadata(&self, _: StreamName) {}
+
+    async fn record_durable_filters(&self, _: &str, _: &[SubscriptionBuf]) -> bool {
+        true
+    }
 
     fn unclaim(&self, _: &str) {}
 
@@ -65,8 +69,8 @@ impl Placement for Elsewhere {
         true
     }
 
-    async fn has_persistent_routes_to_session(&self, _: &str, _: &[SubscriptionBuf]) -> bool {
-        true
+    async fn has_durable_routes_to_session(&self, _: &str, _: &[SubscriptionBuf]) -> bool {
+        !self.is_uncommitted.get()
     }
 
     async fn connect(&self, _: &str) -> io::Result<DuplexStream> {
@@ -127,7 +131,6 @@ async fn a_link_ends_at_a_failover_although_the_old_node_keeps_it_open() {
 async fn a_routed_queue_is_only_open_once_its_session_is_committed() {
     let context = context();
     context.placement.is_uncommitted.set(true);
-    context.router.set_cluster_version(6);
     let id = declare_queue(&context);
     let test = async {
         let _watchers = watch_topics(&context, &[id]);
@@ -136,20 +139,6 @@ async fn a_routed_queue_is_only_open_once_its_session_is_committed() {
 
         context.placement.is_uncommitted.set(false);
         timeout(Duration::from_secs(1), opened).await.unwrap();
-    };
-    LocalSet::new().run_until(test).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_routed_queue_is_open_without_its_name_in_cluster_version_5() {
-    let context = context();
-    context.placement.is_uncommitted.set(true);
-    context.router.set_cluster_version(5);
-    let id = declare_queue(&context);
-    let test = async {
-        let _watchers = watch_topics(&context, &[id]);
-        let opened = context.feeds.wait_until_open(|_| true);
-        timeout(Duration::from_secs(2), opened).await.unwrap();
     };
     LocalSet::new().run_until(test).await;
 }

@@ -1,5 +1,8 @@
 //! Persistent sessions of all clients.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use crate::ids::{ClientHash, Generation, StoreId};
 use crate::refusal::Refusal;
 use crate::state::table::Table;
@@ -25,6 +28,8 @@ pub(crate) struct Sessions {
     /// effect, and in the source store afterwards. An entry is removed when the store has deleted the duplicate. If the
     /// store's owner goes down first, the entry counts as an ended session, which the next owner deletes.
     pub copies: Table<(StoreId, ClientHash), ()>,
+    /// Hashes of the durable topic filters of queues and streams. An entry moves and ends with its session.
+    pub durable_filters: Arc<BTreeMap<ClientHash, Vec<u64>>>,
 }
 
 impl Sessions {
@@ -45,6 +50,15 @@ impl Sessions {
         self.by_client.insert(client, session);
     }
 
+    /// Sets the durable topic filters of a session.
+    pub fn set_durable_filters(&mut self, client: ClientHash, filters: Vec<u64>) {
+        if !filters.is_empty() {
+            Arc::make_mut(&mut self.durable_filters).insert(client, filters);
+        } else if self.durable_filters.contains_key(&client) {
+            Arc::make_mut(&mut self.durable_filters).remove(&client);
+        }
+    }
+
     /// Marks the copies in some stores as ended, because the process that would have deleted them is gone.
     pub fn mark_duplicate_sessions_as_ended(&mut self, is_affected: impl Fn(&StoreId) -> bool) {
         for (key, ()) in self
@@ -63,6 +77,7 @@ impl Sessions {
             Some(session) if session.generation == generation => {
                 let store = session.store;
                 self.by_client.remove(&client);
+                self.set_durable_filters(client, Vec::new());
                 Ok(store)
             }
             _ => Err(Refusal::NoSuchSession),
@@ -72,6 +87,8 @@ impl Sessions {
     /// Removes all sessions in session stores for which `exists` returns `false`.
     pub fn remove_stores(&mut self, exists: impl Fn(&StoreId) -> bool) {
         self.by_client.retain(|_, session| exists(&session.store));
+        let filters = Arc::make_mut(&mut self.durable_filters);
+        filters.retain(|client, _| self.by_client.get(client).is_some());
         self.ended.retain(|(store, _), ()| exists(store));
         self.copies.retain(|(store, _), ()| exists(store));
     }

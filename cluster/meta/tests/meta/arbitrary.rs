@@ -135,6 +135,8 @@ pub fn commands() -> impl Strategy<Value = Command> {
         }),
         6 => (clients(), stores())
             .prop_map(|(client, store)| Command::BeginSession { client, store }),
+        2 => (clients(), vec(numbers(), 0..3))
+            .prop_map(|(client, filters)| Command::DurableFilters { client, filters }),
         4 => (clients(), numbers().prop_map(Generation))
             .prop_map(|(client, generation)| Command::EndSession { client, generation }),
         2 => (clients(), stores(), any::<bool>())

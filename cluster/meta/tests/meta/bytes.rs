@@ -216,6 +216,13 @@ fn commands() -> Vec<(Command, &'static str)> {
         ),
         (Command::NameStream { name: 300 }, "30 ac 02"),
         (
+            Command::DurableFilters {
+                client,
+                filters: vec![1, 300],
+            },
+            "32 c1x16 02 01 ac 02",
+        ),
+        (
             Command::PartitionRoute {
                 store: StoreId::new(2).expect("not 0"),
                 partition: "p".into(),
@@ -415,7 +422,7 @@ fn snapshots_of_a_failover_have_the_bytes_of_version_1() {
     expect_numbers(
         (1..=10)
             .chain(40..=44)
-            .chain([50, 55, 60, 61, 68, 69, 70])
+            .chain([50, 55, 60, 61, 68, 69, 70, 71])
             .collect(),
         |kind| SnapshotDecoder::default().add(&[1, 0, kind]),
     );
