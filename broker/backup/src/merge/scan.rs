@@ -1,7 +1,7 @@
 //! Reads the log of a store that is merged.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::error::Error;
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ pub(super) struct Scan {
     /// Segment of the last change.
     segment: u64,
     /// Pages that sessions have loaded after the backup began.
-    late_pages: Vec<(SessionId, LoadedPage)>,
+    late_pages: Vec<LoadedPage>,
     /// Maps each queue for another node to the ID of that node's store. `None` until the scan reaches the start of the
     /// backup.
     node_queues: Option<HashMap<SessionId, u16>>,
@@ -89,11 +89,7 @@ impl Scan {
         }
         let filled = files.fill(&mut scan.state, strip_content)?;
         scan.loaded_pages.extend(filled);
-        for (session, loaded) in std::mem::take(&mut scan.late_pages) {
-            if scan.ended.contains_key(&session) {
-                scan.add_page(loaded, &mut files)?;
-            }
-        }
+        scan.read_late_pages(&mut files)?;
         scan.damaged = files.damaged;
         Ok(scan)
     }
@@ -157,6 +153,26 @@ impl Scan {
         Ok(())
     }
 
+    /// Reads the pages that were loaded during the backup and have messages that are only needed for ended sessions or
+    /// as messages in transit.
+    fn read_late_pages(&mut self, files: &mut PageFiles<'_>) -> Result<(), MergeError> {
+        // Any session may have loaded such a message, because a member of a shared subscription can hand it over to
+        // another queue.
+        let in_ended = self.ended.values().flat_map(SessionRecord::entries);
+        let in_transit = self.in_transit.iter().map(|transit| transit.message);
+        let unread: HashSet<MessageId> = in_ended
+            .filter_map(|entry| entry.message)
+            .chain(in_transit)
+            .filter(|id| self.state.message(*id).is_none())
+            .collect();
+        for loaded in std::mem::take(&mut self.late_pages) {
+            if loaded.ids().any(|id| unread.contains(&id)) {
+                self.add_page(loaded, files)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Adds the messages of a page to the state as if they were in the log, and returns their entries.
     fn add_page(
         &mut self,
@@ -194,9 +210,7 @@ impl Scan {
                     session, client_id, ..
                 } => node_queues
                     .extend(target_store_of_node_queue(client_id).map(|target| (*session, target))),
-                Change::PageLoaded {
-                    session, loaded, ..
-                } => self.late_pages.push((*session, loaded.clone())),
+                Change::PageLoaded { loaded, .. } => self.late_pages.push(loaded.clone()),
                 Change::SessionEnded { session } => {
                     if let Some(record) = self.state.sessions.get(session).cloned() {
                         // The backup still has the backlog files of the ended session, because they were pinned when

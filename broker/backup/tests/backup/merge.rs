@@ -6,7 +6,7 @@ use std::num::{NonZeroU16, NonZeroU32};
 use dunlin_backup::{BackupPart, Locations};
 use dunlin_codec::Qos;
 use dunlin_journal::{
-    Change, DeliveryState, ProgressChange, QueueEntry, QueuedDelivery, RetainedChange,
+    Change, DeliveryState, EntryKey, ProgressChange, QueueEntry, QueuedDelivery, RetainedChange,
 };
 use dunlin_router::group_identifier;
 use dunlin_session::{Identifiers, Message, MessageParts, SessionId};
@@ -190,6 +190,45 @@ fn a_shared_message_that_is_lent_or_moves_to_another_node_returns_to_a_member() 
         store.dequeue(donor, entry);
         assert_eq!(queue_of(&restore(&[&store, &Store::new(2)]), "donor"), [1]);
     }
+}
+
+/// Loads the messages 1 and 2 from a page of `donor`, hands message 1 over to `recipient`, and empties the queue of
+/// `donor`. Returns the entry of `recipient`.
+fn hand_over_from_page(store: &Store, donor: SessionId, recipient: SessionId) -> EntryKey {
+    let messages = store.queue_from_page(donor, [1, 2]);
+    let handed_over = store.queue_as(recipient, &messages[0], Identifiers::None, false);
+    for message in messages {
+        let entry = EntryKey {
+            message: message.id(),
+            group: None,
+        };
+        store.dequeue(donor, entry);
+    }
+    handed_over
+}
+
+#[test]
+fn a_message_that_goes_from_a_page_to_another_node_during_the_backup_is_restored() {
+    let mut from = Store::new(1);
+    let mut to = Store::new(2);
+    let donor = from.session("donor", &[]);
+    let queue = from.session("$node.2", &[]);
+    to.session("client", &["t"]);
+    from.begin();
+    let entry = hand_over_from_page(&from, donor, queue);
+    from.dequeue(queue, entry);
+    assert_eq!(queue_of(&restore(&[&from, &to]), "client"), [1]);
+}
+
+#[test]
+fn a_session_that_ends_during_the_backup_keeps_a_message_from_the_page_of_another() {
+    let mut store = Store::new(1);
+    let donor = store.session("donor", &[]);
+    let session = store.session("moved", &[]);
+    store.begin();
+    hand_over_from_page(&store, donor, session);
+    store.record(Change::SessionEnded { session });
+    assert_eq!(queue_of(&restore(&[&store]), "moved"), [1]);
 }
 
 #[test]

@@ -11,12 +11,13 @@ use dunlin_backup::{
 };
 use dunlin_codec::Qos;
 use dunlin_journal::{
-    Change, DeliveryState, EntryKey, FormatVersion, MessageSource, PageEntry, PageFileWriter,
-    QueueEntry, QueuedDelivery, RetainedChange, StoreState, SubscriptionFlags, SubscriptionState,
+    Change, DeliveryState, EntryKey, FormatVersion, LoadedPage, MessageSource, Page, PageEntry,
+    PageFileWriter, QueueEntry, QueuedDelivery, RetainedChange, StoreState, SubscriptionFlags,
+    SubscriptionState,
 };
 use dunlin_log::{MemoryDisk, Options};
 use dunlin_router::ports::{Store as _, Urgency};
-use dunlin_session::{Identifiers, Message, MessageParts, Provenance, SessionId};
+use dunlin_session::{Identifiers, Message, MessageId, MessageParts, Provenance, SessionId};
 use dunlin_store::{DiskStore, inspect};
 
 /// Time of all restores.
@@ -128,7 +129,7 @@ impl Store {
     }
 
     /// Adds a page with the messages that have these numbers to the backlog of a session, at the position `at`.
-    pub fn add_page(&self, session: SessionId, at: usize, numbers: [u64; 2]) {
+    pub fn add_page(&self, session: SessionId, at: usize, numbers: [u64; 2]) -> Page {
         let entries = numbers.map(|number| PageEntry {
             message: message(number, SessionId::SERVER),
             entry: QueueEntry {
@@ -148,13 +149,44 @@ impl Store {
         writer.add(&entries);
         let page = writer
             .finish(|content| self.disk.log().append_attachment(&damage(content)))
-            .pop();
+            .pop()
+            .expect("a page");
         self.record(Change::PageStored {
             session,
             replaced: at..at,
             from_tail: Vec::new(),
-            page,
+            page: Some(page.clone()),
         });
+        page
+    }
+
+    /// Moves messages through a page into the queue of a session without a backlog. The log doesn't get their content.
+    /// Can be called once per store, because the message IDs are fixed.
+    pub fn queue_from_page(&self, session: SessionId, numbers: [u64; 2]) -> [Message; 2] {
+        let loaded = LoadedPage {
+            page: self.add_page(session, 0, numbers),
+            first: MessageId::from_u64(1000).expect("an ID"),
+        };
+        let messages = numbers.map(|number| message(number, SessionId::SERVER));
+        let mut entries = Vec::new();
+        for (id, message) in loaded.ids().zip(&messages) {
+            message.set_id(id);
+            entries.push(QueueEntry {
+                message: Some(id),
+                identifiers: Identifiers::None,
+                state: DeliveryState::Pending,
+                qos: Qos::ExactlyOnce,
+                retain: false,
+                group: None,
+            });
+        }
+        self.record(Change::PageLoaded {
+            session,
+            loaded,
+            entries,
+            messages: messages.to_vec(),
+        });
+        messages
     }
 
     pub fn dequeue(&self, session: SessionId, entry: EntryKey) {
