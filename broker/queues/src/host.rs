@@ -236,8 +236,7 @@ impl<P: Placement> Host<P> {
                 is_recorded = false;
             }
             if !is_recorded {
-                let topics = self.topics.borrow().clone().unwrap_or_default();
-                is_recorded = self.record_durable_filters(&topics).await;
+                is_recorded = self.record_durable_filters().await;
             }
             let _ = timeout(4 * CHECK_INTERVAL, declared.changed()).await;
         }
@@ -288,11 +287,7 @@ impl<P: Placement> Host<P> {
                 .flatten()
                 .filter(|topic| topics.contains(topic));
             self.report_subscribed_topics(kept.collect());
-            sleep(TOPIC_REMOVAL_DELAY).await;
-            // Otherwise, a topic that is added again would count as durable at once.
-            while !self.record_durable_filters(&[]).await && !self.session.has_ended() {
-                sleep(CHECK_INTERVAL).await;
-            }
+            tokio::join!(biased; self.withdraw_durable_filters(topics), sleep(TOPIC_REMOVAL_DELAY));
         }
         if !self.session.set_filters(topics).await {
             tracing::error!(
@@ -305,11 +300,24 @@ impl<P: Placement> Host<P> {
         self.report_subscribed_topics(taken.cloned().collect());
     }
 
-    /// Tells nodes that get no report from this host which of its topics they can rely on.
-    async fn record_durable_filters(&self, topics: &[SubscriptionBuf]) -> bool {
+    /// Tells nodes that get no report from this host that they can rely on its topics.
+    async fn record_durable_filters(&self) -> bool {
         let placement = &self.context.placement;
         let client_id = self.id.client_id();
-        placement.record_durable_filters(&client_id, topics).await
+        let topics = self.topics.borrow().clone().unwrap_or_default();
+        placement.record_durable_filters(&client_id, &topics).await
+    }
+
+    /// Waits until no other topics than `kept` count as durable, so that a topic that is added again must be committed
+    /// again.
+    async fn withdraw_durable_filters(&self, kept: &[SubscriptionBuf]) {
+        let placement = &self.context.placement;
+        let client_id = self.id.client_id();
+        while !placement.withdraw_durable_filters(&client_id, kept).await
+            && !self.session.has_ended()
+        {
+            sleep(CHECK_INTERVAL).await;
+        }
     }
 
     fn report_subscribed_topics(&self, topics: Vec<SubscriptionBuf>) {

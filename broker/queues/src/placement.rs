@@ -38,6 +38,14 @@ pub trait Placement: 'static {
         topics: &[SubscriptionBuf],
     ) -> impl Future<Output = bool>;
 
+    /// Removes all topics except `kept` from the durable subscriptions in the cluster metadata. Returns `false` if the
+    /// cluster can't do so now.
+    fn withdraw_durable_filters(
+        &self,
+        client_id: &str,
+        kept: &[SubscriptionBuf],
+    ) -> impl Future<Output = bool>;
+
     /// Allows a claimed session to move to another node.
     fn unclaim(&self, client_id: &str);
 
@@ -98,6 +106,10 @@ impl Placement for SingleNode {
     async fn record_stream_name_in_metadata(&self, _: StreamName) {}
 
     async fn record_durable_filters(&self, _: &str, _: &[SubscriptionBuf]) -> bool {
+        true
+    }
+
+    async fn withdraw_durable_filters(&self, _: &str, _: &[SubscriptionBuf]) -> bool {
         true
     }
 

@@ -22,6 +22,8 @@
 //! - the store that has a client's persistent session: [`ClusterState::session`]. If two nodes create a session for the
 //!   same client, the first one in the log wins.
 //! - the owner and the followers of each session store, the cluster version, and hashes of join tokens
+//! - the nodes whose own store is outdated after a failover: [`ClusterState::has_outdated_own_copy`]
+//! - the subscriptions of queues and streams that would survive a crash: [`ClusterState::durable_filters`]
 //! - the catalog of users, rules, bans, queues and settings: [`ClusterState::access`]
 //!
 //! The log never contains messages, retained messages, queues, connections or clean sessions. Each entry costs a disk
@@ -141,5 +143,5 @@ pub use state::members::{Member, MemberStatus, NodeInfo, RaftRole, Versions};
 pub use state::routes::{Interest, Routes};
 pub use state::sessions::PersistentSession;
 pub use state::stores::{OutdatedReplica, RetainedState, SessionStore};
-pub use state::{ClusterState, DEFAULT_MEMBER_LEASE_DURATION};
+pub use state::{ClusterState, DEFAULT_MEMBER_LEASE_DURATION, DURABLE_FILTERS_VERSION};
 pub use wire::{DecodeError, wire_enum, wire_struct};

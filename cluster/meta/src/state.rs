@@ -35,7 +35,7 @@ pub(crate) const AUTOMATIC_VOTERS_VERSION: u16 = 2;
 const REPLICA_SETS_VERSION: u16 = 4;
 
 /// First cluster version that records the durable topic filters of queues and streams.
-const DURABLE_FILTERS_VERSION: u16 = 6;
+pub const DURABLE_FILTERS_VERSION: u16 = 6;
 
 /// Maximum number of stream names that a cluster remembers. At this limit, every name counts as already used.
 const MAX_STREAM_NAMES: usize = 65_536;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_journal::StreamName;
-use dunlin_meta::Command;
 use dunlin_meta::hash::hash;
+use dunlin_meta::{Command, DURABLE_FILTERS_VERSION};
 use dunlin_peer::LinkStream;
 use dunlin_queues::{MoveRequest, Placement};
 use dunlin_service::Request;
@@ -33,6 +33,37 @@ const MOVE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Placement of declared queues and streams on the nodes of a cluster.
 pub struct ClusterPlacement(pub Arc<Node>);
 
+impl ClusterPlacement {
+    /// Returns whether the cluster version records durable topic filters.
+    fn has_durable_filters(&self) -> bool {
+        self.0.cluster_version() >= DURABLE_FILTERS_VERSION
+    }
+
+    /// Replaces the durable topic filters of a session, unless they stay the same. Returns whether that has succeeded.
+    async fn edit_durable_filters(
+        &self,
+        client_id: &str,
+        edit: impl FnOnce(&[u64]) -> Vec<u64>,
+    ) -> bool {
+        let Some(view) = self.0.view().await else {
+            return false;
+        };
+        let Some(client) = self.0.directory().client_hash(client_id) else {
+            return false;
+        };
+        let Some(recorded) = view.state.durable_filters(client) else {
+            return false;
+        };
+        let filters = edit(recorded);
+        if filters == recorded {
+            return true;
+        }
+        drop(view);
+        let command = Command::DurableFilters { client, filters };
+        self.0.propose(command).await.is_ok()
+    }
+}
+
 impl Placement for ClusterPlacement {
     type Stream = LinkStream;
 
@@ -58,23 +89,17 @@ impl Placement for ClusterPlacement {
     }
 
     async fn record_durable_filters(&self, client_id: &str, topics: &[SubscriptionBuf]) -> bool {
-        let hashes = topics.iter().take(MAX_DURABLE_FILTERS).map(hash_of_filter);
-        let filters = Vec::from_iter(hashes);
-        let (Some(view), Some(client)) = (
-            self.0.view().await,
-            self.0.directory().client_hash(client_id),
-        ) else {
-            return false;
+        let filters = hashes_of(topics);
+        self.has_durable_filters() && self.edit_durable_filters(client_id, |_| filters).await
+    }
+
+    async fn withdraw_durable_filters(&self, client_id: &str, kept: &[SubscriptionBuf]) -> bool {
+        let kept = hashes_of(kept);
+        let withdraw = |recorded: &[u64]| {
+            let remaining = recorded.iter().filter(|filter| kept.contains(filter));
+            remaining.copied().collect()
         };
-        match view.state.durable_filters(client) {
-            Some(recorded) if recorded == filters => true,
-            Some(_) => {
-                let command = Command::DurableFilters { client, filters };
-                self.0.propose(command).await.is_ok()
-            }
-            // An older cluster has nothing to withdraw.
-            None => filters.is_empty(),
-        }
+        !self.has_durable_filters() || self.edit_durable_filters(client_id, withdraw).await
     }
 
     fn unclaim(&self, client_id: &str) {
@@ -191,6 +216,11 @@ pub async fn is_permanent_owner_of_local_sessions(node: &Node) -> bool {
         || node.moves().spread.had_departure_within(2 * BRIDGE_DELAY);
     let may_move = is_instance && is_in_demand;
     !may_return && !may_move && node.not_ready_reason().is_none()
+}
+
+fn hashes_of(topics: &[SubscriptionBuf]) -> Vec<u64> {
+    let topics = topics.iter().take(MAX_DURABLE_FILTERS);
+    topics.map(hash_of_filter).collect()
 }
 
 fn hash_of_filter(topic: &SubscriptionBuf) -> u64 {

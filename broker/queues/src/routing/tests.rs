@@ -49,6 +49,10 @@ impl Placement for Elsewhere {
         true
     }
 
+    async fn withdraw_durable_filters(&self, _: &str, _: &[SubscriptionBuf]) -> bool {
+        true
+    }
+
     fn unclaim(&self, _: &str) {}
 
     async fn release(&self, _: &str) {}

@@ -146,7 +146,7 @@ impl StateMachine {
     /// Replaces the cluster state with one from disk or from a snapshot, and returns all changes.
     pub fn replace(&mut self, state: ClusterState) -> Vec<Change> {
         let older = std::mem::replace(&mut self.state, Arc::new(state));
-        // The next two rules only decide about failovers before cluster version 6, which the state doesn't record.
+        // The next two rules are needed for failovers before cluster version 6, which the state doesn't record.
         // Assumes that a node that gets its session store back had a complete replica, because the
         // log entry that named it as the follower may have been replaced by the snapshot.
         self.has_full_replica |=
