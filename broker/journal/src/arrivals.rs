@@ -103,6 +103,14 @@ impl Arrivals {
         self.since = now;
     }
 
+    /// Adds the arrivals of another copy of the session, which were [converted](Self::move_to) for this store. A message
+    /// that both copies have noted gets the later time.
+    pub fn merge(&mut self, mut other: Arrivals, now: ClockReading) {
+        other.note_clock(now);
+        self.spans.append(&mut other.spans);
+        self.merge_spans_with_similar_clock_shift();
+    }
+
     /// Adds a period in which the broker wasn't running to the age of messages, because the store's clock stood still
     /// during it. The period began at `start` and lasted `downtime`. Only affects messages that had arrived by `start`.
     pub fn add_downtime(&mut self, start: WallTime, downtime: Duration) {
@@ -316,6 +324,26 @@ mod tests {
             arrivals.latest_possible_arrival_for_timestamp(START + DAY + 6),
             WallTime(START + 109)
         );
+    }
+
+    #[test]
+    fn messages_from_slow_clocks_that_arrive_during_a_move_stay_young() {
+        let old = START - 2 * DAY;
+        let at_source = START - 30 * DAY;
+        let at_target = START - 60 * DAY;
+        let mut original = Arrivals::new(reading(START, START));
+        let mut copy = original.clone();
+        copy.move_to(WallTime(START + 100), 100);
+        original.note_message(at_source);
+        copy.note_message(at_target);
+
+        let now = reading(START + 500, START + 400);
+        original.move_to(now.wall, 100);
+        copy.merge(original, now);
+        let limit = copy.into_age_limit(Duration::from_millis(DAY), now);
+        assert!(limit.is_acceptance_time_too_old(old));
+        assert!(!limit.is_acceptance_time_too_old(at_source));
+        assert!(!limit.is_acceptance_time_too_old(at_target));
     }
 
     proptest! {

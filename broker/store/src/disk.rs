@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use dunlin_journal::{
     Amount, Arrivals, Change, EncodedDeliveries, Excerpt, FilePin, FormatVersion, History,
-    HistoryPart, Page, PageEntry, PinnedQueue, Progress, QueueEntry, QueueSnapshot, QueuedDelivery,
-    SessionRecord, StoreState, StreamName,
+    HistoryPart, Page, PageEntry, PinnedQueue, Progress, ProgressChange, QueueEntry, QueueSnapshot,
+    QueuedDelivery, SessionRecord, StoreState, StreamName,
 };
 use dunlin_log::{
     CommitError, CommitStage, Disk, Log, LogStats, OpenError, Options, Position, RecoveryProgress,
@@ -356,6 +356,19 @@ impl Store for DiskStore {
     fn message_arrival_times(&self, session: SessionId) -> Option<Arrivals> {
         let state = &self.journal.lock().state;
         state.sessions.get(&session)?.arrivals().cloned()
+    }
+
+    fn merge_arrival_times(&self, session: SessionId, other: Arrivals, now: ClockReading) {
+        // The lock is held until the change is applied, which would overwrite the arrival of a message in between.
+        let mut journal = self.journal.lock();
+        let record = journal.state.sessions.get(&session);
+        let Some(mut arrivals) = record.and_then(|record| record.arrivals()).cloned() else {
+            return;
+        };
+        arrivals.merge(other, now);
+        let change = ProgressChange::ArrivalsSet(arrivals.into());
+        let changes = [Change::Progressed { session, change }];
+        self.append(&mut journal, &changes, None, Urgency::Later);
     }
 
     fn stream_offset_before_time(&self, session: SessionId, time_ms: u64) -> u64 {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use dunlin_codec::Qos;
 use dunlin_journal::{
-    Change, ClientIdentity, DeliveryState, QueueEntry, QueuedDelivery, RetainedChange,
+    Arrivals, Change, ClientIdentity, DeliveryState, QueueEntry, QueuedDelivery, RetainedChange,
     SessionRecord,
 };
 use dunlin_metrics::Counter;
@@ -156,6 +156,13 @@ impl ArrivingSession {
             self.router.store.record(&changes, Urgency::Now);
         }
         self.imported.extend(entries);
+    }
+
+    /// Stores the arrival times that the old node of a declared queue or stream has after the export of its messages.
+    pub fn import_arrival_times(&self, arrivals: Arrivals) {
+        let now = self.router.read_clock();
+        let store = &self.router.store;
+        store.merge_arrival_times(self.session.id, arrivals, now);
     }
 
     /// Merges the queue that the session's old node has sent (the imported messages) with the messages that publishers

@@ -9,6 +9,7 @@ use dunlin_journal::{
     QueueEntry, QueueSnapshot, QueuedDelivery, SessionRecord, StreamName,
 };
 use dunlin_session::{Delivery, SessionId};
+use dunlin_time::ClockReading;
 
 /// Durable storage of sessions and messages, on disk or replicated to another node.
 ///
@@ -80,6 +81,9 @@ pub trait Store: Send + Sync + 'static {
     fn message_arrival_times(&self, _session: SessionId) -> Option<Arrivals> {
         None
     }
+
+    /// [Merges](Arrivals::merge) arrival times from another store into those of a declared queue or stream.
+    fn merge_arrival_times(&self, _session: SessionId, _other: Arrivals, _now: ClockReading) {}
 
     /// Returns an offset in a session's history such that all messages before the offset are older than the given time.
     fn stream_offset_before_time(&self, _session: SessionId, _time_ms: u64) -> u64 {

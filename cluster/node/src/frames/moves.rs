@@ -26,7 +26,8 @@ pub(crate) enum MoveFrame {
     },
     /// Announces that the target must `Fetch` the backlog of the `Session` that follows this frame.
     HasBacklog {},
-    /// State of a session without its queue.
+    /// State of a session without its queue. From cluster version 6, the response to `Export` repeats it for each declared
+    /// queue or stream, to update the arrival times of the messages.
     Session {
         session: FrozenSessionState,
     },

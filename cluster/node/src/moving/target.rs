@@ -466,6 +466,14 @@ impl Batch<'_> {
                         copy.has_queue = is_last;
                     }
                 }
+                MoveFrame::Session { session } => {
+                    let record = read_record(&session, router.now().wall)?;
+                    let mut copies = self.copies.values();
+                    let copy = copies.find(|copy| *copy.offer.guard.client_id == *record.client_id);
+                    if let Some((copy, arrivals)) = copy.zip(record.arrivals()) {
+                        copy.arriving.import_arrival_times(arrivals.clone());
+                    }
+                }
                 MoveFrame::Done {} => return Ok(()),
                 _ => return Err(MoveError::UnexpectedFrame),
             }
