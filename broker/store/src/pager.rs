@@ -122,6 +122,8 @@ pub struct Pager {
     /// Last session whose in-memory backlog messages were written to a file. The next file starts with the following
     /// session, so that all sessions get their turn.
     last_spilled: SessionId,
+    /// Number of the newest file that a sweep or an erasure has appended to the log, or 0.
+    last_rewritten_file: u64,
     sweep: Sweep,
     /// Failure of a read in the current step.
     error: Option<io::Error>,
@@ -144,6 +146,7 @@ impl Pager {
             large_pages: LargePages::default(),
             waiting_reads: 0,
             last_spilled: SessionId::default(),
+            last_rewritten_file: 0,
             sweep: Sweep::default(),
             error: None,
         };

@@ -83,6 +83,10 @@ impl Pager {
         if self.session(session.id).is_none() {
             return NextStep::Now;
         }
+        if self.must_delay_rewrite() {
+            self.erasure = Some(running);
+            return NextStep::Soon;
+        }
         let before = running.position;
         if let Some(end) = running.end {
             let filter = TenantFilter::Tenant(running.request.tenant.clone());
@@ -145,7 +149,7 @@ impl Pager {
             }
             position = candidate.end;
         }
-        self.write_file(file);
+        self.write_rewritten_file(file);
         self.paging.load(session, removed, Vec::new());
         EraseOutcome {
             amount: erased,

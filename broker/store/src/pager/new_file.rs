@@ -1,6 +1,7 @@
 //! Writes a file with pages of any number of backlogs, and replaces their earlier copies.
 
 use dunlin_journal::{Change, Page, PageEntry, PageFileWriter};
+use dunlin_log::Log;
 use dunlin_router::ports::Urgency;
 use dunlin_session::{MessageId, SessionId};
 
@@ -100,8 +101,23 @@ impl Pager {
         true
     }
 
-    /// Appends a file to the log, followed by the records that make backlogs use its pages.
-    pub(super) fn write_file(&self, file: NewFile) {
+    /// Returns whether the next commit can't write all files with rewritten pages, so that no more should be added.
+    /// Even small files need a sync each and a round trip to the replica per commit, and all later records wait for them.
+    pub(super) fn must_delay_rewrite(&self) -> bool {
+        let written = self.store.log.end().segment;
+        self.last_rewritten_file >= written + u64::from(Log::MAX_SEGMENTS_PER_COMMIT)
+    }
+
+    /// Like [`Pager::write_file`], for a file of rewritten pages, which counts for [`Pager::must_delay_rewrite`].
+    pub(super) fn write_rewritten_file(&mut self, file: NewFile) {
+        if let Some(number) = self.write_file(file) {
+            self.last_rewritten_file = number;
+        }
+    }
+
+    /// Appends a file to the log, followed by the records that make backlogs use its pages. Returns the number of the
+    /// file, unless it is empty.
+    pub(super) fn write_file(&self, file: NewFile) -> Option<u64> {
         let mut written = Vec::new();
         if file.writer.bytes() > 0 {
             written = file
@@ -124,10 +140,10 @@ impl Pager {
                 Some(written[index].clone()),
             );
         }
-        if let Some(page) = written.first() {
-            self.store.journal.lock().state.files.add_file(page.file);
-            self.store.log.commit_now();
-        }
+        let number = written.first()?.file;
+        self.store.journal.lock().state.files.add_file(number);
+        self.store.log.commit_now();
+        Some(number)
     }
 
     /// Records that `page` replaces the consecutive pages `old` in a session's backlog, or is appended if `old` is

@@ -47,7 +47,7 @@ impl Pager {
     }
 
     /// Runs one step of the periodic scan of all backlogs that drops expired pages and rewrites mostly unused files.
-    /// Returns whether there is more to do.
+    /// Returns whether there is more to do now.
     pub(super) fn sweep(&mut self) -> bool {
         let now = self.router.now();
         if let Some(from) = self.sweep.search_from {
@@ -55,6 +55,9 @@ impl Pager {
         } else if !self.sweep.expired.is_empty() {
             self.drop_expired();
         } else if !self.sweep.moved.is_empty() {
+            if self.must_delay_rewrite() {
+                return false;
+            }
             self.move_pages();
         } else if now.monotonic >= self.sweep.next_at {
             self.sweep.next_at = now.monotonic + INTERVAL;
@@ -250,7 +253,7 @@ impl Pager {
             // file.
             self.add_page(&mut file, session, at, &[page], &[]);
         }
-        self.write_file(file);
+        self.write_rewritten_file(file);
     }
 }
 

@@ -190,6 +190,27 @@ fn a_file_that_waits_for_the_disk_is_not_taken_for_damage() {
 }
 
 #[test]
+fn a_sweep_puts_only_a_few_files_ahead_of_later_commits() {
+    let sessions = [("a", "a"), ("kept", "kept")];
+    let broker = Broker::with_sessions(MemoryDisk::default(), OPTIONS, &sessions);
+    for number in 0..4000 {
+        broker.publish(if number % 4 == 0 { "kept" } else { "a" }, number);
+    }
+    broker.end("a");
+    broker.run();
+    broker.stall();
+    let first_unwritten = broker.store.log.end().segment + 1;
+    let journal = broker.store.journal.lock();
+    let files = &journal.state.files;
+    let unwritten = files.bytes_per_used_file_from(first_unwritten).count();
+    drop(journal);
+    assert!((1..=3).contains(&unwritten), "{unwritten}");
+    broker.settle();
+    let expected = Vec::from_iter((0..4000).step_by(4));
+    assert_eq!(broker.receive("kept", usize::MAX), expected);
+}
+
+#[test]
 fn a_sweep_copies_nothing_that_a_full_follower_has_no_room_for() {
     let options = PagerOptions {
         memory_bytes: 0,
