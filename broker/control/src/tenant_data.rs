@@ -1,7 +1,8 @@
 //! Deletes the sessions and messages of a tenant in the whole cluster. Errors are clauses for the operator.
 //!
 //! The deletion itself publishes messages: ending connections cause events and states, and an empty message clears each
-//! retained one. So it repeats its passes over all nodes until one finds nothing.
+//! retained one. So it repeats its passes over all nodes until one finds nothing. Each pass ends with the delivery of
+//! the messages that are on their way between nodes, so that the next pass finds them.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -14,7 +15,7 @@ use dunlin_queues::{FeedId, Feeds};
 use dunlin_router::{Dispatch, Publication, Revocation, Router, Session, revoke_if};
 use dunlin_topic::{TopicFilter, TopicName, tenant};
 use tokio::task::yield_now;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::sessions;
 
@@ -49,14 +50,15 @@ impl TenantData<'_> {
         erase_on_all_nodes: impl AsyncFn() -> Result<Vec<TenantDeleted>, String>,
     ) -> Result<TenantDeleted, String> {
         let mut total = self.complete_pass(erase_on_all_nodes().await?).await?;
-        let mut is_clean = is_empty(&total);
+        // The first pass proves nothing, even if it is empty: it misses messages that were on their way between nodes.
+        let mut is_clean = false;
         for _ in 1..MAX_PASSES {
             if is_clean {
                 break;
             }
             sleep(PAUSE_BETWEEN_PASSES).await;
-            // Don't count the messages that repeated passes find in queues and streams. They are not the tenant's data, but
-            // the disconnect events and empty retained messages that the previous pass has caused.
+            // Don't count the messages that repeated passes find in queues and streams. Most are not the tenant's data,
+            // but the disconnect events and empty retained messages that the previous pass has caused.
             let found = self.complete_pass(erase_on_all_nodes().await?).await?;
             total.sessions += found.sessions;
             total.retained_messages += found.retained_messages;
@@ -68,18 +70,22 @@ impl TenantData<'_> {
         Ok(total)
     }
 
-    /// Ends the sessions on this node, and deletes the messages in its queues and streams.
+    /// Ends the sessions on this node, deletes the messages in its queues and streams, and waits until the other nodes
+    /// have its messages for them.
     ///
     /// # Errors
-    /// A session doesn't end, or a queue or stream stays unavailable.
+    /// A session doesn't end, a queue or stream stays unavailable, or another node doesn't take its messages.
     pub async fn erase_on_this_node(&self) -> Result<TenantDeleted, String> {
         // One deadline for all steps, so that this node replies while the requesting node still waits.
         let deadline = Instant::now() + TIMEOUT;
         let sessions = self.end_sessions(deadline).await?;
         let stored = Vec::from_iter(self.feeds.stored());
+        let queues_and_streams = self.erase_in_feeds(&stored, deadline).await?;
+        // The wait comes last, because a node with a full disk only takes messages after it has deleted some.
+        self.wait_until_delivered(deadline).await?;
         Ok(TenantDeleted {
             sessions,
-            queues_and_streams: self.erase_in_feeds(&stored, deadline).await?,
+            queues_and_streams,
             ..TenantDeleted::default()
         })
     }
@@ -127,7 +133,18 @@ impl TenantData<'_> {
             .map(|(name, messages)| DeletedMessages { name, messages });
         total.queues_and_streams = feeds.collect();
         total.retained_messages = self.clear_retained_messages().await?;
+        self.wait_until_delivered(Instant::now() + TIMEOUT).await?;
         Ok(total)
+    }
+
+    /// Waits until the other nodes have all messages that were published on this node so far.
+    async fn wait_until_delivered(&self, deadline: Instant) -> Result<(), String> {
+        let Some(cluster) = self.router.cluster() else {
+            return Ok(());
+        };
+        timeout_at(deadline, cluster.flush())
+            .await
+            .map_err(|_| "messages are still on their way to another node".into())
     }
 
     /// Deletes the messages and dead letters of the tenant in queues and streams on any node. Waits until `deadline` for

@@ -10,7 +10,9 @@ mod store;
 
 pub use access::{PluginTime, ReadAccess, ReadDecision, ReadRequest};
 pub use acks::PendingAcks;
-pub use cluster::{Barrier, Cluster, LocalSubscriptionAnnouncement, RemoteMembers, WorkerLinks};
+pub use cluster::{
+    Barrier, Cluster, Flush, LocalSubscriptionAnnouncement, RemoteMembers, WorkerLinks,
+};
 pub use forwarder::{Forwarded, Forwarder, ShareOutcome};
 pub use remote_plan::{
     GroupDelivery, GroupDestination, LocalMembers, MemberCounts, OfflineDestination, PlanRequest,

@@ -3,6 +3,7 @@
 pub(crate) mod builder;
 mod calls;
 mod catalog_log;
+mod delivery;
 mod disk;
 pub(crate) mod enrolment;
 pub(crate) mod inbox;

@@ -16,6 +16,9 @@ use super::remote_plan::{MemberCounts, OfflineDestination};
 /// Future that runs a worker's connections to other nodes, and completes when this node has closed its links.
 pub type WorkerLinks = Pin<Box<dyn Future<Output = ()> + Send>>;
 
+/// Future that [`Cluster::flush`] returns.
+pub type Flush<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
+
 /// Interface to the other nodes of a cluster.
 pub trait Cluster: Send + Sync + 'static {
     /// Creates the [`Forwarder`] with which one thread sends messages to the other nodes. `worker` is the thread's
@@ -113,6 +116,10 @@ pub trait Cluster: Send + Sync + 'static {
     /// Returns confirmations that are complete once the wills of a client's earlier connections are published, and
     /// other nodes have the messages of these connections. `None` if nothing is waiting.
     fn pending_acks_of_earlier_connections(&self, client_id: &str) -> Option<Arc<PendingAcks>>;
+
+    /// Waits until the other nodes have all messages that were published on this node so far, including those in its
+    /// queues for them. The caller must set a timeout, because another node may be down.
+    fn flush(&self) -> Flush<'_>;
 
     /// Returns the number of nodes in the cluster and how many of them are up, including this one.
     fn total_and_live_node_counts(&self) -> (u64, u64);

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use dunlin_router::Router;
 use dunlin_session::SessionId;
 use foldhash::fast::RandomState;
 use parking_lot::Mutex;
@@ -166,6 +167,18 @@ impl QueuedClients {
         done.sort_unstable();
         done
     }
+}
+
+/// Returns the number of unacknowledged messages in this node's queue for the node that serves `store`. Returns `None`
+/// while the MQTT connection over which that node receives the queue is down.
+pub async fn count_waiting(router: &Router, store: u16) -> Option<usize> {
+    let Some(queue) = router.node_queue(store) else {
+        return Some(0);
+    };
+    // The queue is read twice, because a message may be between queue and connection during one of the reads.
+    let before = queue.queued_and_reserved();
+    let inflight = queue.details().await?.inflight;
+    Some(inflight + before.max(queue.queued_and_reserved()))
 }
 
 #[cfg(test)]

@@ -1,20 +1,13 @@
 //! Flush, a step of a move. When a flush ends, all messages that were published on any node before the flush began have
 //! reached their session stores.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use dunlin_meta::NodeId;
 use dunlin_router::Router;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::stream::{MoveError, MoveStream, STEP_TIMEOUT};
 use crate::frames::moves::MoveFrame;
 use crate::node::Node;
-use crate::serving::queued_clients::count_waiting;
-
-/// Interval between checks whether another node has acknowledged the messages in its queue.
-const CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Streams to all other nodes that serve a session store.
 pub(super) struct Flusher(Vec<MoveStream>);
@@ -52,32 +45,7 @@ pub(super) async fn wait_until_published_messages_delivered(
 ) -> Result<(), MoveError> {
     let flush = async {
         node.moves().wait_until_applied(index).await;
-        router.wait_for_running_publishes().await;
-        let links: Vec<_> = node.links().load().values().cloned().collect();
-        let confirmations = Arc::default();
-        links
-            .iter()
-            .for_each(|link| link.wait_for_all_threads(&confirmations));
-        confirmations.wait().await;
-        // Only now wait for this node's queues for other nodes to be delivered. During the wait above, unconfirmed
-        // messages may have been moved into these queues.
-        let queued = &node.claims().queued;
-        let ends = links.iter().map(|link| link.store.get());
-        let ends: Vec<_> = ends
-            .map(|store| (store, queued.last_queued_message_position(store)))
-            .collect();
-        for (store, end) in ends {
-            loop {
-                let later = queued.last_queued_message_position(store) - end;
-                if count_waiting(router, store)
-                    .await
-                    .is_some_and(|waiting| waiting as u64 <= later)
-                {
-                    break;
-                }
-                sleep(CHECK_INTERVAL).await;
-            }
-        }
+        node.wait_until_delivered(router).await;
     };
     timeout(STEP_TIMEOUT, flush).await?;
     // The flush fails if this node's disk is full. The node then refuses messages from other nodes' queues, and they

@@ -188,6 +188,14 @@ impl ports::Cluster for Node {
         })
     }
 
+    fn flush(&self) -> ports::Flush<'_> {
+        Box::pin(async move {
+            if let Some(router) = self.router.upgrade() {
+                self.wait_until_delivered(&router).await;
+            }
+        })
+    }
+
     fn total_and_live_node_counts(&self) -> (u64, u64) {
         let links = self.routing.links.load();
         let up = links.values().filter(|link| link.is_up()).count();

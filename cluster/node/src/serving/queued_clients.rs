@@ -6,6 +6,7 @@ use std::time::Duration;
 use dunlin_router::Router;
 use tokio::time::{sleep, timeout};
 
+use crate::clients::queued::count_waiting;
 use crate::node::Node;
 
 /// Interval between checks how many queued messages other nodes have acknowledged.
@@ -32,16 +33,4 @@ pub(super) async fn release_client_ids_after_queue_delivery(node: Arc<Node>, rou
             }
         }
     }
-}
-
-/// Returns the number of unacknowledged messages in this node's queue for the node that serves `store`. Returns `None`
-/// while the MQTT connection over which that node receives the queue is down.
-pub async fn count_waiting(router: &Router, store: u16) -> Option<usize> {
-    let Some(queue) = router.node_queue(store) else {
-        return Some(0);
-    };
-    // The queue is read twice, because a message may be between queue and connection during one of the reads.
-    let before = queue.queued_and_reserved();
-    let inflight = queue.details().await?.inflight;
-    Some(inflight + before.max(queue.queued_and_reserved()))
 }

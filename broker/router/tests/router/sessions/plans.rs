@@ -122,6 +122,10 @@ impl Cluster for OtherNodes {
         false
     }
 
+    fn flush(&self) -> dunlin_router::ports::Flush<'_> {
+        Box::pin(async {})
+    }
+
     fn is_ready(&self) -> bool {
         true
     }
