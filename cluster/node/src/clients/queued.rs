@@ -175,10 +175,12 @@ pub async fn count_waiting(router: &Router, store: u16) -> Option<usize> {
     let Some(queue) = router.node_queue(store) else {
         return Some(0);
     };
+    // The backlog is read first, so that messages that are loaded meanwhile are not missed.
+    let unsent = || queue.deferred().messages + queue.queued_and_reserved();
     // The queue is read twice, because a message may be between queue and connection during one of the reads.
-    let before = queue.queued_and_reserved();
+    let before = unsent();
     let inflight = queue.details().await?.inflight;
-    Some(inflight + before.max(queue.queued_and_reserved()))
+    Some(inflight + before.max(unsent()))
 }
 
 #[cfg(test)]
