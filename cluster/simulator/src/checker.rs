@@ -48,6 +48,11 @@ impl Checker {
         self.sessions.len() - 1
     }
 
+    /// Records that a client is connected to `node`, and that its session is on `owner`.
+    pub fn record_nodes(&mut self, index: SessionIndex, node: NodeIndex, owner: NodeIndex) {
+        self.sessions[index].nodes = [node, owner];
+    }
+
     /// Records that the client of a clean session on `node` has lost or given up its connection.
     pub fn closed(&mut self, index: SessionIndex, node: NodeIndex, now: SimTime) {
         let session = &mut self.sessions[index];

@@ -45,6 +45,8 @@ pub struct Cluster {
     /// restarts or another fault is injected.
     pub crashed_alone: Option<NodeIndex>,
     pub copies: Copies,
+    /// Wills of clean sessions that were published in the latest step: the node, and the number of the will.
+    pub published_wills: Vec<(NodeIndex, u64)>,
     /// Cluster states by index of the Raft log. All nodes must have the same state at the same index.
     history: BTreeMap<u64, ClusterState>,
     pub verbose: bool,
@@ -70,6 +72,7 @@ impl Cluster {
             planned_stop: None,
             crashed_alone: None,
             copies: Copies::default(),
+            published_wills: Vec::new(),
             history: BTreeMap::new(),
             verbose: false,
         }
@@ -130,6 +133,7 @@ impl Cluster {
     /// # Errors
     /// Two nodes have different cluster states at the same log index, or a node has failed.
     pub fn step(&mut self, end: SimTime) -> Result<bool, Violation> {
+        self.published_wills.clear();
         let ticks = self.nodes.iter().filter_map(|node| node.due_at(self.now));
         let next = ticks.chain(self.network.next_event_time()).min();
         let next = next.filter(|next| *next <= end);

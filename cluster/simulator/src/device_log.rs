@@ -19,7 +19,7 @@ use crate::session_stores::{ClientIds, Loss, Rollback};
 use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind, Violations};
 pub use records::{Connection, ConnectionIndex, Content, Ending};
-use records::{End, Message, Records};
+use records::{End, Message, Publication, Records};
 
 #[derive(Default)]
 pub struct DeviceLog(Records);
@@ -98,8 +98,16 @@ impl DeviceLog {
             droppable_for: BTreeSet::new(),
             rolled_back_for: BTreeSet::new(),
             repeatable_for: BTreeSet::new(),
+            publications: Vec::new(),
         });
         self.0.messages.len() as u64 - 1
+    }
+
+    /// Records that a node has published the will of a clean session.
+    pub fn will_published(&mut self, number: u64, node: NodeIndex, at: SimTime) {
+        if let Some(will) = self.0.messages.get_mut(number as usize) {
+            will.publications.push(Publication { node, at });
+        }
     }
 
     /// Records that a device received PUBACK or PUBREC for a message.

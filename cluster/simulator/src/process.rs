@@ -22,6 +22,7 @@ mod status;
 mod stored;
 mod tenant_deletion;
 mod uploads;
+mod wills;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -60,6 +61,7 @@ pub use clock::START_TIME;
 use disk_watch::DiskWatch;
 use server::PIPE_BYTES;
 use status::Status;
+use wills::WillObserver;
 
 /// Interval at which a process handles due sessions and compacts its store, as in the server.
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_millis(100);
@@ -118,6 +120,7 @@ pub struct Process {
     housekeeping_at: Duration,
     status: Rc<Status>,
     disk_watch: DiskWatch,
+    wills: Arc<WillObserver>,
     /// Result of the main task.
     exit: Rc<Cell<Option<io::Result<Exit>>>>,
 }
@@ -141,6 +144,8 @@ impl Process {
             confirmations,
         } = Broker::open(machine, (id, role), &secret, preload, is_unchecked)?;
         let (broker, status) = (Rc::new(broker), Rc::<Status>::default());
+        let wills = Arc::<WillObserver>::default();
+        broker.router.set_will_access(wills.clone());
         let runtime = Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
@@ -186,6 +191,7 @@ impl Process {
             housekeeping_at: Duration::ZERO,
             status,
             disk_watch: DiskWatch::new(),
+            wills,
             exit,
         })
     }
@@ -439,6 +445,11 @@ impl Process {
             .first_chunk()
             .copied()
             .map(u64::from_be_bytes)
+    }
+
+    /// Returns the numbers of the wills of clean sessions that the process has published since the last call.
+    pub fn take_published_wills(&self) -> Vec<u64> {
+        self.wills.take()
     }
 
     /// Runs all tasks and timers of the process that are due at `now`. Returns how the process has ended, if it has.

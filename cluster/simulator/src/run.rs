@@ -372,6 +372,7 @@ impl Run {
         loop {
             let has_advanced = self.world.cluster.step(end)?;
             self.world.observe_drops();
+            self.world.observe_wills();
             self.faults
                 .maybe_break_link_between_batch_confirmations(&mut self.world);
             self.faults.inject_during_store_moves(&mut self.world);

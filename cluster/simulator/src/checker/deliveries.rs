@@ -5,7 +5,7 @@ use std::time::Duration;
 use dunlin_codec::Qos;
 
 use super::Checker;
-use super::records::{Published, Retain, SHARED_TOPIC, SessionIndex};
+use super::records::{Published, Receipt, Retain, SHARED_TOPIC, SessionIndex};
 use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind};
 
@@ -92,7 +92,11 @@ impl Checker {
         }
         self.counts.add("messages delivered");
         if message.topic == SHARED_TOPIC && qos == Qos::AtLeastOnce {
-            session.shared_with_qos_1.insert(number, now);
+            let receipt = Receipt {
+                at: now,
+                nodes: session.nodes,
+            };
+            session.shared_with_qos_1.insert(number, receipt);
         }
         if number < self.published_before_repair && !session.received.contains(&number) {
             session.caught_up_at = now;

@@ -72,9 +72,19 @@ pub struct Session {
     /// Last time at which a node has dropped a message for this session. Earlier messages may be missing.
     pub dropped_at: u64,
     pub memberships: Vec<Membership>,
-    /// When the session last received each message of the shared subscription that was delivered with QoS 1.
-    pub shared_with_qos_1: BTreeMap<u64, SimTime>,
+    /// The node to which the client is connected, and the node with the session. They differ if the client is relayed.
+    pub nodes: [NodeIndex; 2],
+    /// The last receipt of each message of the shared subscription that was delivered with QoS 1.
+    pub shared_with_qos_1: BTreeMap<u64, Receipt>,
     pub end: Option<SessionEnd>,
+}
+
+/// The arrival of a message at a client.
+#[derive(Clone, Copy)]
+pub struct Receipt {
+    pub at: SimTime,
+    /// Value of [`Session::nodes`] at this time. The client's acknowledgement needs both nodes.
+    pub nodes: [NodeIndex; 2],
 }
 
 /// A period in which a session was a member of the shared subscription.

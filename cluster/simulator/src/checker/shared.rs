@@ -3,7 +3,7 @@
 use dunlin_codec::Qos;
 
 use super::Checker;
-use super::records::{Published, Retain, SHARED_FILTER, SHARED_TOPIC, Session};
+use super::records::{Published, Receipt, Retain, SHARED_FILTER, SHARED_TOPIC, Session};
 use crate::incidents::{GRACE_TIME, Incidents};
 use crate::violation::{Violation, ViolationKind};
 
@@ -62,14 +62,17 @@ impl Checker {
     }
 }
 
-/// Returns whether a session got a message with QoS 1 just before an outage, in which the PUBACK can be lost. The removal of
-/// a node counts as an outage, although it is no fault.
+/// Returns whether a session got a message with QoS 1 around the start of an outage of the client's node or the session's
+/// node, in which the PUBACK can be lost. The removal of a node counts as an outage, although it is no fault.
 fn may_be_repeated(session: &Session, number: u64, incidents: &Incidents) -> bool {
-    let Some(&received_at) = session.shared_with_qos_1.get(&number) else {
+    let Some(&Receipt { at, nodes }) = session.shared_with_qos_1.get(&number) else {
         return false;
     };
-    let mut outages = incidents.outages(received_at, received_at + GRACE_TIME);
-    outages.any(|outage| outage.start >= received_at)
+    let mut outages = incidents.outages(at, at + GRACE_TIME);
+    // A message that is on its way to a relayed client still arrives after the outage has begun.
+    outages.any(|outage| {
+        nodes.contains(&outage.node) && outage.start + GRACE_TIME >= at && outage.end > at
+    })
 }
 
 /// Returns whether a session has been a member from before a message until the end of the run.

@@ -167,6 +167,39 @@ fn only_a_qos_1_delivery_just_before_an_outage_may_reach_a_second_member() {
 }
 
 #[test]
+fn only_an_outage_of_the_nodes_of_a_relayed_member_excuses_a_second_member() {
+    let second = SimTime::from_secs(1);
+    for (failed_node, from, until, is_excused) in [
+        (1, NOW + second, 2 * NOW, true),
+        (2, NOW + second, 2 * NOW, true),
+        (2, NOW - second, 2 * NOW, true),
+        (2, NOW - second, NOW, false),
+        (0, NOW + second, 2 * NOW, false),
+        (0, NOW - second, 2 * NOW, false),
+    ] {
+        let mut checker = subscribed_to(SHARED_FILTER);
+        let member = checker.connected("member", true);
+        checker.subscribing(member, SHARED_FILTER, Qos::AtLeastOnce);
+        publish_shared(&mut checker);
+        checker.record_nodes(member, 1, 2);
+        let received = checker.received(member, 0, Qos::AtLeastOnce, false, NOW);
+        assert!(received.is_ok());
+        // Nodes that serve the member later have no part in this delivery.
+        checker.record_nodes(member, 0, 0);
+        assert!(may_receive(&mut checker, 0));
+        let mut incidents = Incidents::default();
+        incidents.begin(failed_node, IncidentKind::Outage, from);
+        incidents.end_all(failed_node, until);
+        let result = checker.check_shared(&incidents, true);
+        assert_eq!(
+            result.is_ok(),
+            is_excused,
+            "{failed_node} {from:?} {until:?}"
+        );
+    }
+}
+
+#[test]
 fn a_removed_member_excuses_no_later_message() {
     for qos in [Qos::AtLeastOnce, Qos::ExactlyOnce] {
         for is_removed_before in [false, true] {

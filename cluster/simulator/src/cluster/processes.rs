@@ -134,8 +134,13 @@ impl Cluster {
         }
         let was_stopping = process.is_stopping();
         let outcome = process.run(self.now, !self.machines[node.machine].is_slow);
+        let wills = process.take_published_wills();
         if process.is_stopping() && !was_stopping {
             self.begin_incident(index, IncidentKind::Stopping);
+        }
+        for number in wills {
+            self.log(|| format!("node {index} publishes Will {number}"));
+            self.published_wills.push((index, number));
         }
         outcome
     }

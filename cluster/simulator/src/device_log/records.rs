@@ -78,6 +78,15 @@ pub struct Message {
     /// A store that was forwarding it to them fell back to an outdated replica, and forgot which packet IDs it had
     /// received.
     pub repeatable_for: BTreeSet<usize>,
+    /// For the will of a clean session, each of its publications, oldest first.
+    pub publications: Vec<Publication>,
+}
+
+/// The publication of a will, by the node with the session or by a node that has adopted the will.
+#[derive(Clone, Copy)]
+pub struct Publication {
+    pub node: NodeIndex,
+    pub at: SimTime,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -70,12 +70,50 @@ fn a_will_may_repeat_if_its_node_stops_while_it_waits_for_a_failed_node() {
             log.record_connection_attempt_and_will(connection, Qos::ExactlyOnce);
         log.accepted(connection, Some(0), at(1));
         log.ended(connection, Ending::Closed, at(31), true);
+        log.will_published(will, 0, at(31));
+        log.will_published(will, 2, at(50));
         assert!(log.received(0, will, at(50)).is_ok());
         assert!(log.received(0, will, at(51)).is_ok());
         assert_eq!(
             violation(&log, &incidents),
             expected,
             "{down_at}..{back_at}"
+        );
+    }
+}
+
+#[test]
+fn an_adopted_will_may_repeat_only_if_the_node_that_has_published_it_fails() {
+    let twice = Some(ViolationKind::WillTwice);
+    for (failed_node, failed_at, deliveries, expected) in [
+        // The device notices the end of its connection at 12 seconds.
+        (1, 11, 2, None),
+        (1, 13, 2, None),
+        (1, 13, 3, twice),
+        (1, 9, 2, twice),
+        (1, 21, 2, twice),
+        (2, 13, 2, twice),
+        (3, 13, 2, twice),
+    ] {
+        let mut incidents = Incidents::default();
+        incidents.begin(0, IncidentKind::Outage, at(8));
+        incidents.begin(failed_node, IncidentKind::Fault, at(failed_at));
+        incidents.begin(failed_node, IncidentKind::Outage, at(failed_at));
+        let mut log = DeviceLog::default();
+        let connection = Connection::new(0, false, 0, at(1));
+        let (connection, will) =
+            log.record_connection_attempt_and_will(connection, Qos::ExactlyOnce);
+        log.accepted(connection, Some(0), at(1));
+        log.will_published(will, 1, at(10));
+        log.ended(connection, Ending::Closed, at(12), false);
+        log.will_published(will, 2, at(20));
+        for _ in 0..deliveries {
+            assert!(log.received(0, will, at(30)).is_ok());
+        }
+        assert_eq!(
+            violation(&log, &incidents),
+            expected,
+            "{failed_node} {failed_at} {deliveries}"
         );
     }
 }

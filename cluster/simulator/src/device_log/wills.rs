@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dunlin_codec::Qos;
 
-use super::records::{Connection, Content, End, Ending, Received, Records};
+use super::records::{Connection, Content, End, Ending, Publication, Received, Records};
 use crate::incidents::{GRACE_TIME, Incident, IncidentKind, Incidents, NodeIndex};
 use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind, Violations};
@@ -64,14 +64,11 @@ pub fn check(
             _ => {}
         }
         if let [first, _, ..] = times[..]
-            && !will.may_be_published_twice(first)
-            && !will.may_be_republished_by_backup_node_after(end.at)
-            && !will.may_be_republished_due_to_slow_disk()
-            && !will.may_be_republished_after_planned_stop()
-            && !will.may_be_republished_by_backup_node_after(will.published_by())
-            && !records
-                .first_delivery(number)
-                .is_some_and(|at| will.may_be_republished_by_backup_node_after(at))
+            && !will.may_be_repeated(
+                times.len() - 1,
+                &message.publications,
+                will.may_be_unconfirmed(first, records.first_delivery(number)),
+            )
             && message.qos == Qos::ExactlyOnce
             && !message.repeatable_for.contains(&received.watcher)
         {
@@ -227,6 +224,56 @@ impl EndedConnection<'_> {
         let known_at = self.incidents.settled_after(closed_at);
         let mut incidents = self.incidents.during(self.end.at, known_at);
         incidents.any(|incident| nodes.contains(&incident.node))
+    }
+
+    /// Returns whether a will may arrive `repeats` more times after its first delivery. For a clean session, each repeat
+    /// takes an outage of a node that has published the will, before other nodes have confirmed that publication. The
+    /// publications for a persistent session are unknown, so `may_be_unconfirmed` alone decides.
+    fn may_be_repeated(
+        &self,
+        repeats: usize,
+        publications: &[Publication],
+        may_be_unconfirmed: bool,
+    ) -> bool {
+        if self.connection.is_persistent {
+            return may_be_unconfirmed;
+        }
+        let Some((last, earlier)) = publications.split_last() else {
+            return false;
+        };
+        let excused = earlier.iter().filter(|publication| {
+            let mut outages = self.incidents.outages(publication.at, last.at);
+            let has_failed = outages
+                .any(|outage| outage.node == publication.node && outage.start >= publication.at);
+            has_failed && (may_be_unconfirmed || self.may_be_interrupted(**publication))
+        });
+        repeats <= excused.count()
+    }
+
+    /// Returns whether a fault or an outage hit a node after it had published a will, and before it could tell the other
+    /// nodes. A node can publish an adopted will before the device notices that its connection has ended.
+    fn may_be_interrupted(&self, Publication { node, at }: Publication) -> bool {
+        let incidents = self.incidents.during(at, self.incidents.settled_after(at));
+        let mut later = incidents.filter(|incident| incident.node == node && incident.start >= at);
+        later.any(|incident| {
+            incident.kind == IncidentKind::Fault
+                || incident.kind == IncidentKind::Outage && incident.start <= at + GRACE_TIME
+        })
+    }
+
+    /// Returns whether the incidents after the end of the connection may have kept other nodes from confirming the will.
+    /// `first_delivery` is that to the checked watcher, and `earliest_delivery` that to any watcher.
+    fn may_be_unconfirmed(
+        &self,
+        first_delivery: SimTime,
+        earliest_delivery: Option<SimTime>,
+    ) -> bool {
+        self.may_be_published_twice(first_delivery)
+            || self.may_be_republished_by_backup_node_after(self.end.at)
+            || self.may_be_republished_due_to_slow_disk()
+            || self.may_be_republished_after_planned_stop()
+            || self.may_be_republished_by_backup_node_after(self.published_by())
+            || earliest_delivery.is_some_and(|at| self.may_be_republished_by_backup_node_after(at))
     }
 
     /// A will may be published twice if a fault hits a node after it has begun to publish the will, and before it can

@@ -8,6 +8,7 @@ use tokio::io::DuplexStream;
 
 use crate::checker::{Retain, SHARED_FILTER, SHARED_TOPIC, SessionIndex};
 use crate::client::{Client, ClientEvent, SavedSession, read_available};
+use crate::cluster::Cluster;
 use crate::incidents::{MachineIndex, NodeIndex};
 use crate::run::faults::Faults;
 use crate::run::world::World;
@@ -41,7 +42,7 @@ pub struct Clients {
 /// A simulated client that has a connection to a node.
 struct ConnectedClient {
     node: MachineIndex,
-    /// Node that had the clean session at CONNACK. It differs from `node` if the client is relayed.
+    /// Node that had the session at CONNACK or at the latest message. It differs from `node` if the client is relayed.
     owner: Option<NodeIndex>,
     client_id: String,
     session: SessionIndex,
@@ -67,6 +68,18 @@ struct AbandonedConnection {
     is_replaced: bool,
 }
 
+impl ConnectedClient {
+    /// Finds the node with the session, which can move during a connection. If no node serves the client, the packet
+    /// that has just arrived is from the node that served it last.
+    fn update_owner(&mut self, cluster: &Cluster) {
+        let serving = cluster.node_with_session(&self.client_id, false);
+        self.owner = serving.or(self.owner);
+        if self.owner.is_none() && self.is_persistent {
+            self.owner = cluster.node_with_session(&self.client_id, true);
+        }
+    }
+}
+
 impl Clients {
     /// Sends and receives the packets of all connected clients. Returns whether there were any.
     pub fn poll(&mut self, world: &mut World, faults: &mut Faults) -> Result<bool, Violation> {
@@ -78,8 +91,13 @@ impl Clients {
             has_progress |= world.poll_client(connected.node, &mut connected.client, &mut events);
             let (node, session) = (connected.node, connected.session);
             for event in &events {
-                if matches!(event, ClientEvent::Connected { .. }) && !connected.is_persistent {
-                    connected.owner = world.cluster.node_with_session(&connected.client_id, false);
+                if matches!(
+                    event,
+                    ClientEvent::Connected { .. } | ClientEvent::Message { .. }
+                ) {
+                    connected.update_owner(&world.cluster);
+                    let owner = connected.owner.unwrap_or(node);
+                    world.checker.record_nodes(session, node, owner);
                 }
                 world.record_and_check_client_event(
                     format_args!("session {session}"),

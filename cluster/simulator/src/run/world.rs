@@ -259,6 +259,13 @@ impl World {
         }
     }
 
+    /// Tells the checks which nodes have published wills in the latest step of the cluster.
+    pub fn observe_wills(&mut self) {
+        for &(node, number) in &self.cluster.published_wills {
+            self.devices.will_published(number, node, self.cluster.now);
+        }
+    }
+
     /// Returns the clients whose messages may be refused now.
     pub fn clients_that_may_be_refused(&self) -> ClientIds {
         let mut clients = self.clients_with_full_disk();
