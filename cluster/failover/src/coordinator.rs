@@ -10,8 +10,10 @@ use dunlin_framing::FrameStream;
 use dunlin_meta::{MemberStatus, StoreId};
 use dunlin_node::{ClusterView, Node};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::deadlock::is_deadlocked;
 use crate::handover::IncomingHandover;
 use crate::host::{FailoverHost, InstanceOptions, StandbyState};
 use crate::repair::CheckDepth;
@@ -32,6 +34,9 @@ pub struct FailoverCoordinator<H> {
     /// Stores that their owners are handing over to this node.
     handovers: RefCell<BTreeSet<StoreId>>,
     is_stopping: Cell<bool>,
+    /// Whether this returning node has been in a deadlock with others. It stays set until the process exits.
+    is_deadlocked: Cell<bool>,
+    deadlock_found: Notify,
     /// For each store that needs a failover, the reason why the copy on this machine cannot be served.
     obstacles: RefCell<BTreeMap<StoreId, String>>,
 }
@@ -43,6 +48,8 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
             host,
             handovers: RefCell::default(),
             is_stopping: Cell::new(false),
+            is_deadlocked: Cell::new(false),
+            deadlock_found: Notify::new(),
             obstacles: RefCell::default(),
         }
     }
@@ -106,6 +113,26 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
         }
     }
 
+    /// Checks whether this returning node and others wait for each other to serve their stores. Call it only while the
+    /// host could start a failover instance.
+    pub fn check_for_deadlock(&self, view: &ClusterView) {
+        if self.is_deadlocked.get() || !is_deadlocked(view, &self.node.connected_peers()) {
+            return;
+        }
+        tracing::warn!(
+            "this node and other returning nodes have the only available copies of each other's sessions, serving \
+             their sessions before this node has its own back"
+        );
+        self.is_deadlocked.set(true);
+        self.deadlock_found.notify_one();
+    }
+
+    /// Waits until [`FailoverCoordinator::check_for_deadlock`] has found a deadlock. The returning node must then call
+    /// [`FailoverCoordinator::run`], and end its failover instances before it starts with its own store.
+    pub async fn wait_for_deadlock(&self) {
+        self.deadlock_found.notified().await;
+    }
+
     async fn check(
         &self,
         view: &ClusterView,
@@ -140,6 +167,7 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
             .collect();
         let situation = TakeoverContext {
             view,
+            is_deadlocked: self.is_deadlocked.get(),
             peers: &self.node.peers(),
             replicas: &standbys,
             instances: &instances

@@ -25,9 +25,11 @@
 //! The state machines `takeover.rs`, `upkeep.rs`, `failback.rs` and `returning.rs` only decide. `coordinator.rs` and
 //! `stopping.rs` carry out their decisions through [`FailoverHost`], which the broker implements with processes, and the
 //! simulator without. `starting.rs` gives a store back early if the start of the whole cluster depends on that.
+//! `deadlock.rs` decides when a returning node must run failover instances before it has its own store back.
 #![forbid(unsafe_code)]
 
 mod coordinator;
+mod deadlock;
 mod failback;
 mod followers;
 mod handover;

@@ -32,6 +32,8 @@ const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(8);
 /// State of this node that takeovers depend on.
 pub(crate) struct TakeoverContext<'a> {
     pub view: &'a ClusterView,
+    /// Whether this node is returning, and takes over stores while it is down because of a deadlock.
+    pub is_deadlocked: bool,
     pub peers: &'a [PeerStatus],
     /// Replicas on this machine that may be taken over, with the state of their standby process.
     pub replicas: &'a BTreeMap<StoreId, StandbyState>,
@@ -223,7 +225,7 @@ fn is_orphaned(situation: &TakeoverContext<'_>, id: StoreId, store: &SessionStor
     let may_take = store.followers.contains(&me) || store.is_promoted(me);
     let was_interrupted =
         state.is_failover_pending(store.owner, me) && !situation.instances.contains(&store.owner);
-    situation.view.is_up
+    (situation.view.is_up || situation.is_deadlocked)
         && !is_own
         && (is_inherited || was_interrupted || may_take && is_down(state, store.owner))
 }
@@ -270,6 +272,7 @@ mod tests {
             };
             let situation = TakeoverContext {
                 view: &view,
+                is_deadlocked: false,
                 peers: &[PeerStatus {
                     links,
                     disconnected_for,

@@ -24,6 +24,8 @@ use transition::Transition;
 
 /// First cluster version with [`Proposal::RemoveLost`].
 const MIN_CLUSTER_VERSION_FOR_REMOVING_LOST_NODES: u16 = 5;
+/// First cluster version in which [`Proposal::RemoveLost`] can start a failover.
+const MIN_CLUSTER_VERSION_FOR_FAILOVERS_ON_DOWN_NODES: u16 = 6;
 
 impl ClusterState {
     /// Applies the log entry at `index`. An error means that the whole entry was refused.
@@ -62,7 +64,7 @@ impl ClusterState {
                 lease_ms,
             } => transition.expire(node, epoch, lease_ms).map(|()| vec![]),
             Proposal::RemoveLost { node, command, .. } => {
-                let refusal = transition.remove_lost_node(node, command).err();
+                let refusal = transition.command_of_down_node(node, command).err();
                 Ok(Vec::from_iter(refusal.map(|refusal| (0, refusal))))
             }
             Proposal::ForceVersion { version } => {
@@ -85,20 +87,32 @@ impl ClusterState {
         refused.map(|refused| Changes { made, refused })
     }
 
-    /// Checks whether a command may be proposed with [`Proposal::RemoveLost`].
+    /// Checks whether the node `from` may propose a command with [`Proposal::RemoveLost`].
     ///
     /// # Errors
-    /// The command doesn't remove or replace a member that is down, or the cluster version is too old for
-    /// `RemoveLost` entries.
-    pub fn check_removal_of_lost_node(&self, command: &Command) -> Result<(), Refusal> {
-        if self.version < MIN_CLUSTER_VERSION_FOR_REMOVING_LOST_NODES {
+    /// The command neither removes or replaces a member that is down, nor starts a failover instance of `from`. Or the
+    /// cluster version is too old for it.
+    pub fn check_command_of_down_node(
+        &self,
+        from: NodeId,
+        command: &Command,
+    ) -> Result<(), Refusal> {
+        let min_version = match command {
+            Command::StartFailover { .. } => MIN_CLUSTER_VERSION_FOR_FAILOVERS_ON_DOWN_NODES,
+            _ => MIN_CLUSTER_VERSION_FOR_REMOVING_LOST_NODES,
+        };
+        if self.version < min_version {
             let version = self.version;
             return Err(Refusal::RequiresNewerVersion { version });
         }
-        let (Command::Remove { node } | Command::Replace { replaced: node, .. }) = command else {
-            return Err(Refusal::WrongStatus);
+        let is_allowed = match command {
+            Command::Remove { node } | Command::Replace { replaced: node, .. } => {
+                self.member(*node)?.status == MemberStatus::Down
+            }
+            Command::StartFailover { parent, .. } => *parent == from,
+            _ => false,
         };
-        if self.member(*node)?.status != MemberStatus::Down {
+        if !is_allowed {
             return Err(Refusal::WrongStatus);
         }
         Ok(())
@@ -146,9 +160,9 @@ impl Transition<'_> {
         Ok(refused)
     }
 
-    fn remove_lost_node(&mut self, from: NodeId, command: Command) -> Result<(), Refusal> {
+    fn command_of_down_node(&mut self, from: NodeId, command: Command) -> Result<(), Refusal> {
         self.state.member(from)?;
-        self.state.check_removal_of_lost_node(&command)?;
+        self.state.check_command_of_down_node(from, &command)?;
         self.command(from, command)
     }
 

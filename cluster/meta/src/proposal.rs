@@ -60,12 +60,15 @@ pub enum Proposal {
     },
     /// Removes or replaces a member that is down. Unlike [`Proposal::Batch`], this entry is accepted from a node that
     /// is not up, because the proposing node may be unable to finish starting until the down member is removed.
+    /// From cluster version 6, it can also start a failover instance, which returning nodes need if they have the only
+    /// copies of each other's session stores.
     RemoveLost {
         /// ID of the proposing node.
         node: NodeId,
         /// Random number of the proposing process, by which it recognizes its entry.
         process: u64,
-        /// [`Command::Remove`] or [`Command::Replace`]. Others are refused.
+        /// [`Command::Remove`], [`Command::Replace`], or [`Command::StartFailover`] with the proposing node as the
+        /// parent. Others are refused.
         command: Command,
     },
     /// Raises the cluster version, whatever versions the members have declared. The leader appends this entry if the

@@ -12,8 +12,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::nodes::{
-    ask_for_session, cluster_address, cluster_command, connect_persistent, own_status, three_nodes,
-    three_nodes_with,
+    SHORT_LEASE, ask_for_session, cluster_address, cluster_command, connect_persistent, own_status,
+    three_nodes, three_nodes_with,
 };
 use crate::replication::expect_replicas;
 
@@ -157,6 +157,52 @@ fn an_instance_exits_after_the_failback_even_if_it_hangs() {
         }
         let is_gone = || kill_process(instance, Signal::WINCH).is_err();
         WAIT.some("the instance exits", || is_gone().then_some(()));
+    }
+}
+
+#[test]
+fn returning_nodes_with_the_only_replicas_of_each_other_get_their_sessions_back() {
+    // With this setting, a node that is down stays a follower.
+    const ALL_COPIES: &str = "cluster.min_copies = 3\n";
+    const TAKEOVER: &str = "now serves the sessions";
+    let mut nodes = three_nodes_with(&format!(
+        "cluster.name = \"n{{node}}\"\ncluster.copies = 3\n{ALL_COPIES}{SHORT_LEASE}"
+    ));
+    WAIT.until("each node has two replicas", || {
+        let count = |node: &Daemon| own_status(node)["replicas"].as_array().map(Vec::len);
+        nodes.iter().all(|node| count(node) == Some(2))
+    });
+    for (at, node) in nodes.iter().enumerate() {
+        create_session(node, &format!("patient-{at}"));
+    }
+    let launch_without_min_copies = |node: &mut Daemon| {
+        let config = fs::read_to_string(node.file("dunlin.toml")).expect("a file");
+        node.write("dunlin.toml", &config.replace(ALL_COPIES, ""));
+        node.launch_again();
+    };
+
+    nodes[0].crash();
+    let at = WAIT.some("a failover", || {
+        let status = cluster_command(&nodes[1], &["status", "--json"]);
+        (1..3_usize).find(|at| status.contains(&format!("n0 beside n{at}")))
+    });
+    let [first, parent, second] = nodes.get_disjoint_mut([0, at, 3 - at]).expect("three");
+    parent.expect_log(TAKEOVER);
+    // The first node must not get its sessions back, but the second failover needs its vote.
+    for instance in instances(parent) {
+        send_signal(instance, Signal::STOP);
+    }
+    second.crash();
+    launch_without_min_copies(first);
+    parent.expect_log(TAKEOVER);
+    parent.crash();
+    launch_without_min_copies(second);
+
+    first.expect_start();
+    second.expect_start();
+    assert!(first.has_logged("copies of each other's sessions"));
+    for at in 0..3 {
+        resume(first, &format!("patient-{at}")).disconnect();
     }
 }
 

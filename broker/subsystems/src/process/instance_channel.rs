@@ -38,3 +38,7 @@ pub enum ToInstance {
 
 /// Byte that a standby instance sends to its node when it has loaded the replica.
 pub const LOADED: u8 = b'L';
+
+/// Environment variable that makes `dunlin serve` run as the copier: a child process that fetches this node's session
+/// store from other nodes before the broker starts. Its standard input is then a socket to the parent process.
+pub const COPIER_VARIABLE: &str = "_DUNLIN_COPIER";

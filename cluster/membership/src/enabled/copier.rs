@@ -2,6 +2,8 @@
 //!
 //! While the copier runs, it acts as this node in the cluster. It is a separate process because a running member cannot
 //! switch to another store, and the loaded sessions must stay in the memory of the process that is going to serve them.
+//!
+//! If returning nodes have the only copies of each other's stores, the copier also runs failover instances.
 
 use std::cell::{Cell, OnceCell};
 use std::convert::Infallible;
@@ -13,15 +15,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_config::{ByteSize, Config, LoadedConfig, StoreKind};
+use dunlin_config::{ByteSize, Config, ConfigSnapshot, LoadedConfig, StoreKind};
 use dunlin_control::{Readiness, keep_checking};
-use dunlin_failover::{CheckDepth, ReturnStep, Returning, StoreCheck, repair_returned_log};
-use dunlin_node::{FailoverRecord, Node};
+use dunlin_failover::{
+    CheckDepth, FailoverCoordinator, ReturnStep, Returning, StoreCheck, repair_returned_log,
+};
+use dunlin_node::{ClusterView, FailoverRecord, Node};
 use dunlin_os::machine;
 use dunlin_store::Preload;
 use dunlin_subsystems::disk_watch::DiskWatch;
 use dunlin_subsystems::node_identity::directory;
-use dunlin_subsystems::process::instance_channel::LOADED;
+use dunlin_subsystems::process::instance_channel::{COPIER_VARIABLE, LOADED};
 use dunlin_subsystems::process::signals::Signals;
 use dunlin_subsystems::storage::restore::restore;
 use dunlin_subsystems::uploads::Uploads;
@@ -32,6 +36,7 @@ use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use super::instances::Instances;
 use super::membership::Cluster;
 use super::problems::report_condition;
 use super::readiness::Checks;
@@ -40,10 +45,6 @@ use super::{commands, removal, repair, start, status, waiting};
 use crate::error::ClusterError;
 use crate::view::{LocalNodeHealth, StartupWaitReason};
 use crate::wait_requests::{WaitAnswer, WaitRequest};
-
-/// Environment variable that makes `dunlin serve` run as the copier: a child process that fetches this node's session
-/// store from other nodes before the broker starts. Its standard input is then a socket to the parent process.
-pub const COPIER_VARIABLE: &str = "_DUNLIN_COPIER";
 
 /// Interval at which the copier checks whether the failback is complete. Clients wait meanwhile.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -195,12 +196,47 @@ async fn copy(
     };
     let reporter = node.clone();
     let _watch = DiskWatch::start(config, move |disk| reporter.report_disk(disk))?;
+    // Dropping the instances kills their processes and waits for them. So they have released their directories before
+    // the parent process gets the last report, and starts them again.
+    let instances = Instances::new(
+        config.data_dir.clone(),
+        empty.router.clone(),
+        ConfigSnapshot(Vec::new()),
+    );
+    let coordinator = FailoverCoordinator::new(node.clone(), instances);
+    let readiness_checks = Checks {
+        node: &node,
+        local,
+        instances: coordinator.host(),
+    };
+    let check_for_deadlock = |view: &ClusterView| {
+        // The instances have no configuration until one has passed the checks.
+        if *readiness.borrow() == Readiness::Ready {
+            coordinator.check_for_deadlock(view);
+        }
+    };
     tokio::select! {
+        never = serve_stores_in_deadlock(&coordinator, config.cluster.takeover) => match never {},
         never = waiting::report_changes(&node, activity, None, report) => match never {},
-        error = keep_checking(Checks { node: &node, local }, &*node, &checks) => Err(error.into()),
-        returned = wait_for_store(&node, config, record, parent, loads, &readiness) => returned,
+        error = keep_checking(readiness_checks, &*node, &checks) => Err(error.into()),
+        returned = wait_for_store(&node, config, record, parent, loads, &readiness, check_for_deadlock) => returned,
         () = removal::wait_until_removed(&node) => Ok(CopierReport::Removed),
     }
+}
+
+/// Runs failover instances from the moment when this node is in a deadlock with other returning nodes.
+async fn serve_stores_in_deadlock(
+    coordinator: &FailoverCoordinator<Instances>,
+    delay: Duration,
+) -> Infallible {
+    coordinator.wait_for_deadlock().await;
+    tokio::join!(
+        coordinator.run(delay),
+        coordinator
+            .host()
+            .exchange_memory_use_with_child_processes()
+    );
+    std::future::pending().await
 }
 
 async fn check(
@@ -239,7 +275,7 @@ fn accept_replica(
 
 /// Waits until the node that took over this node's store has handed it back. Once the local copy has caught up, tells
 /// the broker (the parent process) to load it into memory, so that the broker can serve clients right after the
-/// handback.
+/// handback. Passes each view of the cluster to `on_view`.
 async fn wait_for_store(
     node: &Node,
     config: &Config,
@@ -247,6 +283,7 @@ async fn wait_for_store(
     parent: &UnixStream,
     loads: &Cell<u64>,
     readiness: &watch::Receiver<Readiness>,
+    on_view: impl Fn(&ClusterView),
 ) -> Result<CopierReport, Box<dyn Error>> {
     let machine = config.cluster.machine.clone().or_else(machine::boot_id);
     let mut returning = Returning::new(record);
@@ -291,6 +328,7 @@ async fn wait_for_store(
                 ReturnStep::Wait { is_loaded } => is_loaded,
             };
         report_loaded(is_loaded);
+        on_view(&view);
         sleep(CHECK_INTERVAL).await;
     }
     Err("the node stopped during failback".into())

@@ -10,7 +10,9 @@ use std::rc::Rc;
 use dunlin_config::ConfigSnapshot;
 use dunlin_failover::StandbyState;
 use dunlin_os::linux::private_memory_bytes;
-use dunlin_subsystems::process::instance_channel::{InstanceStart, LOADED, ToInstance};
+use dunlin_subsystems::process::instance_channel::{
+    COPIER_VARIABLE, InstanceStart, LOADED, ToInstance,
+};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -48,6 +50,7 @@ impl Instance {
         command.args(["serve", "--stand-in"]).arg(directory);
         // The service manager must only get the status of the node.
         command.env_remove("NOTIFY_SOCKET");
+        command.env_remove(COPIER_VARIABLE);
         let (messages, queued) = mpsc::channel(MAX_QUEUED_MESSAGES);
         let instance = Instance {
             process: command.stdin(OwnedFd::from(far)).spawn()?,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use dunlin_catalog::Catalog;
 use dunlin_catalog::files::{FILE, Selection};
 use dunlin_config::managed::ManagedSettings;
-use dunlin_config::{Config, LoadedConfig};
+use dunlin_config::{Config, ConfigSnapshot, LoadedConfig};
 use dunlin_control::ReadinessChecks;
 use dunlin_node::Node;
 use dunlin_subsystems::catalog::file::{self, CatalogError};
@@ -14,12 +14,15 @@ use dunlin_subsystems::process::blocking::in_background;
 use dunlin_subsystems::referenced_files::{SetupError, check_referenced_files};
 use dunlin_subsystems::uploads::Uploads;
 
+use super::instances::Instances;
 use super::membership::Cluster;
 
 pub struct Checks<'a> {
     pub node: &'a Arc<Node>,
     /// Configuration without managed settings.
     pub local: &'a LoadedConfig,
+    /// Gets each configuration that has passed the checks.
+    pub instances: &'a Instances,
 }
 
 impl ReadinessChecks for Checks<'_> {
@@ -42,7 +45,9 @@ impl ReadinessChecks for Checks<'_> {
         let in_use = merged.usable_part_of(settings);
         let cluster = Cluster::of(self.node.clone());
         cluster.fetch_uploads(&uploads, &in_use).await?;
-        Ok(check_files(&merged.config).await?)
+        check_files(&merged.config).await?;
+        self.instances.configure(ConfigSnapshot::capture(&merged));
+        Ok(())
     }
 
     async fn check_own_configuration(&self) -> Result<(), SetupError> {

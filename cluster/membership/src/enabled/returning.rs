@@ -19,14 +19,14 @@ use dunlin_config::LoadedConfig;
 use dunlin_log::Directory;
 use dunlin_node::{FailoverRecord, complete_failback};
 use dunlin_store::Preload;
-use dunlin_subsystems::process::instance_channel::LOADED;
+use dunlin_subsystems::process::instance_channel::{COPIER_VARIABLE, LOADED};
 use dunlin_subsystems::storage::standby;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use super::copier::{COPIER_VARIABLE, CopierReport, send_request};
+use super::copier::{CopierReport, send_request};
 use super::removal;
 use crate::error::ClusterError;
 use crate::view::StartupWaitReason;

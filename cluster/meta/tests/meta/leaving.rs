@@ -2,7 +2,7 @@
 
 use dunlin_meta::{Command, Epoch, Proposal, Refusal, SnapshotDecoder, StoreId};
 
-use crate::arbitrary::node_id;
+use crate::arbitrary::{node, node_id};
 use crate::golden::golden;
 use crate::voters::state;
 
@@ -54,5 +54,26 @@ fn a_node_that_is_down_can_only_remove_members_that_are_down() {
         let changes = state.apply(4, proposal).expect("a new entry");
         assert_eq!(changes.refused.first().map(|(_, why)| *why), refusal);
         assert_eq!(state.member(node).is_ok(), refusal.is_some());
+    }
+}
+
+#[test]
+fn a_node_that_is_down_can_only_start_its_own_failover_instances() {
+    let too_old = Refusal::RequiresNewerVersion { version: 5 };
+    for (version, parent, expected) in [
+        (6, 1, Ok(())),
+        (6, 2, Err(Refusal::WrongStatus)),
+        (5, 1, Err(too_old)),
+    ] {
+        let start = Command::StartFailover {
+            node: node(3),
+            store: StoreId::new(2).expect("not 0"),
+            parent: node_id(parent),
+        };
+        let state = state(version, Vec::new());
+        assert_eq!(
+            state.check_command_of_down_node(node_id(1), &start),
+            expected
+        );
     }
 }

@@ -220,10 +220,14 @@ impl LocalMember {
     pub fn request(&mut self, commands: Vec<Command>, reply: Reply) {
         let state = self.state_machine.state();
         let waits_for_store = self.proposals.checks_store || self.proposals.is_failed_over;
-        if let [command @ (Command::Remove { .. } | Command::Replace { .. })] = &commands[..]
+        if let [
+            command @ (Command::Remove { .. }
+            | Command::Replace { .. }
+            | Command::StartFailover { .. }),
+        ] = &commands[..]
             && waits_for_store
         {
-            match state.check_removal_of_lost_node(command) {
+            match state.check_command_of_down_node(self.node_id(), command) {
                 Ok(()) => {
                     let proposal = Proposal::RemoveLost {
                         node: self.node_id(),
@@ -232,8 +236,8 @@ impl LocalMember {
                     };
                     return self.lost_members.push(proposal, reply);
                 }
-                // Refuse the removal now instead of queueing it. Queued commands are only proposed once this node is
-                // up, and it may be unable to come up until the member is removed.
+                // Refuse the command now instead of queueing it. Queued commands are only proposed once this node is
+                // up, and it may be unable to come up until the command is applied.
                 Err(refusal) => {
                     let _ = reply.send(Err(refusal));
                     return;

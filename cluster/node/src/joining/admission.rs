@@ -92,6 +92,10 @@ impl NodeCertificateIssuer {
             return Ok(member);
         };
         let (id, parent) = (node.id, member);
+        // A parent that is down has added its instance itself.
+        if view(&self.metadata).await?.state.failover_parent(id) == Some(parent) {
+            return Ok(id);
+        }
         let start_failover = Command::StartFailover {
             node,
             store,

@@ -1,7 +1,8 @@
 //! Removals of lost members that this node proposes while it is down.
 //!
 //! Only nodes that are up can propose batches. After a power failure, all remaining nodes may stay down because they wait for
-//! a copy on a lost machine, so the removal of that machine needs another kind of entry.
+//! a copy on a lost machine, so the removal of that machine needs another kind of entry. A returning
+//! node starts a failover instance with the same kind of entry.
 
 use std::time::Instant;
 

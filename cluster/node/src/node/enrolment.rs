@@ -38,16 +38,20 @@ pub async fn enrol_instance(
         .members()
         .map(|member| member.node.clone())
         .collect();
-    let identity = match parent.credentials().authority() {
+    let authority = parent.credentials().authority();
+    // The node that issues the certificate can add the instance too, but only if it is up. If the parent is down, all
+    // other nodes may be down as well.
+    if authority.is_some() || !view.is_up {
+        let start = Command::StartFailover {
+            node: node.clone(),
+            store,
+            parent: parent.id(),
+        };
+        parent.propose(start).await.map_err(io::Error::other)?;
+    }
+    let identity = match authority {
         Some(authority) => {
-            let id = node.id;
-            let start = Command::StartFailover {
-                node,
-                store,
-                parent: parent.id(),
-            };
-            parent.propose(start).await.map_err(io::Error::other)?;
-            Identity::generate(&authority, id, parent.credentials().issue_time())?
+            Identity::generate(&authority, node.id, parent.credentials().issue_time())?
         }
         None => request_identity(parent, &members, FailoverRequest { node, store }).await?,
     };

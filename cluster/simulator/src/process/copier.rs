@@ -48,11 +48,18 @@ pub async fn run(broker: Rc<Broker>, record: FailoverRecord) -> io::Result<Exit>
     });
     dispatcher.close_unserved();
     broker.machine.begin_step("copiers started", record.store);
+    let serve_stores_in_deadlock = async {
+        broker.coordinator.wait_for_deadlock().await;
+        let delay = broker.machine.environment.settings.takeover;
+        broker.coordinator.run(delay).await;
+        std::future::pending().await
+    };
     tokio::select! {
         biased;
         () = broker.stop.notified() => Ok(Exit::Stopped),
         never = keep_checking(&*broker, &*broker.node, &checks) => match never {},
         exit = wait_for_store(&broker, record, log, &readiness) => exit,
+        never = serve_stores_in_deadlock => never,
     }
 }
 
@@ -139,6 +146,9 @@ async fn wait_for_store(
             ReturnStep::Wait { is_loaded } => is_loaded,
         };
         report_loaded(is_loaded);
+        if *readiness.borrow() == Readiness::Ready {
+            broker.coordinator.check_for_deadlock(&view);
+        }
         sleep(CHECK_INTERVAL).await;
     }
     Ok(Exit::Stopped)

@@ -181,6 +181,8 @@ impl ReadinessChecks for &Broker {
         if !self.has_bug(Bug::ReadinessNotChecked) {
             plugins::fetch_and_load(self, settings).await?;
         }
+        // The failover instances of a copier get the settings that have passed the check.
+        self.machine.running_settings.replace(settings.clone());
         Ok(())
     }
 
