@@ -39,7 +39,7 @@ const QUEUE: ClientHash = ClientHash([0xc1; 16]);
 
 fn declare_queue() -> Vec<Command> {
     let client = QUEUE;
-    let store = StoreId::new(1).unwrap();
+    let store = StoreId::new(1).expect("not 0");
     let filters = vec![300];
     vec![
         Command::BeginSession { client, store },
