@@ -140,6 +140,13 @@ impl Presence<'_> {
         true
     }
 
+    /// Returns whether the retained state of a client says "online" while the client has no connection to this node.
+    pub fn is_online_without_local_connection(&self, client_id: &str) -> bool {
+        let session = self.0.session(client_id);
+        !session.is_some_and(|session| session.has_client())
+            && self.state_of(client_id).as_ref().is_some_and(is_online)
+    }
+
     fn state_of(&self, client_id: &str) -> Option<Message> {
         self.0
             .retained_message(TopicName::new(&topics::state_topic(client_id)).ok()?)

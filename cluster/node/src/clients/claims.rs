@@ -17,7 +17,7 @@ mod responses;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,6 +58,9 @@ pub(crate) struct Claims {
     coordinator: Mutex<ClaimCoordinator>,
     // Requests of this node about client IDs that wait for a response.
     requests: Mutex<ClaimRequests>,
+    /// Client IDs that their coordinators may list as owned by this node although no connection uses them. Bounded by
+    /// the claims and releases between two calls of [`Claims::take_possibly_unused_ids`].
+    possibly_unused: Mutex<BTreeSet<Arc<str>>>,
     pub attaching: Arc<AttachingClients>,
     pub queued: Arc<QueuedClients>,
 }
@@ -82,6 +85,7 @@ impl Claims {
             changes: Notify::new(),
             coordinator: Mutex::new(coordinator),
             requests: Mutex::default(),
+            possibly_unused: Mutex::default(),
             attaching: Arc::new(AttachingClients::new(evictions)),
             queued: Arc::default(),
         }
@@ -98,6 +102,17 @@ impl Claims {
     pub fn coordinates_unowned_id(&self, client_id: &str) -> bool {
         self.coordinator_of(client_id) == self.me
             && !self.coordinator.lock().is_client_id_owned(client_id)
+    }
+
+    /// Records that the coordinator of a client ID may list this node as the owner although no connection uses the ID.
+    pub fn mark_possibly_unused(&self, client_id: Arc<str>) {
+        self.possibly_unused.lock().insert(client_id);
+    }
+
+    /// Removes and returns the client IDs that this node may own without a connection: their claims were granted or
+    /// abandoned, or their releases could not be sent.
+    pub fn take_possibly_unused_ids(&self) -> BTreeSet<Arc<str>> {
+        std::mem::take(&mut *self.possibly_unused.lock())
     }
 
     fn coordinator_of(&self, client_id: &str) -> NodeId {
@@ -207,8 +222,16 @@ impl Claims {
             members_id: self.members.load().id,
             client_id: client_id.to_owned(),
         };
-        self.request(Some(client_id), contest, coordinator, claim)
-            .await
+        let mut attempt = ClaimAttempt {
+            claims: self,
+            client_id,
+            may_be_granted: true,
+        };
+        let outcome = self
+            .request(Some(client_id), contest, coordinator, claim)
+            .await;
+        attempt.finish(&outcome);
+        outcome
     }
 
     /// Ends a client's session on another node. Waits until that node responds, so the caller must
@@ -279,8 +302,13 @@ impl Claims {
             return;
         }
         let coordinator = self.coordinator_of(client_id);
-        let client_id = client_id.to_owned();
-        let _ = self.send(coordinator, ClaimFrame::Released { client_id, last });
+        let released = ClaimFrame::Released {
+            client_id: client_id.to_owned(),
+            last,
+        };
+        if self.send(coordinator, released).is_err() {
+            self.mark_possibly_unused(client_id.into());
+        }
     }
 
     fn send(&self, to: NodeId, frame: ClaimFrame) -> Result<(), SendError> {
@@ -306,5 +334,27 @@ impl Claims {
             is_forced: true,
             request: None,
         });
+    }
+}
+
+/// Guard that marks a client ID as possibly unused when its claim ends, unless the claim was refused. The coordinator
+/// may have granted a claim whose caller stops waiting, and the client of a granted claim may never attach.
+struct ClaimAttempt<'c> {
+    claims: &'c Claims,
+    client_id: &'c str,
+    may_be_granted: bool,
+}
+
+impl ClaimAttempt<'_> {
+    fn finish(&mut self, outcome: &Result<ClaimOutcome, ClaimError>) {
+        self.may_be_granted = matches!(outcome, Ok(ClaimOutcome::Granted(_)));
+    }
+}
+
+impl Drop for ClaimAttempt<'_> {
+    fn drop(&mut self) {
+        if self.may_be_granted {
+            self.claims.mark_possibly_unused(self.client_id.into());
+        }
     }
 }

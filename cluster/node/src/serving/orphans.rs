@@ -17,6 +17,8 @@ use crate::node::Node;
 const PAGE_INTERVAL: Duration = Duration::from_millis(250);
 /// Timeout for claiming a client ID. After a timeout, the client is checked again in the next scan.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
+/// Interval between checks of the client IDs that this node may own without a connection.
+const UNUSED_IDS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Publishes disconnect events for clients that are reported as online although no node owns their ID. Never returns.
 pub(super) async fn end_orphans(
@@ -45,23 +47,57 @@ pub(super) async fn end_orphans(
                 .iter()
                 .filter(|it| must_check_online_state_of(&node, it))
             {
-                // Try to become the owner of the client ID. This fails if the client is connected, or if another node
-                // is already publishing the client's disconnect event.
-                let claim = timeout(
-                    CLAIM_TIMEOUT,
-                    node.claims().claim(client_id, ConflictPolicy::GiveUp),
-                );
-                if let Ok(Ok(ClaimOutcome::Granted(_guard))) = claim.await
-                    && !node.moves().is_moving(client_id)
-                {
-                    dispatch
-                        .borrow_mut()
-                        .report_offline_if_connection_node_failed(client_id, false);
-                }
-                node.release_if_unused(client_id);
+                end_if_orphaned(&node, &dispatch, client_id).await;
             }
         }
     }
+}
+
+/// Publishes disconnect events for clients that are reported as online while this node owns their ID without a
+/// connection, for example because a client gave up during its claim. [`end_orphans`] skips these clients, because their
+/// coordinator knows an owner. Never returns.
+pub(super) async fn end_orphans_with_unused_ids(
+    node: Arc<Node>,
+    router: Arc<Router>,
+    dispatch: Rc<RefCell<Dispatch>>,
+) {
+    loop {
+        sleep(UNUSED_IDS_INTERVAL).await;
+        // The first timeout postpones the remaining checks, so that new client IDs don't pile up meanwhile.
+        let mut is_responsive = true;
+        for client_id in node.claims().take_possibly_unused_ids() {
+            // The node with a persistent session checks its client, whichever node owns the ID.
+            if !Presence(&router).is_online_without_local_connection(&client_id)
+                || node.directory().owner_of_client(&client_id).is_some()
+            {
+                continue;
+            }
+            if is_responsive && node.not_ready_reason().is_none() {
+                is_responsive = end_if_orphaned(&node, &dispatch, &client_id).await;
+            } else {
+                node.claims().mark_possibly_unused(client_id);
+            }
+        }
+    }
+}
+
+/// Reports a client as offline if this node can become the owner of its ID, and has no connection of the client. Returns
+/// whether the coordinator of the ID has responded in time.
+async fn end_if_orphaned(node: &Node, dispatch: &RefCell<Dispatch>, client_id: &Arc<str>) -> bool {
+    // The claim fails if the client is connected to another node, or if another node is already publishing the
+    // client's disconnect event.
+    let claim = node.claims().claim(client_id, ConflictPolicy::GiveUp);
+    let outcome = timeout(CLAIM_TIMEOUT, claim).await;
+    let has_responded = outcome.is_ok();
+    if matches!(outcome, Ok(Ok(ClaimOutcome::Granted(_)))) && !node.moves().is_moving(client_id) {
+        dispatch
+            .borrow_mut()
+            .report_offline_if_connection_node_failed(client_id, false);
+    }
+    // The guard in the outcome would prevent the release.
+    drop(outcome);
+    node.release_if_unused(client_id);
+    has_responded
 }
 
 /// Returns whether this node must check if a client is wrongly reported as online. This is the task of the node with

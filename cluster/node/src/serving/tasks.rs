@@ -9,7 +9,7 @@ use tokio::task::spawn_local;
 
 use crate::node::Node;
 use crate::serving::evictions::run_evictions;
-use crate::serving::orphans::end_orphans;
+use crate::serving::orphans::{end_orphans, end_orphans_with_unused_ids};
 use crate::serving::queued_clients::release_client_ids_after_queue_delivery;
 use crate::serving::refusals::announce_refusals;
 use crate::serving::revocations::serve_revocations;
@@ -31,6 +31,11 @@ pub fn serve_peers(node: &Arc<Node>, router: &Arc<Router>, dispatch: &Rc<RefCell
     spawn_local(announce_refusals(node.clone(), router.clone()));
     spawn_local(report_usage(node.clone(), router.clone()));
     spawn_local(end_orphans(node.clone(), router.clone(), dispatch.clone()));
+    spawn_local(end_orphans_with_unused_ids(
+        node.clone(),
+        router.clone(),
+        dispatch.clone(),
+    ));
     spawn_local(run_evictions(
         node.clone(),
         router.clone(),

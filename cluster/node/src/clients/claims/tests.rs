@@ -312,6 +312,35 @@ async fn a_claim_that_gives_up_leaves_the_owner_connected() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_remembers_client_ids_that_it_may_own_without_a_connection() {
+    let (nodes, client_id, _evicted) = three_nodes();
+    let first = &nodes[0].0;
+    let second = &nodes[1].0;
+    let coordinator = &nodes[2].0;
+    let expected = BTreeSet::from([Arc::<str>::from(client_id.as_str())]);
+
+    // The client gives up before its claim is granted.
+    let claim = first.claim(&client_id, ConflictPolicy::Insist);
+    assert!(timeout(Duration::from_millis(10), claim).await.is_err());
+    deliver(&nodes);
+    assert!(!coordinator.coordinates_unowned_id(&client_id));
+    assert_eq!(first.take_possibly_unused_ids(), expected);
+
+    // Only the listed owner can check the client.
+    let claim = second.claim(&client_id, ConflictPolicy::GiveUp);
+    assert!(with_network(&nodes, claim).await.is_err());
+    assert!(second.take_possibly_unused_ids().is_empty());
+    let claim = first.claim(&client_id, ConflictPolicy::GiveUp);
+    assert!(with_network(&nodes, claim).await.is_ok());
+    assert_eq!(first.take_possibly_unused_ids(), expected);
+
+    // The release doesn't fit into the link.
+    *nodes[0].1.capacity.lock() = Some(0);
+    first.release(&client_id, || false);
+    assert_eq!(first.take_possibly_unused_ids(), expected);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_late_response_to_a_yield_does_not_give_up_a_claim_that_is_being_granted() {
     let (me, coordinator) = (node(1), node(2));
     let members = LiveMembers {
