@@ -1,12 +1,12 @@
 //! Choice of the sessions that move to this node, and of their pace.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_meta::{ClusterState, NodeId, StoreId};
+use dunlin_meta::{ClientHash, NodeId, StoreId};
 use dunlin_router::{Dispatch, Session};
 use tokio::task::spawn_local;
 use tokio::time::sleep;
@@ -16,7 +16,7 @@ use super::spreading;
 use super::stream::MoveStream;
 use super::target::{SessionsToMoveHere, Target};
 use crate::clients::moves::Stores;
-use crate::clients::spread::is_spread;
+use crate::clients::spread::{dead_letters_of, is_spread};
 use crate::frames::moves::MoveFrame;
 use crate::node::Node;
 
@@ -148,8 +148,13 @@ async fn choose_sessions_to_move_here(
         && let Some(owner) = directory.owner(store)
         && let Some(view) = node.view().await
     {
+        let sessions = view.state.sessions();
+        let placed = sessions.map(|(client, session)| (client, session.store));
+        let counts = count_sessions(placed, &moves.spread.runnable(), |client_id| {
+            directory.client_hash(client_id)
+        });
         let spare = session_count_to_take_over(
-            &count_sessions(&view.state),
+            &counts,
             &stores,
             own,
             store,
@@ -180,11 +185,26 @@ async fn choose_sessions_to_move_here(
     batches
 }
 
-fn count_sessions(state: &ClusterState) -> HashMap<StoreId, u64> {
+/// Counts the sessions in each store, except for the `spread` ones and their dead letters.
+///
+/// Spread sessions only move by name, one at a time. A batch that asked for their number would stay empty, and would
+/// involve all nodes at every tick until the last of them has moved.
+fn count_sessions(
+    placed: impl Iterator<Item = (ClientHash, StoreId)>,
+    spread: &[Arc<str>],
+    hash: impl Fn(&str) -> Option<ClientHash>,
+) -> HashMap<StoreId, u64> {
+    let mut excluded = HashSet::new();
+    for client_id in spread {
+        excluded.extend(hash(client_id));
+        if let Some(dead_letters) = dead_letters_of(client_id) {
+            excluded.extend(hash(&dead_letters));
+        }
+    }
     let mut counts = HashMap::new();
-    state
-        .sessions()
-        .for_each(|(_, session)| *counts.entry(session.store).or_default() += 1);
+    for (_, store) in placed.filter(|(client, _)| !excluded.contains(client)) {
+        *counts.entry(store).or_default() += 1;
+    }
     counts
 }
 
@@ -229,6 +249,28 @@ fn session_count_to_take_over(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn queues_streams_and_dead_letters_are_not_requested_in_batches() {
+        let [own, removed] = [1, 2].map(|id| StoreId::new(id).expect("a non-zero ID"));
+        let stores = Stores {
+            permanent: vec![own],
+            ..Stores::default()
+        };
+        let client_ids = ["$queue.jobs", "$dead.jobs", "$stream.log", "sensor"];
+        let spread = ["$queue.jobs", "$stream.log"].map(Arc::<str>::from);
+        let hash = |client_id: &str| {
+            let position = client_ids.iter().position(|other| *other == client_id)?;
+            Some(ClientHash([position as u8; 16]))
+        };
+        let requested = |remaining: &[&str]| {
+            let clients = remaining.iter().copied().filter_map(hash);
+            let counts = count_sessions(clients.map(|client| (client, removed)), &spread, hash);
+            session_count_to_take_over(&counts, &stores, own, removed, true)
+        };
+        assert_eq!(requested(&client_ids), 1);
+        assert_eq!(requested(&client_ids[..3]), 0);
+    }
 
     #[test]
     fn the_sessions_of_a_removed_node_fill_up_the_emptiest_stores() {
