@@ -20,8 +20,8 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// letters or reading the history of a stream.
 pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Maximum number of queues, streams and partitions in which one call deletes the messages of a tenant at a time.
-const MAX_CONCURRENT_DELETIONS: usize = 32;
+/// Maximum number of queues, streams and partitions that one call waits for at a time.
+const MAX_CONCURRENT_REQUESTS: usize = 32;
 
 /// Size at which no more dead letters are requested for a list.
 const MAX_LIST_BYTES: usize = 256 << 10;
@@ -45,9 +45,17 @@ impl Feeds {
 
     /// Returns the state of each session that belongs to `id`. There is at least one.
     pub(crate) async fn statuses(&self, id: &FeedId) -> Result<Vec<FeedStatus>, ManageError> {
+        let request = |id: FeedId| async move {
+            let reply = self.execute(&id, Command::Status, STATUS_TIMEOUT).await;
+            (id, reply)
+        };
+        // Each partition may be on another node. The round trips must not add up.
+        let mut replies = stream::iter(self.sessions_of(id))
+            .map(request)
+            .buffered(MAX_CONCURRENT_REQUESTS);
         let mut statuses = Vec::new();
-        for id in self.sessions_of(id) {
-            match self.execute(&id, Command::Status, STATUS_TIMEOUT).await {
+        while let Some((id, reply)) = replies.next().await {
+            match reply {
                 Ok((Reply::Status(status), _)) => statuses.push(FeedStatus { id, ..*status }),
                 // An undeclared partition disappears when it is empty.
                 Err(ManageError::NotFound) => {}
@@ -101,8 +109,13 @@ impl Feeds {
             let first =
                 u64::from(status.id.partition_index().unwrap_or(0)) * POSITIONS_PER_PARTITION;
             let mut from = from.saturating_sub(first);
-            // Only an empty list shows that a partition has no more dead letters.
-            while from < POSITIONS_PER_PARTITION && letters.len() < limit && bytes < MAX_LIST_BYTES
+            // A short list isn't necessarily the last one. The count in the status saves the round trip for an empty
+            // list, unless some dead letters are before `from` or were deleted since.
+            let mut unlisted = status.dead_letters;
+            while unlisted > 0
+                && from < POSITIONS_PER_PARTITION
+                && letters.len() < limit
+                && bytes < MAX_LIST_BYTES
             {
                 let command = Command::ListDeadLetters {
                     from,
@@ -110,6 +123,7 @@ impl Feeds {
                 };
                 let (_, items) = self.execute(&status.id, command, COMMAND_TIMEOUT).await?;
                 from = items.last().map_or(u64::MAX, |last| last.number + 1);
+                unlisted = unlisted.saturating_sub(items.len() as u64);
                 for item in items {
                     bytes += item.message.memory_bytes();
                     letters.push(DeadLetter {
@@ -161,7 +175,7 @@ impl Feeds {
         // Each partition waits for round trips and a commit, and perhaps for a move. These waits must not add up.
         let mut deletions = stream::iter(sessions)
             .map(delete)
-            .buffer_unordered(MAX_CONCURRENT_DELETIONS);
+            .buffer_unordered(MAX_CONCURRENT_REQUESTS);
         let mut deleted = BTreeMap::<FeedId, u64>::new();
         while let Some((id, result)) = deletions.next().await {
             match result {
@@ -270,10 +284,13 @@ impl Feeds {
 mod tests {
     use std::sync::Arc;
 
+    use dunlin_codec::Qos;
     use dunlin_router::Partitioning;
+    use dunlin_session::{Message, MessageParts, SessionId};
 
     use super::*;
     use crate::definition::{Catalog, Definition, FeedKind, QueueSettings, Settings};
+    use crate::link::Peer;
 
     const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -283,15 +300,7 @@ mod tests {
         wait: Duration,
         mut host: impl FnMut(u16, &Command) -> Option<Reply>,
     ) -> Result<u64, ManageError> {
-        let id = jobs();
-        let definition = Definition {
-            id: id.clone(),
-            topics: Vec::new(),
-            settings: Settings::Queue(QueueSettings::default()),
-            partitioning: Partitioning::new(3, None).unwrap(),
-        };
-        let feeds = Feeds::default();
-        feeds.declare(Catalog::from([(id.clone(), Arc::new(definition))]));
+        let feeds = queue_with_three_partitions();
         let mut links = feeds.0.new_links.lock().take().unwrap();
         let serve = async {
             while let Some((partition, peer)) = links.recv().await {
@@ -303,13 +312,88 @@ mod tests {
             }
         };
         let deadline = Instant::now() + wait;
-        let ids = [id];
+        let ids = [jobs()];
         tokio::select! {
             deleted = feeds.delete_messages_of_tenant(&ids, "acme", deadline) => {
                 deleted.map(|counts| counts[&jobs()]).map_err(|(_, error)| error)
             }
             _ = timeout(TEST_TIMEOUT, serve) => panic!("the deletion does not end"),
         }
+    }
+
+    /// Lists the dead letters of a queue with three partitions, which have the given `counts` of them. Returns their
+    /// positions, and the number of consecutive round trips.
+    async fn list_dead_letters(counts: [u64; 3], from: u64) -> (Vec<u64>, u32) {
+        let feeds = queue_with_three_partitions();
+        let mut links = feeds.0.new_links.lock().take().unwrap();
+        let answer = |(partition, peer): (FeedId, Peer)| {
+            let index = usize::from(partition.partition_index().unwrap());
+            answer_listing(&peer, counts[index]);
+        };
+        let mut round_trips = 0;
+        let serve = async {
+            while let Some(link) = links.recv().await {
+                sleep(STATUS_TIMEOUT / 10).await;
+                round_trips += 1;
+                answer(link);
+                while let Ok(link) = links.try_recv() {
+                    answer(link);
+                }
+            }
+        };
+        let id = jobs();
+        let letters = tokio::select! {
+            letters = feeds.dead_letters(&id, from, usize::MAX) => letters.unwrap(),
+            _ = timeout(TEST_TIMEOUT, serve) => panic!("the listing does not end"),
+        };
+        let positions = letters.iter().map(|letter| letter.position).collect();
+        (positions, round_trips)
+    }
+
+    /// Answers like a host that has `count` dead letters, and lists at most two at a time.
+    fn answer_listing(peer: &Peer, count: u64) {
+        let reply = if let Request::Manage(Command::ListDeadLetters { from, .. }) = &peer.request {
+            let items = Vec::from_iter((*from..count).take(2).map(item));
+            let listed = items.len() as u64;
+            peer.offer(FrameToConsumer::Messages { items, next: 0 });
+            Reply::Count(listed)
+        } else {
+            Reply::Status(Box::new(FeedStatus {
+                dead_letters: count,
+                ..FeedStatus::empty(jobs())
+            }))
+        };
+        peer.offer(FrameToConsumer::Reply(reply));
+    }
+
+    fn item(number: u64) -> Item {
+        let parts = MessageParts {
+            publisher: SessionId::SERVER,
+            qos: Qos::AtLeastOnce,
+            retain: false,
+            expires: None,
+            topic: "jobs",
+            forwarded: &[],
+            provenance: &[],
+            payload: &[],
+        };
+        Item {
+            message: Message::new(parts, &mut Vec::new()),
+            number,
+            deliveries: 0,
+        }
+    }
+
+    fn queue_with_three_partitions() -> Feeds {
+        let definition = Definition {
+            id: jobs(),
+            topics: Vec::new(),
+            settings: Settings::Queue(QueueSettings::default()),
+            partitioning: Partitioning::new(3, None).unwrap(),
+        };
+        let feeds = Feeds::default();
+        feeds.declare(Catalog::from([(jobs(), Arc::new(definition))]));
+        feeds
     }
 
     fn jobs() -> FeedId {
@@ -322,6 +406,23 @@ mod tests {
             Command::Status => Reply::Status(Box::new(FeedStatus::empty(jobs()))),
             _ => Reply::Count(10),
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn listing_without_dead_letters_takes_one_round_trip() {
+        assert_eq!(list_dead_letters([0, 0, 0], 0).await, (Vec::new(), 1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn listing_asks_each_partition_until_it_has_all_dead_letters() {
+        let positions = vec![0, 1, 2, 2 * POSITIONS_PER_PARTITION];
+        assert_eq!(list_dead_letters([3, 0, 1], 0).await, (positions, 4));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn listing_continues_in_the_middle_of_a_partition() {
+        let (positions, _) = list_dead_letters([3, 1, 0], 2).await;
+        assert_eq!(positions, [2, POSITIONS_PER_PARTITION]);
     }
 
     #[tokio::test]
