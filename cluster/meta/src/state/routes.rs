@@ -88,6 +88,11 @@ impl Routes {
         );
         before != qos
     }
+
+    /// Returns each filter with the highest subscribed QoS, in the order of [`Routes::iter`].
+    pub(crate) fn into_filters(self) -> impl Iterator<Item = (Box<str>, u8)> {
+        self.table.into_rows().map(|(key, qos)| (key.filter, qos))
+    }
 }
 
 impl Key {

@@ -131,6 +131,12 @@ impl<K: Ord + Clone, V: Clone> Table<K, V> {
             _ => {}
         }
     }
+
+    /// Returns the rows in the order of [`Table::iter`]. A shared page is copied and released when it is reached.
+    pub fn into_rows(self) -> impl Iterator<Item = (K, V)> {
+        let pages = Arc::unwrap_or_clone(self.pages).into_iter();
+        pages.flat_map(|page| Arc::unwrap_or_clone(page.rows))
+    }
 }
 
 impl<K: Clone, V> Page<K, V> {
