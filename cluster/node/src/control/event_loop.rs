@@ -138,6 +138,9 @@ impl Metadata {
     /// Runs the metadata thread until the node is stopped. After an error, the process must exit.
     pub(crate) fn run(&mut self) -> Result<(), MetadataError> {
         while self.turn_with(Instant::now)? {
+            if self.member.snapshots.has_more_to_send() {
+                continue;
+            }
             let tick = self.next_tick.unwrap_or_else(Instant::now);
             let next = self
                 .rounds

@@ -9,9 +9,14 @@ use dunlin_peer::{Channel, SendError, Transport};
 use crate::frames::control::BulkFrame;
 use crate::frames::encode;
 
+/// Size of the frames that are encoded and sent in one step, for all nodes together.
+const STEP_BYTES: usize = 1 << 20;
+
 #[derive(Default)]
 pub(crate) struct SnapshotTransfers {
     outgoing: Vec<OutgoingSnapshot>,
+    /// Size of the frames that the last step has sent.
+    step_bytes: usize,
     /// Snapshot that is being received from another node.
     incoming: SnapshotDecoder,
     /// Completely received snapshot with its log index, until Raft installs it.
@@ -37,17 +42,25 @@ impl SnapshotTransfers {
         self.outgoing.push(OutgoingSnapshot { to, frames });
     }
 
-    /// Continues to send snapshots until the links are full. Returns the nodes to which a transfer
-    /// has ended, and whether all frames were sent.
+    /// Continues to send snapshots until the links are full or [`STEP_BYTES`] are sent. Returns the nodes to which a
+    /// transfer has ended, and whether all frames were sent.
     pub fn send_and_report_transfer_success(
         &mut self,
         transport: &dyn Transport,
     ) -> Vec<(NodeId, bool)> {
         let mut ended = Vec::new();
+        let mut bytes = 0;
         self.outgoing.retain_mut(|snapshot| {
             while let Some(frame) = snapshot.frames.peek() {
+                if bytes >= STEP_BYTES {
+                    return true;
+                }
+                let frame_bytes = frame.len();
                 match transport.send(snapshot.to, Channel::Bulk, 0, frame.clone()) {
-                    Ok(()) => drop(snapshot.frames.next()),
+                    Ok(()) => {
+                        bytes += frame_bytes;
+                        snapshot.frames.next();
+                    }
                     Err(SendError::Full) => return true,
                     Err(SendError::NotConnected) => {
                         ended.push((snapshot.to, false));
@@ -58,7 +71,13 @@ impl SnapshotTransfers {
             ended.push((snapshot.to, true));
             false
         });
+        self.step_bytes = bytes;
         ended
+    }
+
+    /// Returns whether the last step has ended at its size limit, so that the next one needn't wait for the links.
+    pub fn has_more_to_send(&self) -> bool {
+        self.step_bytes >= STEP_BYTES
     }
 
     /// Returns whether a received chunk follows the chunks that have arrived so far.
@@ -96,5 +115,53 @@ impl SnapshotTransfers {
     pub fn take(&mut self, index: u64) -> Option<ClusterState> {
         let (_, state) = self.received.take_if(|(of, _)| *of == index)?;
         Some(state)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_meta::Command;
+
+    use super::*;
+    use crate::testing::{MockTransport, apply_command, cluster_of_version, id};
+
+    #[test]
+    fn large_snapshots_are_sent_in_steps() {
+        let mut state = cluster_of_version(6);
+        let entries = (0..600).map(|key| (format!("{key}"), "x".repeat(4_000)));
+        let command = Command::EditAccess {
+            version: 0,
+            entries: entries.collect(),
+        };
+        apply_command(&mut state, 1, command);
+        let chunks = state.snapshot();
+        let chunks = chunks.map(|chunk| encode(&BulkFrame::SnapshotChunk { chunk }));
+        let frames =
+            Vec::from_iter(chunks.chain([encode(&BulkFrame::SnapshotEnd { message: vec![9] })]));
+
+        let transport = MockTransport::default();
+        let mut transfers = SnapshotTransfers::default();
+        let mut expected = Vec::new();
+        for node in [id(2), id(3)] {
+            transfers.start(node, &state, vec![9]);
+            expected.extend(frames.iter().map(|frame| (node, frame.clone())));
+        }
+        // The thread must sleep while the links are full.
+        *transport.capacity.lock() = Some(0);
+        let mut ended = transfers.send_and_report_transfer_success(&transport);
+        assert!(!transfers.has_more_to_send());
+
+        *transport.capacity.lock() = None;
+        let mut sent = Vec::new();
+        while ended.len() < 2 {
+            ended.extend(transfers.send_and_report_transfer_success(&transport));
+            let step = transport.take();
+            let bytes: usize = step.iter().map(|(_, frame)| frame.len()).sum();
+            assert!(bytes < 2 * STEP_BYTES, "{bytes} bytes");
+            assert!(transfers.has_more_to_send() || ended.len() == 2);
+            sent.extend(step);
+        }
+        assert_eq!(ended, [(id(2), true), (id(3), true)]);
+        assert!(sent == expected);
     }
 }
