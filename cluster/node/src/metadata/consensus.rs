@@ -143,9 +143,11 @@ impl Consensus {
         };
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let raw = RawNode::new(&config, restored.entries, &logger).map_err(io::Error::other)?;
+        let mut disk = disk::LogFiles::new(log, process)?;
+        disk.set_snapshot_bytes(restored.snapshot_bytes);
         Ok(Consensus {
             raw,
-            disk: disk::LogFiles::new(log, process)?,
+            disk,
             succession: None,
             catch_up: CatchUp::new(process),
             heartbeats: HeartbeatCheck::default(),

@@ -17,7 +17,7 @@ use dunlin_meta::wire::{DecodeError, Reader, put_bytes};
 use dunlin_meta::{ClusterState, Proposal, SnapshotDecoder};
 use raft::eraftpb::{Entry, EntryType, HardState, SnapshotMetadata};
 
-use super::entries::Entries;
+use super::entries::{Entries, MIN_ENTRY_BYTES};
 use super::message::{
     put_entries, put_hard_state, put_metadata, read_entries, read_hard_state, read_metadata,
 };
@@ -31,29 +31,33 @@ const SNAPSHOT_BEGINS: u8 = 2;
 const SNAPSHOT_CHUNK: u8 = 3;
 const SNAPSHOT_ENDS: u8 = 4;
 
-/// Number of log entries in memory at which a snapshot is written and old entries are removed.
-const MAX_ENTRIES: usize = 16 * 1024;
-/// Size of applied log entries in memory, in bytes, at which a snapshot is written and old entries
-/// are removed.
-const MAX_BYTES: usize = 64 << 20;
-/// Maximum number of applied log entries that stay in memory after old entries are removed, for
-/// nodes that are slightly behind.
-const KEPT_ENTRIES: usize = 4 * 1024;
-/// Maximum size of the applied log entries that stay in memory after old entries are removed, in
-/// bytes.
-const ENTRY_BYTES_KEPT_AFTER_COMPACTION: usize = 16 << 20;
+/// Size that the log since the last snapshot must have for the next one, even if the last snapshot is smaller.
+const MIN_LOG_BYTES: usize = 16 << 20;
+/// Lowest limit for the number of applied log entries that stay in memory, for nodes that are behind. The limit grows
+/// with the size of the snapshot that such a node would need otherwise.
+const MIN_KEPT_ENTRIES: usize = 16_000;
+/// Highest limit for the number of applied log entries that stay in memory.
+const MAX_KEPT_ENTRIES: usize = 60_000;
+/// Maximum size of the applied log entries that stay in memory.
+const KEPT_ENTRY_BYTES: usize = 32 << 20;
 
 /// Size of the chunks of a snapshot that are written and synced in one step.
 const SNAPSHOT_STEP_BYTES: usize = 2 << 20;
-/// Size that each log entry counts for at least, because of the time that replaying it takes.
-const MIN_ENTRY_BYTES: usize = 1 << 10;
+/// Size of the entries after an unfinished snapshot at which all its remaining steps are written at once. These entries
+/// stay in memory, and must fit into one record.
+const MAX_LOG_BYTES_DURING_SNAPSHOT: u64 = 64 << 20;
+/// Number of obsolete segments that are removed in one step.
+const REMOVED_SEGMENTS_PER_STEP: u64 = 4;
 
 /// Raft log and cluster state that an earlier process has left on disk.
 #[derive(Default)]
 pub(crate) struct RestoredRaftLog {
     pub entries: Entries,
     pub state: ClusterState,
-    snapshot: Option<(SnapshotMetadata, SnapshotDecoder)>,
+    /// Size of the chunks of the last complete snapshot.
+    pub snapshot_bytes: usize,
+    /// Snapshot whose end is not read yet, with the size of its chunks so far.
+    snapshot: Option<(SnapshotMetadata, SnapshotDecoder, usize)>,
 }
 
 impl RestoredRaftLog {
@@ -92,15 +96,18 @@ impl RestoredRaftLog {
                 self.entries.append(&read_entries(&mut input)?);
             }
             SNAPSHOT_BEGINS => {
-                self.snapshot = Some((read_metadata(&mut input)?, SnapshotDecoder::default()));
+                self.snapshot = Some((read_metadata(&mut input)?, SnapshotDecoder::default(), 0));
             }
             SNAPSHOT_CHUNK => {
-                if let Some((_, restore)) = &mut self.snapshot {
-                    restore.add(input.bytes()?)?;
+                if let Some((_, restore, bytes)) = &mut self.snapshot {
+                    let chunk = input.bytes()?;
+                    *bytes += chunk.len();
+                    restore.add(chunk)?;
                 }
             }
             SNAPSHOT_ENDS => {
-                if let Some((metadata, restore)) = self.snapshot.take() {
+                if let Some((metadata, restore, bytes)) = self.snapshot.take() {
+                    self.snapshot_bytes = bytes;
                     let hard_state = self.entries.hard_state().clone();
                     self.state = match metadata.index {
                         // A snapshot at index 1 belongs to a cluster that is being created, which has no state yet.
@@ -186,8 +193,12 @@ pub(super) struct LogFiles {
     /// Whether the log has an [`OutdatedMark`].
     is_outdated: bool,
     missed_failover: MissedFailoverMark,
-    /// Size of the entries since the last snapshot that are only on disk.
-    evicted_bytes: usize,
+    /// Size of the chunks of the last complete snapshot.
+    snapshot_bytes: usize,
+    /// Value of [`Entries::total_applied_bytes`] when the last snapshot began.
+    applied_bytes_at_snapshot: u64,
+    /// Segment in which the last snapshot that this process has completed begins. Earlier segments are obsolete.
+    first_needed_segment: u64,
     unfinished: Option<UnfinishedSnapshot>,
     scratch: Vec<u8>,
 }
@@ -196,6 +207,8 @@ pub(super) struct LogFiles {
 struct UnfinishedSnapshot {
     index: u64,
     first_segment: u64,
+    /// Size of the chunks that are written.
+    bytes: usize,
     chunks: Box<dyn Iterator<Item = Vec<u8>> + Send>,
 }
 
@@ -208,10 +221,17 @@ impl LogFiles {
             seed,
             is_outdated,
             missed_failover,
-            evicted_bytes: 0,
+            snapshot_bytes: 0,
+            applied_bytes_at_snapshot: 0,
+            first_needed_segment: 0,
             unfinished: None,
             scratch: Vec::new(),
         })
+    }
+
+    /// Sets the size of the snapshot that an earlier process has left on disk.
+    pub fn set_snapshot_bytes(&mut self, bytes: usize) {
+        self.snapshot_bytes = bytes;
     }
 
     /// Records whether the log may lack entries or votes.
@@ -243,6 +263,7 @@ impl LogFiles {
     pub fn rewrite(&mut self, entries: &Entries, state: &ClusterState) -> io::Result<()> {
         self.set_outdated(true)?;
         self.unfinished = None;
+        self.first_needed_segment = 0;
         let disk = self.log.disk().clone();
         remove_log(&*disk)?;
         self.seed = dunlin_meta::hash::mix(self.seed);
@@ -286,38 +307,50 @@ impl LogFiles {
         self.log.sync_end_mark().map_err(io::Error::other)
     }
 
-    /// Writes a snapshot that replaces all applied log entries.
+    /// Writes all steps of a snapshot that replaces all applied log entries.
     pub fn snapshot(&mut self, entries: &Entries, state: &ClusterState) -> io::Result<()> {
         self.begin_snapshot(entries, state);
+        self.finish_snapshot(entries)?;
+        self.log.drop_before(self.first_needed_segment)
+    }
+
+    /// Limits the size of the log in memory and on disk. Call it regularly, because each call writes only one step of a
+    /// snapshot, and removes only a few segments.
+    pub fn compact(&mut self, entries: &mut Entries, state: &ClusterState) -> io::Result<()> {
+        let log_bytes = entries.total_applied_bytes() - self.applied_bytes_at_snapshot;
+        if self.unfinished.is_none() {
+            // A snapshot has the whole state. It has to replace a log of a similar size to be worth writing.
+            if log_bytes >= self.snapshot_bytes.max(MIN_LOG_BYTES) as u64 {
+                self.begin_snapshot(entries, state);
+            }
+        } else if log_bytes >= MAX_LOG_BYTES_DURING_SNAPSHOT {
+            self.finish_snapshot(entries)?;
+        }
+        self.continue_snapshot(entries)?;
+        // The last step of a snapshot needs all entries that follow it.
+        if self.unfinished.is_none() {
+            let count = self.snapshot_bytes / MIN_ENTRY_BYTES;
+            entries.compact(
+                count.clamp(MIN_KEPT_ENTRIES, MAX_KEPT_ENTRIES),
+                KEPT_ENTRY_BYTES,
+            );
+        }
+        let (oldest, _) = self.log.segment_range();
+        let end = self
+            .first_needed_segment
+            .min(oldest + REMOVED_SEGMENTS_PER_STEP);
+        self.log.drop_before(end)
+    }
+
+    fn finish_snapshot(&mut self, entries: &Entries) -> io::Result<()> {
         while self.unfinished.is_some() {
             self.continue_snapshot(entries)?;
         }
         Ok(())
     }
 
-    /// Limits the size of the log in memory and on disk. Call it regularly, because each call writes only one step of a
-    /// snapshot.
-    pub fn compact(&mut self, entries: &mut Entries, state: &ClusterState) -> io::Result<()> {
-        let is_full = entries.len() >= MAX_ENTRIES || entries.applied_bytes() >= MAX_BYTES;
-        let size = |entries: &Entries| entries.applied_bytes().max(entries.len() * MIN_ENTRY_BYTES);
-        // A snapshot has the whole catalog. It has to replace a log of a similar size to be worth writing.
-        let catalog_bytes = state.access().map_or(0, |catalog| catalog.entries.bytes());
-        let is_worthwhile = self.evicted_bytes + size(entries) >= catalog_bytes / 2;
-        if is_full && is_worthwhile && self.unfinished.is_none() {
-            self.begin_snapshot(entries, state);
-        }
-        self.continue_snapshot(entries)?;
-        if is_full && self.unfinished.is_none() {
-            let before = size(entries);
-            entries.compact(KEPT_ENTRIES, ENTRY_BYTES_KEPT_AFTER_COMPACTION);
-            if !is_worthwhile {
-                self.evicted_bytes += before - size(entries);
-            }
-        }
-        Ok(())
-    }
-
     fn begin_snapshot(&mut self, entries: &Entries, state: &ClusterState) {
+        self.applied_bytes_at_snapshot = entries.total_applied_bytes();
         let metadata = entries.applied();
         self.scratch.clear();
         self.scratch.push(SNAPSHOT_BEGINS);
@@ -325,6 +358,7 @@ impl LogFiles {
         self.unfinished = Some(UnfinishedSnapshot {
             index: metadata.index,
             first_segment: self.log.append(&self.scratch, Urgency::Later).segment,
+            bytes: 0,
             chunks: Box::new(state.snapshot()),
         });
     }
@@ -334,14 +368,14 @@ impl LogFiles {
         let Some(mut snapshot) = self.unfinished.take() else {
             return Ok(());
         };
-        let mut bytes = 0;
+        let step_end = snapshot.bytes + SNAPSHOT_STEP_BYTES;
         while let Some(chunk) = snapshot.chunks.next() {
             self.scratch.clear();
             self.scratch.push(SNAPSHOT_CHUNK);
             put_bytes(&chunk, &mut self.scratch);
             self.log.append(&self.scratch, Urgency::Later);
-            bytes += chunk.len();
-            if bytes >= SNAPSHOT_STEP_BYTES {
+            snapshot.bytes += chunk.len();
+            if snapshot.bytes >= step_end {
                 self.unfinished = Some(snapshot);
                 return self.commit();
             }
@@ -354,7 +388,8 @@ impl LogFiles {
         let records: [&[u8]; 2] = [&[SNAPSHOT_ENDS], &self.scratch];
         self.log.append_together(&records, Urgency::Later);
         self.commit()?;
-        self.evicted_bytes = 0;
-        self.log.drop_before(snapshot.first_segment)
+        self.snapshot_bytes = snapshot.bytes;
+        self.first_needed_segment = snapshot.first_segment;
+        Ok(())
     }
 }

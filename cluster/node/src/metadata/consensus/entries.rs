@@ -5,6 +5,9 @@ use std::collections::VecDeque;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 
+/// Size that each log entry counts for at least, because of the time that replaying it takes.
+pub(super) const MIN_ENTRY_BYTES: usize = 1 << 10;
+
 /// The most recent log entries, with Raft's persistent state.
 #[derive(Default)]
 pub(crate) struct Entries {
@@ -17,6 +20,8 @@ pub(crate) struct Entries {
     applied: u64,
     /// Size of the applied entries that are still in memory.
     applied_bytes: usize,
+    /// Size of all entries that this process has applied. Each counts for at least [`MIN_ENTRY_BYTES`].
+    total_applied_bytes: u64,
 }
 
 impl Entries {
@@ -66,11 +71,14 @@ impl Entries {
             "log entries are applied in order, without gaps"
         );
         self.applied = index;
-        self.applied_bytes += self.entry(index).map_or(0, size);
+        let bytes = self.entry(index).map_or(0, size);
+        self.applied_bytes += bytes;
+        self.total_applied_bytes += bytes.max(MIN_ENTRY_BYTES) as u64;
     }
 
-    pub fn applied_bytes(&self) -> usize {
-        self.applied_bytes
+    /// Returns the size of all entries that this process has applied. Each counts for at least [`MIN_ENTRY_BYTES`].
+    pub fn total_applied_bytes(&self) -> u64 {
+        self.total_applied_bytes
     }
 
     /// Returns the metadata for a snapshot: index, term and Raft configuration after the last
@@ -234,13 +242,13 @@ mod tests {
         };
         entries.append(&(2..=101).map(entry).collect::<Vec<_>>());
         (2..=91).for_each(|index| entries.set_applied(index));
-        let size = entries.applied_bytes() / 90;
+        let size = entries.applied_bytes / 90;
         entries.compact(50, 100 * size);
         assert_eq!((entries.snapshot_index(), entries.len()), (41, 60));
         entries.compact(50, 10 * size);
         assert_eq!((entries.snapshot_index(), entries.len()), (81, 20));
         entries.compact(0, 0);
         assert_eq!((entries.snapshot_index(), entries.len()), (91, 10));
-        assert_eq!(entries.applied_bytes(), 0);
+        assert_eq!(entries.applied_bytes, 0);
     }
 }

@@ -1,4 +1,5 @@
 mod recovery;
+mod restart;
 
 use std::sync::Arc;
 

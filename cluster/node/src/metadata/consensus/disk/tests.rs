@@ -143,3 +143,97 @@ fn entries_written_during_a_large_snapshot_survive_a_crash_at_any_step() {
     }
     assert_eq!(entries.last(), index + 3);
 }
+
+/// Returns the files and entries of a new log with small segments.
+fn new_log(disk: &MemoryDisk) -> (LogFiles, Entries) {
+    let options = Options {
+        segment_bytes: 4_096,
+        ..log_options(0)
+    };
+    let (log, _) = restore(Arc::new(disk.clone()), options).expect("an empty disk");
+    (
+        LogFiles::new(log, 0).expect("a disk"),
+        Entries::bootstrap(1),
+    )
+}
+
+/// Appends and applies entries without data, and returns them.
+fn apply_entries(entries: &mut Entries, count: usize) -> Vec<Entry> {
+    let entry = |index| Entry {
+        index,
+        term: 1,
+        ..Entry::default()
+    };
+    let added = Vec::from_iter((entries.last() + 1..).take(count).map(entry));
+    entries.append(&added);
+    added
+        .iter()
+        .for_each(|entry| entries.set_applied(entry.index));
+    added
+}
+
+fn read_log(disk: &MemoryDisk) -> RestoredRaftLog {
+    let mut restored = RestoredRaftLog::default();
+    inspect(
+        disk,
+        &mut |_, record| Ok(restored.read(record)?),
+        &mut |_| (),
+    )
+    .expect("a whole log");
+    restored
+}
+
+#[test]
+fn a_snapshot_waits_until_the_log_has_outgrown_the_last_one() {
+    let state = crate::testing::cluster_of_version(6);
+    let state_bytes: usize = state.snapshot().map(|chunk| chunk.len()).sum();
+    for (last_bytes, due_after, kept) in [
+        (0, 16 << 10, MIN_KEPT_ENTRIES),
+        (20 << 20, 20 << 10, 20 << 10),
+        (70 << 20, 70 << 10, MAX_KEPT_ENTRIES),
+    ] {
+        let disk = MemoryDisk::default();
+        let (mut files, mut entries) = new_log(&disk);
+        files.set_snapshot_bytes(last_bytes);
+        apply_entries(&mut entries, due_after - 1);
+        files.compact(&mut entries, &state).expect("there is room");
+        assert_eq!(read_log(&disk).snapshot_bytes, 0);
+        assert_eq!(entries.len(), kept.min(due_after - 1));
+
+        apply_entries(&mut entries, 1);
+        let index = entries.last();
+        // Only the first call writes a snapshot.
+        for _ in 0..2 {
+            files.compact(&mut entries, &state).expect("there is room");
+            let restored = read_log(&disk);
+            assert_eq!(restored.entries.snapshot_index(), index);
+            assert_eq!(restored.snapshot_bytes, state_bytes);
+            assert_eq!(files.snapshot_bytes, state_bytes);
+            apply_entries(&mut entries, 1);
+        }
+    }
+}
+
+#[test]
+fn obsolete_segments_are_removed_in_steps() {
+    let state = crate::testing::cluster_of_version(6);
+    let disk = MemoryDisk::default();
+    let (mut files, mut entries) = new_log(&disk);
+    while files.log.segment_range().1 < 3 * REMOVED_SEGMENTS_PER_STEP {
+        let added = apply_entries(&mut entries, 100);
+        files
+            .write(entries.hard_state(), &added, true)
+            .expect("there is room");
+    }
+    let newest = files.log.segment_range().1;
+    files.begin_snapshot(&entries, &state);
+    while files.log.segment_range().0 < newest {
+        let before = files.log.segment_range().0;
+        files.compact(&mut entries, &state).expect("there is room");
+        let removed = files.log.segment_range().0 - before;
+        assert!((1..=REMOVED_SEGMENTS_PER_STEP).contains(&removed));
+        let restored = read_log(&disk);
+        assert_eq!(restored.entries.last(), entries.last());
+        assert_eq!(restored.state, state);
+    }
+}
