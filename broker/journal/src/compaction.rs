@@ -77,6 +77,7 @@ impl StoreState {
             let record = self
                 .sessions
                 .get(&id)
+                .map(Box::as_ref)
                 .filter(|record| record.segment == segment);
             let Some(record) = record else {
                 return CompactionItem::Obsolete;

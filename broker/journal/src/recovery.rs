@@ -50,7 +50,7 @@ impl StoreState {
     /// # Errors
     /// The change contradicts the earlier records.
     pub fn check(&self, change: &Change<'_>) -> Result<(), RecordError> {
-        invariants::check(change, |session| self.sessions.get(session))
+        invariants::check(change, |session| self.session(*session))
     }
 
     /// Removes messages that are neither retained nor in a queue, after the whole log was read.
@@ -80,7 +80,7 @@ impl StoreState {
     /// Compares the reference counts and the size of the live data with the sessions and messages. They must agree for
     /// every log, even a damaged one.
     fn check_counts(&self) {
-        let sessions = self.sessions.values();
+        let sessions = self.sessions.values().map(Box::as_ref);
         let queued = sessions.clone().flat_map(SessionRecord::entries);
         let mut references = BTreeMap::<MessageId, u32>::new();
         for id in queued

@@ -166,6 +166,10 @@ impl SessionRecord {
             Ok(at) => self.subscriptions[at].1 = subscription,
             Err(at) => {
                 self.bytes += filter_bytes(&filter);
+                // Most sessions have one subscription, and `insert` would make room for four.
+                if self.subscriptions.is_empty() {
+                    self.subscriptions.reserve_exact(1);
+                }
                 self.subscriptions.insert(at, (filter.into(), subscription));
             }
         }
@@ -337,6 +341,16 @@ impl SessionRecord {
         let backlog = self.backlog.as_ref();
         let in_backlog = backlog.map_or(0, |backlog| backlog.pages.len() + backlog.tail.len());
         self.queue.len() + in_backlog > MAX_CHECKED_ENTRIES || self.bytes == self.compute_size()
+    }
+
+    /// Frees the memory that an empty queue and an empty set of packet IDs keep for the next messages.
+    pub(crate) fn free_empty_buffers(&mut self) {
+        if self.queue.is_empty() {
+            self.queue = VecDeque::new();
+        }
+        if self.received.is_empty() {
+            self.received = BTreeSet::new();
+        }
     }
 
     pub(crate) fn set_identity(&mut self, identity: Box<str>) {

@@ -28,7 +28,8 @@ use crate::{
 /// Persistent sessions, their queues and retained messages, with the log segments that contain them.
 #[derive(Debug, Default)]
 pub struct StoreState {
-    pub sessions: BTreeMap<SessionId, SessionRecord>,
+    // The records are boxed, because ascending IDs leave almost half of each node of the tree empty.
+    pub sessions: BTreeMap<SessionId, Box<SessionRecord>>,
     pub messages: BTreeMap<MessageId, StoredMessage>,
     /// Maps a topic to its retained message.
     pub retained: HashMap<Box<str>, MessageId, RandomState>,
@@ -92,6 +93,11 @@ impl StoreState {
         }
     }
 
+    /// Returns the record of a session, unless the session has ended.
+    pub(crate) fn session(&self, id: SessionId) -> Option<&SessionRecord> {
+        self.sessions.get(&id).map(Box::as_ref)
+    }
+
     /// Applies the changes of a record that was written to the log segment `segment`. Ignores changes to sessions that
     /// have ended. A change from a file must pass [`StoreState::check`] first.
     pub fn apply<'a>(&mut self, changes: impl IntoIterator<Item = Change<'a>>, segment: u64) {
@@ -103,7 +109,7 @@ impl StoreState {
         );
         for change in changes {
             if cfg!(debug_assertions) && !self.recovering {
-                invariants::assert_consistent(&change, |session| self.sessions.get(session));
+                invariants::assert_consistent(&change, |session| self.session(*session));
             }
             self.apply_one(change, segment);
         }
@@ -380,10 +386,11 @@ impl StoreState {
         self.last_session = self.last_session.max(id);
         record.segment = segment;
         record.sent = 0;
+        record.subscriptions.shrink_to_fit();
         self.segments.entry(segment).or_default().sessions.push(id);
         record.bytes = record.compute_size();
         self.live_bytes += record.bytes;
-        self.sessions.insert(id, record);
+        self.sessions.insert(id, Box::new(record));
     }
 
     fn remove(&mut self, id: SessionId) {
@@ -441,7 +448,7 @@ impl StoreState {
             let arrivals = self
                 .sessions
                 .get_mut(id)
-                .and_then(SessionRecord::arrivals_mut);
+                .and_then(|record| record.arrivals_mut());
             // Ignores a clock reading that is older than the session's last one. This happens because compaction writes
             // an old reading to the log again, after later messages.
             if let Some(arrivals) = arrivals.filter(|arrivals| arrivals.read_at < reading.wall) {

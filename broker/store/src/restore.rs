@@ -135,13 +135,13 @@ impl DiskStore {
             let journal = self.journal.lock();
             let sessions = journal.state.sessions.iter();
             let attached = sessions.filter(|(_, session)| session.disconnected_at.is_none());
-            let leave = |(id, session): (&SessionId, &SessionRecord)| Change::SessionDisconnected {
+            let changes = attached.map(|(id, session)| Change::SessionDisconnected {
                 session: *id,
                 at: now,
                 expiry: session.expiry,
                 will: session.will.is_some(),
-            };
-            attached.map(leave).collect()
+            });
+            changes.collect()
         };
         for change in left {
             self.record(&[change], Urgency::Later);

@@ -34,7 +34,7 @@ pub(super) struct Scan {
     /// Number of damaged messages that were found in pages.
     pub damaged: usize,
     /// Last state of the sessions that have ended after the backup began, possibly because they have moved.
-    pub ended: BTreeMap<SessionId, SessionRecord>,
+    pub ended: BTreeMap<SessionId, Box<SessionRecord>>,
     /// Messages that were queued for other nodes when the backup began or later, in the order of their queues.
     pub in_transit: Vec<InTransit>,
     /// Segment of the last change.
@@ -158,7 +158,7 @@ impl Scan {
     fn read_late_pages(&mut self, files: &mut PageFiles<'_>) -> Result<(), MergeError> {
         // Any session may have loaded such a message, because a member of a shared subscription can hand it over to
         // another queue.
-        let in_ended = self.ended.values().flat_map(SessionRecord::entries);
+        let in_ended = self.ended.values().flat_map(|record| record.entries());
         let in_transit = self.in_transit.iter().map(|transit| transit.message);
         let unread: HashSet<MessageId> = in_ended
             .filter_map(|entry| entry.message)

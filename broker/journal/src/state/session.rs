@@ -17,6 +17,7 @@ pub(super) fn apply(change: Change<'_>, record: &mut SessionRecord) -> Option<Me
         } => {
             record.expiry = expiry;
             record.disconnected_at = Some(at);
+            record.free_empty_buffers();
             if !will {
                 record.set_will(None);
             }
@@ -44,4 +45,44 @@ pub(super) fn apply(change: Change<'_>, record: &mut SessionRecord) -> Option<Me
         _ => {}
     }
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_session::SessionId;
+    use dunlin_time::WallTime;
+
+    use super::*;
+    use crate::{SubscriptionFlags, SubscriptionState};
+
+    #[test]
+    fn an_offline_session_has_no_spare_capacity() {
+        let session = SessionId::new(0, 1);
+        let mut record = SessionRecord::new("c".into(), 60, None);
+        record.queue.reserve(4);
+        let subscribed = Change::Subscribed {
+            session,
+            filter: "a".into(),
+            subscription: SubscriptionState {
+                flags: SubscriptionFlags::from_byte(1),
+                identifier: None,
+            },
+        };
+        let disconnected = Change::SessionDisconnected {
+            session,
+            at: WallTime(1),
+            expiry: 60,
+            will: false,
+        };
+        apply(subscribed, &mut record);
+        apply(disconnected, &mut record);
+        assert_eq!(record.subscriptions.capacity(), 1);
+        assert_eq!(record.queue.capacity(), 0);
+    }
+
+    /// A larger record would take 224 bytes, the next size of the allocator.
+    #[test]
+    fn a_record_fits_into_192_bytes() {
+        assert!(size_of::<SessionRecord>() <= 192);
+    }
 }

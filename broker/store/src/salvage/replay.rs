@@ -50,7 +50,7 @@ pub(super) struct ReplayedSession {
 pub(super) struct Replay<'a> {
     log: &'a LogSalvage<'a>,
     result: Replayed,
-    copy: BTreeMap<SessionId, SessionRecord>,
+    copy: BTreeMap<SessionId, Box<SessionRecord>>,
     uncertain: BTreeMap<SessionId, UncertainBacklog>,
     ended: HashSet<SessionId>,
     /// Whether no message was published since the last gap.
@@ -183,7 +183,7 @@ impl<'a> Replay<'a> {
             return;
         }
         let mut record = match self.copy.get(&session) {
-            Some(copy) => copy.clone(),
+            Some(copy) => SessionRecord::clone(copy),
             None => SessionRecord::new("".into(), u32::MAX, None),
         };
         record.backlog = None;
@@ -322,7 +322,7 @@ impl<'a> Replay<'a> {
             let mut session = ReplayedSession {
                 parts: Part::all_of(&record).collect(),
                 numbering: Numbering::of(&record),
-                record,
+                record: *record,
             };
             match self.uncertain.remove(&id) {
                 // If the log has no gap, the session is unknown only because it has ended and late changes refer to it.
