@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::ops::Range;
+use std::sync::Arc;
 
 use dunlin_codec::PacketId;
 use dunlin_session::{Delivery, Message, MessageId, SessionId, Will};
@@ -14,13 +15,14 @@ use crate::{
 
 /// A change to a persistent session or a retained message.
 ///
-/// A change borrows its data when it is written to the log, and owns most of it when it is read from the log.
+/// A change borrows its data when it is written to the log, and owns most of it when it is read from the log. Client
+/// IDs and new filters are shared instead, so that the router and the [`SessionRecord`] need only one copy.
 #[derive(Clone, Debug)]
 pub enum Change<'a> {
     /// A session was created.
     SessionCreated {
         session: SessionId,
-        client_id: Cow<'a, str>,
+        client_id: Arc<str>,
         /// Session Expiry Interval in seconds. `u32::MAX` means that the session never expires.
         expiry: u32,
         will: Option<Cow<'a, Will>>,
@@ -51,7 +53,7 @@ pub enum Change<'a> {
     Subscribed {
         session: SessionId,
         /// The filter as text, including `$share/...` and the prefix of the listener's mount point.
-        filter: Cow<'a, str>,
+        filter: Arc<str>,
         subscription: SubscriptionState,
     },
     /// A subscription was removed.

@@ -1,7 +1,7 @@
 //! Persistent state of a session.
 
-use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use dunlin_codec::PacketId;
 use dunlin_session::{Delivery, MessageId, Outbound, SessionState, Will};
@@ -16,7 +16,7 @@ use crate::subscription::SubscriptionState;
 /// Persistent state of a session.
 #[derive(Clone, Debug)]
 pub struct SessionRecord {
-    pub client_id: Box<str>,
+    pub client_id: Arc<str>,
     /// Encoded [`ClientIdentity`](crate::ClientIdentity) of the client's last connection, if it was recorded.
     pub identity: Option<Box<str>>,
     /// Session Expiry Interval in seconds. `u32::MAX` means that the session never expires.
@@ -25,7 +25,7 @@ pub struct SessionRecord {
     pub disconnected_at: Option<WallTime>,
     pub will: Option<Box<Will>>,
     /// Topic filters of the subscriptions with their options, sorted by filter.
-    pub subscriptions: Vec<(Box<str>, SubscriptionState)>,
+    pub subscriptions: Vec<(Arc<str>, SubscriptionState)>,
     /// Packet IDs of incoming QoS 2 messages that the client has not released with PUBREL yet.
     pub received: BTreeSet<PacketId>,
     /// Whether the client may hold packet IDs of outgoing QoS 2 messages that aren't in `queue`.
@@ -65,7 +65,7 @@ fn filter_bytes(filter: &str) -> u64 {
 
 impl SessionRecord {
     /// Creates the state of a new, connected session.
-    pub fn new(client_id: Box<str>, expiry: u32, will: Option<Will>) -> Self {
+    pub fn new(client_id: Arc<str>, expiry: u32, will: Option<Will>) -> Self {
         SessionRecord {
             client_id,
             identity: None,
@@ -161,7 +161,7 @@ impl SessionRecord {
     }
 
     /// Adds a subscription, or replaces the one with the same filter.
-    pub(crate) fn subscribe(&mut self, filter: Cow<'_, str>, subscription: SubscriptionState) {
+    pub(crate) fn subscribe(&mut self, filter: Arc<str>, subscription: SubscriptionState) {
         match self.find_filter(&filter) {
             Ok(at) => self.subscriptions[at].1 = subscription,
             Err(at) => {
@@ -170,7 +170,7 @@ impl SessionRecord {
                 if self.subscriptions.is_empty() {
                     self.subscriptions.reserve_exact(1);
                 }
-                self.subscriptions.insert(at, (filter.into(), subscription));
+                self.subscriptions.insert(at, (filter, subscription));
             }
         }
     }

@@ -217,7 +217,7 @@ impl StoreState {
                 will,
             } => {
                 let will = will.map(Cow::into_owned);
-                let record = SessionRecord::new(client_id.into(), expiry, will);
+                let record = SessionRecord::new(client_id, expiry, will);
                 self.insert(session, record, segment);
             }
             Change::SessionEnded { session } => {

@@ -93,7 +93,8 @@ impl RestoredSession {
             subscriptions.add_target(subscription, target);
         }
         counters.add(Counter::SubscriptionsAdded, filters.len() as u64);
-        let filters = filters.into_iter().map(|(filter, _)| filter);
+        // `into_iter` would reuse the larger buffer of `filters`, which the session would then keep.
+        let filters = filters.iter().map(|(filter, _)| filter.clone());
         let filters: Vec<_> = filters.collect();
         sessions.memory.add(filters.iter().map(filter_bytes).sum());
         session.subscriptions.lock().filters = filters;

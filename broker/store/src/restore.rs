@@ -213,14 +213,14 @@ fn restore_session(
     let subscriptions = record.subscriptions.iter();
     RestoredSession {
         id,
-        client_id: (*record.client_id).into(),
+        client_id: record.client_id.clone(),
         identity: record.identity.as_deref().and_then(ClientIdentity::decode),
         disconnected_at: record.disconnected_at.unwrap_or(now.wall),
         expiry: record.expiry,
         will: record.will.as_deref().cloned(),
         // No filter is skipped here, because all filters were validated when the client subscribed.
         subscriptions: subscriptions
-            .filter_map(|(filter, how)| Some((SubscriptionBuf::new(&**filter).ok()?, *how)))
+            .filter_map(|(filter, how)| Some((SubscriptionBuf::new(filter.clone()).ok()?, *how)))
             .collect(),
         queue,
         state: open,

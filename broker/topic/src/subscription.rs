@@ -1,6 +1,7 @@
 //! Topic filters with an optional share name, as in SUBSCRIBE.
 
 use std::fmt;
+use std::sync::Arc;
 
 use crate::{LEVELS_CEILING, MAX_LEVELS, TopicError, TopicFilter};
 
@@ -61,16 +62,17 @@ impl<'a> Subscription<'a> {
     }
 }
 
-/// Owned version of [`Subscription`], stored as text including `$share/` and the share name.
+/// Owned version of [`Subscription`], stored as text including `$share/` and the share name. Clones share
+/// the text.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SubscriptionBuf(Box<str>);
+pub struct SubscriptionBuf(Arc<str>);
 
 impl SubscriptionBuf {
     /// Creates a subscription of up to [`LEVELS_CEILING`] levels.
     ///
     /// # Errors
     /// If the text is not a valid subscription.
-    pub fn new(text: impl Into<Box<str>>) -> Result<Self, TopicError> {
+    pub fn new(text: impl Into<Arc<str>>) -> Result<Self, TopicError> {
         let text = text.into();
         Subscription::new_bounded(&text, LEVELS_CEILING)?;
         Ok(SubscriptionBuf(text))
@@ -93,6 +95,11 @@ impl SubscriptionBuf {
 
     /// Returns the subscription as text, including `$share/` and the share name.
     pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// Returns the text of [`SubscriptionBuf::as_str`], for keeping it without a copy.
+    pub fn shared_text(&self) -> &Arc<str> {
         &self.0
     }
 }

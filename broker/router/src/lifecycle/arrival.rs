@@ -56,8 +56,9 @@ impl ArrivingSession {
         dispatch: &Dispatch,
     ) -> Option<Self> {
         let router = dispatch.router().clone();
-        let parse =
-            |(filter, state): &(Box<str>, _)| Some((SubscriptionBuf::new(&**filter).ok()?, *state));
+        let parse = |(filter, state): &(Arc<str>, _)| {
+            Some((SubscriptionBuf::new(Arc::clone(filter)).ok()?, *state))
+        };
         let filters: Vec<_> = record
             .subscriptions
             .iter()
@@ -85,7 +86,7 @@ impl ArrivingSession {
         // The session is restored without an expiry and a will, so that no timer can take it before this function does.
         let restored = RestoredSession {
             id,
-            client_id: (*record.client_id).into(),
+            client_id: record.client_id.clone(),
             identity: record.identity.as_deref().and_then(ClientIdentity::decode),
             disconnected_at: record.disconnected_at.unwrap_or(now.wall),
             expiry: u32::MAX,

@@ -188,7 +188,7 @@ impl Router {
         dispatch.counters().add(Counter::SessionsCreated, 1);
         let change = Change::SessionCreated {
             session: session.id,
-            client_id: (&*session.client_id).into(),
+            client_id: session.client_id.clone(),
             expiry: request.session_expiry,
             will: None,
         };

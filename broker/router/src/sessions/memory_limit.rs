@@ -58,8 +58,8 @@ impl SessionMemory {
     }
 }
 
-/// Returns the approximate memory use of a subscription. The session, the index and the store each have a copy of its
-/// text.
+/// Returns the approximate memory use of a subscription. The session and the store share its text. The topic index has
+/// a copy, and so can the sorted list for operators.
 pub(crate) fn filter_bytes(filter: &SubscriptionBuf) -> usize {
     128 + 3 * filter.as_str().len()
 }

@@ -102,7 +102,7 @@ impl SessionTable {
         let state = SessionState::default();
         let created = Change::SessionCreated {
             session: id,
-            client_id: client_id.into(),
+            client_id: session.client_id.clone(),
             expiry,
             will: None,
         };

@@ -148,7 +148,7 @@ impl Subscriptions {
         }
         let change = Change::Subscribed {
             session: session.id,
-            filter: subscription.as_str().into(),
+            filter: subscription.shared_text().clone(),
             subscription: SubscriptionState { flags, identifier },
         };
         self.store.record_if(session.is_stored(), change);

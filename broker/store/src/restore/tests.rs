@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_codec::Qos;
-use dunlin_journal::RetainedChange;
+use dunlin_journal::{RetainedChange, SubscriptionFlags, SubscriptionState};
 use dunlin_log::{MemoryDisk, Options};
 use dunlin_metrics::Registry;
-use dunlin_router::Settings;
+use dunlin_router::{CheckScope, SessionAccess, Settings};
 use dunlin_session::{Message, MessageParts};
 use dunlin_time::{Clock, ManualClock, WallTime};
 
@@ -163,4 +163,31 @@ fn only_the_newest_session_of_a_client_is_kept() {
     assert_eq!((restored.sessions, router.total_sessions()), (1, 1));
     assert_eq!(router.session("client").unwrap().id, SessionId::new(0, 2));
     assert_eq!(disk.journal.lock().state.sessions.len(), 1);
+}
+
+#[test]
+fn a_restored_session_shares_its_names_with_the_store() {
+    let files = MemoryDisk::default();
+    let disk = DiskStore::open(Arc::new(files), Options::default(), &mut |_| ()).unwrap();
+    begin_session(&disk);
+    let id = SessionId::new(0, 1);
+    let filter = Arc::<str>::from("a/b");
+    let subscribed = Change::Subscribed {
+        session: id,
+        filter: filter.clone(),
+        subscription: SubscriptionState {
+            flags: SubscriptionFlags::from_byte(1),
+            identifier: None,
+        },
+    };
+    disk.record(&[subscribed], Urgency::Now);
+    let (router, _) = restore(&disk, 1);
+    let session = router.session("client").unwrap();
+    let record = disk.session(id).unwrap();
+    assert!(Arc::ptr_eq(&session.client_id, &record.client_id));
+    assert!(Arc::ptr_eq(&filter, &record.subscriptions[0].0));
+    SessionAccess::update(&session, |_, filters| {
+        assert!(Arc::ptr_eq(&filter, filters[0].shared_text()));
+        CheckScope::Nothing
+    });
 }

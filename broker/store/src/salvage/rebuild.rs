@@ -256,7 +256,7 @@ impl NewSession {
 
     fn loss(&self) -> Option<SessionLoss> {
         (self.lost > 0 || self.is_renamed).then(|| SessionLoss {
-            client_id: self.record.client_id.clone(),
+            client_id: (*self.record.client_id).into(),
             lost_messages: self.lost,
             kept_messages: self.kept,
             is_renamed: self.is_renamed,

@@ -212,7 +212,7 @@ fn messages_of_an_unknown_client_go_to_an_undeclared_queue() {
     let contents = crate::inspect(&disk, &mut |_| ()).unwrap();
     let sessions = Vec::from_iter(contents.state.sessions.values());
     assert_eq!(sessions.len(), 1);
-    assert_eq!(sessions[0].client_id, *client_id);
+    assert_eq!(*sessions[0].client_id, **client_id);
     assert_eq!(sessions[0].queued_messages(), 2);
 }
 

@@ -320,7 +320,7 @@ impl Batch<'_> {
                     },
                 ));
             }
-            let client_id = Arc::from(&*record.client_id);
+            let client_id = record.client_id.clone();
             let guard = node.moves().begin(&client_id, &node.claims().attaching);
             if let Some((client, guard)) = node.directory().client_hash(&client_id).zip(guard) {
                 offers.push((

@@ -9,6 +9,7 @@
 //! `null` if there is no such time.
 
 use std::io::{self, Write};
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -53,7 +54,7 @@ fn session_to_json(
     let identity = session.identity.as_deref().and_then(ClientIdentity::decode);
     let mut value = json!({
         "kind": "session",
-        "client_id": session.client_id,
+        "client_id": &*session.client_id,
         "expiry_seconds": expiry,
         "left_ms": session.disconnected_at.map(|at| clock.date_ms(at)),
         "will": session.will.as_deref().map(|one| will(one, payloads)),
@@ -84,9 +85,9 @@ fn will(will: &Will, payloads: bool) -> Value {
     })
 }
 
-fn subscription((filter, state): &(Box<str>, SubscriptionState)) -> Value {
+fn subscription((filter, state): &(Arc<str>, SubscriptionState)) -> Value {
     json!({
-        "filter": filter,
+        "filter": &**filter,
         "qos": state.flags.qos() as u8,
         "no_local": state.flags.no_local(),
         "retain_as_published": state.flags.retain_as_published(),
