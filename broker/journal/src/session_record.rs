@@ -18,7 +18,7 @@ use crate::subscription::SubscriptionState;
 pub struct SessionRecord {
     pub client_id: Arc<str>,
     /// Encoded [`ClientIdentity`](crate::ClientIdentity) of the client's last connection, if it was recorded.
-    pub identity: Option<Box<str>>,
+    pub identity: Option<Arc<str>>,
     /// Session Expiry Interval in seconds. `u32::MAX` means that the session never expires.
     pub expiry: u32,
     /// Time at which the client's last connection ended. `None` while the client is connected.
@@ -353,7 +353,7 @@ impl SessionRecord {
         }
     }
 
-    pub(crate) fn set_identity(&mut self, identity: Box<str>) {
+    pub(crate) fn set_identity(&mut self, identity: Arc<str>) {
         self.bytes -= self.identity.as_deref().map_or(0, filter_bytes);
         self.bytes += filter_bytes(&identity);
         self.identity = Some(identity);

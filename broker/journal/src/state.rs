@@ -22,7 +22,7 @@ pub use self::stored_message::StoredMessage;
 use crate::arrivals::accepted_ms;
 use crate::{
     BacklogFiles, Change, DeliveryState, FormatVersion, LoadedPage, QueueEntry, QueuedDelivery,
-    RetainedChange, SessionRecord, StreamName, invariants,
+    RecentTexts, RetainedChange, SessionRecord, StreamName, invariants,
 };
 
 /// Persistent sessions, their queues and retained messages, with the log segments that contain them.
@@ -72,6 +72,8 @@ pub struct StoreState {
     touched: Vec<MessageId>,
     /// Message whose queue entries are in the log, but only partly in `sessions`. See [`StoreState::apply_without_recipients`].
     queueing: Option<MessageId>,
+    /// Encoded identities of recent clients. Clients with the same listener and user usually have the same one.
+    identities: RecentTexts,
 }
 
 /// Messages and sessions written to a log segment. Some may be obsolete.
@@ -387,6 +389,9 @@ impl StoreState {
         record.segment = segment;
         record.sent = 0;
         record.subscriptions.shrink_to_fit();
+        if let Some(identity) = &mut record.identity {
+            *identity = self.identities.share(identity);
+        }
         self.segments.entry(segment).or_default().sessions.push(id);
         record.bytes = record.compute_size();
         self.live_bytes += record.bytes;
@@ -413,7 +418,7 @@ impl StoreState {
             return;
         };
         let before = record.bytes;
-        let removed = session::apply(change, record);
+        let removed = session::apply(change, record, &mut self.identities);
         debug_assert!(
             record.has_correct_size(),
             "the size of a session differs from its content"

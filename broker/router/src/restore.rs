@@ -25,8 +25,8 @@ pub struct RestoredSession {
     pub id: SessionId,
     /// Client ID, unique among the restored sessions.
     pub client_id: Arc<str>,
-    /// Identity of the client's last connection. `None` if an older release has stored the session.
-    pub identity: Option<ClientIdentity>,
+    /// Encoded [`ClientIdentity`] of the client's last connection. `None` if an older release has stored the session.
+    pub identity: Option<Arc<str>>,
     /// Time at which the session's last connection ended.
     pub disconnected_at: WallTime,
     /// Seconds from `disconnected_at` to the end of the session; `u32::MAX` means no expiry.
@@ -63,19 +63,19 @@ impl RestoredSession {
         } else {
             session.charge_to(&sessions.tenants);
         }
-        if let Some(identity) = self.identity {
+        if let Some(identity) = self.identity.as_deref().and_then(ClientIdentity::decode) {
+            let listener = sessions.restored_listeners.lock().share(&identity.listener);
             session.set_client_info(ClientInfo {
                 user: identity.user.as_deref().map(Into::into),
-                listener: Some(identity.listener.as_str().into()),
+                listener: Some(listener),
                 login: identity.login,
                 is_local: !identity.is_remote,
                 ..ClientInfo::default()
             });
-            let restored = Some(Box::new(identity));
             session
                 .subscriptions
                 .lock()
-                .set_permissions_and_identity(None, restored);
+                .set_permissions_and_identity(None, self.identity);
         }
         session.set_disconnected_at(self.disconnected_at);
         subscriptions.register_if_partition(&session);

@@ -7,8 +7,7 @@ use std::collections::HashSet;
 use std::sync::mpsc::{SyncSender, sync_channel};
 
 use dunlin_journal::{
-    Arrivals, Change, ClientIdentity, DeliveryState, ProgressChange, QueueEntry, SessionRecord,
-    StoreState,
+    Arrivals, Change, DeliveryState, ProgressChange, QueueEntry, SessionRecord, StoreState,
 };
 use dunlin_metrics::{Counter, WorkerCounters};
 use dunlin_router::ports::{Store, Urgency};
@@ -214,7 +213,7 @@ fn restore_session(
     RestoredSession {
         id,
         client_id: record.client_id.clone(),
-        identity: record.identity.as_deref().and_then(ClientIdentity::decode),
+        identity: record.identity.clone(),
         disconnected_at: record.disconnected_at.unwrap_or(now.wall),
         expiry: record.expiry,
         will: record.will.as_deref().cloned(),

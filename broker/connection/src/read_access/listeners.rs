@@ -62,7 +62,7 @@ impl Listeners<'_> {
                 listener,
                 previous.mount_point.clone(),
             )
-        } else if let Some(restored) = access.restored.take() {
+        } else if let Some(restored) = access.take_restored() {
             let listener = self.find(&name, Some(&restored.listener_key));
             if let Some(listener) = &listener {
                 listener.limits.load().mount_points.assign(session);

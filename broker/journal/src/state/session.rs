@@ -2,10 +2,14 @@
 
 use dunlin_session::MessageId;
 
-use crate::{Change, SessionRecord};
+use crate::{Change, RecentTexts, SessionRecord};
 
 /// Applies a change to a session. If the queue no longer needs a message afterwards, returns the ID of the message.
-pub(super) fn apply(change: Change<'_>, record: &mut SessionRecord) -> Option<MessageId> {
+pub(super) fn apply(
+    change: Change<'_>,
+    record: &mut SessionRecord,
+    identities: &mut RecentTexts,
+) -> Option<MessageId> {
     match change {
         Change::SessionResumed { expiry, will, .. } => {
             record.expiry = expiry;
@@ -24,7 +28,7 @@ pub(super) fn apply(change: Change<'_>, record: &mut SessionRecord) -> Option<Me
         }
         Change::PacketIdsLost { .. } => record.has_lost_packet_ids = true,
         Change::WillCleared { .. } => record.set_will(None),
-        Change::Identified { identity, .. } => record.set_identity(identity.into()),
+        Change::Identified { identity, .. } => record.set_identity(identities.share(&identity)),
         Change::Subscribed {
             filter,
             subscription,
@@ -74,8 +78,9 @@ mod tests {
             expiry: 60,
             will: false,
         };
-        apply(subscribed, &mut record);
-        apply(disconnected, &mut record);
+        for change in [subscribed, disconnected] {
+            apply(change, &mut record, &mut RecentTexts::default());
+        }
         assert_eq!(record.subscriptions.capacity(), 1);
         assert_eq!(record.queue.capacity(), 0);
     }

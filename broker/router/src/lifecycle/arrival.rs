@@ -10,8 +10,7 @@ use std::sync::Arc;
 
 use dunlin_codec::Qos;
 use dunlin_journal::{
-    Arrivals, Change, ClientIdentity, DeliveryState, QueueEntry, QueuedDelivery, RetainedChange,
-    SessionRecord,
+    Arrivals, Change, DeliveryState, QueueEntry, QueuedDelivery, RetainedChange, SessionRecord,
 };
 use dunlin_metrics::Counter;
 use dunlin_session::{Delivery, MessageId, Provenance, SessionState};
@@ -87,7 +86,7 @@ impl ArrivingSession {
         let restored = RestoredSession {
             id,
             client_id: record.client_id.clone(),
-            identity: record.identity.as_deref().and_then(ClientIdentity::decode),
+            identity: record.identity.clone(),
             disconnected_at: record.disconnected_at.unwrap_or(now.wall),
             expiry: u32::MAX,
             will: None,

@@ -30,14 +30,19 @@ pub enum CheckScope {
 pub struct SessionAccess {
     /// Permissions of the session's current or last client. `None` if they are unrestricted or unknown.
     pub permissions: Option<Arc<dyn ReadAccess>>,
-    /// Client identity that was restored from the store. Kept until `permissions` is derived from it.
-    pub restored: Option<Box<ClientIdentity>>,
+    /// Encoded [`ClientIdentity`] that was restored from the store. Kept until `permissions` is derived from it.
+    pub restored: Option<Arc<str>>,
 }
 
 impl SessionAccess {
     /// Returns the read permissions of a session's current or last client, unless they are unrestricted or unknown.
     pub fn of(session: &Session) -> Option<Arc<dyn ReadAccess>> {
         session.subscriptions.lock().permissions()
+    }
+
+    /// Removes and decodes the client identity that was restored from the store.
+    pub fn take_restored(&mut self) -> Option<ClientIdentity> {
+        ClientIdentity::decode(&self.restored.take()?)
     }
 
     /// Changes the read permissions of a session. `change` also gets the session's topic filters, and returns which

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use dunlin_journal::{ClientIdentity, SubscriptionFlags};
+use dunlin_journal::SubscriptionFlags;
 use dunlin_topic::{Cursor, SubscriptionBuf};
 
 use super::filter_index::FilterIndex;
@@ -36,7 +36,8 @@ struct RarelyUsedSubscriptionState {
 }
 
 type Permissions = Option<Arc<dyn ReadAccess>>;
-type RestoredIdentity = Option<Box<ClientIdentity>>;
+/// Encoded [`ClientIdentity`](dunlin_journal::ClientIdentity), shared with the session's record in the store.
+type RestoredIdentity = Option<Arc<str>>;
 
 impl SessionSubscriptions {
     pub fn contains(&self, filter: &SubscriptionBuf) -> bool {

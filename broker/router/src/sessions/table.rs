@@ -6,9 +6,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use dunlin_journal::Change;
+use dunlin_journal::{Change, RecentTexts};
 use dunlin_session::{Delivery, SessionId, SessionState};
 use dunlin_time::Clock;
+use parking_lot::Mutex;
 
 use super::detached::DetachedSession;
 use super::directory::{Directory, DirectoryEntry, SessionOwner};
@@ -26,6 +27,9 @@ pub(crate) struct SessionTable {
     pub memory: Arc<SessionMemory>,
     /// Messages from the long queues of ended sessions, whose memory isn't freed yet.
     pub discarded: CleanupQueue<Delivery>,
+    /// Names of the listeners of restored sessions.
+    // No other lock is taken while it is held.
+    pub restored_listeners: Mutex<RecentTexts>,
     pub(super) store: StoreLog,
     pub(super) maximum_sessions: usize,
     clock: Clock,
@@ -44,6 +48,7 @@ impl SessionTable {
             directory: Directory::new(clock.now().monotonic, memory.clone()),
             memory,
             discarded: CleanupQueue::new(),
+            restored_listeners: Mutex::default(),
             tenants: Arc::default(),
             store,
             maximum_sessions: settings.maximum_sessions,
