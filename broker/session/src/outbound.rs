@@ -1,5 +1,6 @@
 //! Sending of messages and their retransmission after a reconnect, for both client and server.
 
+pub(crate) mod idle;
 mod inflight;
 #[cfg(test)]
 mod tests;

@@ -73,7 +73,7 @@ impl Downtime {
             let at = left.before(self.duration);
             let earlier = |due: Monotonic| Monotonic(due.0.saturating_sub(left.0 - at.0));
             detached.expires_at = detached.expires_at.map(earlier);
-            if let Some((due, _)) = &mut detached.will {
+            if let Some((due, _)) = detached.will.as_deref_mut() {
                 *due = earlier(*due);
             }
             directory.schedule_will_or_expiry_timer(session, detached);

@@ -143,10 +143,10 @@ impl Dispatch {
         DetachedSession { state, will, .. }: DetachedSession,
     ) {
         // The will is published first, because recording the end of the session also deletes the will from the store.
-        if let Some((_, will)) = &will {
+        if let Some((_, will)) = will.as_deref() {
             self.publish_delayed_will(will, session);
         }
-        self.end_session(session, state, false);
+        self.end_session(session, state.unpack(), false);
     }
 
     /// Ends a session that also exists on another node, and doesn't publish its will. The session on the other node has

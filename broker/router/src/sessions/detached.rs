@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use dunlin_session::{SessionState, Will};
+use dunlin_session::{PackedSessionState, SessionState, Will};
 use dunlin_time::{Monotonic, Now, TimerKey, WallTime};
 
 /// State of an offline session, with its expiry and delayed will.
 #[derive(Debug, Default)]
 pub struct DetachedSession {
-    pub(crate) state: SessionState,
+    pub(crate) state: PackedSessionState,
     /// Time at which the session ends; `None` if it never expires.
     pub(crate) expires_at: Option<Monotonic>,
     /// Delayed will and the time at which it is published. The will is discarded if the client resumes the session
     /// before this time, and published early if the session ends before [MQTT-3.1.3-9].
-    pub(crate) will: Option<(Monotonic, Will)>,
+    pub(crate) will: Option<Box<(Monotonic, Will)>>,
     /// Number of the directory's timer wheel that has the session's timer, and the key of the timer.
     pub(crate) timer: Option<(u8, TimerKey)>,
 }
@@ -22,21 +22,20 @@ impl DetachedSession {
     /// Creates the state of a session whose client disconnected at `disconnected_at`, possibly before a restart of the
     /// broker. `expiry` is in seconds; `u32::MAX` means no expiry.
     pub(crate) fn new(
-        mut state: SessionState,
+        state: SessionState,
         expiry: u32,
         will: Option<Will>,
         disconnected_at: WallTime,
         now: Now,
     ) -> Self {
-        state.outbound.shrink_to_fit();
         let seconds = Duration::from_secs(expiry.into());
         let elapsed = now.wall - disconnected_at;
         let after = |delay: Duration| now.monotonic + delay.saturating_sub(elapsed);
         let due = |will: &Will| after(will.delay.min(seconds));
         DetachedSession {
-            state,
+            state: PackedSessionState::new(state),
             expires_at: (expiry != u32::MAX).then(|| after(seconds)),
-            will: will.map(|will| (due(&will), will)),
+            will: will.map(|will| Box::new((due(&will), will))),
             timer: None,
         }
     }
@@ -48,7 +47,16 @@ impl DetachedSession {
 
     pub(crate) fn take_due_will(&mut self, now: Monotonic) -> Option<Will> {
         let is_over = self.is_expired(now);
-        let due = self.will.take_if(|(at, _)| is_over || *at <= now);
-        due.map(|(_, will)| will)
+        let (_, will) = *self.will.take_if(|delayed| is_over || delayed.0 <= now)?;
+        Some(will)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    /// Each offline session has this state. A larger one would take 80 bytes, the next size of the allocator.
+    #[test]
+    fn the_state_fits_into_64_bytes() {
+        assert!(size_of::<super::DetachedSession>() <= 64);
     }
 }

@@ -222,7 +222,7 @@ impl Directory {
         session: &Arc<Session>,
         detached: &mut DetachedSession,
     ) {
-        let will = detached.will.as_ref().map(|(due, _)| *due);
+        let will = detached.will.as_deref().map(|(due, _)| *due);
         let due = [detached.expires_at, will].into_iter().flatten().min();
         self.schedule_at(session, detached, due);
     }
