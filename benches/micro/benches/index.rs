@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use dunlin_micro::allocator;
 use dunlin_topic::{
-    CacheLimits, MatchCache, NameTree, SubscriptionIndex, Target, TopicFilter, TopicName,
+    CacheLimits, MatchCache, NameTree, Named, SubscriptionIndex, Target, TopicFilter, TopicName,
 };
 
 #[global_allocator]
@@ -281,6 +281,16 @@ fn exact(report: &mut Report, filters: u64, session: &impl Fn(u64) -> Session) {
     report.line("  match cold, us", micros_each(start, topics.len()));
 }
 
+/// Value that refers to its name, as a retained message does.
+#[derive(Clone)]
+struct BorrowedName<'a>(&'a str);
+
+impl Named for BorrowedName<'_> {
+    fn name(&self) -> &str {
+        self.0
+    }
+}
+
 fn names(report: &mut Report, count: u64) {
     let texts: Vec<_> = (0..count)
         .map(|i| format!("device/{i}/state/{}", i % 10))
@@ -289,7 +299,7 @@ fn names(report: &mut Report, count: u64) {
     let mut tree = NameTree::new();
     let start = Instant::now();
     for text in &texts {
-        tree.insert(name(text), 0_u64);
+        tree.insert(BorrowedName(text));
     }
     report.line(
         "retained names: insert, us",

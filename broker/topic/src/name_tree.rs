@@ -1,27 +1,24 @@
 //! Index of topic names that finds the names matching a filter.
 
-use std::cmp::Ordering;
-use std::collections::BTreeMap;
-use std::collections::btree_map::{Entry, Range};
-use std::ops::Bound;
+mod chunks;
 
+use std::cmp::Ordering;
+
+pub use self::chunks::Named;
+use self::chunks::{Chunks, SEPARATOR, compare, key};
 use crate::filter::{MULTI_LEVEL, SINGLE_LEVEL};
 use crate::{TopicFilter, TopicName};
 
-/// Map from topic names to values that supports lookups by topic filter.
+/// Set of values with different topic names that supports lookups by topic filter.
 ///
-/// Names are stored in an ordered map, so that all topics below a name directly follow it. A scan skips ranges that
+/// Values are ordered by topic level, so that all topics below a name directly follow it. A scan skips ranges that
 /// can't match. Its cost is proportional to the number of matches and skipped ranges. For example, `a/+/c` needs one
 /// seek for each `a/*`.
 #[derive(Debug, Clone)]
 pub struct NameTree<V> {
-    /// Values by topic name. The keys contain [`SEPARATOR`] instead of `/`.
-    names: BTreeMap<Box<str>, V>,
+    values: Chunks<V>,
 }
 
-/// Separates topic levels in the keys of a [`NameTree`], instead of `/`. Topic names can't contain U+0000
-/// \[MQTT-4.7.3-2\]. Since it is the smallest character, comparing keys as strings orders them by level.
-const SEPARATOR: char = '\0';
 /// Successor of [`SEPARATOR`]. Appending it to the key of a topic yields a key greater than those of all topics below
 /// it.
 const CHAR_AFTER_LEVEL_SEPARATOR: char = '\u{1}';
@@ -33,13 +30,13 @@ pub struct Cursor(Box<str>);
 impl Cursor {
     /// Creates a cursor with which a scan continues at `first_topic_to_scan`, including that topic.
     pub fn at(first_topic_to_scan: TopicName<'_>) -> Self {
-        Cursor(key(first_topic_to_scan).into())
+        Cursor(key(first_topic_to_scan.as_str()).into())
     }
 
     /// Creates a cursor with which a scan continues after the topic `name`.
     pub fn after(name: TopicName<'_>) -> Self {
         // Appending the smallest character gives the smallest key that is greater than the key of `name`.
-        Cursor(format!("{}{SEPARATOR}", key(name)).into())
+        Cursor(format!("{}{SEPARATOR}", key(name.as_str())).into())
     }
 }
 
@@ -52,43 +49,38 @@ pub struct ScanPage<V> {
     pub next: Option<Cursor>,
 }
 
-impl<V: Clone> NameTree<V> {
+impl<V: Named + Clone> NameTree<V> {
     /// Creates an empty tree.
     pub fn new() -> Self {
         Self {
-            names: BTreeMap::new(),
+            values: Chunks::new(),
         }
     }
 
-    /// Sets the value of `name` and returns the previous value.
-    pub fn insert(&mut self, name: TopicName<'_>, value: V) -> Option<V> {
-        self.names.insert(key(name).into_boxed_str(), value)
+    /// Adds a value and returns the previous value with the same name.
+    pub fn insert(&mut self, value: V) -> Option<V> {
+        let key = key(value.name());
+        self.values.update(&key, |_| Some(value))
     }
 
     /// Sets the value of `name` to the result of `next`, which gets the current value. Changes nothing if the result is
-    /// `None`. Returns the value that was replaced.
+    /// `None`. The new value must have this name. Returns the value that was replaced.
     pub fn update(
         &mut self,
         name: TopicName<'_>,
         next: impl FnOnce(Option<&V>) -> Option<V>,
     ) -> Option<V> {
-        match self.names.entry(key(name).into_boxed_str()) {
-            Entry::Occupied(mut entry) => next(Some(entry.get())).map(|value| entry.insert(value)),
-            Entry::Vacant(entry) => {
-                entry.insert(next(None)?);
-                None
-            }
-        }
+        self.values.update(&key(name.as_str()), next)
     }
 
     /// Removes `name` and returns its value.
     pub fn remove(&mut self, name: TopicName<'_>) -> Option<V> {
-        self.names.remove(key(name).as_str())
+        self.values.remove(&key(name.as_str()))
     }
 
     /// Returns the value of `name`.
     pub fn get(&self, name: TopicName<'_>) -> Option<&V> {
-        self.names.get(key(name).as_str())
+        self.values.get(&key(name.as_str()))
     }
 
     /// Returns the values of all topic names after `after`, up to and including `last`, ordered by level. If `after` or
@@ -98,32 +90,35 @@ impl<V: Clone> NameTree<V> {
         after: Option<TopicName<'_>>,
         last: Option<TopicName<'_>>,
     ) -> impl Iterator<Item = &V> {
-        let (after, last) = (after.map(key), last.map(key));
-        let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        let names = self.names.range::<str, _>((from, Bound::Unbounded));
-        let names =
-            names.take_while(move |(key, _)| last.as_deref().is_none_or(|last| &***key <= last));
-        names.map(|(_, value)| value)
+        let from = after.map(Cursor::after);
+        let last = last.map(|last| key(last.as_str()));
+        let values = self
+            .values
+            .starting_at(from.as_ref().map_or("", |cursor| &cursor.0));
+        values.take_while(move |value| {
+            last.as_deref()
+                .is_none_or(|last| compare(*value, last).is_le())
+        })
     }
 
     /// Returns the number of topic names.
     pub fn len(&self) -> usize {
-        self.names.len()
+        self.values.len()
     }
 
     /// Returns whether the tree is empty.
     pub fn is_empty(&self) -> bool {
-        self.names.is_empty()
+        self.len() == 0
     }
 
     /// Returns the next `limit` topic names with their values, starting at the cursor that the previous call returned,
     /// or at the first name without a cursor.
     pub fn list(&self, from: Option<&Cursor>, limit: usize) -> ScanPage<V> {
-        let mut names = self.from(from.map_or("", |cursor| &cursor.0));
+        let mut names = self.values.starting_at(from.map_or("", |cursor| &cursor.0));
         let found = names.by_ref().take(limit);
-        let matches = found.map(|(key, value)| (topic_name_from_key(key), value.clone()));
+        let matches = found.map(|value| (value.name().to_owned(), value.clone()));
         let matches = matches.collect();
-        let next = names.next().map(|(key, _)| Cursor(key.clone()));
+        let next = names.next().map(cursor_at);
         ScanPage { matches, next }
     }
 
@@ -139,19 +134,20 @@ impl<V: Clone> NameTree<V> {
     ) -> ScanPage<V> {
         let mut matches = Vec::new();
         let mut names = match from {
-            Some(cursor) => self.from(&cursor.0),
-            None => self.from(&lower_bound(filter.levels())),
+            Some(cursor) => self.values.starting_at(&cursor.0),
+            None => self.values.starting_at(&lower_bound(filter.levels())),
         };
         for _ in 0..limit.max(1) {
-            let Some((key, value)) = names.next() else {
+            let Some(value) = names.next() else {
                 return ScanPage {
                     matches,
                     next: None,
                 };
             };
-            match next_action(filter, key) {
-                ScanAction::Match => matches.push((topic_name_from_key(key), value.clone())),
-                ScanAction::SkipTo(target) => names = self.from(&target),
+            let name = value.name();
+            match next_action(filter, &key(name)) {
+                ScanAction::Match => matches.push((name.to_owned(), value.clone())),
+                ScanAction::SkipTo(target) => names = self.values.starting_at(&target),
                 ScanAction::Stop => {
                     return ScanPage {
                         matches,
@@ -160,17 +156,12 @@ impl<V: Clone> NameTree<V> {
                 }
             }
         }
-        let next = names.next().map(|(key, _)| Cursor(key.clone()));
+        let next = names.next().map(cursor_at);
         ScanPage { matches, next }
-    }
-
-    fn from(&self, lower: &str) -> Range<'_, Box<str>, V> {
-        self.names
-            .range::<str, _>((Bound::Included(lower), Bound::Unbounded))
     }
 }
 
-impl<V: Clone> Default for NameTree<V> {
+impl<V: Named + Clone> Default for NameTree<V> {
     fn default() -> Self {
         Self::new()
     }
@@ -243,29 +234,41 @@ fn lower_bound<'a>(levels: impl Iterator<Item = &'a str>) -> String {
     lower
 }
 
-fn key(name: TopicName<'_>) -> String {
-    name.as_str().replace('/', SEPARATOR.encode_utf8(&mut [0]))
-}
-
-fn topic_name_from_key(key: &str) -> String {
-    key.chars()
-        .map(|c| if c == SEPARATOR { '/' } else { c })
-        .collect()
+fn cursor_at<V: Named>(value: &V) -> Cursor {
+    Cursor(key(value.name()).into())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn tree(names: &[&str]) -> NameTree<usize> {
+    #[derive(Debug, Clone, PartialEq)]
+    struct Value(String, usize);
+
+    impl Named for Value {
+        fn name(&self) -> &str {
+            &self.0
+        }
+    }
+
+    fn value(name: &str, number: usize) -> Value {
+        Value(name.to_owned(), number)
+    }
+
+    /// Returns an element of [`ScanPage::matches`].
+    fn found(name: &str, number: usize) -> (String, Value) {
+        (name.to_owned(), value(name, number))
+    }
+
+    fn tree(names: &[&str]) -> NameTree<Value> {
         let mut tree = NameTree::new();
-        for (value, name) in names.iter().enumerate() {
-            tree.insert(TopicName::new(name).expect("a name"), value);
+        for (number, name) in names.iter().enumerate() {
+            tree.insert(value(name, number));
         }
         tree
     }
 
-    fn matches(tree: &NameTree<usize>, filter: &str) -> Vec<String> {
+    fn matches(tree: &NameTree<Value>, filter: &str) -> Vec<String> {
         let scan = tree.scan(
             TopicFilter::new(filter).expect("a filter"),
             None,
@@ -276,7 +279,7 @@ mod tests {
     }
 
     /// Returns the number of steps in a complete scan that examines one name per step.
-    fn visits(tree: &NameTree<usize>, filter: &str) -> usize {
+    fn visits(tree: &NameTree<Value>, filter: &str) -> usize {
         let filter = TopicFilter::new(filter).expect("a filter");
         let mut visits = 0;
         let mut cursor = None;
@@ -311,10 +314,10 @@ mod tests {
     fn values_are_replaced_and_removed() {
         let mut tree = tree(&["a/b"]);
         let name = TopicName::new("a/b").expect("a name");
-        assert_eq!(tree.insert(name, 7), Some(0));
-        assert_eq!(tree.get(name), Some(&7));
+        assert_eq!(tree.insert(value("a/b", 7)), Some(value("a/b", 0)));
+        assert_eq!(tree.get(name), Some(&value("a/b", 7)));
         assert_eq!(tree.len(), 1);
-        assert_eq!(tree.remove(name), Some(7));
+        assert_eq!(tree.remove(name), Some(value("a/b", 7)));
         assert_eq!(tree.remove(name), None);
         assert!(tree.is_empty());
     }
@@ -323,7 +326,11 @@ mod tests {
     fn range_has_scan_order() {
         let tree = tree(&["b", "a/b", "a b", "$a", "a"]);
         let name = |name| TopicName::new(name).ok();
-        let between = |after, last| tree.between(name(after), name(last)).copied().collect();
+        let between = |after, last| {
+            tree.between(name(after), name(last))
+                .map(|value| value.1)
+                .collect()
+        };
         let all: Vec<usize> = between("", "");
         assert_eq!(all, [3, 4, 1, 2, 0]);
         assert_eq!(between("a", "a b"), [1, 2]);
@@ -335,9 +342,9 @@ mod tests {
     fn stepwise_scan_is_complete() {
         let tree = tree(&["b", "$a/b", "a"]);
         let first = tree.list(None, 2);
-        assert_eq!(first.matches, [("$a/b".to_owned(), 1), ("a".to_owned(), 2)]);
+        assert_eq!(first.matches, [found("$a/b", 1), found("a", 2)]);
         let last = tree.list(first.next.as_ref(), 2);
-        assert_eq!((last.matches, last.next), (vec![("b".to_owned(), 0)], None));
+        assert_eq!((last.matches, last.next), (vec![found("b", 0)], None));
     }
 
     #[test]
@@ -360,9 +367,9 @@ mod tests {
         let tree = tree(&["a/1", "a/2", "a/3", "b/1"]);
         let filter = TopicFilter::new("+/1").expect("a filter");
         let first = tree.scan(filter, None, 2);
-        assert_eq!(first.matches, [("a/1".to_owned(), 0)]);
+        assert_eq!(first.matches, [found("a/1", 0)]);
         let second = tree.scan(filter, first.next.as_ref(), 2);
-        assert_eq!(second.matches, [("b/1".to_owned(), 3)]);
+        assert_eq!(second.matches, [found("b/1", 3)]);
         assert_eq!(second.next, None);
     }
 }

@@ -6,7 +6,7 @@ use dunlin_session::Message;
 
 /// Number of synchronization rounds for which a record stays after another store has got a newer message. A round takes
 /// at least a minute, and that store may defer the sync of a QoS 0 message for five.
-const RELEASE_ROUNDS: u16 = 8;
+const RELEASE_ROUNDS: u8 = 8;
 
 /// Retained message or tombstone that nodes exchange.
 #[derive(Clone)]
@@ -34,12 +34,12 @@ pub(super) enum Storage {
     Remote(NonZeroU16),
     /// Another store, which may not have synced the message yet. This node was responsible for the topic until
     /// `since_round`, and still records its messages, so that a crash neither loses the topic nor brings back an old value.
-    Both { store: NonZeroU16, since_round: u16 },
+    Both { store: NonZeroU16, since_round: u8 },
 }
 
 impl Storage {
     /// Returns the location of a message that replaces one at `earlier`.
-    pub fn next(earlier: Option<Storage>, stored_in: Option<NonZeroU16>, round: u16) -> Self {
+    pub fn next(earlier: Option<Storage>, stored_in: Option<NonZeroU16>, round: u8) -> Self {
         match (stored_in, earlier) {
             (None, _) => Storage::Local,
             (Some(store), None | Some(Storage::Remote(_))) => Storage::Remote(store),
@@ -65,8 +65,9 @@ impl Storage {
         }
     }
 
-    /// Returns the location without this node's record, if it has one that is no longer needed.
-    pub fn released(self, round: u16) -> Option<Self> {
+    /// Returns the location without this node's record, if it has one that is no longer needed. Rounds wrap around, which
+    /// can only delay the release.
+    pub fn released(self, round: u8) -> Option<Self> {
         match self {
             Storage::Both { store, since_round }
                 if round.wrapping_sub(since_round) >= RELEASE_ROUNDS =>

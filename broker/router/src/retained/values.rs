@@ -59,7 +59,7 @@ pub(crate) struct RetainedMessages {
     /// All nodes have the same retained messages up to this stamp. `None` outside a cluster.
     synchronized_until: Option<u64>,
     /// Number of synchronization rounds, in each of which all nodes were up to date for a minute. Wraps around.
-    round: u16,
+    round: u8,
     /// Other session stores that this node relies on to keep their retained messages.
     remote_stores: Vec<NonZeroU16>,
     withholding: RetainedVisibilityFilter,

@@ -6,6 +6,7 @@
 use std::cell::Cell;
 
 use dunlin_session::Message;
+use dunlin_topic::Named;
 
 use super::storage::Storage;
 
@@ -18,7 +19,7 @@ pub type WithholdCheck = Box<dyn Fn(&Message) -> bool + Send>;
 #[derive(Default)]
 pub(super) struct RetainedVisibilityFilter {
     check: Option<WithholdCheck>,
-    /// Number of times that the check was replaced.
+    /// Twice the number of times that the check was replaced, which leaves the lowest bit for a [`Verdict`].
     generation: u32,
 }
 
@@ -30,27 +31,46 @@ pub(super) struct RetainedEntry {
     pub verdict: Cell<Verdict>,
 }
 
-/// Cached result of a [`WithholdCheck`] for one message. It is valid while `generation` matches the current check.
+impl Named for RetainedEntry {
+    fn name(&self) -> &str {
+        self.message.topic()
+    }
+
+    fn name_bytes(&self) -> &[u8] {
+        self.message.topic_bytes()
+    }
+}
+
+/// Cached result of a [`WithholdCheck`] for one message, in the lowest bit. It is valid while the other bits match the
+/// generation of the current check.
 #[derive(Clone, Copy)]
-pub(super) struct Verdict {
-    generation: u32,
-    is_withheld: bool,
+pub(super) struct Verdict(u32);
+
+impl Verdict {
+    fn new(generation: u32, is_withheld: bool) -> Self {
+        Verdict(generation | u32::from(is_withheld))
+    }
+
+    fn generation(self) -> u32 {
+        self.0 & !1
+    }
+
+    fn is_withheld(self) -> bool {
+        self.0 & 1 != 0
+    }
 }
 
 impl RetainedVisibilityFilter {
     /// Replaces the check, which invalidates all verdicts. Returns the previous check.
     pub fn replace(&mut self, check: Option<WithholdCheck>) -> Option<WithholdCheck> {
-        self.generation = self.generation.wrapping_add(1);
+        self.generation = self.generation.wrapping_add(2);
         std::mem::replace(&mut self.check, check)
     }
 
     /// Wraps a newly retained message in an entry. New subscribers get the message without a call of the current
     /// [`WithholdCheck`]; only a callback that is set later can hide it.
     pub fn new_visible_entry(&self, message: Message, storage: Storage) -> RetainedEntry {
-        let verdict = Cell::new(Verdict {
-            generation: self.generation,
-            is_withheld: false,
-        });
+        let verdict = Cell::new(Verdict::new(self.generation, false));
         RetainedEntry {
             message,
             storage,
@@ -70,13 +90,20 @@ impl RetainedVisibilityFilter {
             return false;
         };
         let mut verdict = entry.verdict.get();
-        if verdict.generation != self.generation {
-            verdict = Verdict {
-                generation: self.generation,
-                is_withheld: check(&entry.message),
-            };
+        if verdict.generation() != self.generation {
+            verdict = Verdict::new(self.generation, check(&entry.message));
             remember(verdict);
         }
-        verdict.is_withheld
+        verdict.is_withheld()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_adds_eight_bytes_to_its_message() {
+        assert_eq!(size_of::<RetainedEntry>(), size_of::<Message>() + 8);
     }
 }

@@ -3,10 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_topic::{
-    CacheLimits, Cursor, ListLimit, MatchCache, NameTree, SubscriptionIndex, Target, TopicFilter,
-    TopicName,
+    CacheLimits, Cursor, ListLimit, MatchCache, NameTree, Named, SubscriptionIndex, Target,
+    TopicFilter, TopicName,
 };
 use proptest::prelude::*;
+
+/// Topic name with a number.
+#[derive(Debug, Clone, PartialEq)]
+struct NamedValue(String, u8);
+
+impl Named for NamedValue {
+    fn name(&self) -> &str {
+        &self.0
+    }
+}
 
 /// Subscriber with subscription options.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -204,13 +214,13 @@ proptest! {
         filter in filter(),
         limit in 1..5_usize,
     ) {
-        let mut tree = NameTree::new();
+        let mut tree = NameTree::<NamedValue>::new();
         let mut model = BTreeMap::new();
         for (text, value) in names {
             let name = TopicName::new(&text).expect("valid");
             prop_assert_eq!(tree.get(name), model.get(&text));
-            match value {
-                Some(value) => prop_assert_eq!(tree.insert(name, value), model.insert(text, value)),
+            match value.map(|value| NamedValue(text.clone(), value)) {
+                Some(value) => prop_assert_eq!(tree.insert(value.clone()), model.insert(text, value)),
                 None => prop_assert_eq!(tree.remove(name), model.remove(&text)),
             }
             prop_assert_eq!(tree.len(), model.len());
@@ -250,7 +260,7 @@ proptest! {
     ) {
         let mut tree = NameTree::new();
         for text in &staying {
-            tree.insert(TopicName::new(text).expect("valid"), ());
+            tree.insert(NamedValue(text.clone(), 0));
         }
         let passing: Vec<_> = passing.difference(&staying).collect();
         let filter = TopicFilter::new(&filter).expect("valid");
@@ -258,14 +268,15 @@ proptest! {
         let mut cursor = None;
         for turn in 0.. {
             let scan = tree.scan(filter, cursor.as_ref(), 2);
-            found.extend(scan.matches.into_iter().map(|(name, ())| name));
+            found.extend(scan.matches.into_iter().map(|(name, _)| name));
             cursor = scan.next;
             if cursor.is_none() {
                 break;
             }
             for (at, text) in passing.iter().enumerate() {
                 let name = TopicName::new(text).expect("valid");
-                if (at + turn) % 2 == 0 { tree.insert(name, ()) } else { tree.remove(name) };
+                let value = NamedValue(name.as_str().to_owned(), 0);
+                if (at + turn) % 2 == 0 { tree.insert(value) } else { tree.remove(name) };
             }
         }
         for text in &staying {

@@ -1,0 +1,204 @@
+//! Ordered storage of values that contain their own topic name.
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+/// Separates topic levels in keys, instead of `/`. Topic names can't contain U+0000 \[MQTT-4.7.3-2\]. Since it is the
+/// smallest character, comparing keys as strings orders them by level.
+pub(super) const SEPARATOR: char = '\0';
+
+/// Number of values at which a chunk is split.
+const MAX_VALUES: usize = 64;
+/// Number of values by which the capacity of a full chunk grows.
+const GROWTH_VALUES: usize = 8;
+/// Upper bound of the last chunk. It is greater than all keys, because UTF-8 doesn't use this byte.
+const LAST_BOUND: &[u8] = &[u8::MAX];
+
+/// Value of a [`NameTree`](crate::NameTree). It contains its topic name, so that the tree needs no copy.
+pub trait Named {
+    /// Returns the topic name. It must be valid, and must not change while the value is in a tree.
+    fn name(&self) -> &str;
+
+    /// Returns the bytes of the topic name. Override this method if it can be faster than [`Named::name`].
+    fn name_bytes(&self) -> &[u8] {
+        self.name().as_bytes()
+    }
+}
+
+/// Values in the order of their [keys](key), in short arrays. Only one key is stored for each array.
+///
+/// Small chunks aren't merged: a chunk with one value costs about as much as an entry of a map with its own key.
+#[derive(Debug, Clone)]
+pub(super) struct Chunks<V> {
+    /// Sorted values by their inclusive upper bound. A value is in the first chunk whose bound isn't less than its key.
+    /// The chunk with [`LAST_BOUND`] always exists, and is the only one that may be empty.
+    chunks: BTreeMap<Box<[u8]>, Vec<V>>,
+    len: usize,
+}
+
+impl<V: Named> Chunks<V> {
+    pub fn new() -> Self {
+        Chunks {
+            chunks: BTreeMap::from([(LAST_BOUND.into(), Vec::new())]),
+            len: 0,
+        }
+    }
+
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    pub fn get(&self, key: &str) -> Option<&V> {
+        let (_, chunk) = self.chunks.range::<[u8], _>(bounds_from(key)).next()?;
+        chunk.get(search(chunk, key).ok()?)
+    }
+
+    /// Returns the values whose keys aren't less than `key`, in order.
+    pub fn starting_at<'a>(&'a self, key: &str) -> impl Iterator<Item = &'a V> + use<'a, V> {
+        let mut chunks = self.chunks.range::<[u8], _>(bounds_from(key));
+        let first: &[V] = match chunks.next() {
+            Some((_, chunk)) => chunk,
+            None => &[],
+        };
+        let (Ok(start) | Err(start)) = search(first, key);
+        let later = chunks.flat_map(|(_, chunk)| chunk);
+        first[start..].iter().chain(later)
+    }
+
+    /// Sets the value of `key` to the result of `next`, unless that is `None`. Returns the value that was replaced.
+    pub fn update(&mut self, key: &str, next: impl FnOnce(Option<&V>) -> Option<V>) -> Option<V> {
+        let (_, chunk) = self.chunks.range_mut::<[u8], _>(bounds_from(key)).next()?;
+        let position = search(chunk, key);
+        let value = next(position.ok().map(|at| &chunk[at]))?;
+        debug_assert!(
+            compare(&value, key).is_eq(),
+            "a value is stored under its own name"
+        );
+        let at = match position {
+            Ok(at) => return Some(std::mem::replace(&mut chunk[at], value)),
+            Err(at) => at,
+        };
+        if chunk.len() == chunk.capacity() {
+            chunk.reserve_exact(GROWTH_VALUES);
+        }
+        chunk.insert(at, value);
+        self.len += 1;
+        if chunk.len() == MAX_VALUES {
+            let lower: Vec<V> = chunk.drain(..MAX_VALUES / 2).collect();
+            release_spare_capacity(chunk);
+            let bound = self::key(lower[lower.len() - 1].name());
+            self.chunks.insert(bound.as_bytes().into(), lower);
+        }
+        None
+    }
+
+    pub fn remove(&mut self, key: &str) -> Option<V> {
+        let (bound, chunk) = self.chunks.range_mut::<[u8], _>(bounds_from(key)).next()?;
+        let at = search(chunk, key).ok()?;
+        let removed = chunk.remove(at);
+        self.len -= 1;
+        if chunk.is_empty() && **bound != *LAST_BOUND {
+            let bound = bound.clone();
+            self.chunks.remove(&bound);
+        } else if chunk.capacity() - chunk.len() > GROWTH_VALUES {
+            release_spare_capacity(chunk);
+        }
+        Some(removed)
+    }
+}
+
+/// Returns the key of a topic name, which contains [`SEPARATOR`] instead of `/`.
+pub(super) fn key(name: &str) -> String {
+    name.replace('/', SEPARATOR.encode_utf8(&mut [0]))
+}
+
+/// Compares the key of a value with `key`, without an allocation.
+pub(super) fn compare(value: &impl Named, key: &str) -> Ordering {
+    let name = value.name_bytes().iter();
+    let own_key = name.map(|&byte| if byte == b'/' { SEPARATOR as u8 } else { byte });
+    own_key.cmp(key.bytes())
+}
+
+/// Returns the range of upper bounds that starts with the chunk for `key`.
+fn bounds_from(key: &str) -> (Bound<&[u8]>, Bound<&[u8]>) {
+    (Bound::Included(key.as_bytes()), Bound::Unbounded)
+}
+
+fn search<V: Named>(chunk: &[V], key: &str) -> Result<usize, usize> {
+    chunk.binary_search_by(|value| compare(value, key))
+}
+
+/// Moves the values into a new allocation. After `shrink_to_fit`, mimalloc would keep a block of up to twice the size.
+fn release_spare_capacity<V>(chunk: &mut Vec<V>) {
+    let mut exact = Vec::with_capacity(chunk.len());
+    exact.append(chunk);
+    *chunk = exact;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug, Clone, PartialEq)]
+    struct Value(String, usize);
+
+    impl Named for Value {
+        fn name(&self) -> &str {
+            &self.0
+        }
+    }
+
+    const NAMES: usize = 1000;
+
+    /// Returns different names for all numbers below [`NAMES`]. The space is less than `/`, but greater than the separator.
+    fn name(number: usize) -> String {
+        let separator = ["/", " ", "ü", "//"][number % 4];
+        format!("{}{separator}{number}", number % 7)
+    }
+
+    fn assert_equal(chunks: &Chunks<Value>, model: &BTreeMap<String, Value>) {
+        assert_eq!(chunks.len(), model.len());
+        assert!(chunks.starting_at("").eq(model.values()));
+        for number in 0..NAMES {
+            let key = key(&name(number));
+            assert_eq!(chunks.get(&key), model.get(&key));
+            let expected = model.range(key.clone()..).map(|(_, value)| value);
+            assert!(chunks.starting_at(&key).take(2).eq(expected.take(2)));
+        }
+        for (bound, chunk) in &chunks.chunks {
+            assert!(!chunk.is_empty() || **bound == *LAST_BOUND);
+            assert!(chunk.len() < MAX_VALUES);
+            assert!(chunk.capacity() - chunk.len() <= GROWTH_VALUES);
+        }
+    }
+
+    #[test]
+    fn chunks_match_a_map_while_they_are_split_and_emptied() {
+        let mut chunks = Chunks::<Value>::new();
+        let mut model = BTreeMap::<String, Value>::new();
+        // Each stride has no common divisor with `NAMES`, so each pass visits all names.
+        for (stride, inserts) in [(1, true), (7, true), (13, false), (999, true), (1, false)] {
+            for step in 0..NAMES {
+                let value = Value(name(step * stride % NAMES), stride);
+                let key = key(value.name());
+                assert_eq!(chunks.update(&key, |_| None), None);
+                if inserts {
+                    let replaced = chunks.update(&key, |earlier| {
+                        assert_eq!(earlier, model.get(&key));
+                        Some(value.clone())
+                    });
+                    assert_eq!(replaced, model.insert(key, value));
+                } else {
+                    assert_eq!(chunks.remove(&key), model.remove(&key));
+                    assert_eq!(chunks.remove(&key), None);
+                }
+                if step % 200 == 190 {
+                    assert_equal(&chunks, &model);
+                }
+            }
+            assert_equal(&chunks, &model);
+            assert!(chunks.chunks.len() <= 1 + model.len() / (MAX_VALUES / 2));
+        }
+    }
+}
