@@ -256,10 +256,9 @@ impl Merge<'_> {
         for (source, scan) in scans.iter().enumerate() {
             let in_transit = scan.in_transit.iter();
             needed[source].extend(in_transit.map(|it| (it.message, NeededMessage::default())));
-            for (topic, &id) in &scan.state.retained {
-                if let Some(message) = scan.state.message(id)
-                    && (newest.get(&**topic)).is_none_or(|(.., it)| it.stamp() < message.stamp())
-                {
+            for (id, message) in scan.state.retained.iter() {
+                let topic = message.topic();
+                if (newest.get(topic)).is_none_or(|(.., it)| it.stamp() < message.stamp()) {
                     newest.insert(topic, (source, id, message));
                 }
             }

@@ -69,7 +69,7 @@ impl StoreState {
             };
             let kept = Change::MessageSnapshot {
                 message: Cow::Borrowed(message),
-                retained: self.retained.get(message.topic()) == Some(&id),
+                retained: self.retained.get(message.topic()) == Some(id),
             };
             kept.write(format, out);
             CompactionItem::Message(id)

@@ -63,6 +63,8 @@ pub use queue_snapshot::{PinnedQueue, QueuePart, QueueSnapshot};
 pub use recent_texts::RecentTexts;
 pub use recovery::MissingMessage;
 pub use session_record::SessionRecord;
-pub use state::{FeedIndexes, NODE_CLIENT_ID_PREFIX, NodeQueues, StoreState, StoredMessage};
+pub use state::{
+    FeedIndexes, NODE_CLIENT_ID_PREFIX, NodeQueues, RetainedIndex, StoreState, StoredMessage,
+};
 pub use stream_name::StreamName;
 pub use subscription::{SubscriptionFlags, SubscriptionState};

@@ -85,7 +85,7 @@ impl StoreState {
         let mut references = BTreeMap::<MessageId, u32>::new();
         for id in queued
             .filter_map(|entry| entry.message)
-            .chain(self.retained.values().copied())
+            .chain(self.retained.ids())
         {
             *references.entry(id).or_default() += 1;
         }

@@ -5,6 +5,7 @@ mod feeds;
 mod messages;
 mod node_queues;
 mod preparation;
+mod retained;
 mod session;
 mod stored_message;
 
@@ -13,11 +14,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use dunlin_session::{Message, MessageId, SessionId};
 use dunlin_time::ClockReading;
-use foldhash::fast::RandomState;
-use hashbrown::HashMap;
 
 pub use self::feeds::FeedIndexes;
 pub use self::node_queues::{NODE_CLIENT_ID_PREFIX, NodeQueues};
+pub use self::retained::RetainedIndex;
 pub use self::stored_message::StoredMessage;
 use crate::arrivals::accepted_ms;
 use crate::{
@@ -31,8 +31,7 @@ pub struct StoreState {
     // The records are boxed, because ascending IDs leave almost half of each node of the tree empty.
     pub sessions: BTreeMap<SessionId, Box<SessionRecord>>,
     pub messages: BTreeMap<MessageId, StoredMessage>,
-    /// Maps a topic to its retained message.
-    pub retained: HashMap<Box<str>, MessageId, RandomState>,
+    pub retained: RetainedIndex,
     /// Sessions whose backlog has a tail: messages that are still in memory and wait to be written to a page file.
     pub with_tail: BTreeSet<SessionId>,
     /// Sessions that record the arrival times of their messages ([`Arrivals`](crate::Arrivals)), which declared queues
@@ -193,7 +192,7 @@ impl StoreState {
             Change::MessageSnapshot { message, retained } => {
                 let id = self.store_message(&message, segment, 0);
                 if retained && let Some(id) = id {
-                    self.set_retained(id, message.topic());
+                    self.set_retained(id, &message);
                 }
             }
             Change::RetainedCleared { topic } => self.clear_retained(&topic),
@@ -294,7 +293,7 @@ impl StoreState {
         }
         match retained {
             RetainedChange::Untouched => {}
-            RetainedChange::Set => self.set_retained(id, message.topic()),
+            RetainedChange::Set => self.set_retained(id, message),
             RetainedChange::Cleared => self.clear_retained(message.topic()),
         }
         if references == 0 {

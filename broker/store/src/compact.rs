@@ -316,7 +316,7 @@ mod tests {
 
     fn retained(disk: &DiskStore, topic: &str) -> Option<Vec<u8>> {
         let state = &disk.journal.lock().state;
-        let message = state.message(*state.retained.get(topic)?);
+        let message = state.message(state.retained.get(topic)?);
         Some(message?.payload().to_vec())
     }
 

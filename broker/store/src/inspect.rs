@@ -105,7 +105,7 @@ impl StoreContents {
     pub fn totals(&self, now: WallTime) -> StoreTotals {
         let state = &self.state;
         let expired = |message: &Message| message.expires().is_some_and(|at| at <= now);
-        let retained = state.retained.values().filter_map(|id| state.message(*id));
+        let retained = state.retained.iter().map(|(_, message)| message);
         let mut totals = StoreTotals {
             sessions: state.sessions.len(),
             retained: state.retained.len(),

@@ -9,8 +9,9 @@
 //!
 //! [`DiskStore`] writes changes as records of a log (`dunlin-log`). It also applies them to a
 //! [`StoreState`](dunlin_journal::StoreState) in memory, which tells the compaction which data is still live. The
-//! router has its own copy of the queues and retained messages. Only the store has the backlog of a long queue: the
-//! [`Pager`] writes it to files, and passes its messages to the router when the client needs them.
+//! router has its own queues and its own index of retained messages, but shares the messages. Only the store has the
+//! backlog of a long queue: the [`Pager`] writes it to files, and passes its messages to the router when the client
+//! needs them.
 //!
 //! Start reading in `disk.rs`. [`inspect()`] reads a store for command-line tools, and [`Salvage`] repairs one.
 #![forbid(unsafe_code)]

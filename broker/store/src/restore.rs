@@ -156,12 +156,11 @@ fn restore_retained(
     now: WallTime,
     restored: &mut RestoreSummary,
 ) -> Vec<Box<str>> {
-    let mut expired = Vec::new();
-    for (topic, id) in &state.retained {
-        let Some(message) = state.message(*id) else {
-            debug_assert!(false, "{MISSING_MESSAGE}");
-            continue;
-        };
+    let mut expired: Vec<Box<str>> = Vec::new();
+    // The order of IDs is reproducible, and is roughly that of the messages in memory, which avoids cache misses.
+    let mut messages: Vec<_> = state.retained.iter().collect();
+    messages.sort_unstable_by_key(|(id, _)| *id);
+    for (_, message) in messages {
         // The publisher may have had a session that was not stored. New sessions must not get the number of that
         // session.
         router.reserve_session_ids_up_to(message.publisher());
@@ -169,14 +168,12 @@ fn restore_retained(
         // In a cluster, the router removes expired messages once all nodes have them. Otherwise another node could
         // restore an older message.
         if is_expired && message.stamp() == 0 {
-            expired.push(topic.clone());
+            expired.push(message.topic().into());
         } else {
             router.restore_retained(message);
         }
     }
     restored.retained = router.retained_count_and_bytes().0;
-    // The topics are sorted, so that restoring the same files always writes the same records.
-    expired.sort_unstable();
     expired
 }
 
@@ -244,7 +241,7 @@ fn split_queue(state: &StoreState, record: &SessionRecord) -> (Vec<Delivery>, Se
 }
 
 /// Message of the assertion that [`StoreState::finish_recovery`] has found all messages.
-const MISSING_MESSAGE: &str = "a verified store lacks a message that is queued or retained";
+const MISSING_MESSAGE: &str = "a verified store lacks a message that is queued";
 
 fn delivery(state: &StoreState, entry: &QueueEntry) -> Option<Delivery> {
     let message = state.message(entry.message?);

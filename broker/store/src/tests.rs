@@ -93,8 +93,8 @@ fn describe(state: &StoreState) -> String {
             writeln!(describe, "  {what:?}").unwrap();
         }
     }
-    let retained = state.retained.values();
-    let mut retained: Vec<_> = retained.map(|id| payload(Some(*id))).collect();
+    let retained = state.retained.ids();
+    let mut retained: Vec<_> = retained.map(|id| payload(Some(id))).collect();
     retained.sort();
     writeln!(describe, "{retained:?} {}", state.messages.len()).unwrap();
     describe

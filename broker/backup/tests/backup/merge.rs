@@ -374,7 +374,9 @@ fn the_newest_retained_message_of_any_store_wins_and_keeps_its_lifetime() {
         system_ms: 9_000,
     }));
     let state = restore(&[&one, &two]);
-    let kept = state.message(state.retained["a"]).expect("a message");
+    let kept = state
+        .message(state.retained.get("a").expect("an ID"))
+        .expect("a message");
     assert!(kept.payload() == large);
     assert_eq!((state.retained.len(), kept.stamp()), (1, 2));
     let now = state.clock().expect("a time").wall;
@@ -438,7 +440,9 @@ fn the_wrong_clock_of_one_store_changes_no_lifetime() {
     let state = restore(&[&stores[0], &stores[1]]);
     let now = state.clock().expect("a time").wall;
     for topic in ["a", "b"] {
-        let kept = state.message(state.retained[topic]).expect("a message");
+        let kept = state
+            .message(state.retained.get(topic).expect("an ID"))
+            .expect("a message");
         assert_eq!(kept.expires(), Some(now.shifted(500)), "{topic}");
     }
 }

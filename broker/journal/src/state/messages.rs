@@ -47,11 +47,8 @@ impl StoreState {
         Some(id)
     }
 
-    pub(super) fn set_retained(&mut self, id: MessageId, topic: &str) {
-        let earlier = match self.retained.get_mut(topic) {
-            Some(earlier) => Some(std::mem::replace(earlier, id)),
-            None => self.retained.insert(topic.into(), id),
-        };
+    pub(super) fn set_retained(&mut self, id: MessageId, message: &Message) {
+        let earlier = self.retained.insert(id, message);
         if earlier == Some(id) {
             return;
         }

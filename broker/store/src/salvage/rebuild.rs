@@ -120,9 +120,9 @@ fn write_records(
     }
     let entries = sessions.iter().flat_map(|(_, record)| record.entries());
     let mut ids = BTreeSet::from_iter(entries.filter_map(|entry| entry.message));
-    ids.extend(state.retained.values());
+    ids.extend(state.retained.ids());
     for message in ids.into_iter().filter_map(|id| state.message(id)) {
-        let retained = state.retained.get(message.topic()).copied() == message.id();
+        let retained = state.retained.get(message.topic()) == message.id();
         let message = Cow::Borrowed(message);
         write(Change::MessageSnapshot { message, retained })?;
     }

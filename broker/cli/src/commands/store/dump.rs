@@ -28,7 +28,10 @@ pub fn write(out: &mut impl Write, contents: &StoreContents, payloads: bool) -> 
     for record in state.sessions.values() {
         writeln!(out, "{}", session_to_json(state, record, clock, payloads))?;
     }
-    let mut retained: Vec<_> = state.retained.iter().collect();
+    let retained = state.retained.iter();
+    let mut retained: Vec<_> = retained
+        .map(|(id, message)| (message.topic(), id))
+        .collect();
     retained.sort_unstable();
     for (topic, id) in retained {
         let retained = json!({ "kind": "retained", "topic": topic, "message": id.get() });
