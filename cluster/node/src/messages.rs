@@ -2,6 +2,7 @@
 
 pub(crate) mod barriers;
 mod confirmations;
+mod delayed_removals;
 pub(crate) mod forwarder;
 pub(crate) mod groups;
 pub(crate) mod incoming;

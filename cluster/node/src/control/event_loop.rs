@@ -282,6 +282,8 @@ impl Metadata {
             self.peer_info.resend_own_addresses_to_peers(addresses, now);
         }
         self.member.effects.retry_unsent_frames();
+        let interests = &self.member.effects.interests;
+        interests.complete_removals(self.member.proposals.is_up, now);
         for node in self.exits.take_unexpectedly_exited_nodes() {
             tracing::warn!(%node, "the process of another node exited, marked the node as down");
         }

@@ -3,17 +3,20 @@
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 use dashmap::DashMap;
-use dashmap::mapref::entry::Entry;
+use dashmap::mapref::entry::{Entry, OccupiedEntry};
 use dunlin_codec::Qos;
 use dunlin_log::Watermark;
 use dunlin_meta::{Interest, RouteName};
 use dunlin_router::ports::{Barrier, LocalSubscriptionAnnouncement};
 use dunlin_router::{Partition, Router};
-use dunlin_topic::SubscriptionBuf;
+use dunlin_topic::{Subscription, SubscriptionBuf};
 use foldhash::fast::RandomState;
 use parking_lot::Mutex;
+
+use crate::messages::delayed_removals::DelayedRemovals;
 
 /// Number of subscribers on this node and their highest QoS, for each topic filter.
 pub(crate) struct InterestTable {
@@ -21,6 +24,8 @@ pub(crate) struct InterestTable {
     // Changes to announce to other nodes. A subscription only takes this lock if it changes what other nodes need to
     // know.
     changes: Mutex<ChangedFilters>,
+    // Workers take this lock while they hold an entry of `filters`, so `filters` is never used while it is held.
+    delayed: Mutex<DelayedRemovals>,
     /// Whether this process has not seen other nodes in the cluster yet. Until it does, changes of subscriptions are
     /// not written to the metadata log.
     has_no_peers: AtomicBool,
@@ -40,13 +45,15 @@ struct FilterInterest {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct SubscriberCount {
     sessions: u32,
-    /// Highest QoS of any subscriber since the filter last had none.
+    /// Number of times that the filter is in [`DelayedRemovals`]. Each keeps the route, like a subscriber.
+    delayed_removals: u8,
+    /// Highest QoS of any subscriber since the route was last removed.
     qos: u8,
 }
 
 impl SubscriberCount {
     fn highest_qos(self) -> Option<u8> {
-        (self.sessions > 0).then_some(self.qos)
+        (self.sessions > 0 || self.delayed_removals > 0).then_some(self.qos)
     }
 }
 
@@ -80,6 +87,7 @@ impl InterestTable {
         InterestTable {
             filters: DashMap::default(),
             changes: Mutex::default(),
+            delayed: Mutex::default(),
             has_no_peers: AtomicBool::new(true),
             acknowledged: Watermark::new(0),
         }
@@ -134,14 +142,60 @@ impl InterestTable {
     }
 
     /// Removes a subscriber from a filter. Returns whether this node's interest in the filter has
-    /// changed.
+    /// changed. The route for clean sessions usually stays until [`InterestTable::complete_removals`] removes it.
     pub fn remove(&self, filter: &str, persistent: bool) -> bool {
         let Entry::Occupied(mut entry) = self.filters.entry(filter.into()) else {
             return false;
         };
         let count = entry.get_mut().subscriber_count_mut(persistent);
+        let is_last = count.sessions == 1;
         count.sessions = count.sessions.saturating_sub(1);
-        if count.sessions > 0 {
+        if is_last && !persistent && count.delayed_removals < u8::MAX && self.try_delay(filter) {
+            count.delayed_removals += 1;
+        }
+        self.remove_route_if_unused(entry, filter, persistent)
+    }
+
+    /// Queues the removal of a route for clean sessions. Returns `false` if the route must be removed at once.
+    fn try_delay(&self, name: &str) -> bool {
+        // The route of a shared subscription would draw messages away from the remaining members.
+        let is_ordinary = RouteName::parse(name).partition.is_none()
+            && Subscription::new(name).is_ok_and(|subscription| subscription.share.is_none());
+        is_ordinary
+            && !self.has_no_peers.load(Ordering::Acquire)
+            && self.delayed.lock().try_push(name)
+    }
+
+    /// Removes the routes whose delay has passed without a new subscriber. Call it periodically. Nothing is delayed
+    /// unless this node `is_up`, because the metadata log has no routes to the clean sessions of a node that is down.
+    pub fn complete_removals(&self, is_up: bool, now: Instant) {
+        let due = if is_up {
+            self.delayed.lock().take_due(now)
+        } else {
+            self.delayed.lock().take_all()
+        };
+        for filter in due {
+            let entry = self.filters.entry(filter.clone());
+            debug_assert!(
+                matches!(entry, Entry::Occupied(_)),
+                "a delayed removal keeps its filter in the table"
+            );
+            if let Entry::Occupied(mut entry) = entry {
+                entry.get_mut().clean.delayed_removals -= 1;
+                self.remove_route_if_unused(entry, &filter, false);
+            }
+        }
+    }
+
+    /// Removes a filter's route for clean or persistent sessions if nothing keeps it. Returns whether it has.
+    fn remove_route_if_unused(
+        &self,
+        mut entry: OccupiedEntry<'_, Box<str>, FilterInterest>,
+        filter: &str,
+        persistent: bool,
+    ) -> bool {
+        let count = entry.get_mut().subscriber_count_mut(persistent);
+        if count.highest_qos().is_some() {
             return false;
         }
         count.qos = 0;
@@ -218,6 +272,7 @@ pub(crate) fn route_name<'s>(client_id: &str, subscription: &'s SubscriptionBuf)
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::messages::delayed_removals::DELAY;
 
     fn clean(qos: Qos) -> LocalSubscriptionAnnouncement {
         LocalSubscriptionAnnouncement {
@@ -225,6 +280,33 @@ mod tests {
             is_persistent: false,
             replaces: false,
         }
+    }
+
+    fn persistent(qos: Qos) -> LocalSubscriptionAnnouncement {
+        LocalSubscriptionAnnouncement {
+            is_persistent: true,
+            ..clean(qos)
+        }
+    }
+
+    /// Returns a table in which the only subscriber of `a` has left. The route was announced with barrier 1, and the
+    /// delay of its removal has started at `now`.
+    fn with_delayed_removal(now: Instant) -> InterestTable {
+        let interests = InterestTable::new();
+        interests.announce_all();
+        interests.add("a", clean(Qos::AtLeastOnce));
+        interests.take_changes(10);
+        assert!(!interests.remove("a", false));
+        interests.complete_removals(true, now);
+        interests
+    }
+
+    fn expect_removal(interests: &InterestTable) {
+        assert_eq!(
+            interests.take_changes(10).1,
+            [("a".into(), Interest::default())]
+        );
+        assert!(interests.filters.is_empty());
     }
 
     #[test]
@@ -250,11 +332,83 @@ mod tests {
             (Barrier(1), &[("a".into(), interest)][..])
         );
         assert!(!interests.remove("a", false));
-        assert!(interests.remove("a", false));
-        assert_eq!(
-            interests.take_changes(10).1,
-            [("a".into(), Interest::default())]
-        );
+        assert!(!interests.remove("a", false));
+        let now = Instant::now();
+        interests.complete_removals(true, now);
+        assert!(interests.take_changes(10).1.is_empty());
+        interests.complete_removals(true, now + DELAY);
+        expect_removal(&interests);
+    }
+
+    #[test]
+    fn a_reconnect_announces_nothing_and_restarts_the_delay() {
+        let mut now = Instant::now();
+        let interests = with_delayed_removal(now);
+        for _ in 0..5 {
+            // The client waits for the first announcement, which other nodes may not have applied yet.
+            let added = interests.add("a", clean(Qos::AtLeastOnce));
+            assert_eq!(added, (false, Barrier(1)));
+            assert!(!interests.remove("a", false));
+            now += DELAY / 2;
+            interests.complete_removals(true, now);
+            assert_eq!(interests.last_subscription_change_number(), Barrier(1));
+        }
+        interests.complete_removals(true, now + DELAY);
+        expect_removal(&interests);
+        let added = interests.add("a", clean(Qos::AtLeastOnce));
+        assert_eq!(added, (true, Barrier(3)));
+    }
+
+    #[test]
+    fn a_subscriber_with_a_higher_qos_gets_a_new_barrier_and_keeps_the_route() {
+        let now = Instant::now();
+        let interests = with_delayed_removal(now);
+        let added = interests.add("a", clean(Qos::ExactlyOnce));
+        assert_eq!(added, (true, Barrier(2)));
+        interests.complete_removals(true, now + DELAY);
+        let (barrier, changes) = interests.take_changes(10);
+        assert_eq!((barrier, changes[0].1.clean), (Barrier(2), Some(2)));
+    }
+
+    #[test]
+    fn a_persistent_route_is_independent_of_a_delayed_removal() {
+        let now = Instant::now();
+        let interests = with_delayed_removal(now);
+        let added = interests.add("a", persistent(Qos::AtLeastOnce));
+        assert_eq!(added, (true, Barrier(2)));
+        assert!(interests.remove("a", true));
+        assert_eq!(interests.take_changes(10).1[0].1.persistent, None);
+        interests.complete_removals(true, now + DELAY);
+        expect_removal(&interests);
+    }
+
+    #[test]
+    fn routes_of_shared_subscriptions_and_partitions_are_removed_at_once() {
+        let interests = InterestTable::new();
+        interests.announce_all();
+        let partition = RouteName::of_partition("a", "client");
+        for name in ["$share/group/a", partition.as_str()] {
+            interests.add(name, clean(Qos::AtLeastOnce));
+            assert!(interests.remove(name, false));
+        }
+        assert!(interests.filters.is_empty());
+    }
+
+    #[test]
+    fn a_node_that_is_down_keeps_no_unused_routes() {
+        let now = Instant::now();
+        let interests = with_delayed_removal(now);
+        for _ in 0..1000 {
+            interests.add("a", clean(Qos::AtLeastOnce));
+            assert!(!interests.remove("a", false));
+        }
+        interests.complete_removals(false, now);
+        expect_removal(&interests);
+    }
+
+    #[test]
+    fn the_entry_of_a_filter_is_small() {
+        assert_eq!(size_of::<FilterInterest>(), 24);
     }
 
     #[test]
