@@ -1,6 +1,7 @@
 //! Replicated state: the result of applying all entries of the metadata log.
 
 pub(crate) mod access;
+mod filter_table;
 pub(crate) mod invariants;
 mod leaving;
 pub(crate) mod members;

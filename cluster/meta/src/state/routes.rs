@@ -1,7 +1,7 @@
 //! Topic filters that the sessions of one session store subscribe to.
 
-use crate::hash::{hash, hash_with};
-use crate::state::table::Table;
+use crate::hash::hash_with;
+use crate::state::filter_table::{FilterTable, Key};
 
 /// Highest QoS (0 to 2) that the subscribers of one session store requested for a filter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -20,27 +20,24 @@ pub struct Interest {
 /// Clones share their data, so cloning is much faster than building the same map again.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Routes {
-    table: Table<Key, u8>,
+    table: FilterTable,
     /// Sum of the hashes of all filters with their QoS.
     hash: u64,
-}
-
-/// Topic filter with its hash in front, so that comparisons rarely need to read the text of the filters.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Key {
-    hash: u64,
-    filter: Box<str>,
 }
 
 impl Routes {
     /// Returns the highest QoS subscribed for exactly this filter.
     pub fn get(&self, filter: &str) -> Option<u8> {
-        self.table.get(&Key::new(filter)).copied()
+        // Many tables are empty, and hashing the filter would be most of the work.
+        if self.is_empty() {
+            return None;
+        }
+        self.table.get(Key::new(filter))
     }
 
     /// Returns each filter with the highest subscribed QoS.
     pub fn iter(&self) -> impl Iterator<Item = (&str, u8)> {
-        self.table.iter().map(|(key, qos)| (&*key.filter, *qos))
+        self.table.iter().map(|(key, qos)| (key.filter, qos))
     }
 
     /// Returns the number of filters.
@@ -61,7 +58,7 @@ impl Routes {
         let only_here = self
             .table
             .iter()
-            .filter(|(key, _)| other.table.get(key).is_none());
+            .filter(|(key, _)| other.table.get(*key).is_none());
         other.len() + only_here.count()
     }
 
@@ -74,13 +71,12 @@ impl Routes {
     /// Sets the QoS of a filter, or removes the filter if `qos` is `None`. Returns whether this changed anything.
     pub(crate) fn set(&mut self, filter: &str, qos: Option<u8>) -> bool {
         let key = Key::new(filter);
-        let start = key.hash;
         let before = match qos {
             Some(qos) => self.table.insert(key, qos),
-            None => self.table.remove(&key),
+            None => self.table.remove(key),
         };
         let [added, removed] =
-            [qos, before].map(|qos| qos.map_or(0, |qos| hash_with(start, &[qos])));
+            [qos, before].map(|qos| qos.map_or(0, |qos| hash_with(key.hash, &[qos])));
         self.hash = self.hash.wrapping_add(added).wrapping_sub(removed);
         debug_assert!(
             !self.table.is_empty() || self.hash == 0,
@@ -92,15 +88,6 @@ impl Routes {
     /// Returns each filter with the highest subscribed QoS, in the order of [`Routes::iter`].
     pub(crate) fn into_filters(self) -> impl Iterator<Item = (Box<str>, u8)> {
         self.table.into_rows().map(|(key, qos)| (key.filter, qos))
-    }
-}
-
-impl Key {
-    fn new(filter: &str) -> Self {
-        Key {
-            hash: hash(filter.as_bytes()),
-            filter: filter.into(),
-        }
     }
 }
 
