@@ -141,7 +141,7 @@ pub use snapshot::SnapshotDecoder;
 pub use state::access::max_catalog_entries;
 pub use state::members::{Member, MemberStatus, NodeInfo, RaftRole, Versions};
 pub use state::routes::{Interest, Routes};
-pub use state::sessions::PersistentSession;
+pub use state::sessions::{PersistentSession, SessionTable};
 pub use state::stores::{OutdatedReplica, RetainedState, SessionStore};
 pub use state::{ClusterState, DEFAULT_MEMBER_LEASE_DURATION, DURABLE_FILTERS_VERSION};
 pub use wire::{DecodeError, wire_enum, wire_struct};

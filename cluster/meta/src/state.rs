@@ -21,7 +21,7 @@ use crate::ids::{ClientHash, ClusterIdentity, Epoch, NodeId, StoreId, TokenHash,
 use crate::refusal::Refusal;
 use crate::state::access::Access;
 use crate::state::members::{Member, MemberStatus, Members};
-use crate::state::sessions::{PersistentSession, Sessions};
+use crate::state::sessions::{PersistentSession, SessionTable, Sessions};
 use crate::state::stores::{SessionStore, Stores};
 use crate::state::tokens::Tokens;
 
@@ -180,7 +180,7 @@ impl ClusterState {
 
     /// Returns the persistent session of a client.
     pub fn session(&self, client: ClientHash) -> Option<PersistentSession> {
-        self.sessions.by_client.get(&client).copied()
+        self.sessions.by_client.get(client)
     }
 
     /// Returns the hashes of the [durable topic filters](crate::Command::DurableFilters) of a queue or stream, or `None`
@@ -193,7 +193,12 @@ impl ClusterState {
 
     /// Returns all persistent sessions.
     pub fn sessions(&self) -> impl Iterator<Item = (ClientHash, PersistentSession)> {
-        self.sessions.by_client.iter().copied()
+        self.sessions.by_client.iter()
+    }
+
+    /// Returns all persistent sessions as a table that is cheap to clone.
+    pub fn session_table(&self) -> &SessionTable {
+        &self.sessions.by_client
     }
 
     /// Returns the clients whose persistent sessions in this store ended while no node accepted clients for it. The

@@ -16,10 +16,74 @@ pub struct PersistentSession {
     pub generation: Generation,
 }
 
+/// Persistent session of each client, ordered by client hash.
+///
+/// A clone takes no time and shares its memory with the original, except for the parts that either changes afterwards.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct SessionTable(Table<ClientHash, PackedSession>);
+
+/// [`PersistentSession`] without padding, because every node has one for each client.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct PackedSession {
+    store: StoreId,
+    generation: [u8; 8],
+}
+
+impl SessionTable {
+    /// Returns the persistent session of a client.
+    pub fn get(&self, client: ClientHash) -> Option<PersistentSession> {
+        self.0.get(&client).map(|session| session.unpack())
+    }
+
+    /// Returns all clients with their sessions.
+    pub fn iter(&self) -> impl Iterator<Item = (ClientHash, PersistentSession)> {
+        let rows = self.0.iter();
+        rows.map(|(client, session)| (*client, session.unpack()))
+    }
+
+    /// Returns the number of sessions. Takes about one step for every hundred of them.
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Returns whether there are no sessions.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Sets the persistent session of a client.
+    pub fn insert(&mut self, client: ClientHash, session: PersistentSession) {
+        let packed = PackedSession {
+            store: session.store,
+            generation: session.generation.0.to_le_bytes(),
+        };
+        self.0.insert(client, packed);
+    }
+
+    /// Removes the persistent session of a client, if it has one.
+    pub fn remove(&mut self, client: ClientHash) {
+        self.0.remove(&client);
+    }
+
+    /// Keeps the sessions in the stores for which `keep` returns `true`.
+    pub fn retain_stores(&mut self, keep: impl Fn(&StoreId) -> bool) {
+        self.0.retain(|_, session| keep(&session.store));
+    }
+}
+
+impl PackedSession {
+    fn unpack(self) -> PersistentSession {
+        PersistentSession {
+            store: self.store,
+            generation: Generation(u64::from_le_bytes(self.generation)),
+        }
+    }
+}
+
 /// All persistent sessions of the cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Sessions {
-    pub by_client: Table<ClientHash, PersistentSession>,
+    pub by_client: SessionTable,
     /// Persistent sessions that ended while no node accepted clients for their session store, so that the store may
     /// still contain them. An owner of the store deletes them before it accepts clients. An entry is removed when such
     /// an owner later goes down, or when the client gets a new session in the store.
@@ -35,8 +99,7 @@ pub(crate) struct Sessions {
 impl Sessions {
     /// Creates the persistent session of a client, which must not have one.
     pub fn begin(&mut self, client: ClientHash, session: PersistentSession) -> Result<(), Refusal> {
-        if let Some(PersistentSession { store, generation }) = self.by_client.get(&client).copied()
-        {
+        if let Some(PersistentSession { store, generation }) = self.by_client.get(client) {
             return Err(Refusal::SessionExists { store, generation });
         }
         self.assign(client, session);
@@ -73,10 +136,10 @@ impl Sessions {
 
     /// Ends a session and returns its store.
     pub fn end(&mut self, client: ClientHash, generation: Generation) -> Result<StoreId, Refusal> {
-        match self.by_client.get(&client) {
+        match self.by_client.get(client) {
             Some(session) if session.generation == generation => {
                 let store = session.store;
-                self.by_client.remove(&client);
+                self.by_client.remove(client);
                 self.set_durable_filters(client, Vec::new());
                 Ok(store)
             }
@@ -86,10 +149,29 @@ impl Sessions {
 
     /// Removes all sessions in session stores for which `exists` returns `false`.
     pub fn remove_stores(&mut self, exists: impl Fn(&StoreId) -> bool) {
-        self.by_client.retain(|_, session| exists(&session.store));
+        self.by_client.retain_stores(&exists);
         let filters = Arc::make_mut(&mut self.durable_filters);
-        filters.retain(|client, _| self.by_client.get(client).is_some());
+        filters.retain(|client, _| self.by_client.get(*client).is_some());
         self.ended.retain(|(store, _), ()| exists(store));
         self.copies.retain(|(store, _), ()| exists(store));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_session_is_stored_unchanged_in_26_bytes() {
+        assert_eq!(size_of::<(ClientHash, PackedSession)>(), 26);
+        let client = ClientHash([1; 16]);
+        let session = PersistentSession {
+            store: StoreId::new(StoreId::MAX).unwrap(),
+            generation: Generation(u64::MAX - 1),
+        };
+        let mut table = SessionTable::default();
+        table.insert(client, session);
+        assert_eq!(table.get(client), Some(session));
+        assert!(table.iter().eq([(client, session)]));
     }
 }

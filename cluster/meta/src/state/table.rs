@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 /// Maximum number of rows in a page of a [`Table`]. Inserting a row copies at most one shared page.
 const PAGE_ROWS: usize = 128;
+/// Number of rows by which a page grows. Doubling would leave a third of the memory unused.
+const SPARE_ROWS: usize = 8;
 
 /// Ordered map with copy-on-write pages. A clone copies nothing until one of the maps changes, so a
 /// snapshot is simply a clone that is sent in the background.
@@ -101,7 +103,7 @@ impl<K: Ord + Clone, V: Clone> Table<K, V> {
         };
         let rows = Arc::make_mut(rows);
         if rows.len() < PAGE_ROWS {
-            return rows.insert(row, (key, value));
+            return insert_row(rows, row, (key, value));
         }
         // A full page is split in half. If the new row belongs at its end, only this row goes to a new page, so that
         // insertions in ascending order create full pages.
@@ -109,11 +111,13 @@ impl<K: Ord + Clone, V: Clone> Table<K, V> {
             PAGE_ROWS => PAGE_ROWS,
             _ => PAGE_ROWS / 2,
         };
+        // Both halves are copied, because the allocator doesn't release the end of a block that shrinks by half.
         let mut upper = rows.split_off(middle);
+        *rows = rows[..middle].to_vec();
         if row < middle {
-            rows.insert(row, (key, value))
+            insert_row(rows, row, (key, value))
         } else {
-            upper.insert(row - middle, (key, value))
+            insert_row(&mut upper, row - middle, (key, value))
         }
         from.clone_from(&rows[0].0);
         self.pages_mut().insert(page + 1, Page::new(upper));
@@ -147,6 +151,13 @@ impl<K: Clone, V> Page<K, V> {
             rows: Arc::new(rows),
         }
     }
+}
+
+fn insert_row<R>(rows: &mut Vec<R>, position: usize, row: R) {
+    if rows.len() == rows.capacity() {
+        rows.reserve_exact(SPARE_ROWS);
+    }
+    rows.insert(position, row);
 }
 
 impl<K, V> Default for Table<K, V> {
@@ -206,6 +217,17 @@ mod tests {
                 let pages = table.pages.iter();
                 prop_assert!(pages.is_sorted_by(|one, next| one.from < next.from));
             }
+        }
+    }
+
+    #[test]
+    fn pages_have_little_spare_capacity_after_random_inserts() {
+        let mut table: Table<u64, ()> = Table::default();
+        for number in 0..10_000 {
+            table.insert(crate::hash::mix(number), ());
+        }
+        for Page { rows, .. } in table.pages.iter() {
+            assert!(rows.capacity() < rows.len() + SPARE_ROWS);
         }
     }
 
