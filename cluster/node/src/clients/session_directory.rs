@@ -2,16 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use dashmap::{DashMap, DashSet};
 use dunlin_meta::{
     ClientHash, ClusterIdentity, ClusterState, Command, Epoch, Incarnation, Member, MemberStatus,
-    NodeId, PersistentSession, Proposal, StoreId,
+    NodeId, PersistentSession, Proposal, SessionTable, StoreId,
 };
 use foldhash::fast::RandomState;
+use parking_lot::RwLock;
 use sha2::{Digest, Sha256};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
@@ -23,12 +24,19 @@ const EXPECTED_STORE_DOWNTIME: Duration = Duration::from_secs(30);
 /// Time for which clients may still wait for a session store after it is served again, because this node's link to the
 /// store's owner may come up later.
 const LINK_GRACE_PERIOD: Duration = Duration::from_secs(1);
+/// The directory shares the sessions of the cluster state again after one change for this many sessions. Each change
+/// duplicates at most a page of about a hundred sessions, so about a tenth of them exist twice at most.
+const SESSIONS_PER_UNSHARED_CHANGE: usize = 1024;
 
 /// Persistent sessions according to the metadata log, for threads that accept clients.
 #[derive(Default)]
 pub(crate) struct SessionDirectory {
     cluster: ArcSwap<Option<ClusterIdentity>>,
-    sessions: DashMap<ClientHash, PersistentSession, RandomState>,
+    /// Clone of the table in the cluster state, with which it shares most of its memory. Only the thread that applies
+    /// the metadata log changes it.
+    sessions: RwLock<SessionTable>,
+    /// Number of changes of `sessions` after which it is replaced with a new clone.
+    changes_until_sharing: AtomicUsize,
     /// Bridges and webhooks that run on this node, with or without a persistent session.
     bridges: DashSet<ClientHash, RandomState>,
     /// Number of this node's session store, or 0 if the node is not in a cluster yet.
@@ -85,27 +93,64 @@ impl SessionDirectory {
     }
 
     pub fn session(&self, client: ClientHash) -> Option<PersistentSession> {
-        self.sessions.get(&client).map(|session| *session)
+        self.sessions.read().get(client)
     }
 
     pub fn insert(&self, client: ClientHash, session: PersistentSession) {
-        self.sessions.insert(client, session);
+        self.sessions.write().insert(client, session);
+        self.count_change();
     }
 
     pub fn remove(&self, client: ClientHash, session: PersistentSession) {
-        self.sessions
-            .remove_if(&client, |_, known| *known == session);
+        if self.session(client) == Some(session) {
+            self.sessions.write().remove(client);
+            self.count_change();
+        }
+    }
+
+    fn count_change(&self) {
+        let left = self.changes_until_sharing.load(Ordering::Relaxed);
+        self.changes_until_sharing
+            .store(left.saturating_sub(1), Ordering::Relaxed);
+    }
+
+    /// Replaces all sessions with those of the cluster state, without copying them.
+    pub fn share_sessions(&self, sessions: &SessionTable) {
+        self.replace_sessions(sessions.clone());
+        let changes = 1 + sessions.len() / SESSIONS_PER_UNSHARED_CHANGE;
+        self.changes_until_sharing.store(changes, Ordering::Relaxed);
+    }
+
+    /// Frees the memory that changes have duplicated, if there were many. `sessions` are those of the cluster state,
+    /// and the directory must have all their changes.
+    ///
+    /// Sharing after every log entry would be slow, because the next change of the state copies its list of pages.
+    pub fn share_sessions_if_due(&self, sessions: &SessionTable) {
+        if self.changes_until_sharing.load(Ordering::Relaxed) == 0 {
+            self.share_sessions(sessions);
+        }
+    }
+
+    fn replace_sessions(&self, sessions: SessionTable) {
+        // Readers don't wait while the previous table is freed.
+        let previous = std::mem::replace(&mut *self.sessions.write(), sessions);
+        drop(previous);
     }
 
     /// Returns the number of sessions in a store. Visits all sessions of the cluster.
     pub fn count_sessions(&self, store: StoreId) -> usize {
-        let sessions = self.sessions.iter();
-        sessions.filter(|session| session.store == store).count()
+        let sessions = self.sessions.read().clone();
+        let stores = sessions.iter().map(|(_, session)| session.store);
+        stores.filter(|other| *other == store).count()
     }
 
     /// Removes a session store with all its sessions.
     pub fn remove_store(&self, store: StoreId) {
-        self.sessions.retain(|_, session| session.store != store);
+        // A clone is changed, so that readers don't wait while all sessions are visited.
+        let mut sessions = self.sessions.read().clone();
+        sessions.retain_stores(|other| *other != store);
+        self.replace_sessions(sessions);
+        self.changes_until_sharing.store(0, Ordering::Relaxed);
         self.owners.remove(&store);
         self.expected.remove(&store);
         self.stopped.remove(&store);
@@ -257,5 +302,63 @@ impl SessionDirectory {
     /// Returns the name of the node that a session store belongs to.
     pub fn node_name(&self, store: u16) -> Option<String> {
         self.node_names.load().get(&store).cloned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_meta::Generation;
+
+    use super::*;
+
+    fn client(number: u64) -> ClientHash {
+        ClientHash(u128::from(number).to_be_bytes())
+    }
+
+    fn session(store: u16, generation: u64) -> PersistentSession {
+        PersistentSession {
+            store: StoreId::new(store).unwrap(),
+            generation: Generation(generation),
+        }
+    }
+
+    #[test]
+    fn changes_of_the_directory_and_of_the_state_are_independent() {
+        let mut table = SessionTable::default();
+        table.insert(client(1), session(1, 1));
+        table.insert(client(2), session(2, 2));
+        let directory = SessionDirectory::default();
+        directory.share_sessions(&table);
+        table.remove(client(1));
+        directory.remove(client(1), session(1, 7));
+        assert_eq!(directory.session(client(1)), Some(session(1, 1)));
+
+        let store = session(2, 2).store;
+        directory.insert(client(3), session(2, 3));
+        assert_eq!(directory.count_sessions(store), 2);
+        directory.remove_store(store);
+        assert_eq!(directory.count_sessions(store), 0);
+        directory.remove(client(1), session(1, 1));
+        assert_eq!(directory.session(client(1)), None);
+        assert!(table.iter().eq([(client(2), session(2, 2))]));
+    }
+
+    #[test]
+    fn a_large_table_is_shared_again_only_after_several_changes() {
+        let mut table = SessionTable::default();
+        for number in 1..=2 * SESSIONS_PER_UNSHARED_CHANGE as u64 {
+            table.insert(client(number), session(1, number));
+        }
+        let directory = SessionDirectory::default();
+        directory.share_sessions(&table);
+        // Only sharing brings this session into the directory.
+        table.insert(client(0), session(2, 1));
+        for number in 1..=3 {
+            assert_eq!(directory.session(client(0)), None);
+            table.remove(client(number));
+            directory.remove(client(number), session(1, number));
+            directory.share_sessions_if_due(&table);
+        }
+        assert_eq!(directory.session(client(0)), Some(session(2, 1)));
     }
 }

@@ -60,6 +60,7 @@ impl Effects {
         for change in changes {
             self.perform_one(change, state, proposals);
         }
+        self.directory.share_sessions_if_due(state.session_table());
         // `update_members` tells the coordinators of client IDs which IDs this node owns. It runs after the changes, so
         // that it includes the clients whose wills this node has just taken over from failed nodes.
         if have_members_changed {
