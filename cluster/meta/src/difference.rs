@@ -11,8 +11,11 @@ use crate::state::stores::SessionStore;
 impl ClusterState {
     /// Reports the changes that lead from an older cluster state to this one, without changes that were undone in the
     /// meantime. Used when a node receives a [snapshot](ClusterState::snapshot) because the log no longer has the
-    /// entries that the node missed. If `older` is `ClusterState::default()`, reports all members, session stores,
-    /// topic filters and persistent sessions.
+    /// entries that the node missed. If `older` is `ClusterState::default()`, reports all members and session stores.
+    ///
+    /// Reports neither [`Change::Route`] nor [`Change::SessionBegan`], of which a starting node would get millions. After
+    /// these changes, apply [`route_changes_since`](Self::route_changes_since), and take the new sessions from
+    /// [`session_table`](Self::session_table).
     pub fn changes_since(&self, older: &ClusterState, mut report: impl FnMut(Change)) {
         for (client, PersistentSession { store, generation }) in older.sessions() {
             if self.session(client) != Some(PersistentSession { store, generation }) {
@@ -36,19 +39,22 @@ impl ClusterState {
         for (id, store) in self.stores() {
             store.changes_since(id, older.store(id), &mut report);
         }
-        for (client, PersistentSession { store, generation }) in self.sessions() {
-            if older.session(client) != Some(PersistentSession { store, generation }) {
-                report(Change::SessionBegan {
-                    client,
-                    store,
-                    generation,
-                });
-            }
-        }
         if self.version != older.version {
             report(Change::Version {
                 version: self.version,
             });
+        }
+    }
+
+    /// Reports each topic filter in which a session store has another interest than after the
+    /// [changes since](Self::changes_since) the older state. The arguments of `report` are those of a [`Change::Route`].
+    pub fn route_changes_since(
+        &self,
+        older: &ClusterState,
+        mut report: impl FnMut(StoreId, &str, Interest),
+    ) {
+        for (id, store) in self.stores() {
+            store.route_changes_since(id, older.store(id), &mut report);
         }
     }
 }
@@ -120,11 +126,25 @@ impl SessionStore {
             let state = self.retained;
             report(Change::Retained { store, state });
         }
-        let has_incarnation_ended =
-            self.clean_routes.is_empty() || self.incarnation != older.incarnation;
-        if has_incarnation_ended {
+        if self.has_incarnation_ended(older) {
             older.report_removal_of_clean_session_routes(store, report);
         }
+    }
+
+    /// Returns whether all clean sessions that the store had in an older state have ended.
+    fn has_incarnation_ended(&self, older: &SessionStore) -> bool {
+        self.clean_routes.is_empty() || self.incarnation != older.incarnation
+    }
+
+    fn route_changes_since(
+        &self,
+        store: StoreId,
+        older: Option<&SessionStore>,
+        report: &mut impl FnMut(StoreId, &str, Interest),
+    ) {
+        let new = SessionStore::new(self.owner);
+        let older = older.unwrap_or(&new);
+        let has_incarnation_ended = self.has_incarnation_ended(older);
         let before = |filter: &str| Interest {
             clean: older
                 .clean_routes
@@ -132,17 +152,15 @@ impl SessionStore {
                 .filter(|_| !has_incarnation_ended),
             persistent: older.persistent_routes.get(filter),
         };
-        let current = self.topic_filter_interests().map(|(filter, _)| filter);
-        let former = older.topic_filter_interests().map(|(filter, _)| filter);
-        let former = former.filter(|filter| self.interest(filter) == Interest::default());
-        for filter in current.chain(former) {
-            let interest = self.interest(filter);
+        for (filter, interest) in self.topic_filter_interests() {
             if interest != before(filter) {
-                report(Change::Route {
-                    store,
-                    filter: filter.into(),
-                    interest,
-                });
+                report(store, filter, interest);
+            }
+        }
+        let none = Interest::default();
+        for (filter, _) in older.topic_filter_interests() {
+            if self.interest(filter) == none && before(filter) != none {
+                report(store, filter, none);
             }
         }
     }

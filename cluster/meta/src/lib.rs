@@ -112,8 +112,8 @@
 //! ```
 //!
 //! [`Proposal`] and [`Command`] define the entries, and `apply.rs` applies them. `layout.rs` defines the encoding. A
-//! [snapshot](ClusterState::snapshot) is the state as a sequence of chunks, and [`ClusterState::changes_since`] computes
-//! the changes that it brings to a running node.
+//! [snapshot](ClusterState::snapshot) is the state as a sequence of chunks, and [`ClusterState::changes_since`] and
+//! [`ClusterState::route_changes_since`] compute the changes that it brings to a running node.
 #![forbid(unsafe_code)]
 
 mod apply;

@@ -80,11 +80,24 @@ impl SessionStore {
 
     /// Returns every subscribed topic filter once with its interest, in no particular order.
     pub fn topic_filter_interests(&self) -> impl Iterator<Item = (&str, Interest)> {
+        let with_clean = self.clean_routes.iter().map(move |(filter, qos)| {
+            let interest = Interest {
+                clean: Some(qos),
+                persistent: self.persistent_routes.get(filter),
+            };
+            (filter, interest)
+        });
         let persistent = self.persistent_routes.iter();
-        let only_persistent =
-            persistent.filter(|(filter, _)| self.clean_routes.get(filter).is_none());
-        let filters = self.clean_routes.iter().chain(only_persistent);
-        filters.map(|(filter, _)| (filter, self.interest(filter)))
+        let only_persistent = persistent
+            .filter(|(filter, _)| self.clean_routes.get(filter).is_none())
+            .map(|(filter, qos)| {
+                let interest = Interest {
+                    clean: None,
+                    persistent: Some(qos),
+                };
+                (filter, interest)
+            });
+        with_clean.chain(only_persistent)
     }
 
     /// Returns the number of different filters. Visits those of clean or of persistent sessions, whichever are fewer.

@@ -286,6 +286,13 @@ proptest! {
         prop_assert_eq!(&follower, &Observed::of(&one));
         let (older, mut returned) = missed_from.unwrap_or_default();
         one.changes_since(&older, |change| returned.follow(&one, change));
+        one.route_changes_since(&older, |store, filter, interest| {
+            returned.follow(&one, Change::Route { store, filter: filter.into(), interest });
+        });
+        let new_sessions = one.sessions().filter(|(client, session)| older.session(*client) != Some(*session));
+        for (client, PersistentSession { store, generation }) in new_sessions {
+            returned.follow(&one, Change::SessionBegan { client, store, generation });
+        }
         prop_assert_eq!(&returned, &follower);
 
         let mut other = ClusterState::default();

@@ -231,6 +231,14 @@ fn after_a_snapshot_clean_routes_of_a_new_epoch_are_reported_again() {
     let mut changes = Vec::new();
     log.state
         .changes_since(&older, |change| changes.push(change));
+    log.state
+        .route_changes_since(&older, |store, filter, interest| {
+            changes.push(Change::Route {
+                store,
+                filter: filter.into(),
+                interest,
+            });
+        });
     let routes_removed = |change: &Change| matches!(change, Change::CleanRoutesRemoved { .. });
     let route_added = |change: &Change| matches!(change, Change::Route { .. });
     let (routes_removed, route_added) = (

@@ -37,10 +37,11 @@ pub(crate) struct Effects {
 
 impl Effects {
     /// Performs the effects of the changes of a log entry or a snapshot. `state` is the cluster state after all of
-    /// them.
+    /// them. For a snapshot, `replaced` is the state before it, and `changes` lacks routes and new sessions.
     pub fn perform(
         &mut self,
         changes: Vec<Change>,
+        replaced: Option<&ClusterState>,
         state: &ClusterState,
         proposals: &mut Proposals,
     ) {
@@ -60,7 +61,14 @@ impl Effects {
         for change in changes {
             self.perform_one(change, state, proposals);
         }
-        self.directory.share_sessions_if_due(state.session_table());
+        if let Some(older) = replaced {
+            state.route_changes_since(older, |store, filter, interest| {
+                self.peers.set_route(store, filter, interest, state);
+            });
+            self.directory.share_sessions(state.session_table());
+        } else {
+            self.directory.share_sessions_if_due(state.session_table());
+        }
         // `update_members` tells the coordinators of client IDs which IDs this node owns. It runs after the changes, so
         // that it includes the clients whose wills this node has just taken over from failed nodes.
         if have_members_changed {

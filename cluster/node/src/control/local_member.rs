@@ -34,7 +34,7 @@ use crate::metadata::lost_members::LostMemberRemovals;
 use crate::metadata::proposals::{Proposals, Reply};
 use crate::metadata::reports::AppliedReports;
 use crate::metadata::snapshots::SnapshotTransfers;
-use crate::metadata::state_machine::StateMachine;
+use crate::metadata::state_machine::{Replacement, StateMachine};
 use crate::names;
 use crate::problems::unreachable_members;
 
@@ -117,8 +117,8 @@ impl LocalMember {
     /// Replaces the cluster state with one from disk or from a snapshot, and performs the effects
     /// of all changes on this node.
     pub fn replace_state(&mut self, state: ClusterState) {
-        let changes = self.state_machine.replace(state);
-        self.perform(changes);
+        let Replacement { changes, older } = self.state_machine.replace(state);
+        self.perform(changes, Some(&*older));
         let state = self.state_machine.state();
         let Ok(member) = state.member(self.proposals.node_id()) else {
             return;
@@ -187,7 +187,7 @@ impl LocalMember {
             && member.is_ok_and(|member| member.process == self.proposals.process())
     }
 
-    fn perform(&mut self, changes: Vec<Change>) {
+    fn perform(&mut self, changes: Vec<Change>, replaced: Option<&ClusterState>) {
         // This process may have proposed `Up` before it has applied the entries of a failover.
         if self.marks_own_process_up(&changes) && !self.stay_down_if_failover_was_missed() {
             self.state_machine.continue_from_own_copy();
@@ -213,7 +213,8 @@ impl LocalMember {
                 _ => {}
             }
         }
-        self.effects.perform(changes, state, &mut self.proposals);
+        self.effects
+            .perform(changes, replaced, state, &mut self.proposals);
     }
 
     /// Queues commands for one entry of the metadata log. The reply contains the result of the first one.
@@ -472,7 +473,7 @@ impl ConsensusHandler for LocalMember {
                 self.report_deleted_store(store, owner);
             }
         }
-        self.perform(applied.changes);
+        self.perform(applied.changes, None);
         self.proposals.send_results();
         if let Some(reply) = removal_reply {
             let refusal = applied.refused.first().map(|(_, refusal)| *refusal);

@@ -28,6 +28,14 @@ pub(crate) struct AppliedEntry {
     pub own_sequence: Option<u64>,
 }
 
+/// Result of replacing the cluster state.
+pub(crate) struct Replacement {
+    /// Changes that [`ClusterState::changes_since`] reports, which lack routes and new sessions.
+    pub changes: Vec<Change>,
+    /// Cluster state that was replaced.
+    pub older: Arc<ClusterState>,
+}
+
 impl StateMachine {
     pub fn new(me: NodeId, process: u64, has_reset_ids: bool) -> Self {
         StateMachine {
@@ -143,8 +151,8 @@ impl StateMachine {
         })
     }
 
-    /// Replaces the cluster state with one from disk or from a snapshot, and returns all changes.
-    pub fn replace(&mut self, state: ClusterState) -> Vec<Change> {
+    /// Replaces the cluster state with one from disk or from a snapshot.
+    pub fn replace(&mut self, state: ClusterState) -> Replacement {
         let older = std::mem::replace(&mut self.state, Arc::new(state));
         // The next two rules are needed for failovers before cluster version 6, which the state doesn't record.
         // Assumes that a node that gets its session store back had a complete replica, because the
@@ -171,7 +179,7 @@ impl StateMachine {
         {
             self.has_full_replica = !is_outdated;
         }
-        changes
+        Replacement { changes, older }
     }
 
     /// Returns whether this node serves its own session store, so that no other node has taken the

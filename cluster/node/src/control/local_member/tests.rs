@@ -242,6 +242,35 @@ fn sessions_are_removed_with_their_store() {
     assert_eq!(member.effects.directory.session(client), None);
 }
 
+#[test]
+fn a_snapshot_adds_and_removes_sessions_and_routes() {
+    let other = &mut three_nodes();
+    let store = other.state_machine.state().member(id(3)).unwrap().store;
+    let client = ClientHash([1; 16]);
+    let route = |persistent| Command::Route {
+        store,
+        filter: "a".into(),
+        interest: dunlin_meta::Interest {
+            clean: None,
+            persistent,
+        },
+    };
+    command(other, 3, Command::BeginSession { client, store });
+    command(other, 3, route(Some(1)));
+    let mut member = three_nodes();
+    member.replace_state(other.state_machine.state().clone());
+    let session = member.effects.directory.session(client).unwrap();
+    assert_eq!(session.store, store);
+    assert_eq!(member.effects.routing.routes.len(), 1);
+
+    let generation = session.generation;
+    command(other, 3, Command::EndSession { client, generation });
+    command(other, 3, route(None));
+    member.replace_state(other.state_machine.state().clone());
+    assert_eq!(member.effects.directory.session(client), None);
+    assert!(member.effects.routing.routes.is_empty());
+}
+
 /// Sets the node that serves a session store, and the follower that keeps its replica.
 fn follow(member: &mut LocalMember, store_id: StoreId, owner: u64, follower: u64) {
     let incarnation = member
