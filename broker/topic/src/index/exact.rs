@@ -5,6 +5,7 @@ use std::hash::BuildHasher;
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 use parking_lot::RwLock;
+use triomphe::ThinArc;
 
 use super::targets::{Inserted, Removed, Target, Targets};
 
@@ -19,10 +20,9 @@ pub(crate) struct ExactFilters<T: Target> {
     shards: Box<[RwLock<HashTable<Filter<T>>>]>,
 }
 
-struct Filter<T: Target> {
-    name: Box<str>,
-    targets: Targets<T>,
-}
+/// Targets and name of a filter in one allocation. Up to half of the slots in a hash table are empty, so a slot only
+/// has a pointer. A lookup has to follow it anyway to compare the name.
+struct Filter<T: Target>(ThinArc<Targets<T>, u8>);
 
 impl<T: Target> ExactFilters<T> {
     pub(crate) fn new() -> Self {
@@ -33,29 +33,28 @@ impl<T: Target> ExactFilters<T> {
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<Targets<T>> {
+        let name = name.as_bytes();
         let hash = self.hashing.hash_one(name);
         let shard = self.shard(hash).read();
         shard
-            .find(hash, |filter| *filter.name == *name)
-            .map(|filter| filter.targets.clone())
+            .find(hash, |filter| filter.name() == name)
+            .map(|filter| filter.targets().clone())
     }
 
     pub(crate) fn insert(&self, name: &str, target: T) -> Inserted<T> {
+        let name = name.as_bytes();
         let hash = self.hashing.hash_one(name);
         let mut shard = self.shard(hash).write();
-        if let Some(filter) = shard.find_mut(hash, |filter| *filter.name == *name) {
-            let (targets, replaced) = filter.targets.add_or_replace(target);
-            filter.targets = targets;
+        if let Some(filter) = shard.find_mut(hash, |filter| filter.name() == name) {
+            let (targets, replaced) = filter.targets().add_or_replace(target);
+            filter.set_targets(targets);
             return Inserted {
                 is_first: false,
                 replaced,
             };
         }
-        let filter = Filter {
-            name: name.into(),
-            targets: Targets::One(target),
-        };
-        shard.insert_unique(hash, filter, |filter| self.hashing.hash_one(&*filter.name));
+        let filter = Filter::new(name, Targets::One(target));
+        shard.insert_unique(hash, filter, |filter| self.hashing.hash_one(filter.name()));
         Inserted {
             is_first: true,
             replaced: None,
@@ -63,15 +62,16 @@ impl<T: Target> ExactFilters<T> {
     }
 
     pub(crate) fn remove(&self, name: &str, key: &T::Key) -> Option<Removed<T>> {
+        let name = name.as_bytes();
         let hash = self.hashing.hash_one(name);
         let mut shard = self.shard(hash).write();
         let mut entry = shard
-            .find_entry(hash, |filter| *filter.name == *name)
+            .find_entry(hash, |filter| filter.name() == name)
             .ok()?;
-        let (left, target) = entry.get().targets.without(key)?;
+        let (left, target) = entry.get().targets().without(key)?;
         let last = left.is_none();
         match left {
-            Some(targets) => entry.get_mut().targets = targets,
+            Some(targets) => entry.get_mut().set_targets(targets),
             None => {
                 entry.remove();
                 self.shrink(&mut shard);
@@ -87,7 +87,7 @@ impl<T: Target> ExactFilters<T> {
     fn shrink(&self, shard: &mut HashTable<Filter<T>>) {
         if shard.len() < shard.capacity() / 8 {
             shard.shrink_to(shard.len() * 2, |filter| {
-                self.hashing.hash_one(&*filter.name)
+                self.hashing.hash_one(filter.name())
             });
         }
     }
@@ -99,9 +99,34 @@ impl<T: Target> ExactFilters<T> {
     }
 }
 
+impl<T: Target> Filter<T> {
+    fn new(name: &[u8], targets: Targets<T>) -> Self {
+        Self(ThinArc::from_header_and_slice(targets, name))
+    }
+
+    fn name(&self) -> &[u8] {
+        &self.0.slice
+    }
+
+    fn targets(&self) -> &Targets<T> {
+        &self.0.header.header
+    }
+
+    fn set_targets(&mut self, targets: Targets<T>) {
+        if !targets.is_same_group(self.targets()) {
+            *self = Self::new(self.name(), targets);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_slot_is_one_word() {
+        assert_eq!(size_of::<Filter<(u32, char)>>(), size_of::<usize>());
+    }
 
     #[test]
     fn removals_free_memory() {
@@ -116,7 +141,7 @@ mod tests {
                     .remove(name, &7)
                     .is_some_and(|removed| removed.is_last)
             );
-            let shard = exact.shard(exact.hashing.hash_one(name.as_str())).read();
+            let shard = exact.shard(exact.hashing.hash_one(name.as_bytes())).read();
             assert!(shard.len() >= shard.capacity() / 8);
         }
     }
