@@ -21,6 +21,18 @@ pub struct MergedRetained {
     pub missing: Vec<RetainedCopy>,
 }
 
+impl RetainedCopy {
+    /// Returns the stamp, payload and properties by which messages of a topic are compared. The greatest key wins.
+    pub fn order_key(&self) -> (u64, &[u8], &[u8]) {
+        order_key(&self.message)
+    }
+
+    /// Returns whether each node records the message in its own store, whichever store another node names.
+    pub fn is_recorded_by_all_nodes(&self) -> bool {
+        self.message.expires().is_some() || topics::is_presence(self.message.topic())
+    }
+}
+
 impl Retained {
     /// Returns a page of retained messages with about `bytes` in total. The page starts after the topic `after`, or at
     /// the first topic if `after` is empty. It is empty if there are no more messages. A message without payload is a
