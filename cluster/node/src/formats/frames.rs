@@ -3,7 +3,10 @@ use dunlin_meta::Epoch;
 use super::golden::expect_kinds;
 use super::id;
 use crate::frames::clients::{ClaimFrame, NodeEpoch, StoreWill, WillContent, WillFrame, WillId};
-use crate::frames::control::{BulkFrame, ControlFrame, LogStatus, NodeCondition, NodeMemory};
+use crate::frames::control::{
+    BulkFrame, ControlFrame, LogStatus, NodeCondition, NodeMemory, RetainedDifferences,
+    RetainedDigests,
+};
 
 #[test]
 fn control_frames_have_the_bytes_of_version_1() {
@@ -147,6 +150,31 @@ fn bulk_frames_have_fixed_bytes() {
             "08 03 01 07 00",
         ),
         (BulkFrame::ConfirmRetained { number: 3 }, "09 03"),
+        // Only from version 6.
+        (
+            BulkFrame::CompareRetained {
+                request: RetainedDigests {
+                    number: 3,
+                    after: "t/1".into(),
+                    range_ends: vec!["t/2".into()],
+                    last: Some("t/3".into()),
+                    digests: vec![[7; 16]],
+                },
+            },
+            "14 03 't/1' 01 't/2' 01 't/3' 01 07x16",
+        ),
+        (
+            BulkFrame::ComparedRetained {
+                response: RetainedDifferences {
+                    number: 3,
+                    last: None,
+                    equal: vec![[7; 16]],
+                    messages: vec![8],
+                    is_complete: true,
+                },
+            },
+            "15 03 00 01 07x16 01 08 01",
+        ),
     ]);
 }
 

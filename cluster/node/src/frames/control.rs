@@ -127,6 +127,38 @@ pub(crate) enum ControlFrame {
     },
 }
 
+/// First half of the SHA-256 digest of the retained messages that one store keeps in a range of topics.
+pub(crate) type BucketDigest = [u8; 16];
+
+/// Summary of the sender's retained messages in consecutive ranges of topics.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct RetainedDigests {
+    /// Number that identifies the request.
+    pub number: u64,
+    /// Topic after which the first range starts. Empty in the first request.
+    pub after: String,
+    /// Last topic of each range, except for the last range.
+    pub range_ends: Vec<String>,
+    /// Last topic of the last range, or `None` if that range has no end.
+    pub last: Option<String>,
+    pub digests: Vec<BucketDigest>,
+}
+
+/// Retained messages of the sender that differ from those in [`RetainedDigests`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct RetainedDifferences {
+    /// Number of the request.
+    pub number: u64,
+    /// Topic up to which the messages were compared, or `None` if neither node has more.
+    pub last: Option<String>,
+    /// Digests in the request that the sender has too.
+    pub equal: Vec<BucketDigest>,
+    /// All other messages of the sender up to `last`, encoded by [`put_message`](crate::frames::messages::put_message).
+    pub messages: Vec<u8>,
+    /// Whether the sender has the retained messages of all stores.
+    pub is_complete: bool,
+}
+
 /// Large frames that can be delayed: snapshots of the metadata, and retained messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum BulkFrame {
@@ -164,12 +196,22 @@ pub(crate) enum BulkFrame {
     ConfirmRetained {
         number: u64,
     },
+    /// Requests the retained messages that differ from those of the sender. Replaces `RequestRetained` in version 6.
+    CompareRetained {
+        request: RetainedDigests,
+    },
+    /// Response to `CompareRetained`.
+    ComparedRetained {
+        response: RetainedDifferences,
+    },
 }
 
 wire_struct! {
     LogStatus { term last_term last_index voters }
     NodeCondition { machine host unready_reason is_disk_full configuration_error }
     NodeMemory { used_bytes own_bytes limit_bytes }
+    RetainedDigests { number after range_ends last digests }
+    RetainedDifferences { number last equal messages is_complete }
 }
 
 wire_enum! {
@@ -205,5 +247,7 @@ wire_enum! {
         7 RetainedPage { after messages is_complete } since 5
         8 PushRetained { number messages is_last } since 5
         9 ConfirmRetained { number } since 5
+        20 CompareRetained { request } since 6
+        21 ComparedRetained { response } since 6
     }
 }

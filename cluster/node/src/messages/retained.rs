@@ -10,8 +10,10 @@
 //! The metadata log contains the state of each node. If two nodes have different messages for a
 //! topic, the newer one wins. Messages that only this node has are sent to the others.
 
+mod comparison;
 mod offers;
 mod pages;
+mod requests;
 pub(crate) mod stores;
 #[cfg(test)]
 mod tests;
@@ -24,12 +26,14 @@ use dunlin_meta::wire::DecodeError;
 use dunlin_meta::{ClusterState, Command, Epoch, MemberStatus, NodeId, RetainedState, StoreId};
 use dunlin_peer::Transport;
 use dunlin_router::ports::Commit;
-use dunlin_router::{MergedRetained, Presence, RetainedCopy, Router};
+use dunlin_router::{MergedRetained, Presence, Router};
 
+use self::comparison::{Comparison, Differences};
 use self::offers::Offers;
-use self::pages::{PAGE_BYTES, PageChannel};
+use self::pages::PageChannel;
+use self::requests::{CopySource, Request};
 use self::stores::{Adoption, Handover, reliable_own_store, unserved_stores};
-use crate::frames::control::BulkFrame;
+use crate::frames::control::{BulkFrame, RetainedDifferences};
 
 /// Timeout for a requested page of retained messages. Afterwards, another node is asked if there is
 /// one.
@@ -58,8 +62,10 @@ pub(crate) struct RetainedSync {
     /// Whether this node began to copy retained messages before all nodes knew that it is up. It must then copy them
     /// again, because those nodes did not send it their new retained messages.
     is_preliminary: bool,
-    /// The latest unanswered request of each node: the topic after which its page starts.
-    requests: BTreeMap<NodeId, String>,
+    /// The latest unanswered request of each node.
+    requests: BTreeMap<NodeId, Request>,
+    /// Number of this node's last request. It depends on the epoch, so that a response for an earlier one matches none.
+    last_request: u64,
     /// Nodes whose retained messages are completely copied.
     copied_nodes: BTreeSet<NodeId>,
     /// Nodes that have reported that they could not send a retained message to this node. Their retained messages must
@@ -84,17 +90,6 @@ pub(crate) struct RetainedSync {
     ready_since: Option<(Instant, u64)>,
 }
 
-/// Node that retained messages are copied from.
-struct CopySource {
-    node: NodeId,
-    /// Topic of the last received message. The next page starts after it.
-    after: String,
-    /// Time when the current page was requested.
-    requested_at: Option<Instant>,
-    /// Whether the node had the messages of all stores when it sent each of its pages.
-    is_complete: bool,
-}
-
 impl RetainedSync {
     pub fn new(router: Arc<Router>, transport: Arc<dyn Transport>) -> Self {
         RetainedSync {
@@ -109,6 +104,7 @@ impl RetainedSync {
             unknown_since: None,
             is_preliminary: false,
             requests: BTreeMap::new(),
+            last_request: 0,
             copied_nodes: BTreeSet::new(),
             missed: BTreeSet::new(),
             repeats: BTreeSet::new(),
@@ -141,6 +137,7 @@ impl RetainedSync {
                 epoch: member.epoch,
                 offers: Offers::new(member.epoch),
                 requests: std::mem::take(&mut self.requests),
+                last_request: member.epoch.0 << 24,
                 adoption: std::mem::take(&mut self.adoption),
                 ..RetainedSync::new(self.router.clone(), self.channel.transport.clone())
             };
@@ -230,18 +227,10 @@ impl RetainedSync {
     }
 
     fn answer_requests(&mut self) {
-        while let Some((node, after)) = self.requests.pop_first() {
-            let mut messages = Vec::new();
-            for copy in &self.router.retained_after(&after, PAGE_BYTES) {
-                self.channel.put(copy, &mut messages);
-            }
+        while let Some((node, request)) = self.requests.pop_first() {
             let has_gaps = !self.missed.is_empty() || !self.repeats.is_empty();
             let is_complete = self.is_complete && !self.is_preliminary && !has_gaps;
-            let frame = BulkFrame::RetainedPage {
-                after,
-                messages,
-                is_complete,
-            };
+            let frame = request.into_response(&self.channel, is_complete);
             // If the response is lost, the requesting node starts again, with another node if
             // possible.
             self.channel.send(node, &frame);
@@ -312,14 +301,9 @@ impl RetainedSync {
                 let missed = self.missed.contains(node);
                 (missed, *is_ready, Some(*node) != unresponsive)
             });
-            self.source = best.map(|(node, _)| CopySource {
-                node: *node,
-                after: String::new(),
-                requested_at: None,
-                is_complete: true,
-            });
+            self.source = best.map(|(node, _)| CopySource::new(*node));
         }
-        self.request_page(now);
+        self.request_page(state.version(), now);
         false
     }
 
@@ -336,17 +320,17 @@ impl RetainedSync {
     }
 
     /// Requests the next page of retained messages, unless the local disk is busy.
-    fn request_page(&mut self, now: Instant) {
+    fn request_page(&mut self, version: u16, now: Instant) {
         let Some(source) = &mut self.source else {
             return;
         };
         if source.requested_at.is_some() || self.router.is_store_busy() {
             return;
         }
-        let after = source.after.clone();
+        self.last_request += 1;
+        let frame = source.next_request(self.last_request, version, &self.channel);
         // A refused request times out like a lost one, because the source may never return.
-        self.channel
-            .send(source.node, &BulkFrame::RequestRetained { after });
+        self.channel.send(source.node, &frame);
         source.requested_at = Some(now);
     }
 
@@ -358,23 +342,32 @@ impl RetainedSync {
         now: Instant,
     ) -> Result<(), DecodeError> {
         match frame {
+            // A request is only answered once the metadata log has marked this process as up. Until then, the requester
+            // relies on the log's record of this node from before its restart, although it may have lost retained
+            // messages since.
             BulkFrame::RequestRetained { after } => {
-                // The request is only answered once the metadata log has marked this process as up. Until then, the
-                // requester relies on the log's record of this node from before its restart, although it may have lost
-                // retained messages since.
-                self.requests.insert(from, after);
+                self.requests.insert(from, Request::Page { after });
+            }
+            BulkFrame::CompareRetained { request } => {
+                self.requests.insert(from, Request::Differences(request));
+            }
+            BulkFrame::ComparedRetained { response } => {
+                self.handle_differences(from, response, now)?;
             }
             BulkFrame::RetainedPage {
                 after,
                 messages,
                 is_complete,
-            } => self.handle_page(
-                from,
-                &after,
-                &self.channel.read(&messages)?,
-                is_complete,
-                now,
-            ),
+            } => {
+                let copies = self.channel.read(&messages)?;
+                // A delayed response is ignored. Another node was asked in the meantime.
+                let is_current = |source: &CopySource| source.node == from && source.after == after;
+                if self.source.as_ref().is_some_and(is_current) {
+                    let merged = self.router.merge_retained(&after, &copies);
+                    let last = copies.last().map(|copy| copy.message.topic().to_owned());
+                    self.finish_page(&merged, last, is_complete, now);
+                }
+            }
             BulkFrame::PushRetained {
                 number,
                 messages,
@@ -402,41 +395,62 @@ impl RetainedSync {
         Ok(())
     }
 
-    fn handle_page(
+    fn handle_differences(
         &mut self,
         from: NodeId,
-        after: &str,
-        messages: &[RetainedCopy],
+        response: RetainedDifferences,
+        now: Instant,
+    ) -> Result<(), DecodeError> {
+        let differences = Differences {
+            copies: self.channel.read(&response.messages)?,
+            equal: response.equal,
+            last: response.last,
+        };
+        // A delayed response is ignored. It omits what this node had at that time, and may have lost since.
+        let source = self.source.as_mut().filter(|source| source.node == from);
+        let is_current = |comparison: &mut Comparison| comparison.number == response.number;
+        if let Some(comparison) = source.and_then(|source| source.comparison.take_if(is_current)) {
+            let merged = MergedRetained {
+                newer: self.router.apply_retained(&differences.copies),
+                missing: comparison.into_missing(&differences),
+            };
+            self.finish_page(&merged, differences.last, response.is_complete, now);
+        }
+        Ok(())
+    }
+
+    /// Offers the differences of a page to the nodes that lack them. The copy continues after the topic `last`, or ends.
+    fn finish_page(
+        &mut self,
+        merged: &MergedRetained,
+        last: Option<String>,
         is_complete: bool,
         now: Instant,
     ) {
         let Some(source) = &mut self.source else {
             return;
         };
-        if source.node != from || source.after != after {
-            return; // A delayed response. Another node was asked in the meantime.
-        }
         self.last_progress = Some(now);
         if !is_complete {
             source.is_complete = false;
         }
-        let MergedRetained { newer, missing } = self.router.merge_retained(after, messages);
-        self.offers.add(from, &missing);
+        self.offers.add(source.node, &merged.missing);
         // The nodes that this node has already copied from lacked the newer messages too.
         for node in &self.copied_nodes {
-            self.offers.add(*node, &newer);
+            self.offers.add(*node, &merged.newer);
         }
-        match messages.last() {
+        match last {
             Some(last) => {
-                source.after = last.message.topic().into();
+                source.after = last;
                 source.requested_at = None;
+                source.comparison = None;
             }
             None => {
                 if source.is_complete {
                     self.is_complete = true;
                 }
-                self.missed.remove(&from);
-                self.copied_nodes.insert(from);
+                self.missed.remove(&source.node);
+                self.copied_nodes.insert(source.node);
                 self.source = None;
             }
         }

@@ -24,8 +24,8 @@ use crate::clients::stored_sessions::StoredSessions;
 use crate::clients::wills::Wills;
 use crate::control::service::NodeState;
 use crate::frames::clients::{NodeEpoch, StoreWill, WillContent, WillFrame, WillId};
-use crate::frames::control::BulkFrame;
-use crate::frames::encode;
+use crate::frames::control::{BulkFrame, RetainedDifferences};
+use crate::frames::{decode, encode};
 use crate::messages::interests::InterestTable;
 use crate::messages::peers::Peers;
 use crate::messages::routing_table::RoutingTable;
@@ -472,25 +472,24 @@ fn retained_messages_are_copied_twice_if_a_node_learns_late_of_this_one() {
     member.proposals.handle_own_node_down();
     up(&mut member, 1);
     let (state, begin) = (member.state_machine.state(), Instant::now());
-    let request = encode(&BulkFrame::RequestRetained {
-        after: String::new(),
-    });
     // Answers all requests with empty pages, and returns the nodes that were asked.
     let mut copy = |knowing: &[u64], seconds| {
         let applied = knowing.iter().map(|node| (id(*node), u64::MAX)).collect();
         let (now, mut asked) = (begin + Duration::from_secs(seconds), Vec::new());
         for _ in 0..3 {
             sync.poll(state, id(1), &applied, |_| false, now);
-            for (node, _) in transport
-                .take()
-                .into_iter()
-                .filter(|(_, frame)| *frame == request)
-            {
-                let page = BulkFrame::RetainedPage {
-                    after: String::new(),
+            for (node, frame) in transport.take() {
+                let Ok(BulkFrame::CompareRetained { request }) = decode(&frame) else {
+                    continue;
+                };
+                let response = RetainedDifferences {
+                    number: request.number,
+                    last: None,
+                    equal: Vec::new(),
                     messages: Vec::new(),
                     is_complete: false,
                 };
+                let page = BulkFrame::ComparedRetained { response };
                 sync.receive(node, page, now).expect("a valid frame");
                 asked.push(node);
             }

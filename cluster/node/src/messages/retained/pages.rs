@@ -9,6 +9,7 @@ use dunlin_peer::{Channel, Transport};
 use dunlin_router::{RetainedCopy, Router};
 use dunlin_session::Message;
 
+use super::comparison::Window;
 use crate::frames::control::BulkFrame;
 use crate::frames::encode;
 use crate::frames::messages::{Envelope, put_message, read_message};
@@ -28,6 +29,13 @@ impl PageChannel {
     /// Sends a frame, which can be lost.
     pub fn send(&self, to: NodeId, frame: &BulkFrame) {
         let _ = self.transport.send(to, Channel::Bulk, 0, encode(frame));
+    }
+
+    /// Returns the next messages to compare after the topic `after`.
+    pub fn window_after(&self, after: &str) -> Window {
+        Window::read(after, |topic, bytes| {
+            self.router.retained_after(topic, bytes)
+        })
     }
 
     pub fn put(&self, copy: &RetainedCopy, out: &mut Vec<u8>) {

@@ -5,6 +5,7 @@ use dunlin_router::ports::NoStore;
 use dunlin_time::Clock;
 
 use super::*;
+use crate::frames::control::RetainedDigests;
 use crate::frames::decode;
 use crate::testing::{MockTransport, apply_command, cluster_of_version, id};
 
@@ -52,6 +53,31 @@ impl StartingNode {
             is_complete,
         };
         self.sync.receive(from, page, self.now).unwrap();
+    }
+}
+
+#[test]
+fn only_the_response_to_the_current_comparison_counts() {
+    let mut node = StartingNode::new();
+    node.state = cluster_of_version(6);
+    let applied = HashMap::from([(id(2), u64::MAX), (id(3), u64::MAX)]);
+    node.sync
+        .poll(&node.state, id(1), &applied, |_| false, node.now);
+    let (source, frame) = node.transport.take().pop().unwrap();
+    let Ok(BulkFrame::CompareRetained { request }) = decode(&frame) else {
+        panic!("the node has sent no digests");
+    };
+    let current = request.number;
+    let earlier = RetainedDigests {
+        number: current - 1,
+        ..request.clone()
+    };
+    for request in [earlier, request] {
+        let is_current = request.number == current;
+        let response = Request::Differences(request).into_response(&node.sync.channel, true);
+        node.sync.receive(source, response, node.now).unwrap();
+        assert_eq!(node.sync.copied_nodes.contains(&source), is_current);
+        assert_eq!(node.sync.is_complete, is_current);
     }
 }
 

@@ -1,0 +1,201 @@
+//! Finds the retained messages in which two nodes differ, by comparing digests of buckets (decision 087).
+//!
+//! A bucket contains the messages of one store in a short range of topics. The requesting node sends the digests of its
+//! buckets. The source responds with the digests that it has too, and with the messages of all its other buckets.
+//!
+//! A digest covers everything that a merge depends on, so merging an equal bucket would change nothing. The limits of
+//! buckets only affect the cost: a message outside of an equal bucket is always transferred.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU16;
+
+use dunlin_router::RetainedCopy;
+use foldhash::HashMap;
+use sha2::{Digest, Sha256};
+
+use crate::frames::control::{BucketDigest, RetainedDigests};
+
+/// Approximate size of the messages that a node compares in one step of the metadata thread, in bytes.
+const WINDOW_BYTES: usize = 128 << 10;
+/// Number of the requesting node's messages in a range. Each store has its own bucket in the range.
+const RANGE_MESSAGES: usize = 64;
+
+/// Consecutive retained messages of this node.
+pub(super) struct Window {
+    copies: Vec<RetainedCopy>,
+    /// Topic of the last message, or `None` if no messages follow.
+    last: Option<String>,
+}
+
+impl Window {
+    /// Reads the messages after the topic `after`. `page_after` works like [`dunlin_router::Router::retained_after`].
+    pub fn read(after: &str, page_after: impl Fn(&str, usize) -> Vec<RetainedCopy>) -> Self {
+        let copies = page_after(after, WINDOW_BYTES);
+        let last = last_topic(&copies).filter(|last| !page_after(last.as_str(), 0).is_empty());
+        Window { copies, last }
+    }
+}
+
+/// Buckets whose digests this node has sent. A message that arrives afterwards counts as arriving after the comparison.
+pub(super) struct Comparison {
+    /// Number of the request.
+    pub number: u64,
+    buckets: Vec<Bucket>,
+}
+
+impl Comparison {
+    /// Returns a comparison of the window that follows the topic `after`, and its request for the source.
+    pub fn start(
+        number: u64,
+        after: String,
+        window: Window,
+        own_store: Option<NonZeroU16>,
+    ) -> (Self, RetainedDigests) {
+        let ranges = window.copies.chunks(RANGE_MESSAGES);
+        let mut range_ends: Vec<_> = ranges.filter_map(last_topic).collect();
+        // The last range ends with the window.
+        range_ends.pop();
+        let buckets = into_buckets(window.copies, &range_ends, own_store);
+        let request = RetainedDigests {
+            number,
+            after,
+            range_ends,
+            last: window.last,
+            digests: buckets.iter().map(|bucket| bucket.digest).collect(),
+        };
+        (Comparison { number, buckets }, request)
+    }
+
+    /// Returns the messages that are missing or outdated on the source, which has responded with `differences`.
+    pub fn into_missing(self, differences: &Differences) -> Vec<RetainedCopy> {
+        let remote: HashMap<&[u8], &RetainedCopy> = differences
+            .copies
+            .iter()
+            .map(|copy| (copy.message.topic_bytes(), copy))
+            .collect();
+        let is_missing = |local: &RetainedCopy| {
+            let counterpart = remote.get(local.message.topic_bytes());
+            counterpart.is_none_or(|remote| remote.order_key() < local.order_key())
+        };
+        self.buckets
+            .into_iter()
+            .filter(|bucket| !differences.equal.contains(&bucket.digest))
+            .flat_map(|bucket| bucket.copies)
+            .filter(|copy| is_within(copy, differences.last.as_deref()))
+            .filter(is_missing)
+            .collect()
+    }
+}
+
+/// Result of a comparison on the source.
+pub(super) struct Differences {
+    /// Topic up to which the messages were compared, or `None` if neither node has more.
+    pub last: Option<String>,
+    /// Digests of the buckets that both nodes have.
+    pub equal: Vec<BucketDigest>,
+    /// Messages of the source in all its other buckets.
+    pub copies: Vec<RetainedCopy>,
+}
+
+impl Differences {
+    /// Compares another node's request with the window of this node that starts at the same topic.
+    pub fn find(request: &RetainedDigests, window: Window, own_store: Option<NonZeroU16>) -> Self {
+        let last = match window.last {
+            None => request.last.clone(),
+            Some(own_last) => {
+                // The buckets of a partial range would differ, so the next request covers that range if possible.
+                let mut ends = request.range_ends.iter().chain(&request.last);
+                let end = ends.rfind(|end| !precedes(own_last.as_bytes(), end.as_bytes()));
+                Some(end.cloned().unwrap_or(own_last))
+            }
+        };
+        let mut own = window.copies;
+        own.truncate(own.partition_point(|copy| is_within(copy, last.as_deref())));
+        let mut equal = Vec::new();
+        let mut copies = Vec::new();
+        for bucket in into_buckets(own, &request.range_ends, own_store) {
+            if request.digests.contains(&bucket.digest) {
+                equal.push(bucket.digest);
+            } else {
+                copies.extend(bucket.copies);
+            }
+        }
+        Differences {
+            last,
+            equal,
+            copies,
+        }
+    }
+}
+
+struct Bucket {
+    digest: BucketDigest,
+    copies: Vec<RetainedCopy>,
+}
+
+/// Divides sorted messages by range and store. A starting node has only the messages of its own store, so buckets with
+/// several stores would all differ.
+fn into_buckets(
+    copies: Vec<RetainedCopy>,
+    range_ends: &[String],
+    own_store: Option<NonZeroU16>,
+) -> Vec<Bucket> {
+    let mut groups: BTreeMap<(usize, u16), Vec<RetainedCopy>> = BTreeMap::new();
+    let mut range = 0;
+    for copy in copies {
+        while !is_within(&copy, range_ends.get(range).map(String::as_str)) {
+            range += 1;
+        }
+        let store = store_of(&copy, own_store).map_or(0, NonZeroU16::get);
+        groups.entry((range, store)).or_default().push(copy);
+    }
+    groups
+        .into_iter()
+        .map(|((_, store), copies)| Bucket {
+            digest: digest_of(store, &copies),
+            copies,
+        })
+        .collect()
+}
+
+/// Returns the store that a page would name for a message, or `None` if the receiver would record it in any case.
+fn store_of(copy: &RetainedCopy, own_store: Option<NonZeroU16>) -> Option<NonZeroU16> {
+    if copy.is_recorded_by_all_nodes() {
+        copy.stored_in
+    } else {
+        copy.stored_in.or(own_store)
+    }
+}
+
+/// Returns the digest of a bucket. It includes the store, because a merge also moves equal messages to another store.
+fn digest_of(store: u16, copies: &[RetainedCopy]) -> BucketDigest {
+    let mut hash = Sha256::new_with_prefix(store.to_le_bytes());
+    for copy in copies {
+        let (stamp, payload, properties) = copy.order_key();
+        hash.update(stamp.to_le_bytes());
+        for part in [copy.message.topic_bytes(), payload, properties] {
+            hash.update((part.len() as u32).to_le_bytes());
+            hash.update(part);
+        }
+    }
+    let hash = hash.finalize();
+    std::array::from_fn(|index| hash[index])
+}
+
+fn last_topic(copies: &[RetainedCopy]) -> Option<String> {
+    copies.last().map(|copy| copy.message.topic().to_owned())
+}
+
+/// Returns whether a message is in a range that ends with the topic `last`, or has no end.
+fn is_within(copy: &RetainedCopy, last: Option<&str>) -> bool {
+    last.is_none_or(|last| !precedes(last.as_bytes(), copy.message.topic_bytes()))
+}
+
+/// Returns whether the topic `first` precedes `second` in the router's order, which compares level by level.
+fn precedes(first: &[u8], second: &[u8]) -> bool {
+    let rank = |byte: &u8| if *byte == b'/' { 0 } else { *byte };
+    first.iter().map(rank).lt(second.iter().map(rank))
+}
