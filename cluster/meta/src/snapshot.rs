@@ -14,7 +14,7 @@ use crate::state::members::{Member, MemberStatus};
 use crate::state::routes::Interest;
 use crate::state::sessions::PersistentSession;
 use crate::state::stores::{OutdatedReplica, RetainedState, SessionStore};
-use crate::wire::{DecodeError, Reader, Wire, wire_enum, wire_struct};
+use crate::wire::{DecodeError, Reader, wire_enum, wire_struct};
 
 /// First byte of each chunk of a snapshot. The chunk number follows, counting from 0, and then the items.
 const FORMAT: u8 = 1;

@@ -76,6 +76,18 @@ impl FilterTable {
         self.pages.iter().flat_map(|page| page.rows.iter())
     }
 
+    /// Returns the filters in the order of [`FilterTable::iter`]. Each page is released when it is reached.
+    pub fn into_rows(self) -> impl Iterator<Item = (Box<str>, u8)> {
+        let pages = Arc::unwrap_or_clone(self.pages).into_iter();
+        pages.flat_map(|page| {
+            let mut rows = Vec::<(Box<str>, u8)>::with_capacity(page.rows.len());
+            for (key, qos) in page.rows.iter() {
+                rows.push((key.filter.into(), qos));
+            }
+            rows
+        })
+    }
+
     pub fn get(&self, key: Key<'_>) -> Option<u8> {
         let (page, row) = self.find(key);
         row.ok().map(|row| self.pages[page].rows.entries[row].qos)

@@ -87,7 +87,7 @@ impl Routes {
 
     /// Returns each filter with the highest subscribed QoS, in the order of [`Routes::iter`].
     pub(crate) fn into_filters(self) -> impl Iterator<Item = (Box<str>, u8)> {
-        self.table.into_rows().map(|(key, qos)| (key.filter, qos))
+        self.table.into_rows()
     }
 }
 

@@ -41,6 +41,12 @@ impl SessionTable {
         rows.map(|(client, session)| (*client, session.unpack()))
     }
 
+    /// Returns all clients with their sessions, in the order of [`SessionTable::iter`].
+    pub(crate) fn into_rows(self) -> impl Iterator<Item = (ClientHash, PersistentSession)> {
+        let rows = self.0.into_rows();
+        rows.map(|(client, session)| (client, session.unpack()))
+    }
+
     /// Returns the number of sessions. Takes about one step for every hundred of them.
     pub fn len(&self) -> usize {
         self.0.len()
