@@ -146,15 +146,12 @@ impl<'n> Reserved<'n> {
     }
 }
 
-/// Reserves sessions on the source, and copies their pages. Fails if `free_bytes` is too little for them, or if `has_room`
-/// keeps returning `false`.
-pub(super) async fn fetch(
-    router: &Arc<Router>,
+/// Reserves sessions on the source. Fails if the source is busy, or if `free_bytes` is too little for them.
+pub(super) async fn reserve(
     client_ids: &[String],
     free_bytes: u64,
     source: &mut MoveStream,
-    has_room: impl Fn() -> bool,
-) -> Result<Precopies, MoveError> {
+) -> Result<(), MoveError> {
     source
         .send(MoveFrame::Reserve {
             client_ids: client_ids.to_vec(),
@@ -162,11 +159,20 @@ pub(super) async fn fetch(
         })
         .await?;
     match source.receive(STEP_TIMEOUT).await? {
-        MoveFrame::Done {} => {}
-        MoveFrame::Busy {} => return Err(MoveError::Busy),
-        MoveFrame::TooLarge {} => return Err(MoveError::TooLarge),
-        _ => return Err(MoveError::UnexpectedFrame),
+        MoveFrame::Done {} => Ok(()),
+        MoveFrame::Busy {} => Err(MoveError::Busy),
+        MoveFrame::TooLarge {} => Err(MoveError::TooLarge),
+        _ => Err(MoveError::UnexpectedFrame),
     }
+}
+
+/// Copies the pages of the reserved sessions. Fails if `has_room` keeps returning `false`.
+pub(super) async fn fetch(
+    router: &Arc<Router>,
+    client_ids: &[String],
+    source: &mut MoveStream,
+    has_room: impl Fn() -> bool,
+) -> Result<Precopies, MoveError> {
     let mut precopies = Precopies::new();
     for (client_id, session) in client_ids.iter().zip(0..) {
         let mut writer = PrecopyWriter::new(router.clone());

@@ -40,6 +40,18 @@ pub(super) async fn assign_sessions_to_store(
     }
 }
 
+/// Returns whether the metadata log has already assigned the sessions of all `clients` to other stores than `store`. A
+/// proposal of the source could then only lose.
+pub(super) async fn have_left_store(node: &Node, store: StoreId, clients: &[ClientHash]) -> bool {
+    let Some(view) = node.view().await else {
+        return false;
+    };
+    clients.iter().all(|client| {
+        let session = view.state.session(*client);
+        session.is_some_and(|session| session.store != store)
+    })
+}
+
 async fn propose_until_decided(
     node: &Node,
     store: StoreId,

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,7 +21,9 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::backlogs::send_part;
 use super::precopy::Reserved;
-use super::settling::{assign_sessions_to_store, unregister_deleted_session_copies};
+use super::settling::{
+    assign_sessions_to_store, have_left_store, unregister_deleted_session_copies,
+};
 use super::stream::{MoveError, MoveStream, STEP_TIMEOUT};
 use super::transfer::{BatchSize, queued_bytes};
 use crate::clients::moves::MoveGuard;
@@ -127,6 +129,8 @@ pub(super) async fn give_sessions(
     let moved = source
         .delete_moved_and_resume_other_sessions(dispatch)
         .await;
+    // The next move needn't wait for the commit of the deletion. The guards in `moved` keep these sessions locked.
+    drop(reserved);
     let finished = async { stream.send(sent.map(|()| MoveFrame::Done {})?).await };
     let clients = moved.iter().map(|(client, _)| *client).collect();
     tokio::join!(
@@ -458,7 +462,11 @@ impl Source<'_> {
         dispatch: &RefCell<Dispatch>,
     ) -> Vec<(ClientHash, MoveGuard)> {
         let clients: Vec<_> = self.held.iter().map(|it| it.client).collect();
-        let staying = if self.has_exported {
+        let staying = if !self.has_exported {
+            clients.into_iter().collect()
+        } else if have_left_store(self.node, self.store, &clients).await {
+            HashSet::new()
+        } else {
             let outcome =
                 assign_sessions_to_store(self.node, self.store, &clients, self.began_at).await;
             let Some((_, staying)) = outcome else {
@@ -471,8 +479,6 @@ impl Source<'_> {
                 return pending().await;
             };
             staying
-        } else {
-            clients.into_iter().collect()
         };
         let mut moved = Vec::new();
         for (held, position) in self.held.into_iter().zip(0..) {

@@ -24,7 +24,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Pause after a move, and before the next attempt if the source is busy.
 const SHORT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Longest pause after a refusal by the source. Such attempts copy nothing, but involve all nodes.
+/// Longest pause after a refusal by the source. Such attempts copy nothing, but can involve all nodes.
 const MAX_PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(5);
 
 /// Number of refusals by a busy source after which another session is tried. The source may wait for slow consumers.
@@ -81,6 +81,7 @@ pub(super) async fn take_share(target: &Rc<Target>, may_balance: impl Fn() -> bo
         let wanted = SessionsToMoveHere {
             spread,
             may_exceed_budget: is_required && !history.oversized.contains(&client_id),
+            follows_failure: history.failures > 0,
             ..SessionsToMoveHere::default()
         };
         let started = Instant::now();

@@ -59,6 +59,8 @@ pub(super) struct SessionsToMoveHere {
     pub spread: Vec<String>,
     /// Whether `spread` may exceed what is left of `limits.disk`.
     pub may_exceed_budget: bool,
+    /// Whether a move of spread sessions has failed since the last successful one. Refusals by busy sources don't count.
+    pub follows_failure: bool,
 }
 
 /// One move in progress.
@@ -113,22 +115,28 @@ impl Target {
         let mut began_at = moves.applied_log_index().reached();
         let owners = moves.cluster_session_stores().owners;
         let store = node.store_id().filter(|_| owners.contains(&from));
+        let store = store.ok_or(MoveError::Unavailable)?;
+        // The move pauses its clients. So first check that it is likely to succeed quickly: this node's store has a
+        // replica, and a flush shows that all nodes deliver their pending messages in time.
+        self.check_replica(store, from).await?;
+        let mut source = MoveStream::open(node, from).await?;
+        if !wanted.spread.is_empty() {
+            self.reserve(&wanted, &owners, &mut source).await?;
+        }
         let mut batch = Batch {
             target: self,
-            store: store.ok_or(MoveError::Unavailable)?,
+            store,
             from,
-            source: MoveStream::open(node, from).await?,
+            source,
             flusher: Flusher::open(node, &owners).await?,
             copies: BTreeMap::new(),
             listed: Vec::new(),
             precopies: Precopies::new(),
         };
-        // The move pauses its clients. So first check that it is likely to succeed quickly: this node's store has a
-        // replica, and all nodes deliver their pending messages in time.
-        batch.check_replica().await?;
-        batch.flush().await?;
-        if !wanted.spread.is_empty() {
-            began_at = batch.precopy_and_stop(&wanted).await?;
+        if wanted.spread.is_empty() {
+            batch.flush().await?;
+        } else {
+            began_at = batch.precopy_and_stop(&wanted.spread, &owners).await?;
         }
         let offers = batch.request(began_at, wanted).await?;
         let count = offers.len();
@@ -157,6 +165,52 @@ impl Target {
         }
         tracing::info!(node = %from, sessions = assigned.len(), "moved persistent sessions from another node to this one");
         Ok(assigned.len())
+    }
+
+    /// Reserves the spread sessions of `wanted` on the source.
+    async fn reserve(
+        &self,
+        wanted: &SessionsToMoveHere,
+        owners: &[NodeId],
+        source: &mut MoveStream,
+    ) -> Result<(), MoveError> {
+        // A node that can't flush must not keep reserving sessions, because that blocks the moves to other nodes.
+        if wanted.follows_failure {
+            let mut flusher = Flusher::open(&self.node, owners).await?;
+            flusher.flush(&self.node, &self.router).await?;
+        }
+        let free_bytes = if wanted.may_exceed_budget {
+            u64::MAX
+        } else {
+            self.router.remaining_backlog_budget_bytes()
+        };
+        precopy::reserve(&wanted.spread, free_bytes, source).await
+    }
+
+    /// Fails if the cluster replicates stores, but this node's store has no up-to-date replica. Moved sessions would
+    /// then exist only on this node. They are safer on the source, where even an outdated replica has the sessions and
+    /// their older messages.
+    async fn check_replica(&self, store: StoreId, from: NodeId) -> Result<(), MoveError> {
+        let view = self.node.view().await;
+        let state = view.ok_or(MoveError::Unavailable)?.state;
+        // The last node of a cluster can't get a replica.
+        if state.nodes().count() < 2 {
+            return Ok(());
+        }
+        let source = state.member(from).ok();
+        let (source, own) = (
+            source.and_then(|it| state.store(it.store)),
+            state.store(store),
+        );
+        // With `cluster.copies = 1`, stores have no followers, and their placement is empty.
+        let is_replicated =
+            |it: &SessionStore| !it.followers.is_empty() || !it.placement.is_empty();
+        if own.is_none_or(|it| it.followers.is_empty())
+            && source.into_iter().chain(own).any(is_replicated)
+        {
+            return Err(MoveError::NoReplica);
+        }
+        Ok(())
     }
 
     /// Activates a session that has moved here. This node takes over the client's relayed connection if the source has
@@ -205,57 +259,33 @@ impl Batch<'_> {
             .await
     }
 
-    /// Copies the backlogs of spread sessions while the source serves them, and then makes it stop. Returns the log
-    /// index at which the move itself begins.
-    async fn precopy_and_stop(&mut self, wanted: &SessionsToMoveHere) -> Result<u64, MoveError> {
-        let Target { node, router, .. } = self.target;
-        let free_bytes = if wanted.may_exceed_budget {
-            u64::MAX
-        } else {
-            router.remaining_backlog_budget_bytes()
-        };
-        self.precopies =
-            precopy::fetch(router, &wanted.spread, free_bytes, &mut self.source, || {
-                self.target.has_room()
-            })
-            .await?;
-        // The copy can take so long that idle streams end, and that the first checks say nothing any more.
+    /// Copies the backlogs of reserved sessions while the source serves them, and then makes it stop. `flushed` are the
+    /// nodes that the flusher was opened for. Returns the log index at which the move itself begins.
+    async fn precopy_and_stop(
+        &mut self,
+        client_ids: &[String],
+        flushed: &[NodeId],
+    ) -> Result<u64, MoveError> {
+        let target = self.target;
+        let Target { node, router, .. } = target;
+        let started = Instant::now();
+        let flush = self.flusher.flush(node, router);
+        let fetch = precopy::fetch(router, client_ids, &mut self.source, || target.has_room());
+        let ((), precopies) = tokio::try_join!(flush, fetch)?;
+        self.precopies = precopies;
         let began_at = node.moves().applied_log_index().reached();
         let owners = node.moves().cluster_session_stores().owners;
         if !owners.contains(&self.from) {
             return Err(MoveError::Unavailable);
         }
-        self.flusher = Flusher::open(node, &owners).await?;
-        self.check_replica().await?;
-        self.flush().await?;
+        target.check_replica(self.store, self.from).await?;
+        // The copy can take so long that idle streams end, and that the first flush says nothing any more.
+        if owners != flushed || started.elapsed() > STEP_TIMEOUT {
+            self.flusher = Flusher::open(node, &owners).await?;
+            self.flush().await?;
+        }
         precopy::stop(&mut self.source).await?;
         Ok(began_at)
-    }
-
-    /// Fails if the cluster replicates stores, but this node's store has no up-to-date replica. Moved sessions would
-    /// then exist only on this node. They are safer on the source, where even an outdated replica has the sessions and
-    /// their older messages.
-    async fn check_replica(&self) -> Result<(), MoveError> {
-        let view = self.target.node.view().await;
-        let state = view.ok_or(MoveError::Unavailable)?.state;
-        // The last node of a cluster can't get a replica.
-        if state.nodes().count() < 2 {
-            return Ok(());
-        }
-        let source = state.member(self.from).ok();
-        let (source, own) = (
-            source.and_then(|it| state.store(it.store)),
-            state.store(self.store),
-        );
-        // With `cluster.copies = 1`, stores have no followers, and their placement is empty.
-        let is_replicated =
-            |it: &SessionStore| !it.followers.is_empty() || !it.placement.is_empty();
-        if own.is_none_or(|it| it.followers.is_empty())
-            && source.into_iter().chain(own).any(is_replicated)
-        {
-            return Err(MoveError::NoReplica);
-        }
-        Ok(())
     }
 
     /// Pauses the relayed connections in `wanted`, and asks the node that has their sessions to freeze them for the
@@ -431,7 +461,7 @@ impl Batch<'_> {
         .await?;
         // Check again: a commit also completes if an unresponsive follower is dropped, which can leave the session
         // copies without a replica.
-        self.check_replica().await?;
+        self.target.check_replica(self.store, self.from).await?;
         Ok(clients)
     }
 
