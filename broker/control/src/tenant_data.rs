@@ -2,7 +2,8 @@
 //!
 //! The deletion itself publishes messages: ending connections cause events and states, and an empty message clears each
 //! retained one. So it repeats its passes over all nodes until one finds nothing. Each pass ends with the delivery of
-//! the messages that are on their way between nodes, so that the next pass finds them.
+//! the messages that are on their way between nodes, so that the next pass finds them. If that delivery times out,
+//! the pass continues, because the data that it deletes may be what fills the disk of the receiving node.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -30,6 +31,9 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// Interval of the checks whether all sessions have ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const DISK_TIMEOUT_ERROR: &str = "timeout while writing to data_dir";
+/// Name of the entry in `queues_and_streams` with which a node reports that it still has messages for other nodes.
+/// Unlike a new field, an entry also makes a requesting node of release 0.4.0 repeat the pass.
+const UNDELIVERED: &str = "the queues between nodes";
 
 /// The data of a tenant that is no longer configured, as one node reaches it.
 pub struct TenantData<'a> {
@@ -39,50 +43,68 @@ pub struct TenantData<'a> {
     pub feeds: &'a Feeds,
 }
 
+/// Result of one deletion pass over all nodes.
+struct Pass {
+    found: TenantDeleted,
+    /// Whether all messages that were on their way between nodes have arrived.
+    is_delivered: bool,
+}
+
 impl TenantData<'_> {
     /// Deletes sessions and messages, until a pass finds none. `erase_on_all_nodes` has each node run
     /// [`erase_on_this_node`](Self::erase_on_this_node), and returns the results.
     ///
     /// # Errors
-    /// A node has failed, or new messages keep arriving.
+    /// A node has failed or doesn't take its messages, or new messages keep arriving.
     pub async fn delete(
         &self,
         erase_on_all_nodes: impl AsyncFn() -> Result<Vec<TenantDeleted>, String>,
     ) -> Result<TenantDeleted, String> {
-        let mut total = self.complete_pass(erase_on_all_nodes().await?).await?;
-        // The first pass proves nothing, even if it is empty: it misses messages that were on their way between nodes.
-        let mut is_clean = false;
+        let first = self.complete_pass(erase_on_all_nodes().await?).await?;
+        let mut total = first.found;
+        let mut was_delivered = first.is_delivered;
+        let mut has_timed_out = !first.is_delivered;
         for _ in 1..MAX_PASSES {
-            if is_clean {
-                break;
-            }
             sleep(PAUSE_BETWEEN_PASSES).await;
             // Don't count the messages that repeated passes find in queues and streams. Most are not the tenant's data,
             // but the disconnect events and empty retained messages that the previous pass has caused.
-            let found = self.complete_pass(erase_on_all_nodes().await?).await?;
-            total.sessions += found.sessions;
-            total.retained_messages += found.retained_messages;
-            is_clean = is_empty(&found);
+            let pass = self.complete_pass(erase_on_all_nodes().await?).await?;
+            total.sessions += pass.found.sessions;
+            total.retained_messages += pass.found.retained_messages;
+            // An empty pass only counts after a complete delivery, because it misses messages that are on their way.
+            if was_delivered && pass.is_delivered && is_empty(&pass.found) {
+                return Ok(total);
+            }
+            if !pass.is_delivered {
+                // The operator waits, so only one delivery may time out.
+                if has_timed_out {
+                    return Err("messages are still on their way to another node".into());
+                }
+                has_timed_out = true;
+            }
+            was_delivered = pass.is_delivered;
         }
-        if !is_clean {
-            return Err("new messages keep arriving on its topics, from a bridge, a plugin or a client outside the tenants".into());
-        }
-        Ok(total)
+        Err("new messages keep arriving on its topics, from a bridge, a plugin or a client outside the tenants".into())
     }
 
     /// Ends the sessions on this node, deletes the messages in its queues and streams, and waits until the other nodes
-    /// have its messages for them.
+    /// have its messages for them. A timeout of that wait is part of the result.
     ///
     /// # Errors
-    /// A session doesn't end, a queue or stream stays unavailable, or another node doesn't take its messages.
+    /// A session doesn't end, or a queue or stream stays unavailable.
     pub async fn erase_on_this_node(&self) -> Result<TenantDeleted, String> {
         // One deadline for all steps, so that this node replies while the requesting node still waits.
         let deadline = Instant::now() + TIMEOUT;
         let sessions = self.end_sessions(deadline).await?;
         let stored = Vec::from_iter(self.feeds.stored());
-        let queues_and_streams = self.erase_in_feeds(&stored, deadline).await?;
+        let mut queues_and_streams = self.erase_in_feeds(&stored, deadline).await?;
         // The wait comes last, because a node with a full disk only takes messages after it has deleted some.
-        self.wait_until_delivered(deadline).await?;
+        if !self.wait_until_delivered(deadline).await {
+            queues_and_streams.push(DeletedMessages {
+                name: UNDELIVERED.into(),
+                messages: 1,
+            });
+        }
         Ok(TenantDeleted {
             sessions,
             queues_and_streams,
@@ -104,7 +126,7 @@ impl TenantData<'_> {
     }
 
     /// Adds up the results of all nodes, and deletes what belongs to no single node.
-    async fn complete_pass(&self, parts: Vec<TenantDeleted>) -> Result<TenantDeleted, String> {
+    async fn complete_pass(&self, parts: Vec<TenantDeleted>) -> Result<Pass, String> {
         let mut total = TenantDeleted::default();
         let mut feeds = BTreeMap::<String, u64>::new();
         for part in parts {
@@ -115,6 +137,7 @@ impl TenantData<'_> {
                 *feeds.entry(feed.name).or_default() += feed.messages;
             }
         }
+        let have_nodes_delivered = feeds.remove(UNDELIVERED).is_none();
         let deadline = Instant::now() + TIMEOUT;
         // A queue or stream that is moving between nodes can be missing from all replies, so check each declared one.
         let mut declared = Vec::new();
@@ -133,18 +156,21 @@ impl TenantData<'_> {
             .map(|(name, messages)| DeletedMessages { name, messages });
         total.queues_and_streams = feeds.collect();
         total.retained_messages = self.clear_retained_messages().await?;
-        self.wait_until_delivered(Instant::now() + TIMEOUT).await?;
-        Ok(total)
+        let is_delivered =
+            have_nodes_delivered && self.wait_until_delivered(Instant::now() + TIMEOUT).await;
+        Ok(Pass {
+            found: total,
+            is_delivered,
+        })
     }
 
-    /// Waits until the other nodes have all messages that were published on this node so far.
-    async fn wait_until_delivered(&self, deadline: Instant) -> Result<(), String> {
+    /// Waits until the other nodes have all messages that were published on this node so far. Returns `false` if
+    /// `deadline` passes first.
+    async fn wait_until_delivered(&self, deadline: Instant) -> bool {
         let Some(cluster) = self.router.cluster() else {
-            return Ok(());
+            return true;
         };
-        timeout_at(deadline, cluster.flush())
-            .await
-            .map_err(|_| "messages are still on their way to another node".into())
+        timeout_at(deadline, cluster.flush()).await.is_ok()
     }
 
     /// Deletes the messages and dead letters of the tenant in queues and streams on any node. Waits until `deadline` for
