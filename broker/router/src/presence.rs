@@ -27,6 +27,8 @@ pub(crate) struct PresenceState {
     pub seen: Mutex<SeenEvents>,
     /// Whether `online` has ever had an entry. Until then, closing connections don't lock it.
     pub is_used: AtomicBool,
+    /// Value of `presence.enabled`.
+    pub is_enabled: Arc<AtomicBool>,
     /// Seconds for which the state of an offline client is retained.
     pub lifetime_seconds: AtomicU32,
     pub rules: Mutex<Option<Arc<dyn EventRules>>>,

@@ -13,4 +13,5 @@ pub(crate) mod requests;
 pub(crate) mod session_directory;
 pub(crate) mod spread;
 pub(crate) mod stored_sessions;
+pub(crate) mod unused_ids;
 pub(crate) mod wills;

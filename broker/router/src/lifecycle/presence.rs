@@ -18,7 +18,7 @@
 use std::cell::RefCell;
 use std::iter::{once, repeat};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dunlin_codec::Qos;
@@ -41,6 +41,19 @@ use crate::sessions::session::Session;
 pub struct Presence<'r>(pub &'r Router);
 
 impl Presence<'_> {
+    /// Sets whether the listeners of this node report connects and disconnects.
+    pub fn set_enabled(&self, is_enabled: bool) {
+        self.0
+            .presence
+            .is_enabled
+            .store(is_enabled, Ordering::Relaxed);
+    }
+
+    /// Returns the flag that [`Presence::set_enabled`] sets.
+    pub fn enabled_flag(&self) -> Arc<AtomicBool> {
+        self.0.presence.is_enabled.clone()
+    }
+
     /// Sets the time for which the state of an offline client is retained.
     pub fn set_lifetime(&self, lifetime: Duration) {
         let seconds = u32::try_from(lifetime.as_secs()).unwrap_or(u32::MAX);

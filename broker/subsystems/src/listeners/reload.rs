@@ -76,6 +76,7 @@ impl Listeners {
             limits: AcceptLimits::from_config(config),
         };
         if self.generation == 0 {
+            Presence(&self.shared.router).set_enabled(config.presence.enabled);
             Presence(&self.shared.router).set_lifetime(config.presence.lifetime);
             let event_filters = EventFilters::new(&self.shared.router, &staged.contexts());
             Presence(&self.shared.router).set_rules(Arc::new(event_filters));
@@ -117,6 +118,7 @@ impl Listeners {
         (self.plugins, self.files) = (plugins, files);
         self.update_access_of_removed_listeners(config);
         self.update_revocation_lists();
+        Presence(&self.shared.router).set_enabled(config.presence.enabled);
         Presence(&self.shared.router).set_lifetime(config.presence.lifetime);
         let event_filters = EventFilters::new(&self.shared.router, &contexts);
         if !event_filters.is_empty() && !config.presence.enabled {

@@ -17,8 +17,9 @@ mod responses;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -37,6 +38,7 @@ use crate::clients::report::ClientIdReport;
 use crate::clients::requests::{
     ClaimError, ClaimOutcome, ClaimRequest, ClaimRequests, ConflictPolicy, RequestGuard,
 };
+use crate::clients::unused_ids::PossiblyUnusedIds;
 use crate::frames::clients::ClaimFrame;
 use crate::frames::encode;
 
@@ -58,9 +60,7 @@ pub(crate) struct Claims {
     coordinator: Mutex<ClaimCoordinator>,
     // Requests of this node about client IDs that wait for a response.
     requests: Mutex<ClaimRequests>,
-    /// Client IDs that their coordinators may list as owned by this node although no connection uses them. Bounded by
-    /// the claims and releases between two calls of [`Claims::take_possibly_unused_ids`].
-    possibly_unused: Mutex<BTreeSet<Arc<str>>>,
+    pub possibly_unused: PossiblyUnusedIds,
     pub attaching: Arc<AttachingClients>,
     pub queued: Arc<QueuedClients>,
 }
@@ -70,6 +70,7 @@ impl Claims {
         me: NodeId,
         transport: Arc<dyn Transport>,
         evictions: mpsc::UnboundedSender<Eviction>,
+        is_presence_enabled: Arc<AtomicBool>,
     ) -> Self {
         let members = LiveMembers {
             nodes: vec![me],
@@ -85,7 +86,7 @@ impl Claims {
             changes: Notify::new(),
             coordinator: Mutex::new(coordinator),
             requests: Mutex::default(),
-            possibly_unused: Mutex::default(),
+            possibly_unused: PossiblyUnusedIds::new(is_presence_enabled),
             attaching: Arc::new(AttachingClients::new(evictions)),
             queued: Arc::default(),
         }
@@ -102,17 +103,6 @@ impl Claims {
     pub fn coordinates_unowned_id(&self, client_id: &str) -> bool {
         self.coordinator_of(client_id) == self.me
             && !self.coordinator.lock().is_client_id_owned(client_id)
-    }
-
-    /// Records that the coordinator of a client ID may list this node as the owner although no connection uses the ID.
-    pub fn mark_possibly_unused(&self, client_id: Arc<str>) {
-        self.possibly_unused.lock().insert(client_id);
-    }
-
-    /// Removes and returns the client IDs that this node may own without a connection: their claims were granted or
-    /// abandoned, or their releases could not be sent.
-    pub fn take_possibly_unused_ids(&self) -> BTreeSet<Arc<str>> {
-        std::mem::take(&mut *self.possibly_unused.lock())
     }
 
     fn coordinator_of(&self, client_id: &str) -> NodeId {
@@ -307,7 +297,7 @@ impl Claims {
             last,
         };
         if self.send(coordinator, released).is_err() {
-            self.mark_possibly_unused(client_id.into());
+            self.possibly_unused.mark(client_id);
         }
     }
 
@@ -354,7 +344,7 @@ impl ClaimAttempt<'_> {
 impl Drop for ClaimAttempt<'_> {
     fn drop(&mut self) {
         if self.may_be_granted {
-            self.claims.mark_possibly_unused(self.client_id.into());
+            self.claims.possibly_unused.mark(self.client_id);
         }
     }
 }

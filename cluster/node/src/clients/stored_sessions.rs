@@ -259,7 +259,12 @@ mod tests {
         let (evictions, mut ended) = unbounded_channel();
         drop_queues(
             &router,
-            &Claims::new(id(1), Arc::new(MockTransport::default()), evictions),
+            &Claims::new(
+                id(1),
+                Arc::new(MockTransport::default()),
+                evictions,
+                Arc::default(),
+            ),
         );
         let ended = std::iter::from_fn(|| ended.try_recv().ok());
         let ended: Vec<_> = ended.map(|ended| ended.client_id).collect();

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use dunlin_meta::{ClusterIdentity, NodeInfo, Proposal};
 use dunlin_peer::Transport;
-use dunlin_router::Router;
+use dunlin_router::{Presence, Router};
 use dunlin_time::Clock;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::unbounded_channel;
@@ -99,7 +99,13 @@ impl NodeBuilder {
         names::register(&self.info);
         let (me, router, transport) = (self.info.id, self.router, self.transport);
         let (to_evict, evictions) = unbounded_channel();
-        let claims = Arc::new(Claims::new(me, transport.clone(), to_evict));
+        let is_presence_enabled = Presence(&router).enabled_flag();
+        let claims = Arc::new(Claims::new(
+            me,
+            transport.clone(),
+            to_evict,
+            is_presence_enabled,
+        ));
         let (to_publish, will_events) = unbounded_channel();
         let attaching = claims.attaching.clone();
         let wills = Arc::new(Wills::new(me, transport.clone(), attaching, to_publish));

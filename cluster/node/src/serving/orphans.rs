@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_router::{Dispatch, OnlineScan, Presence, Router};
-use tokio::task::{JoinHandle, spawn_local};
+use tokio::task::{JoinHandle, spawn_local, yield_now};
 use tokio::time::{sleep, timeout};
 
 use crate::clients::requests::{ClaimOutcome, ConflictPolicy};
@@ -19,6 +19,8 @@ const PAGE_INTERVAL: Duration = Duration::from_millis(250);
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between checks of the client IDs that this node may own without a connection.
 const UNUSED_IDS_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of client IDs that are checked before other tasks of the thread can run.
+const IDS_PER_STEP: usize = 256;
 
 /// Publishes disconnect events for clients that are reported as online although no node owns their ID. Never returns.
 pub(super) async fn end_orphans(
@@ -62,10 +64,15 @@ pub(super) async fn end_orphans_with_unused_ids(
     dispatch: Rc<RefCell<Dispatch>>,
 ) {
     loop {
+        node.claims().possibly_unused.wait_until_marked().await;
         sleep(UNUSED_IDS_INTERVAL).await;
         // The first timeout postpones the remaining checks, so that new client IDs don't pile up meanwhile.
         let mut is_responsive = true;
-        for client_id in node.claims().take_possibly_unused_ids() {
+        let client_ids = node.claims().possibly_unused.take();
+        for (index, client_id) in client_ids.into_iter().enumerate() {
+            if index > 0 && index.is_multiple_of(IDS_PER_STEP) {
+                yield_now().await;
+            }
             // The node with a persistent session checks its client, whichever node owns the ID.
             if !Presence(&router).is_online_without_local_connection(&client_id)
                 || node.directory().owner_of_client(&client_id).is_some()
@@ -75,7 +82,7 @@ pub(super) async fn end_orphans_with_unused_ids(
             if is_responsive && node.not_ready_reason().is_none() {
                 is_responsive = end_if_orphaned(&node, &dispatch, &client_id).await;
             } else {
-                node.claims().mark_possibly_unused(client_id);
+                node.claims().possibly_unused.mark(&client_id);
             }
         }
     }

@@ -189,6 +189,7 @@ impl Broker {
         if features.has_quotas {
             configure_tenants(&router, environment.bug);
         }
+        Presence(&router).set_enabled(features.has_presence);
         Presence(&router).set_lifetime(PRESENCE_LIFETIME);
         if let Some(store) = &store {
             store.restore(&router, clock.now(), &metrics.register_thread());

@@ -38,7 +38,7 @@ async fn a_client_id_has_one_owner_with_any_coordinator() {
         .iter()
         .map(|me| {
             let transport = Arc::new(MockTransport::default());
-            let claims = Claims::new(*me, transport.clone(), evictions.clone());
+            let claims = Claims::new(*me, transport.clone(), evictions.clone(), Arc::default());
             claims.set_members(members.clone(), Vec::new);
             (claims, transport)
         })
@@ -99,7 +99,12 @@ fn all_client_ids_are_sent_over_a_link_with_little_capacity() {
     let is_its = |client_id: &&Arc<str>| members.coordinator(client_id) == Some(coordinator);
     let its = client_ids.iter().filter(is_its).count();
     let transport = Arc::new(MockTransport::default());
-    let claims = Claims::new(me, transport.clone(), mpsc::unbounded_channel().0);
+    let claims = Claims::new(
+        me,
+        transport.clone(),
+        mpsc::unbounded_channel().0,
+        Arc::default(),
+    );
     let mut received = BTreeSet::new();
     *transport.capacity.lock() = Some(0);
     claims.set_members(members.clone(), || client_ids.clone());
@@ -130,7 +135,7 @@ async fn a_claim_is_repeated_after_members_change() {
     };
     let (evictions, _evicted) = mpsc::unbounded_channel();
     let transport = Arc::new(MockTransport::default());
-    let claims = Claims::new(me, transport.clone(), evictions);
+    let claims = Claims::new(me, transport.clone(), evictions, Arc::default());
     claims.set_members(members(1), Vec::new);
     let mut client_ids = (0..100).map(|client| format!("client {client}"));
     let is_its = |client_id: &String| members(1).coordinator(client_id) == Some(coordinator);
@@ -175,7 +180,13 @@ fn three_nodes() -> (Vec<TestNode>, String, mpsc::UnboundedReceiver<Eviction>) {
     let (evictions, evicted) = mpsc::unbounded_channel();
     let start = |me: &NodeId| {
         let transport = Arc::new(MockTransport::default());
-        let claims = Claims::new(*me, transport.clone(), evictions.clone());
+        let is_presence_enabled = Arc::new(AtomicBool::new(true));
+        let claims = Claims::new(
+            *me,
+            transport.clone(),
+            evictions.clone(),
+            is_presence_enabled,
+        );
         claims.set_members(members.clone(), Vec::new);
         (claims, transport)
     };
@@ -324,20 +335,20 @@ async fn a_node_remembers_client_ids_that_it_may_own_without_a_connection() {
     assert!(timeout(Duration::from_millis(10), claim).await.is_err());
     deliver(&nodes);
     assert!(!coordinator.coordinates_unowned_id(&client_id));
-    assert_eq!(first.take_possibly_unused_ids(), expected);
+    assert_eq!(first.possibly_unused.take(), expected);
 
     // Only the listed owner can check the client.
     let claim = second.claim(&client_id, ConflictPolicy::GiveUp);
     assert!(with_network(&nodes, claim).await.is_err());
-    assert!(second.take_possibly_unused_ids().is_empty());
+    assert!(second.possibly_unused.take().is_empty());
     let claim = first.claim(&client_id, ConflictPolicy::GiveUp);
     assert!(with_network(&nodes, claim).await.is_ok());
-    assert_eq!(first.take_possibly_unused_ids(), expected);
+    assert_eq!(first.possibly_unused.take(), expected);
 
     // The release doesn't fit into the link.
     *nodes[0].1.capacity.lock() = Some(0);
     first.release(&client_id, || false);
-    assert_eq!(first.take_possibly_unused_ids(), expected);
+    assert_eq!(first.possibly_unused.take(), expected);
 }
 
 #[tokio::test(start_paused = true)]
@@ -349,7 +360,7 @@ async fn a_late_response_to_a_yield_does_not_give_up_a_claim_that_is_being_grant
     };
     let (evictions, mut evicted) = mpsc::unbounded_channel();
     let transport = Arc::new(MockTransport::default());
-    let claims = Claims::new(me, transport.clone(), evictions);
+    let claims = Claims::new(me, transport.clone(), evictions, Arc::default());
     claims.set_members(members.clone(), Vec::new);
     let mut client_ids = (0..100).map(|client| format!("client {client}"));
     let is_its = |client_id: &String| members.coordinator(client_id) == Some(coordinator);

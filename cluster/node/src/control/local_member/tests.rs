@@ -52,7 +52,12 @@ fn bootstrap(store: Arc<dyn Store>, version: u16) -> LocalMember {
         store,
         Arc::new(Registry::default()),
     );
-    let claims = Claims::new(id(1), transport.clone(), unbounded_channel().0);
+    let claims = Claims::new(
+        id(1),
+        transport.clone(),
+        unbounded_channel().0,
+        Arc::default(),
+    );
     let (claims, directory) = (Arc::new(claims), Arc::new(SessionDirectory::default()));
     let routing = Arc::new(RoutingTable::new(
         dunlin_meta::NodeId(std::num::NonZeroU64::MIN),
