@@ -136,7 +136,7 @@ impl Target {
         if wanted.spread.is_empty() {
             batch.flush().await?;
         } else {
-            began_at = batch.precopy_and_stop(&wanted.spread, &owners).await?;
+            began_at = batch.precopy_and_stop(&wanted, &owners).await?;
         }
         let offers = batch.request(began_at, wanted).await?;
         let count = offers.len();
@@ -263,16 +263,23 @@ impl Batch<'_> {
     /// nodes that the flusher was opened for. Returns the log index at which the move itself begins.
     async fn precopy_and_stop(
         &mut self,
-        client_ids: &[String],
+        wanted: &SessionsToMoveHere,
         flushed: &[NodeId],
     ) -> Result<u64, MoveError> {
         let target = self.target;
         let Target { node, router, .. } = target;
         let started = Instant::now();
-        let flush = self.flusher.flush(node, router);
-        let fetch = precopy::fetch(router, client_ids, &mut self.source, || target.has_room());
-        let ((), precopies) = tokio::try_join!(flush, fetch)?;
-        self.precopies = precopies;
+        let fetch = precopy::fetch(router, &wanted.spread, &mut self.source, || {
+            target.has_room()
+        });
+        // On a slow link, the copy can make a concurrent flush time out. So a retry flushes before and after the copy.
+        self.precopies = if wanted.follows_failure {
+            fetch.await?
+        } else {
+            let flush = self.flusher.flush(node, router);
+            let ((), precopies) = tokio::try_join!(flush, fetch)?;
+            precopies
+        };
         let began_at = node.moves().applied_log_index().reached();
         let owners = node.moves().cluster_session_stores().owners;
         if !owners.contains(&self.from) {
@@ -280,8 +287,11 @@ impl Batch<'_> {
         }
         target.check_replica(self.store, self.from).await?;
         // The copy can take so long that idle streams end, and that the first flush says nothing any more.
-        if owners != flushed || started.elapsed() > STEP_TIMEOUT {
+        let is_outdated = owners != flushed || started.elapsed() > STEP_TIMEOUT;
+        if is_outdated {
             self.flusher = Flusher::open(node, &owners).await?;
+        }
+        if is_outdated || wanted.follows_failure {
             self.flush().await?;
         }
         precopy::stop(&mut self.source).await?;
