@@ -225,7 +225,8 @@ fn is_orphaned(situation: &TakeoverContext<'_>, id: StoreId, store: &SessionStor
     let may_take = store.followers.contains(&me) || store.is_promoted(me);
     let was_interrupted =
         state.is_failover_pending(store.owner, me) && !situation.instances.contains(&store.owner);
-    (situation.view.is_up || situation.is_deadlocked)
+    let may_act_while_down = situation.is_deadlocked && state.allows_failovers_on_down_nodes();
+    (situation.view.is_up || may_act_while_down)
         && !is_own
         && (is_inherited || was_interrupted || may_take && is_down(state, store.owner))
 }
@@ -248,9 +249,34 @@ mod tests {
     use dunlin_meta::Command;
 
     use super::*;
-    use crate::testing::{apply_command, follow, id, peer, three_nodes, view_of};
+    use crate::testing::{
+        apply_command, cluster_of_version, follow, id, peer, three_nodes, view_of,
+    };
 
     const STORE: StoreId = StoreId::new(2).expect("not 0");
+
+    #[test]
+    fn a_deadlocked_node_only_takes_over_if_the_cluster_version_allows_it() {
+        for (version, expected) in [(5, false), (6, true)] {
+            let mut state = cluster_of_version(version);
+            follow(&mut state, STORE, 2, 1);
+            let node = id(2);
+            let epoch = state.member(node).expect("a member").epoch;
+            apply_command(&mut state, 1, Command::Down { node, epoch });
+            let mut view = view_of(&state, 1);
+            view.is_up = false;
+            let situation = TakeoverContext {
+                view: &view,
+                is_deadlocked: true,
+                peers: &[],
+                replicas: &BTreeMap::new(),
+                instances: &[],
+                has_stopped: &|_, _| false,
+            };
+            let store = state.store(STORE).expect("a store");
+            assert_eq!(is_orphaned(&situation, STORE, store), expected);
+        }
+    }
 
     /// Returns the milliseconds after which node 1 takes over from node 2, which is down. Its standby loads for
     /// `load_ms`. `link` returns the state of the link to node 2 at a time.

@@ -10,11 +10,11 @@ use dunlin_meta::{ClusterState, Command, StoreId, Versions};
 use dunlin_node::ClusterView;
 use dunlin_peer::PeerStatus;
 
-pub(crate) use states::{apply_command, id};
+pub(crate) use states::{apply_command, cluster_of_version, id};
 
 /// Returns the state of a cluster whose three nodes are up.
 pub(crate) fn three_nodes() -> ClusterState {
-    states::cluster_of_version(Versions::SUPPORTED.newest)
+    cluster_of_version(Versions::SUPPORTED.newest)
 }
 
 /// Lets the owner of a store name its follower.

@@ -87,6 +87,11 @@ impl ClusterState {
         refused.map(|refused| Changes { made, refused })
     }
 
+    /// Returns whether the cluster version lets a node that is down start a failover instance.
+    pub fn allows_failovers_on_down_nodes(&self) -> bool {
+        self.version >= MIN_CLUSTER_VERSION_FOR_FAILOVERS_ON_DOWN_NODES
+    }
+
     /// Checks whether the node `from` may propose a command with [`Proposal::RemoveLost`].
     ///
     /// # Errors
