@@ -230,11 +230,13 @@ async fn serve_stores_in_deadlock(
     delay: Duration,
 ) -> Infallible {
     coordinator.wait_for_deadlock().await;
+    // The parent process has the preloaded store in its memory.
+    let parent = Some(std::os::unix::process::parent_id());
     tokio::join!(
         coordinator.run(delay),
         coordinator
             .host()
-            .exchange_memory_use_with_child_processes()
+            .exchange_memory_use_with_child_processes(parent)
     );
     std::future::pending().await
 }

@@ -51,7 +51,9 @@ impl Failover {
             spawn_local(async move {
                 tokio::join!(
                     running.run(delay),
-                    running.host().exchange_memory_use_with_child_processes()
+                    running
+                        .host()
+                        .exchange_memory_use_with_child_processes(None)
                 )
             });
         }

@@ -13,6 +13,7 @@ use dunlin_config::ConfigSnapshot;
 use dunlin_failover::{CheckDepth, FailoverHost, InstanceOptions, InstanceState, StandbyState};
 use dunlin_log::{Directory, trim_replica};
 use dunlin_node::{FailoverDirectories, Node, NodeId, StoreId, enrol_instance, replica_directory};
+use dunlin_os::linux::private_memory_bytes;
 use dunlin_router::{MemoryPressure, Router};
 use dunlin_subsystems::process::instance_channel::{InstanceStart, ToInstance};
 use dunlin_subsystems::process::usage;
@@ -200,23 +201,25 @@ impl Instances {
     }
 
     /// Keeps this process and each instance informed about the memory that the others use, because they share
-    /// `limits.memory`. Never returns.
-    pub async fn exchange_memory_use_with_child_processes(&self) {
+    /// `limits.memory`. `parent` is the ID of a further process that the instances must count. Never returns.
+    pub async fn exchange_memory_use_with_child_processes(&self, parent: Option<u32>) {
         loop {
-            self.measure_memory();
+            self.measure_memory(parent);
             sleep(MEMORY_INTERVAL).await;
         }
     }
 
-    fn measure_memory(&self) {
+    fn measure_memory(&self, parent: Option<u32>) {
         let mut all = self.by_directory.borrow_mut();
         let used: Vec<_> = all.values_mut().map(Instance::memory_bytes).collect();
-        let sum = used.iter().sum();
+        let sum: u64 = used.iter().sum();
         usage::set_memory_bytes_of_other_processes(sum);
         if all.is_empty() {
             return;
         }
-        let total = sum + dunlin_os::linux::private_memory_bytes(std::process::id()).unwrap_or(0);
+        let own_bytes = private_memory_bytes(std::process::id()).unwrap_or(0);
+        let parent_bytes = parent.and_then(private_memory_bytes).unwrap_or(0);
+        let total = sum + own_bytes + parent_bytes;
         for (instance, own) in all.values().zip(used) {
             instance.notify(ToInstance::OtherMemory { bytes: total - own });
         }
