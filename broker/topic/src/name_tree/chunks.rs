@@ -32,7 +32,8 @@ pub trait Named {
 #[derive(Debug, Clone)]
 pub(super) struct Chunks<V> {
     /// Sorted values by their inclusive upper bound. A value is in the first chunk whose bound isn't less than its key.
-    /// The chunk with [`LAST_BOUND`] always exists, and is the only one that may be empty.
+    /// The chunk with [`LAST_BOUND`] always exists, and is the only one that may be empty. Each other bound is the key of
+    /// the last value in its chunk.
     chunks: BTreeMap<Box<[u8]>, Vec<V>>,
     len: usize,
 }
@@ -87,8 +88,7 @@ impl<V: Named> Chunks<V> {
         if chunk.len() == MAX_VALUES {
             let lower: Vec<V> = chunk.drain(..MAX_VALUES / 2).collect();
             release_spare_capacity(chunk);
-            let bound = self::key(lower[lower.len() - 1].name());
-            self.chunks.insert(bound.as_bytes().into(), lower);
+            self.insert_chunk(lower);
         }
         None
     }
@@ -98,13 +98,24 @@ impl<V: Named> Chunks<V> {
         let at = search(chunk, key).ok()?;
         let removed = chunk.remove(at);
         self.len -= 1;
-        if chunk.is_empty() && **bound != *LAST_BOUND {
-            let bound = bound.clone();
-            self.chunks.remove(&bound);
-        } else if chunk.capacity() - chunk.len() > GROWTH_VALUES {
+        if chunk.capacity() - chunk.len() > GROWTH_VALUES {
             release_spare_capacity(chunk);
         }
+        // The bound would keep a copy of the removed name, which no quota counts.
+        if **bound == *key.as_bytes() {
+            let rest = std::mem::take(chunk);
+            self.chunks.remove(key.as_bytes());
+            self.insert_chunk(rest);
+        }
         Some(removed)
+    }
+
+    /// Adds a chunk with the key of its last value as the bound, unless it is empty.
+    fn insert_chunk(&mut self, chunk: Vec<V>) {
+        if let Some(last) = chunk.last() {
+            let bound = key(last.name());
+            self.chunks.insert(bound.as_bytes().into(), chunk);
+        }
     }
 }
 
@@ -167,7 +178,10 @@ mod tests {
             assert!(chunks.starting_at(&key).take(2).eq(expected.take(2)));
         }
         for (bound, chunk) in &chunks.chunks {
-            assert!(!chunk.is_empty() || **bound == *LAST_BOUND);
+            if **bound != *LAST_BOUND {
+                let last = chunk.last().expect("only the last chunk may be empty");
+                assert_eq!(**bound, *key(last.name()).as_bytes());
+            }
             assert!(chunk.len() < MAX_VALUES);
             assert!(chunk.capacity() - chunk.len() <= GROWTH_VALUES);
         }
