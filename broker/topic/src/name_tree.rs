@@ -5,7 +5,7 @@ mod chunks;
 use std::cmp::Ordering;
 
 pub use self::chunks::Named;
-use self::chunks::{Chunks, SEPARATOR, compare, key};
+use self::chunks::{Chunks, SEPARATOR, compare, key, key_in};
 use crate::filter::{MULTI_LEVEL, SINGLE_LEVEL};
 use crate::{TopicFilter, TopicName};
 
@@ -133,6 +133,7 @@ impl<V: Named + Clone> NameTree<V> {
         limit: usize,
     ) -> ScanPage<V> {
         let mut matches = Vec::new();
+        let mut key_buffer = Vec::new();
         let mut names = match from {
             Some(cursor) => self.values.starting_at(&cursor.0),
             None => self.values.starting_at(&lower_bound(filter.levels())),
@@ -145,7 +146,7 @@ impl<V: Named + Clone> NameTree<V> {
                 };
             };
             let name = value.name();
-            match next_action(filter, &key(name)) {
+            match next_action(filter, key_in(name, &mut key_buffer)) {
                 ScanAction::Match => matches.push((name.to_owned(), value.clone())),
                 ScanAction::SkipTo(target) => names = self.values.starting_at(&target),
                 ScanAction::Stop => {

@@ -12,6 +12,8 @@ pub(super) const SEPARATOR: char = '\0';
 const MAX_VALUES: usize = 64;
 /// Number of values by which the capacity of a full chunk grows.
 const GROWTH_VALUES: usize = 8;
+/// Number of bytes of a name and a key that are tested for equality at once.
+const BLOCK_BYTES: usize = 16;
 /// Upper bound of the last chunk. It is greater than all keys, because UTF-8 doesn't use this byte.
 const LAST_BOUND: &[u8] = &[u8::MAX];
 
@@ -124,11 +126,30 @@ pub(super) fn key(name: &str) -> String {
     name.replace('/', SEPARATOR.encode_utf8(&mut [0]))
 }
 
+/// Returns the [key](key()) of a topic name, and stores it in `buffer` to avoid an allocation.
+pub(super) fn key_in<'b>(name: &str, buffer: &'b mut Vec<u8>) -> &'b str {
+    buffer.clear();
+    buffer.extend(name.bytes().map(key_byte));
+    std::str::from_utf8(buffer).expect("one ASCII character has replaced another")
+}
+
 /// Compares the key of a value with `key`, without an allocation.
 pub(super) fn compare(value: &impl Named, key: &str) -> Ordering {
-    let name = value.name_bytes().iter();
-    let own_key = name.map(|&byte| if byte == b'/' { SEPARATOR as u8 } else { byte });
-    own_key.cmp(key.bytes())
+    let name = value.name_bytes();
+    let key = key.as_bytes();
+    // Neighbouring names often have a long common prefix.
+    let (name_blocks, _) = name.as_chunks::<BLOCK_BYTES>();
+    let (key_blocks, _) = key.as_chunks::<BLOCK_BYTES>();
+    let blocks = name_blocks.iter().zip(key_blocks);
+    let equal = blocks.take_while(|&(own, other)| own.map(key_byte) == *other);
+    let start = equal.count() * BLOCK_BYTES;
+    let own_rest = name[start..].iter().copied().map(key_byte);
+    own_rest.cmp(key[start..].iter().copied())
+}
+
+/// Returns the byte that a key has for a byte of a topic name.
+fn key_byte(byte: u8) -> u8 {
+    if byte == b'/' { SEPARATOR as u8 } else { byte }
 }
 
 /// Returns the range of upper bounds that starts with the chunk for `key`.
@@ -213,6 +234,33 @@ mod tests {
             }
             assert_equal(&chunks, &model);
             assert!(chunks.chunks.len() <= 1 + model.len() / (MAX_VALUES / 2));
+        }
+    }
+
+    #[test]
+    fn names_with_a_common_prefix_compare_like_their_keys() {
+        let mut names = Vec::new();
+        for length in 0..3 * BLOCK_BYTES {
+            let prefix: String = "ab/".chars().cycle().take(length).collect();
+            for rest in [
+                "",
+                "/",
+                " ",
+                "ü",
+                "/long/enough/for/a/block",
+                " long/enough/for/a/block",
+            ] {
+                names.push(format!("{prefix}{rest}"));
+            }
+        }
+        let keys: Vec<String> = names.iter().map(|name| key(name)).collect();
+        let mut buffer = Vec::new();
+        for (name, own_key) in names.into_iter().zip(&keys) {
+            assert_eq!(key_in(&name, &mut buffer), own_key.as_str());
+            let value = Value(name, 0);
+            for other in &keys {
+                assert_eq!(compare(&value, other), own_key.cmp(other));
+            }
         }
     }
 }
