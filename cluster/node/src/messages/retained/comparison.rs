@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 
 use dunlin_router::RetainedCopy;
+use dunlin_session::Message;
 use foldhash::HashMap;
 use sha2::{Digest, Sha256};
 
@@ -53,12 +54,15 @@ impl Comparison {
         after: String,
         window: Window,
         own_store: Option<NonZeroU16>,
+        cache: &mut DigestCache,
     ) -> (Self, RetainedDigests) {
         let ranges = window.copies.chunks(RANGE_MESSAGES);
         let mut range_ends: Vec<_> = ranges.filter_map(last_topic).collect();
         // The last range ends with the window.
         range_ends.pop();
-        let buckets = into_buckets(window.copies, &range_ends, own_store);
+        let buckets = into_buckets(window.copies, &range_ends, own_store, |store, copies| {
+            cache.digest_of(store, copies)
+        });
         let request = RetainedDigests {
             number,
             after,
@@ -116,7 +120,7 @@ impl Differences {
         own.truncate(own.partition_point(|copy| is_within(copy, last.as_deref())));
         let mut equal = Vec::new();
         let mut copies = Vec::new();
-        for bucket in into_buckets(own, &request.range_ends, own_store) {
+        for bucket in into_buckets(own, &request.range_ends, own_store, digest_of) {
             if request.digests.contains(&bucket.digest) {
                 equal.push(bucket.digest);
             } else {
@@ -131,6 +135,41 @@ impl Differences {
     }
 }
 
+/// Digest of the latest bucket with a single message.
+///
+/// A message that exceeds [`WINDOW_BYTES`] has a window of its own. That window is part of every request until the source
+/// has sent all topics that precede the message.
+#[derive(Default)]
+pub(super) struct DigestCache(Option<CachedDigest>);
+
+impl DigestCache {
+    fn digest_of(&mut self, store: u16, copies: &[RetainedCopy]) -> BucketDigest {
+        let [copy] = copies else {
+            return digest_of(store, copies);
+        };
+        // The cache keeps its message allocated, so no other message can have the same address.
+        if let Some(cached) = &self.0
+            && std::ptr::eq(cached.message.topic_bytes(), copy.message.topic_bytes())
+            && cached.store == store
+        {
+            return cached.digest;
+        }
+        let digest = digest_of(store, copies);
+        self.0 = Some(CachedDigest {
+            message: copy.message.clone(),
+            store,
+            digest,
+        });
+        digest
+    }
+}
+
+struct CachedDigest {
+    message: Message,
+    store: u16,
+    digest: BucketDigest,
+}
+
 struct Bucket {
     digest: BucketDigest,
     copies: Vec<RetainedCopy>,
@@ -142,6 +181,7 @@ fn into_buckets(
     copies: Vec<RetainedCopy>,
     range_ends: &[String],
     own_store: Option<NonZeroU16>,
+    mut digest_of: impl FnMut(u16, &[RetainedCopy]) -> BucketDigest,
 ) -> Vec<Bucket> {
     let mut groups: BTreeMap<(usize, u16), Vec<RetainedCopy>> = BTreeMap::new();
     let mut range = 0;

@@ -5,7 +5,7 @@ use std::time::Instant;
 use dunlin_meta::NodeId;
 use dunlin_router::RetainedCopy;
 
-use super::comparison::{Comparison, Differences};
+use super::comparison::{Comparison, Differences, DigestCache};
 use super::pages::{PAGE_BYTES, PageChannel};
 use crate::frames::control::{BulkFrame, RetainedDifferences, RetainedDigests};
 
@@ -23,6 +23,7 @@ pub(super) struct CopySource {
     pub comparison: Option<Comparison>,
     /// Whether the node had the messages of all stores when it sent each of its pages.
     pub is_complete: bool,
+    digest_cache: DigestCache,
 }
 
 impl CopySource {
@@ -33,6 +34,7 @@ impl CopySource {
             requested_at: None,
             comparison: None,
             is_complete: true,
+            digest_cache: DigestCache::default(),
         }
     }
 
@@ -43,7 +45,13 @@ impl CopySource {
             return BulkFrame::RequestRetained { after };
         }
         let window = channel.window_after(&after);
-        let (comparison, request) = Comparison::start(number, after, window, channel.own_store);
+        let (comparison, request) = Comparison::start(
+            number,
+            after,
+            window,
+            channel.own_store,
+            &mut self.digest_cache,
+        );
         self.comparison = Some(comparison);
         BulkFrame::CompareRetained { request }
     }

@@ -85,6 +85,7 @@ fn compare(local: &[RetainedCopy], source: &[RetainedCopy]) -> Vec<RetainedCopy>
     let source_router = router_with(source);
     let mut sent = Vec::new();
     let mut missing = Vec::new();
+    let mut cache = DigestCache::default();
     let mut next = Some(String::new());
     while let Some(after) = next {
         let read = |router: &Router| {
@@ -92,7 +93,8 @@ fn compare(local: &[RetainedCopy], source: &[RetainedCopy]) -> Vec<RetainedCopy>
         };
         let local_window = read(&local_router);
         let source_window = read(&source_router);
-        let (comparison, request) = Comparison::start(1, after, local_window, LOCAL_STORE);
+        let (comparison, request) =
+            Comparison::start(1, after, local_window, LOCAL_STORE, &mut cache);
         let differences = Differences::find(&request, source_window, SOURCE_STORE);
         assert_ne!(differences.last.as_ref(), Some(&request.after));
         missing.extend(comparison.into_missing(&differences));
@@ -184,4 +186,23 @@ fn the_digest_of_a_bucket_has_fixed_bytes() {
     let copy = RetainedCopy::from(message("t/1", 300, b"on", None));
     let expected = golden("60 29 27 7f 9a 76 9b 4e e5 56 80 c0 4c fb 42 a1");
     assert_eq!(digest_of(2, &[copy]).to_vec(), expected);
+}
+
+#[test]
+fn a_single_message_is_only_hashed_again_after_a_change() {
+    let large = |byte: u8| {
+        let payload = vec![byte; 2 * WINDOW_BYTES];
+        [RetainedCopy::from(message("t", 5, &payload, None))]
+    };
+    let mut cache = DigestCache::default();
+    let first = large(1);
+    assert_eq!(cache.digest_of(1, &first), digest_of(1, &first));
+    // Only a result from the cache can have this value.
+    let marker = BucketDigest::default();
+    cache.0.as_mut().expect("a cached digest").digest = marker;
+    assert_eq!(cache.digest_of(1, &first), marker);
+
+    assert_eq!(cache.digest_of(2, &first), digest_of(2, &first));
+    let second = large(2);
+    assert_eq!(cache.digest_of(2, &second), digest_of(2, &second));
 }
