@@ -21,8 +21,11 @@ use crate::frames::control::{BucketDigest, RetainedDigests};
 
 /// Approximate size of the messages that a node compares in one step of the metadata thread, in bytes.
 const WINDOW_BYTES: usize = 128 << 10;
-/// Number of the requesting node's messages in a range. Each store has its own bucket in the range.
+/// Maximum number of the requesting node's messages in a range. Each store has its own bucket in the range.
 const RANGE_MESSAGES: usize = 64;
+/// Maximum size of the requesting node's messages in a range with more than one. Buckets only match if the range fits into
+/// the window of the source, which also has the messages of all other stores.
+const RANGE_BYTES: usize = WINDOW_BYTES / 16;
 
 /// Consecutive retained messages of this node.
 pub(super) struct Window {
@@ -56,10 +59,7 @@ impl Comparison {
         own_store: Option<NonZeroU16>,
         cache: &mut DigestCache,
     ) -> (Self, RetainedDigests) {
-        let ranges = window.copies.chunks(RANGE_MESSAGES);
-        let mut range_ends: Vec<_> = ranges.filter_map(last_topic).collect();
-        // The last range ends with the window.
-        range_ends.pop();
+        let range_ends = range_ends_of(&window.copies);
         let buckets = into_buckets(window.copies, &range_ends, own_store, |store, copies| {
             cache.digest_of(store, copies)
         });
@@ -173,6 +173,24 @@ struct CachedDigest {
 struct Bucket {
     digest: BucketDigest,
     copies: Vec<RetainedCopy>,
+}
+
+/// Divides sorted messages into ranges. Returns the last topic of each, except for the range that ends with the window.
+fn range_ends_of(copies: &[RetainedCopy]) -> Vec<String> {
+    let mut ends = Vec::new();
+    let mut start = 0;
+    let mut bytes = 0;
+    for (index, copy) in copies.iter().enumerate() {
+        let range = &copies[start..index];
+        let size = copy.message.memory_bytes();
+        if range.len() == RANGE_MESSAGES || bytes + size > RANGE_BYTES {
+            ends.extend(last_topic(range));
+            start = index;
+            bytes = 0;
+        }
+        bytes += size;
+    }
+    ends
 }
 
 /// Divides sorted messages by range and store. A starting node has only the messages of its own store, so buckets with

@@ -125,6 +125,24 @@ fn a_restarted_node_gets_only_the_messages_of_other_stores() {
 }
 
 #[test]
+fn a_restarted_node_does_not_get_its_own_large_messages() {
+    for bytes in [2_000, 2 * RANGE_BYTES] {
+        let large_fleet = |own: Option<NonZeroU16>| {
+            let mut copies = fleet(own);
+            copies.truncate(300);
+            for copy in &mut copies {
+                copy.message = message(copy.message.topic(), 5, &vec![1; bytes], None);
+            }
+            copies
+        };
+        let mut local = large_fleet(LOCAL_STORE);
+        local.retain(|copy| copy.stored_in.is_none());
+        let source = large_fleet(SOURCE_STORE);
+        assert_eq!(compare(&local, &source).len(), source.len() - local.len());
+    }
+}
+
+#[test]
 fn a_node_without_messages_gets_all() {
     assert_eq!(compare(&[], &fleet(SOURCE_STORE)).len(), COUNT);
     assert!(compare(&fleet(LOCAL_STORE), &[]).is_empty());
