@@ -256,7 +256,8 @@ impl Metadata {
             let state = self.member.state_machine.state();
             self.roster.update(self.member.node_id(), state);
         }
-        Ok(())
+        // A step of a snapshot waits for the disk, so it follows everything that other nodes wait for.
+        self.consensus.compact(&self.member)
     }
 
     fn tick(&mut self, now: Instant) {

@@ -441,6 +441,15 @@ impl Consensus {
         self.save_recovery()?;
         self.disk
             .set_missed_failover(handler.has_missed_failover())?;
+        Ok(())
+    }
+
+    /// Limits the size of the log, which can write and sync one step of a snapshot. Call it regularly, after
+    /// [`Consensus::run`]. After an error, the process must exit.
+    pub fn compact(&mut self, handler: &impl ConsensusHandler) -> Result<(), MetadataError> {
+        // A snapshot replaces the entries that show a missed failover.
+        self.disk
+            .set_missed_failover(handler.has_missed_failover())?;
         self.disk.compact(self.raw.mut_store(), handler.state())?;
         Ok(())
     }

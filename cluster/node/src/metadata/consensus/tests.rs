@@ -222,6 +222,7 @@ impl Voters {
             let mut sent = Vec::new();
             for (from, consensus) in &mut self.nodes {
                 consensus.run(&mut self.handler).expect("there is room");
+                consensus.compact(&self.handler).expect("there is room");
                 sent.extend(self.handler.messages.drain(..).map(|it| (*from, it)));
             }
             if sent.is_empty() {
