@@ -12,6 +12,8 @@ pub(super) const DELAY: Duration = Duration::from_secs(5);
 const BATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum memory for delayed removals on this node, which is enough for about 30,000 short filters.
 const MAX_BYTES: usize = 4 << 20;
+/// Minimum interval between reports of filters for which the queue had no room.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Queue of filters whose routes are removed later.
 #[derive(Default)]
@@ -22,6 +24,9 @@ pub(super) struct DelayedRemovals {
     batches: VecDeque<(Instant, Vec<Box<str>>)>,
     /// Estimated memory for all filters, at most [`MAX_BYTES`].
     bytes: usize,
+    /// Number of filters for which the queue had no room since the last report.
+    refused: u64,
+    reported_at: Option<Instant>,
 }
 
 impl DelayedRemovals {
@@ -29,6 +34,7 @@ impl DelayedRemovals {
     pub fn try_push(&mut self, filter: &str) -> bool {
         let bytes = self.bytes + estimated_bytes(filter);
         if bytes > MAX_BYTES {
+            self.refused += 1;
             return false;
         }
         self.bytes = bytes;
@@ -52,6 +58,18 @@ impl DelayedRemovals {
             self.bytes -= estimated_bytes(filter);
         }
         due
+    }
+
+    /// Takes the number of filters for which the queue had no room, if there are any and a report is due.
+    pub fn take_refused_count(&mut self, now: Instant) -> Option<u64> {
+        let is_due = self
+            .reported_at
+            .is_none_or(|at| at + REPORT_INTERVAL <= now);
+        if self.refused == 0 || !is_due {
+            return None;
+        }
+        self.reported_at = Some(now);
+        Some(take(&mut self.refused))
     }
 
     /// Takes all filters, whether they are due or not.
@@ -109,5 +127,23 @@ mod tests {
         assert!(!removals.try_push(&filter));
         assert_eq!(removals.take_all().len(), count);
         assert!(removals.try_push(&filter));
+    }
+
+    #[test]
+    fn refused_filters_are_reported_once_per_interval() {
+        let mut removals = DelayedRemovals::default();
+        let filter = "a".repeat(MAX_BYTES);
+        let start = Instant::now();
+        assert_eq!(removals.take_refused_count(start), None);
+        assert!(!removals.try_push(&filter));
+        assert_eq!(removals.take_refused_count(start), Some(1));
+        for tick in 1..=2 {
+            assert!(!removals.try_push(&filter));
+            assert_eq!(removals.take_refused_count(start + TICK * tick), None);
+        }
+        assert_eq!(
+            removals.take_refused_count(start + REPORT_INTERVAL),
+            Some(2)
+        );
     }
 }

@@ -169,6 +169,13 @@ impl InterestTable {
     /// Removes the routes whose delay has passed without a new subscriber. Call it periodically. Nothing is delayed
     /// unless this node `is_up`, because the metadata log has no routes to the clean sessions of a node that is down.
     pub fn complete_removals(&self, is_up: bool, now: Instant) {
+        let refused = self.delayed.lock().take_refused_count(now);
+        if let Some(count) = refused {
+            tracing::info!(
+                count,
+                "too many routes are waiting for their removal, removing further ones without a delay: clients that subscribe again cause more entries in the metadata log"
+            );
+        }
         let due = if is_up {
             self.delayed.lock().take_due(now)
         } else {
