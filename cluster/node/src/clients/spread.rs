@@ -26,7 +26,7 @@ const SLOW_MOVE: Duration = Duration::from_secs(1);
 /// partition or another paused for as long as they spread.
 const REST_AFTER_SLOW_MOVE: Duration = Duration::from_secs(2);
 
-/// Spread sessions that this node can run, and the one that is leaving it.
+/// Spread sessions that this node can run, and those that are leaving it.
 #[derive(Default)]
 pub(crate) struct SpreadSessions(Mutex<State>);
 
@@ -34,10 +34,11 @@ pub(crate) struct SpreadSessions(Mutex<State>);
 struct State {
     /// Time of the last claim of each session, or `None` while it runs here.
     claimed: BTreeMap<Arc<str>, Option<Instant>>,
-    /// Client IDs that a [`Departure`] has reserved.
-    departing: Vec<String>,
-    /// Time at which the sessions in `departing` were told to stop. They must not start again.
-    stopping_since: Option<Instant>,
+    /// Client IDs that a [`Departure`] has reserved, with the time at which each session was told to stop. From then on,
+    /// it must not start again. Bounded by the sessions of this node.
+    departing: BTreeMap<String, Option<Instant>>,
+    /// Whether the sessions in `departing` belong to a departure with [`Overlap::Forbidden`].
+    is_exclusive: bool,
     /// Time until which no optional move begins.
     rests_until: Option<Instant>,
     last_departure: Option<Instant>,
@@ -45,9 +46,18 @@ struct State {
     postponed: BTreeMap<Arc<str>, (Instant, Duration)>,
 }
 
-/// Reserves sessions for a move to another node until it is dropped. There is one at a time, so that nodes don't take
-/// more than their share by acting on the same numbers.
-pub(crate) struct Departure<'s>(&'s SpreadSessions);
+/// Reserves sessions for a move to another node until it is dropped.
+pub(crate) struct Departure<'s> {
+    spread: &'s SpreadSessions,
+    client_ids: Vec<String>,
+}
+
+/// Whether other sessions may leave the node during a [`Departure`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Overlap {
+    Allowed,
+    Forbidden,
+}
 
 /// Returns whether the session with this client ID is spread. Dead letters are, together with their queue.
 pub(crate) fn is_spread(client_id: &str) -> bool {
@@ -76,26 +86,40 @@ impl SpreadSessions {
             claimed, departing, ..
         } = &mut *self.0.lock();
         claimed.retain(|client_id, at| {
-            at.is_none_or(|at| now - at < CLAIM_LIFETIME)
-                || departing.iter().any(|other| **other == **client_id)
+            at.is_none_or(|at| now - at < CLAIM_LIFETIME) || departing.contains_key(&**client_id)
         });
         claimed.keys().cloned().collect()
     }
 
-    /// Reserves one or more sessions, unless others are reserved.
-    pub fn begin_departure(&self, client_ids: &[String]) -> Option<Departure<'_>> {
+    /// Reserves one or more sessions, unless one of them is reserved. Departures only overlap if all of them allow it.
+    pub fn begin_departure(
+        &self,
+        client_ids: &[String],
+        overlap: Overlap,
+    ) -> Option<Departure<'_>> {
         let mut state = self.0.lock();
-        if !state.departing.is_empty() || client_ids.is_empty() {
+        let is_exclusive = overlap == Overlap::Forbidden;
+        if !state.departing.is_empty() && (is_exclusive || state.is_exclusive) {
             return None;
         }
-        state.departing = client_ids.to_vec();
-        Some(Departure(self))
+        let is_reserved = |client_id: &String| state.departing.contains_key(client_id);
+        if client_ids.is_empty() || client_ids.iter().any(is_reserved) {
+            return None;
+        }
+        state.is_exclusive = is_exclusive;
+        for client_id in client_ids {
+            state.departing.insert(client_id.clone(), None);
+        }
+        Some(Departure {
+            spread: self,
+            client_ids: client_ids.to_vec(),
+        })
     }
 
     /// Returns whether a session has been told to stop for a move that hasn't ended.
     pub fn is_stopping(&self, client_id: &str) -> bool {
         let state = self.0.lock();
-        state.stopping_since.is_some() && state.departing.iter().any(|other| other == client_id)
+        state.departing.get(client_id).is_some_and(Option::is_some)
     }
 
     /// Suspends the optional moves of a session, including the current one.
@@ -130,18 +154,23 @@ impl SpreadSessions {
 
 impl Departure<'_> {
     pub fn set_stopping(&self) {
-        self.0.0.lock().stopping_since = Some(Instant::now());
+        let mut state = self.spread.0.lock();
+        let now = Instant::now();
+        for client_id in &self.client_ids {
+            state.departing.insert(client_id.clone(), Some(now));
+        }
     }
 }
 
 impl Drop for Departure<'_> {
     fn drop(&mut self) {
-        let mut state = self.0.0.lock();
-        state.departing.clear();
+        let mut state = self.spread.0.lock();
         let now = Instant::now();
-        let stopped_at = state.stopping_since.take();
-        if stopped_at.is_some_and(|at| now - at > SLOW_MOVE) {
-            state.rests_until = Some(now + REST_AFTER_SLOW_MOVE);
+        for client_id in &self.client_ids {
+            let stopped_at = state.departing.remove(client_id).flatten();
+            if stopped_at.is_some_and(|at| now - at > SLOW_MOVE) {
+                state.rests_until = Some(now + REST_AFTER_SLOW_MOVE);
+            }
         }
         state.last_departure = Some(now);
     }
@@ -153,11 +182,47 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn departures_only_overlap_if_all_allow_it() {
+        use Overlap::{Allowed, Forbidden};
+        let spread = SpreadSessions::default();
+        for (first, second, may_overlap) in [
+            (Forbidden, Forbidden, false),
+            (Forbidden, Allowed, false),
+            (Allowed, Allowed, true),
+            (Allowed, Forbidden, false),
+        ] {
+            let one = spread.begin_departure(&["$stream.a".into()], first);
+            assert!(one.is_some());
+            let other = spread.begin_departure(&["$stream.b".into()], second);
+            assert_eq!(other.is_some(), may_overlap);
+        }
+    }
+
+    #[test]
+    fn overlapping_departures_share_no_session_and_end_separately() {
+        let spread = SpreadSessions::default();
+        let begin = |client_ids: &[String]| spread.begin_departure(client_ids, Overlap::Allowed);
+        let queue = begin(&["$queue.a".into(), "$dead.a".into()]).expect("a departure");
+        let stream = begin(&["$stream.b".into()]).expect("a departure");
+        assert!(begin(&["$dead.a".into()]).is_none());
+
+        queue.set_stopping();
+        assert!(spread.is_stopping("$queue.a"));
+        assert!(!spread.is_stopping("$stream.b"));
+
+        stream.set_stopping();
+        drop(queue);
+        assert!(!spread.is_stopping("$queue.a"));
+        assert!(spread.is_stopping("$stream.b"));
+        assert!(begin(&["$dead.a".into()]).is_some());
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_node_rests_only_after_a_slow_move() {
         let spread = SpreadSessions::default();
         for (stopped_ms, must_rest) in [(1_000, false), (1_001, true)] {
-            let departure = spread.begin_departure(&["$stream.log".into()]);
+            let departure = spread.begin_departure(&["$stream.log".into()], Overlap::Forbidden);
             // The copy of the backlog pauses nobody.
             advance(Duration::from_secs(60)).await;
             departure.as_ref().expect("a departure").set_stopping();

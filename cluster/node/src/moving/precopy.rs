@@ -12,7 +12,8 @@ use tokio::time::{sleep, timeout};
 
 use super::backlogs::{PART_TIMEOUT, wait_for_room};
 use super::stream::{MoveError, MoveStream, STEP_TIMEOUT};
-use crate::clients::spread::{Departure, is_spread};
+use super::transfer::queued_bytes;
+use crate::clients::spread::{Departure, Overlap, is_spread};
 use crate::frames::moves::{MoveFrame, put_entry, read_entries};
 use crate::node::Node;
 
@@ -21,6 +22,10 @@ const STOP_TIMEOUT: Duration = MAX_DRAIN_TIME.saturating_add(PART_TIMEOUT);
 
 /// Interval between checks whether a host has stopped.
 const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Maximum size of the messages in a move that overlaps with others. The time of such a move consists of round trips. A
+/// larger copy could fill the source's link, and make the steps of other moves time out.
+const MAX_OVERLAPPING_BYTES: u64 = 1 << 20;
 
 /// Pages that the target has received before a move, by client ID.
 pub(super) type Precopies = BTreeMap<String, PrecopyWriter>;
@@ -63,7 +68,10 @@ impl<'n> Reserved<'n> {
         let sessions = client_ids
             .iter()
             .filter_map(|client_id| router.session(client_id));
-        let backlog_bytes: u64 = sessions.map(|session| session.backlog_bytes()).sum();
+        let backlog_bytes: u64 = sessions
+            .clone()
+            .map(|session| session.backlog_bytes())
+            .sum();
         // A move that only evens out the load must not cause a shortage.
         if is_optional && backlog_bytes > free_bytes / 2 {
             return Err(MoveFrame::TooLarge {});
@@ -80,6 +88,14 @@ impl<'n> Reserved<'n> {
             }
             return Err(MoveFrame::TooLarge {});
         }
+        // A member gives away one at a time, so that nodes don't take more than their share by acting on the same numbers.
+        // The store of a removed node must give away everything.
+        let total_bytes: u64 = sessions.map(|session| queued_bytes(&session)).sum();
+        let overlap = if node.is_store_abandoned() && total_bytes <= MAX_OVERLAPPING_BYTES {
+            Overlap::Allowed
+        } else {
+            Overlap::Forbidden
+        };
         let open = |client_id: &String| {
             let reader = PrecopyReader::new(router.clone(), router.session(client_id)?);
             Some((client_id.clone(), reader))
@@ -89,7 +105,7 @@ impl<'n> Reserved<'n> {
             departure: node
                 .moves()
                 .spread
-                .begin_departure(&client_ids)
+                .begin_departure(&client_ids, overlap)
                 .ok_or(MoveFrame::Busy {})?,
             is_optional,
             readers: client_ids.iter().filter_map(open).collect(),

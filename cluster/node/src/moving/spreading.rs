@@ -157,8 +157,14 @@ fn choose(node: &Node, history: &mut History, may_balance: bool) -> Option<Strin
         };
     let shares = Shares::new(&placed, stores.permanent.len());
     candidates.extend(shares.candidates(own, source).into_iter().map(String::from));
+    // The store of a removed node serves several nodes at a time, so a refusal can mean that another one was first.
+    let refused = if stores.abandoned.is_empty() {
+        history.refusals / REFUSALS_PER_CANDIDATE
+    } else {
+        history.refusals
+    };
     // Another one is tried after a failure, because a single backlog may be too large for this node.
-    let skipped = history.failures as usize + history.refusals / REFUSALS_PER_CANDIDATE;
+    let skipped = history.failures as usize + refused;
     let turn = skipped.checked_rem(candidates.len())?;
     Some(candidates.swap_remove(turn))
 }
