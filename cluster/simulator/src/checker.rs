@@ -136,6 +136,15 @@ impl Checker {
         }
     }
 
+    /// Records the loss of a machine whose nodes were the only available ones from `since` on. No other node has the
+    /// retained messages of that time, so they are lost if their store is rolled back. Call [`Checker::roll_back`] first.
+    pub fn record_only_available_machine_lost(&mut self, since: SimTime) {
+        for message in &mut self.messages {
+            let is_recent = message.first_acknowledged_at.is_some_and(|at| at >= since);
+            message.is_retained_copy_lost |= is_recent && message.is_rolled_back;
+        }
+    }
+
     /// Exempts the messages so far from the checks for loss, for a client ID or the topic of the shared subscription.
     pub fn record_drop(&mut self, recipient: &str) {
         if recipient == SHARED_TOPIC {
@@ -202,8 +211,10 @@ impl Checker {
             first_sent_at: now,
             retain,
             acknowledged_at: None,
+            first_acknowledged_at: None,
             active_at: SimTime::ZERO,
             is_rolled_back: false,
+            is_retained_copy_lost: false,
             may_be_repeated: false,
             may_be_refused: false,
             is_resent: false,
@@ -217,6 +228,7 @@ impl Checker {
         self.counts.add("messages acknowledged");
         let message = &mut self.messages[number as usize];
         message.acknowledged_at = Some(self.event_count);
+        message.first_acknowledged_at.get_or_insert(now);
         message.active_at = now;
         if message.qos == Qos::AtLeastOnce {
             self.recently_acknowledged.push((now, number));

@@ -35,10 +35,14 @@ pub struct Published {
     pub retain: Retain,
     /// When the broker acknowledged the message. `None` if it hasn't.
     pub acknowledged_at: Option<u64>,
+    /// Simulated time of the first acknowledgement.
+    pub first_acknowledged_at: Option<SimTime>,
     /// When the message was last acknowledged or delivered.
     pub active_at: SimTime,
     /// Whether an outdated replica of the publisher's store may have lost the message, or the record of its delivery.
     pub is_rolled_back: bool,
+    /// Whether the message was lost with its machine before any other node had to retain it.
+    pub is_retained_copy_lost: bool,
     /// Whether the publisher had no acknowledgement when an outdated replica of its store was promoted.
     pub may_be_repeated: bool,
     /// Whether a full disk, budget or quota may have refused the message before the acknowledgement.

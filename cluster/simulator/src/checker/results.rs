@@ -74,7 +74,9 @@ impl Checker {
         let all = all.filter(|(message, _)| message.topic == topic && message.retain != Retain::No);
         let newest = all
             .clone()
-            .filter(|(message, _)| message.acknowledged_at.is_some())
+            .filter(|(message, _)| {
+                message.acknowledged_at.is_some() && !message.is_retained_copy_lost
+            })
             .max_by_key(|(message, _)| message.published_at);
         let Some((newest, number)) = newest else {
             return Ok(());

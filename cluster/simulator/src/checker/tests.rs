@@ -57,6 +57,42 @@ fn an_outdated_replica_excuses_only_its_own_clients() {
 }
 
 #[test]
+fn a_retained_message_is_only_lost_with_its_store_and_all_other_nodes() {
+    for (loss, client, alone_since, may_lose) in [
+        (Loss::Changes, "publisher", Some(NOW), true),
+        (Loss::Changes, "publisher", Some(NOW * 2), false),
+        (Loss::Changes, "publisher", None, false),
+        (Loss::Changes, "other", Some(NOW), false),
+        (Loss::PacketIds, "publisher", Some(NOW), false),
+    ] {
+        let mut checker = Checker::default();
+        checker.connected("publisher", true);
+        let [oldest, older, newest] = [SimTime::ZERO, NOW / 2, NOW].map(|at| {
+            let number = checker.record_publish(PUBLISHER, "a", Qos::AtLeastOnce, Retain::Set, at);
+            checker.acknowledged(number, at);
+            number
+        });
+        checker.roll_back(&Rollback {
+            loss,
+            since: SimTime::ZERO,
+            clients: [client.into()].into(),
+        });
+        if let Some(since) = alone_since {
+            checker.record_only_available_machine_lost(since);
+        }
+        let may_retain = |value| checker.check_retained("a", value).is_ok();
+        assert!(may_retain(Some(newest)));
+        assert_eq!(
+            may_retain(Some(older)),
+            may_lose,
+            "{loss:?} {client} {alone_since:?}"
+        );
+        assert!(!may_retain(Some(oldest)));
+        assert!(!may_retain(None));
+    }
+}
+
+#[test]
 fn only_the_backlog_of_a_fault_extends_the_time_for_a_delivery() {
     for (repaired_at, expected) in [(NOW, 19), (SimTime::ZERO, 16)] {
         let mut checker = subscribed_to("a");

@@ -188,6 +188,9 @@ impl World {
                     .copies
                     .stores_with_last_copy_on(self.cluster.nodes[machine].id());
                 self.roll_back(Loss::Changes, &stores, since);
+                if let Some(since) = self.only_available_since(machine) {
+                    self.checker.record_only_available_machine_lost(since);
+                }
             }
             MachineLossEffect::None => {}
         }
@@ -200,6 +203,22 @@ impl World {
         let is_removed = self.rng.one_in(4) != self.cluster.environment.settings.features.has_feeds;
         self.cluster.lose_machine(machine, is_removed);
         true
+    }
+
+    /// Returns the time since which all nodes on other machines have an outage, or `None` if one of them is available.
+    fn only_available_since(&self, machine: MachineIndex) -> Option<SimTime> {
+        let nodes = self.cluster.nodes.iter().enumerate();
+        let mut since = None;
+        for (index, node) in nodes.filter(|(_, node)| node.machine != machine) {
+            let mut ongoing = self.cluster.incidents.outages(SimTime::MAX, SimTime::MAX);
+            match ongoing.find(|outage| outage.node == index) {
+                Some(outage) => since = since.max(Some(outage.start)),
+                None if node.process.is_some() => return None,
+                // A spare machine or a retired failover instance has no messages.
+                None => {}
+            }
+        }
+        since
     }
 
     /// Tells the checks that stores continue from outdated replicas.
