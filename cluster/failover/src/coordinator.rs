@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use dunlin_framing::FrameStream;
-use dunlin_meta::{MemberStatus, StoreId};
+use dunlin_meta::{Command, MemberStatus, StoreId};
 use dunlin_node::{ClusterView, Node};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Notify;
@@ -219,6 +219,16 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
                     );
                 }
                 self.host.retire_instance(instance)
+            }
+            UpkeepTask::RemoveLost(instance) => {
+                tracing::warn!(
+                    node = %instance,
+                    "the data of a failover instance (the process that served the sessions of another node) is \
+                     missing from data_dir, removing the instance from the cluster; the other node takes its sessions \
+                     back from its current replica"
+                );
+                let remove = Command::Remove { node: instance };
+                self.node.propose(remove).await.map_err(io::Error::other)
             }
             UpkeepTask::DeleteReplica(store) => {
                 self.host.delete_replica(store)?;

@@ -31,6 +31,9 @@ pub(crate) enum UpkeepTask {
         instance: NodeId,
         is_running: bool,
     },
+    /// Remove the instance with this ID from the cluster, because its directory is gone. This assigns its store to the
+    /// returning node.
+    RemoveLost(NodeId),
     DeleteReplica(StoreId),
 }
 
@@ -99,6 +102,11 @@ impl Upkeep {
                 Err(_) => {}
             }
         }
+        let lost = view
+            .state
+            .stores()
+            .filter(|(id, store)| has_lost_instance(view, instances, *id, store));
+        tasks.extend(lost.map(|(_, store)| UpkeepTask::RemoveLost(store.owner)));
         // Only a node that is in contact with the leader knows which nodes should have the replicas.
         let is_unneeded = |id: &StoreId| {
             let store = view.state.store(*id);
@@ -137,6 +145,28 @@ impl Upkeep {
     }
 }
 
+/// Returns whether a store belongs to a failover instance whose directory this machine has lost, for example in a
+/// rollback, while the returning node has the only current replica. No node could serve such a store: the instance can't
+/// be restarted, and the returning node waits for it as long as its parent is up.
+fn has_lost_instance(
+    view: &ClusterView,
+    instances: &[InstanceState],
+    id: StoreId,
+    store: &SessionStore,
+) -> bool {
+    let state = &*view.state;
+    view.is_up
+        && view.is_current
+        && state.failover_parent(store.owner) == Some(view.me)
+        && !state.is_up(store.owner)
+        // A new instance gets its directory after it was added to the cluster.
+        && !state.is_failover_pending(store.owner, view.me)
+        && instances.iter().all(|instance| instance.id != store.owner)
+        && state
+            .preferred_owner(id)
+            .is_some_and(|returning| store.followers == [returning.node.id])
+}
+
 /// Returns whether a node must keep its replica of a store: the replica is in use, is going to be used again, or may be
 /// the most recent copy that is left if the owner fails.
 fn needs_replica(store: &SessionStore, node: NodeId) -> bool {
@@ -149,8 +179,62 @@ fn needs_replica(store: &SessionStore, node: NodeId) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use dunlin_meta::{ClusterState, Command, NodeInfo, Proposal};
+
     use super::*;
-    use crate::testing::{follow, three_nodes, view_of};
+    use crate::testing::{apply_command, follow, id, three_nodes, view_of};
+
+    #[test]
+    fn an_instance_without_a_directory_is_removed_if_the_returning_node_has_caught_up() {
+        let mark_down = |state: &mut ClusterState, node| {
+            let epoch = state.member(node).expect("a member").epoch;
+            apply_command(state, 1, Command::Down { node, epoch });
+        };
+        let tasks = |state: &ClusterState, node, instances: &[InstanceState]| {
+            Upkeep::default().poll(&view_of(state, node), instances, &[], Instant::now())
+        };
+        let mut state = three_nodes();
+        let store = state.member(id(2)).expect("a member").store;
+        follow(&mut state, store, 2, 1);
+        mark_down(&mut state, id(2));
+        let node = NodeInfo {
+            id: id(4),
+            name: "n4".into(),
+            ..state.member(id(1)).expect("a member").node.clone()
+        };
+        let start = Command::StartFailover {
+            node: node.clone(),
+            store,
+            parent: id(1),
+        };
+        apply_command(&mut state, 1, start);
+        assert_eq!(tasks(&state, 1, &[]), []);
+        let up = Proposal::Up {
+            node,
+            previous_epoch: state.member(id(4)).expect("a member").epoch,
+            process: 4,
+        };
+        let applied = state.apply(state.last_applied() + 1, up);
+        assert_eq!(applied.expect("a valid proposal").refused, []);
+
+        let mut without_replica = state.clone();
+        mark_down(&mut without_replica, id(4));
+        assert_eq!(tasks(&without_replica, 1, &[]), []);
+
+        follow(&mut state, store, 4, 2);
+        assert_eq!(tasks(&state, 1, &[]), []);
+        mark_down(&mut state, id(4));
+        let restarted = InstanceState {
+            id: id(4),
+            is_running: true,
+        };
+        assert_eq!(tasks(&state, 1, &[restarted]), []);
+        assert_eq!(tasks(&state, 3, &[]), []);
+        assert_eq!(tasks(&state, 1, &[]), [UpkeepTask::RemoveLost(id(4))]);
+
+        apply_command(&mut state, 1, Command::Remove { node: id(4) });
+        assert_eq!(state.store(store).expect("a store").owner, id(2));
+    }
 
     #[test]
     fn only_replicas_of_stores_with_another_follower_are_deleted() {
