@@ -75,6 +75,13 @@ pub(crate) fn mix(mut bits: u64) -> u64 {
     bits ^ (bits >> 31)
 }
 
+/// Returns the number for which [`mix`] gives `bits`.
+fn unmix(mut bits: u64) -> u64 {
+    bits = (bits ^ (bits >> 31) ^ (bits >> 62)).wrapping_mul(0x3196_42b2_d24d_8ec3);
+    bits = (bits ^ (bits >> 27) ^ (bits >> 54)).wrapping_mul(0x96de_1b17_3f11_9089);
+    bits ^ (bits >> 30) ^ (bits >> 60)
+}
+
 /// Content of a segment. The discriminant is the version in its header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SegmentKind {
@@ -103,6 +110,12 @@ pub(crate) enum HeaderError {
 }
 
 impl SegmentHeader {
+    /// Returns whether the same opening of a log has created this segment directly after `previous`. Each opening has
+    /// its own random seed, so the [`tag`] of a segment determines that of the next one.
+    pub fn is_created_after(&self, previous: &SegmentHeader) -> bool {
+        self.tag == tag(unmix(previous.tag), 1)
+    }
+
     pub fn encode(&self) -> [u8; HEADER_BYTES as usize] {
         let mut bytes = [0; HEADER_BYTES as usize];
         bytes[0..8].copy_from_slice(&MAGIC);

@@ -52,6 +52,10 @@ impl KeptHeaders {
         self.0.keys().copied()
     }
 
+    pub(crate) fn header(&self, segment: u64) -> Option<SegmentHeader> {
+        self.0.get(&segment).copied()
+    }
+
     /// Returns an image of a segment that consists of its header.
     pub fn image(&self, segment: u64) -> Option<SegmentImage> {
         let header = self.0.get(&segment)?;

@@ -6,6 +6,7 @@ use std::io;
 use crate::disk::{Disk, SyncPoint};
 use crate::format::{SegmentKind, file_name};
 use crate::image::{SegmentImage, header_of, segment_numbers};
+use crate::kept_headers::KeptHeaders;
 use crate::merge::Comparison;
 use crate::replicator::LogOffset;
 use crate::withheld;
@@ -32,10 +33,19 @@ impl LogPatcher<'_> {
         kept_until: LogOffset,
     ) -> io::Result<bool> {
         let mut own = SegmentImage::read_for_repair(self.0, other.number, limit)?;
-        let next = header_of(self.0, other.number + 1)?.map(|header| header.first);
+        let next_header = match header_of(self.0, other.number + 1)? {
+            Some(header) => Some(header),
+            None => KeptHeaders::read(self.0)?.header(other.number + 1),
+        };
+        let next = next_header.map(|header| header.first);
         let comparison = Comparison::new(&own, other);
-        let is_same_segment = own.has_header_of(other) || comparison.shared_bytes > 0;
-        let cannot_fork = is_same_segment && other.header().is_some_and(|it| it.ends_on_reopen);
+        let cannot_fork = other.header().is_some_and(|header| {
+            // The next header identifies the segment even if nothing is left of the local file.
+            let is_same_segment = own.has_header_of(other)
+                || comparison.shared_bytes > 0
+                || next_header.is_some_and(|next| next.is_created_after(&header));
+            is_same_segment && (header.ends_on_reopen || header.kind == SegmentKind::Attachment)
+        });
         let closes_gaps = next.is_some_and(|next| comparison.has_all_batches_before_position(next));
         let trusted = if is_same_history || cannot_fork && closes_gaps {
             limit

@@ -275,6 +275,35 @@ async fn kept_headers_identify_the_newest_attachment_of_an_outdated_copy() {
 }
 
 #[tokio::test]
+async fn the_next_header_identifies_a_lost_attachment_at_the_end_of_an_outdated_copy() {
+    for is_compacted in [false, true] {
+        let own = filled();
+        let forked = own.copy();
+        let [log, forked_log] = [(&own, 8), (&forked, 9)].map(|(disk, content)| {
+            let log = open(disk);
+            assert_eq!(log.append_attachment(&[content; 500]), 5);
+            log.commit_all().expect("it is written");
+            log
+        });
+        drop(forked_log);
+        let outdated = own.copy();
+        for record in 14..30 {
+            log.append(&[record; 600], Urgency::Now);
+            log.commit_all().expect("it is written");
+        }
+        let original = own.read(&segment_name(5)).expect("the file");
+        change(&own, 5, |file| file[..512].fill(0xff));
+        if is_compacted {
+            log.drop_before(7).expect("older segments");
+        }
+        drop(log);
+        assert!(!repair(&own, &forked, false).await);
+        assert!(repair(&own, &outdated, false).await);
+        assert!(own.read(&segment_name(5)) == Some(original));
+    }
+}
+
+#[tokio::test]
 async fn a_longer_outdated_copy_fills_no_gap_before_a_fork() {
     let own = filled();
     let forked = own.copy();
