@@ -211,7 +211,7 @@ fn warnings(admin: &Admin, name: &str) -> Vec<String> {
 fn still_configured(name: &str, node: &str) -> Reply {
     reply::conflict(&format!(
         "the tenant {name} is in `[[tenants]]` of node {node}, so its clients could add new data: remove it there on all nodes, \
-         and reload them"
+         and reload them; for a managed tenant, run `dunlin config unset tenants.{name}`"
     ))
 }
 
