@@ -94,11 +94,26 @@ impl Cluster {
         }
         self.incidents.end(index, IncidentKind::Stopping, self.now);
         if has_outage {
+            if self.is_leaving_after_planned_stop(index) {
+                // This outage belongs to the removal, which is no handover, so nodes need not hold CONNECTs.
+                self.planned_stop = None;
+            }
             self.incidents.begin(index, IncidentKind::Outage, self.now);
         } else {
             self.incidents.end(index, IncidentKind::Outage, self.now);
         }
         self.log(|| format!("node {index} has an outage: {has_outage}"));
+    }
+
+    /// Returns whether a node is being removed, and has already had the outage of its planned stop.
+    fn is_leaving_after_planned_stop(&self, index: NodeIndex) -> bool {
+        let Some(stop) = self.planned_stop.as_ref().filter(|it| it.node == index) else {
+            return false;
+        };
+        let id = self.nodes[index].id();
+        let mut since_stop = self.incidents.during(stop.started_at, self.now);
+        self.state().is_some_and(|state| state.is_leaving(id))
+            && since_stop.any(|it| it.node == index && it.kind == IncidentKind::Outage)
     }
 
     /// Updates which nodes are marked as down, after a node has applied a new entry of the Raft log.
