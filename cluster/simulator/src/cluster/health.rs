@@ -128,6 +128,9 @@ impl Cluster {
                 _ => continue,
             };
             let node = &mut self.nodes[index];
+            if is_down && !node.is_marked_down {
+                node.marked_down_at = self.now;
+            }
             node.is_marked_down = is_down;
             node.has_missed_lease_end &= is_down;
             self.update_outage(index);

@@ -25,6 +25,8 @@ pub struct SimulatedNode {
     pub had_lost_follower: bool,
     /// Whether the node is down or removed according to the newest cluster state on any node.
     pub is_marked_down: bool,
+    /// Time at which the node was last marked as down.
+    pub marked_down_at: SimTime,
     /// Whether the node has a fault that is recorded as an incident.
     pub has_fault: bool,
     /// Whether the node has an outage that is recorded as an incident.
@@ -62,6 +64,7 @@ impl SimulatedNode {
             has_missed_lease_end: false,
             had_lost_follower: false,
             is_marked_down: false,
+            marked_down_at: SimTime::ZERO,
             has_fault: false,
             has_outage: false,
             next_tick: SimTime::ZERO,

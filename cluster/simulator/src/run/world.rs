@@ -205,18 +205,18 @@ impl World {
         true
     }
 
-    /// Returns the time since which all nodes on other machines have an outage, or `None` if one of them is available.
+    /// Returns the time since which all nodes on other machines are marked as down, or `None` if one of them is not.
     fn only_available_since(&self, machine: MachineIndex) -> Option<SimTime> {
-        let nodes = self.cluster.nodes.iter().enumerate();
+        let state = self.cluster.state()?;
         let mut since = None;
-        for (index, node) in nodes.filter(|(_, node)| node.machine != machine) {
-            let mut ongoing = self.cluster.incidents.outages(SimTime::MAX, SimTime::MAX);
-            match ongoing.find(|outage| outage.node == index) {
-                Some(outage) => since = since.max(Some(outage.start)),
-                None if node.process.is_some() => return None,
-                // A spare machine or a retired failover instance has no messages.
-                None => {}
+        for node in &self.cluster.nodes {
+            if node.machine == machine {
+                continue;
             }
+            if state.is_up(node.id()) {
+                return None;
+            }
+            since = since.max(Some(node.marked_down_at));
         }
         since
     }
