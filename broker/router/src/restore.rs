@@ -97,7 +97,7 @@ impl RestoredSession {
         let filters = filters.iter().map(|(filter, _)| filter.clone());
         let filters: Vec<_> = filters.collect();
         sessions.memory.add(filters.iter().map(filter_bytes).sum());
-        session.subscriptions.lock().filters = filters;
+        session.subscriptions.lock().filters = filters.into();
         let deliveries = queue.iter_mut().chain(state.outbound.deliveries_mut());
         resolve_unknown_groups(deliveries, || subscriptions.groups_of(&session));
         sessions.memory.set_will(&session, self.will.as_ref());

@@ -12,6 +12,7 @@ pub mod directory;
 pub mod disconnects;
 mod feed;
 mod filter_index;
+pub(crate) mod filter_list;
 pub mod inbox;
 pub mod leftovers;
 pub mod memory_limit;

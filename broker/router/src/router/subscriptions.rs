@@ -50,7 +50,7 @@ impl Router {
 
     /// Returns the topic filters of a session, as subscribed.
     pub fn subscriptions_of(&self, session: &Session) -> Vec<SubscriptionBuf> {
-        session.subscriptions.lock().filters.clone()
+        session.subscriptions.lock().filters.to_vec()
     }
 
     /// Returns the options of a subscription, or `None` if it doesn't exist.

@@ -8,6 +8,7 @@ use dunlin_journal::SubscriptionFlags;
 use dunlin_topic::{Cursor, SubscriptionBuf};
 
 use super::filter_index::FilterIndex;
+use super::filter_list::FilterList;
 use crate::ports::ReadAccess;
 
 /// Number of topic filters from which a session uses a [`FilterIndex`] instead of keeping the filters sorted.
@@ -19,7 +20,7 @@ const DROP_INDEX_AT_FILTERS: usize = 256;
 #[derive(Default)]
 pub(crate) struct SessionSubscriptions {
     /// Subscribed topic filters. Sorted, except in large sessions, which have a hash index instead.
-    pub filters: Vec<SubscriptionBuf>,
+    pub filters: FilterList,
     cold_state: Option<Box<RarelyUsedSubscriptionState>>,
 }
 
@@ -74,27 +75,20 @@ impl SessionSubscriptions {
     /// Adds a topic filter that the session doesn't have yet.
     pub fn insert(&mut self, filter: SubscriptionBuf) {
         if let Some((index, filters)) = self.filter_hash_index_if_large() {
-            return index.push(filters, filter);
+            return filters.edit(|filters| index.push(filters, filter));
         }
-        let filters = &mut self.filters;
-        // Doubles the capacity, starting at one: most sessions have one or two subscriptions.
-        if filters.len() == filters.capacity() {
-            filters.reserve_exact(filters.len().max(1));
-        }
-        filters.insert(
-            filters.partition_point(|existing| *existing < filter),
-            filter,
-        );
+        let position = self.filters.partition_point(|existing| *existing < filter);
+        self.filters.insert(position, filter);
     }
 
     /// Removes a subscription, and returns whether it existed. No more retained messages are queued for it
     /// [MQTT-3.10.4-2].
     pub fn remove(&mut self, filter: &SubscriptionBuf) -> bool {
         let existed = match self.filter_hash_index_if_large() {
-            Some((index, filters)) => index.remove(filters, filter),
+            Some((index, filters)) => filters.edit(|filters| index.remove(filters, filter)),
             None => match self.filters.binary_search(filter) {
                 Ok(position) => {
-                    self.filters.remove(position);
+                    self.filters.edit(|filters| filters.remove(position));
                     true
                 }
                 Err(_) => false,
@@ -104,8 +98,10 @@ impl SessionSubscriptions {
             state.has_stale = true;
             if self.filters.len() <= DROP_INDEX_AT_FILTERS && state.index.is_some() {
                 state.index = None;
-                self.filters.sort_unstable();
-                self.filters.shrink_to_fit();
+                self.filters.edit(|filters| {
+                    filters.sort_unstable();
+                    filters.shrink_to_fit();
+                });
             }
         }
         existed
@@ -118,9 +114,7 @@ impl SessionSubscriptions {
     /// Returns the hash index of the session's topic filters and the list of the filters, so that the caller can add or
     /// remove one. Builds the index once there are [`MIN_FILTERS_FOR_INDEX`] filters. Returns `None` if the session has
     /// no index, and keeps its list sorted instead.
-    fn filter_hash_index_if_large(
-        &mut self,
-    ) -> Option<(&mut FilterIndex, &mut Vec<SubscriptionBuf>)> {
+    fn filter_hash_index_if_large(&mut self) -> Option<(&mut FilterIndex, &mut FilterList)> {
         if self.filters.len() >= MIN_FILTERS_FOR_INDEX && self.index().is_none() {
             let index = Box::new(FilterIndex::new(&self.filters));
             self.cold_state.get_or_insert_default().index = Some(index);

@@ -297,7 +297,8 @@ impl Subscriptions {
         may_defer: bool,
         counters: &WorkerCounters,
     ) -> Vec<Arc<Group>> {
-        let mut all = std::mem::take(&mut *session.subscriptions.lock()).filters;
+        let subscriptions = std::mem::take(&mut *session.subscriptions.lock());
+        let mut all = subscriptions.filters.into_vec();
         self.memory.remove(all.iter().map(filter_bytes).sum());
         counters.add(Counter::SubscriptionsRemoved, all.len() as u64);
         let mut groups = Vec::new();
