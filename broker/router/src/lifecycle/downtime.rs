@@ -72,7 +72,9 @@ impl Downtime {
         {
             let at = left.before(self.duration);
             let earlier = |due: Monotonic| Monotonic(due.0.saturating_sub(left.0 - at.0));
-            detached.expires_at = detached.expires_at.map(earlier);
+            if let Some(due) = detached.expires_at() {
+                detached.set_expires_at(earlier(due));
+            }
             if let Some((due, _)) = detached.will.as_deref_mut() {
                 *due = earlier(*due);
             }

@@ -49,7 +49,7 @@ fn expire_now(router: &Router, session: &Arc<Session>) {
         && session.revocation() == Some(Revocation::Session)
         && let SessionOwner::Detached(detached) = &mut entry.owner
     {
-        detached.expires_at = Some(router.now().monotonic);
+        detached.set_expires_at(router.now().monotonic);
         router
             .sessions
             .directory

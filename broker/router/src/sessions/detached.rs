@@ -5,12 +5,15 @@ use std::time::Duration;
 use dunlin_session::{PackedSessionState, SessionState, Will};
 use dunlin_time::{Monotonic, Now, TimerKey, WallTime};
 
+/// Value of [`DetachedSession::expires_at`] for a session that never expires. An `Option` would take 8 more bytes.
+const NEVER: Monotonic = Monotonic(u64::MAX);
+
 /// State of an offline session, with its expiry and delayed will.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct DetachedSession {
     pub(crate) state: PackedSessionState,
-    /// Time at which the session ends; `None` if it never expires.
-    pub(crate) expires_at: Option<Monotonic>,
+    /// Time at which the session ends, or [`NEVER`].
+    expires_at: Monotonic,
     /// Delayed will and the time at which it is published. The will is discarded if the client resumes the session
     /// before this time, and published early if the session ends before [MQTT-3.1.3-9].
     pub(crate) will: Option<Box<(Monotonic, Will)>>,
@@ -34,15 +37,28 @@ impl DetachedSession {
         let due = |will: &Will| after(will.delay.min(seconds));
         DetachedSession {
             state: PackedSessionState::new(state),
-            expires_at: (expiry != u32::MAX).then(|| after(seconds)),
+            expires_at: if expiry == u32::MAX {
+                NEVER
+            } else {
+                after(seconds)
+            },
             will: will.map(|will| Box::new((due(&will), will))),
             timer: None,
         }
     }
 
+    /// Returns the time at which the session ends; `None` if it never expires.
+    pub(crate) fn expires_at(&self) -> Option<Monotonic> {
+        (self.expires_at != NEVER).then_some(self.expires_at)
+    }
+
+    pub(crate) fn set_expires_at(&mut self, at: Monotonic) {
+        self.expires_at = at;
+    }
+
     /// Returns whether the session has expired and can't be resumed [MQTT-3.1.2-6].
     pub(crate) fn is_expired(&self, now: Monotonic) -> bool {
-        self.expires_at.is_some_and(|at| at <= now)
+        self.expires_at().is_some_and(|at| at <= now)
     }
 
     pub(crate) fn take_due_will(&mut self, now: Monotonic) -> Option<Will> {
@@ -54,9 +70,9 @@ impl DetachedSession {
 
 #[cfg(test)]
 mod tests {
-    /// Each offline session has this state. A larger one would take 80 bytes, the next size of the allocator.
+    /// Each offline session has this state. A larger one would take 64 bytes, the next size of the allocator.
     #[test]
-    fn the_state_fits_into_64_bytes() {
-        assert!(size_of::<super::DetachedSession>() <= 64);
+    fn the_state_fits_into_48_bytes() {
+        assert!(size_of::<super::DetachedSession>() <= 48);
     }
 }

@@ -223,7 +223,7 @@ impl Directory {
         detached: &mut DetachedSession,
     ) {
         let will = detached.will.as_deref().map(|(due, _)| *due);
-        let due = [detached.expires_at, will].into_iter().flatten().min();
+        let due = [detached.expires_at(), will].into_iter().flatten().min();
         self.schedule_at(session, detached, due);
     }
 
