@@ -1,7 +1,7 @@
 //! Subscriptions on this node, and changes to be announced to other nodes.
 
-use std::borrow::Cow;
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
@@ -18,9 +18,14 @@ use parking_lot::Mutex;
 
 use crate::messages::delayed_removals::DelayedRemovals;
 
+/// Number of shards of the table of filters, which must be a power of two. Subscriptions in a shard wait while it
+/// grows, and the default of four shards per core would make that time long on a small machine.
+const SHARD_COUNT: usize = 256;
+
 /// Number of subscribers on this node and their highest QoS, for each topic filter.
 pub(crate) struct InterestTable {
-    filters: DashMap<Box<str>, FilterInterest, RandomState>,
+    /// Each key shares its text with the subscription that has added it.
+    filters: DashMap<Arc<str>, FilterInterest, RandomState>,
     // Changes to announce to other nodes. A subscription only takes this lock if it changes what other nodes need to
     // know.
     changes: Mutex<ChangedFilters>,
@@ -77,7 +82,7 @@ impl FilterInterest {
 /// Filters whose subscribers have changed, to be announced to other nodes.
 #[derive(Default)]
 struct ChangedFilters {
-    filters: VecDeque<Box<str>>,
+    filters: VecDeque<Arc<str>>,
     /// Total number of changes so far, including those that were already taken.
     count: u64,
 }
@@ -85,7 +90,7 @@ struct ChangedFilters {
 impl InterestTable {
     pub fn new() -> Self {
         InterestTable {
-            filters: DashMap::default(),
+            filters: DashMap::with_hasher_and_shard_amount(RandomState::default(), SHARD_COUNT),
             changes: Mutex::default(),
             delayed: Mutex::default(),
             has_no_peers: AtomicBool::new(true),
@@ -120,7 +125,7 @@ impl InterestTable {
                 is_persistent: true,
                 replaces: false,
             };
-            self.add(&name, interest);
+            self.add(&Arc::from(name), interest);
         } else {
             self.remove(&name, true);
         }
@@ -128,8 +133,8 @@ impl InterestTable {
 
     /// Adds a subscriber to a filter. Returns whether this node's interest in the filter has
     /// changed, and the barrier after which all nodes know the subscription.
-    pub fn add(&self, filter: &str, added: LocalSubscriptionAnnouncement) -> (bool, Barrier) {
-        let mut counts = self.filters.entry(filter.into()).or_default();
+    pub fn add(&self, filter: &Arc<str>, added: LocalSubscriptionAnnouncement) -> (bool, Barrier) {
+        let mut counts = self.filters.entry(filter.clone()).or_default();
         let before = counts.highest_subscribed_qos();
         let count = counts.subscriber_count_mut(added.is_persistent);
         count.sessions += u32::from(!added.replaces);
@@ -153,7 +158,7 @@ impl InterestTable {
         if is_last && !persistent && count.delayed_removals < u8::MAX && self.try_delay(filter) {
             count.delayed_removals += 1;
         }
-        self.remove_route_if_unused(entry, filter, persistent)
+        self.remove_route_if_unused(entry, persistent)
     }
 
     /// Queues the removal of a route for clean sessions. Returns `false` if the route must be removed at once.
@@ -182,14 +187,14 @@ impl InterestTable {
             self.delayed.lock().take_all()
         };
         for filter in due {
-            let entry = self.filters.entry(filter.clone());
+            let entry = self.filters.entry(filter.into());
             debug_assert!(
                 matches!(entry, Entry::Occupied(_)),
                 "a delayed removal keeps its filter in the table"
             );
             if let Entry::Occupied(mut entry) = entry {
                 entry.get_mut().clean.delayed_removals -= 1;
-                self.remove_route_if_unused(entry, &filter, false);
+                self.remove_route_if_unused(entry, false);
             }
         }
     }
@@ -197,8 +202,7 @@ impl InterestTable {
     /// Removes a filter's route for clean or persistent sessions if nothing keeps it. Returns whether it has.
     fn remove_route_if_unused(
         &self,
-        mut entry: OccupiedEntry<'_, Box<str>, FilterInterest>,
-        filter: &str,
+        mut entry: OccupiedEntry<'_, Arc<str>, FilterInterest>,
         persistent: bool,
     ) -> bool {
         let count = entry.get_mut().subscriber_count_mut(persistent);
@@ -206,21 +210,22 @@ impl InterestTable {
             return false;
         }
         count.qos = 0;
+        let filter = entry.key().clone();
         if entry.get().highest_subscribed_qos() == Interest::default() {
             entry.remove();
         } else {
             drop(entry)
         }
-        self.announce(filter);
+        self.announce(&filter);
         true
     }
 
-    fn announce(&self, filter: &str) -> Barrier {
+    fn announce(&self, filter: &Arc<str>) -> Barrier {
         if self.has_no_peers.load(Ordering::Acquire) {
             return Barrier::default();
         }
         let mut changes = self.changes.lock();
-        changes.filters.push_back(filter.into());
+        changes.filters.push_back(filter.clone());
         changes.count += 1;
         Barrier(changes.count)
     }
@@ -241,7 +246,7 @@ impl InterestTable {
 
     /// Takes up to `max_count` changed filters with their current interest. Also returns the
     /// barrier that is reached once other nodes know them.
-    pub fn take_changes(&self, max_count: usize) -> (Barrier, Vec<(Box<str>, Interest)>) {
+    pub fn take_changes(&self, max_count: usize) -> (Barrier, Vec<(Arc<str>, Interest)>) {
         let (barrier, mut filters) = {
             let mut changes = self.changes.lock();
             let count = changes.filters.len().min(max_count);
@@ -269,10 +274,10 @@ impl InterestTable {
 }
 
 /// Returns the [name](RouteName) of the route for a subscription of a session.
-pub(crate) fn route_name<'s>(client_id: &str, subscription: &'s SubscriptionBuf) -> Cow<'s, str> {
+pub(crate) fn route_name(client_id: &str, subscription: &SubscriptionBuf) -> Arc<str> {
     match Partition::from_client_id(client_id) {
         Some(_) => RouteName::of_partition(subscription.as_str(), client_id).into(),
-        None => subscription.as_str().into(),
+        None => subscription.shared_text().clone(),
     }
 }
 
@@ -301,7 +306,7 @@ mod tests {
     fn with_delayed_removal(now: Instant) -> InterestTable {
         let interests = InterestTable::new();
         interests.announce_all();
-        interests.add("a", clean(Qos::AtLeastOnce));
+        interests.add(&"a".into(), clean(Qos::AtLeastOnce));
         interests.take_changes(10);
         assert!(!interests.remove("a", false));
         interests.complete_removals(true, now);
@@ -321,12 +326,12 @@ mod tests {
         let interests = InterestTable::new();
         interests.announce_all();
         assert_eq!(
-            interests.add("a", clean(Qos::AtLeastOnce)),
+            interests.add(&"a".into(), clean(Qos::AtLeastOnce)),
             (true, Barrier(1))
         );
         // The second subscriber waits for the same announcement as the first.
         assert_eq!(
-            interests.add("a", clean(Qos::AtMostOnce)),
+            interests.add(&"a".into(), clean(Qos::AtMostOnce)),
             (false, Barrier(1))
         );
         let (barrier, changes) = interests.take_changes(10);
@@ -353,7 +358,7 @@ mod tests {
         let interests = with_delayed_removal(now);
         for _ in 0..5 {
             // The client waits for the first announcement, which other nodes may not have applied yet.
-            let added = interests.add("a", clean(Qos::AtLeastOnce));
+            let added = interests.add(&"a".into(), clean(Qos::AtLeastOnce));
             assert_eq!(added, (false, Barrier(1)));
             assert!(!interests.remove("a", false));
             now += DELAY / 2;
@@ -362,7 +367,7 @@ mod tests {
         }
         interests.complete_removals(true, now + DELAY);
         expect_removal(&interests);
-        let added = interests.add("a", clean(Qos::AtLeastOnce));
+        let added = interests.add(&"a".into(), clean(Qos::AtLeastOnce));
         assert_eq!(added, (true, Barrier(3)));
     }
 
@@ -370,7 +375,7 @@ mod tests {
     fn a_subscriber_with_a_higher_qos_gets_a_new_barrier_and_keeps_the_route() {
         let now = Instant::now();
         let interests = with_delayed_removal(now);
-        let added = interests.add("a", clean(Qos::ExactlyOnce));
+        let added = interests.add(&"a".into(), clean(Qos::ExactlyOnce));
         assert_eq!(added, (true, Barrier(2)));
         interests.complete_removals(true, now + DELAY);
         let (barrier, changes) = interests.take_changes(10);
@@ -381,7 +386,7 @@ mod tests {
     fn a_persistent_route_is_independent_of_a_delayed_removal() {
         let now = Instant::now();
         let interests = with_delayed_removal(now);
-        let added = interests.add("a", persistent(Qos::AtLeastOnce));
+        let added = interests.add(&"a".into(), persistent(Qos::AtLeastOnce));
         assert_eq!(added, (true, Barrier(2)));
         assert!(interests.remove("a", true));
         assert_eq!(interests.take_changes(10).1[0].1.persistent, None);
@@ -395,7 +400,7 @@ mod tests {
         interests.announce_all();
         let partition = RouteName::of_partition("a", "client");
         for name in ["$share/group/a", partition.as_str()] {
-            interests.add(name, clean(Qos::AtLeastOnce));
+            interests.add(&name.into(), clean(Qos::AtLeastOnce));
             assert!(interests.remove(name, false));
         }
         assert!(interests.filters.is_empty());
@@ -406,7 +411,7 @@ mod tests {
         let now = Instant::now();
         let interests = with_delayed_removal(now);
         for _ in 0..1000 {
-            interests.add("a", clean(Qos::AtLeastOnce));
+            interests.add(&"a".into(), clean(Qos::AtLeastOnce));
             assert!(!interests.remove("a", false));
         }
         interests.complete_removals(false, now);
@@ -419,10 +424,21 @@ mod tests {
     }
 
     #[test]
+    fn the_text_of_a_filter_is_not_copied() {
+        let interests = InterestTable::new();
+        let subscription = SubscriptionBuf::new("a").expect("a filter");
+        let name = route_name("client", &subscription);
+        interests.add(&name, persistent(Qos::AtLeastOnce));
+        interests.announce_all();
+        let (_, changes) = interests.take_changes(10);
+        assert!(Arc::ptr_eq(&changes[0].0, subscription.shared_text()));
+    }
+
+    #[test]
     fn a_single_node_announces_its_subscriptions_later() {
         let interests = InterestTable::new();
         assert_eq!(
-            interests.add("a", clean(Qos::AtMostOnce)),
+            interests.add(&"a".into(), clean(Qos::AtMostOnce)),
             (true, Barrier(0))
         );
         assert!(interests.take_changes(10).1.is_empty());
