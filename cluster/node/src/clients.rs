@@ -6,6 +6,7 @@ mod coordinator;
 mod forced_moves;
 pub(crate) mod members;
 pub(crate) mod moves;
+pub(crate) mod offline_ids;
 pub(crate) mod placement;
 pub(crate) mod queued;
 mod report;

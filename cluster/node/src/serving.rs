@@ -3,6 +3,7 @@
 pub(crate) mod evictions;
 pub(crate) mod exchange;
 pub(crate) mod holding;
+mod offline_clients;
 mod orphans;
 pub(crate) mod queued_clients;
 pub(crate) mod queues;

@@ -74,6 +74,9 @@ impl Router {
         self.sessions.memory.set_will(session, delayed.as_ref());
         if session.is_stored() {
             self.record_detach(session, session_expiry, delayed.as_ref(), now);
+            if let Some(cluster) = self.cluster() {
+                cluster.client_went_offline(&session.client_id);
+            }
         }
         let detached = DetachedSession::new(state, session_expiry, delayed, now.wall, now);
         self.release(session, detached.into(), now, dispatch);

@@ -53,6 +53,9 @@ pub trait Cluster: Send + Sync + 'static {
     /// Returns whether any node has a persistent session with this client ID, even if that node is down.
     fn has_session(&self, client_id: &str) -> bool;
 
+    /// Reports that the connection of a stored session has ended, so that this node may no longer need the client ID.
+    fn client_went_offline(&self, client_id: &Arc<str>);
+
     /// Announces that a client's session has ended. `is_persistent` is set if the session would have survived a
     /// restart. The client has no other session on this node, except that a persistent session may have been replaced
     /// by one that isn't.

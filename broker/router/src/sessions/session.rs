@@ -233,6 +233,11 @@ impl Session {
         self.set_flag(PERSISTENT, persistent);
     }
 
+    /// Returns whether the session has a will: that of its connection, or a delayed one if the client is offline.
+    pub fn has_will(&self) -> bool {
+        self.will_bytes.load(Ordering::Relaxed) > 0
+    }
+
     /// Returns the number of queued messages.
     pub fn queue_len(&self) -> usize {
         self.queue_usage().0

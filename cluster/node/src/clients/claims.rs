@@ -33,6 +33,7 @@ use tokio::time::sleep;
 use crate::clients::attaching::{AttachingClients, Eviction};
 use crate::clients::coordinator::{ClaimCoordinator, Replies};
 use crate::clients::members::LiveMembers;
+use crate::clients::offline_ids::OfflineIds;
 use crate::clients::queued::QueuedClients;
 use crate::clients::report::ClientIdReport;
 use crate::clients::requests::{
@@ -61,6 +62,7 @@ pub(crate) struct Claims {
     // Requests of this node about client IDs that wait for a response.
     requests: Mutex<ClaimRequests>,
     pub possibly_unused: PossiblyUnusedIds,
+    pub offline: OfflineIds,
     pub attaching: Arc<AttachingClients>,
     pub queued: Arc<QueuedClients>,
 }
@@ -87,6 +89,7 @@ impl Claims {
             coordinator: Mutex::new(coordinator),
             requests: Mutex::default(),
             possibly_unused: PossiblyUnusedIds::new(is_presence_enabled),
+            offline: OfflineIds::default(),
             attaching: Arc::new(AttachingClients::new(evictions)),
             queued: Arc::default(),
         }
@@ -276,8 +279,9 @@ impl Claims {
     }
 
     /// Reports to the coordinator that this node no longer needs a client ID. Does nothing if a new connection on this
-    /// node claims or owns the ID, or if the client has an unfinished will or queued messages here.
-    pub fn release(&self, client_id: &str, has_session: impl FnOnce() -> bool) {
+    /// node claims or owns the ID, or if the client has an unfinished will or queued messages here. `is_needed`
+    /// returns whether the client's session needs the ID.
+    pub fn release(&self, client_id: &str, is_needed: impl FnOnce() -> bool) {
         // A new connection first claims its client ID, then attaches, and then has a session. The checks follow this
         // order, so that a connection that advances meanwhile is still found.
         let last = self
@@ -285,9 +289,7 @@ impl Claims {
             .lock()
             .last_request_number_unless_claim_pending(client_id);
         let Some(last) = last else { return };
-        if self.attaching.has_guard_for(client_id)
-            || has_session()
-            || self.queued.contains(client_id)
+        if self.attaching.has_guard_for(client_id) || is_needed() || self.queued.contains(client_id)
         {
             return;
         }

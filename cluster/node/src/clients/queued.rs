@@ -93,6 +93,12 @@ impl QueuedClients {
             && self.queues.lock().get(&store).is_some_and(may_have)
     }
 
+    /// Returns whether a queue may contain undelivered messages of the session `publisher`.
+    pub fn has_messages_of(&self, publisher: SessionId) -> bool {
+        let has = |queue: &QueuePositions| queue.sessions.contains_key(&publisher.number());
+        self.queues.lock().values().any(has)
+    }
+
     pub fn contains(&self, client_id: &str) -> bool {
         let queues = self.queues.lock();
         queues.values().any(|it| it.clients.contains_key(client_id))

@@ -310,6 +310,8 @@ impl LocalMember {
         let others = self.live_peers().map(|node| self.reports.applied_by(node));
         let applied: Vec<_> = others.chain([index]).collect();
         self.barriers.release_subacks(&applied);
+        let by_all = applied.iter().copied().min().unwrap_or_default();
+        self.effects.claims.offline.set_applied_by_all(by_all);
     }
 
     /// Causes the next report of the last applied log entry to be sent even if it has not changed,

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::task::Waker;
 
 use dunlin_codec::Qos;
+use dunlin_connection::is_reserved_client_id;
 use dunlin_meta::Command;
 use dunlin_router::ports::{
     Barrier, LocalSubscriptionAnnouncement, MemberCounts, PendingAcks, RemoteMembers,
@@ -96,6 +97,12 @@ impl ports::Cluster for Node {
         let is_shared = matches!(destination.recipients, Recipients::GroupMember(_));
         if destination.qos == Qos::AtLeastOnce && !is_shared {
             self.routing.links.message_queued(store);
+        }
+    }
+
+    fn client_went_offline(&self, client_id: &Arc<str>) {
+        if !is_reserved_client_id(client_id) {
+            self.claims.offline.add(client_id);
         }
     }
 

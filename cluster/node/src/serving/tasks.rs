@@ -9,6 +9,7 @@ use tokio::task::spawn_local;
 
 use crate::node::Node;
 use crate::serving::evictions::run_evictions;
+use crate::serving::offline_clients::release_ids_of_offline_clients;
 use crate::serving::orphans::{end_orphans, end_orphans_with_unused_ids};
 use crate::serving::queued_clients::release_client_ids_after_queue_delivery;
 use crate::serving::refusals::announce_refusals;
@@ -28,6 +29,7 @@ pub fn serve_peers(node: &Arc<Node>, router: &Arc<Router>, dispatch: &Rc<RefCell
         node.clone(),
         router.clone(),
     ));
+    spawn_local(release_ids_of_offline_clients(node.clone(), router.clone()));
     spawn_local(announce_refusals(node.clone(), router.clone()));
     spawn_local(report_usage(node.clone(), router.clone()));
     spawn_local(end_orphans(node.clone(), router.clone(), dispatch.clone()));

@@ -159,6 +159,8 @@ impl Cluster for OtherNodes {
         false
     }
 
+    fn client_went_offline(&self, _: &Arc<str>) {}
+
     fn session_ended(&self, _: &Arc<str>, _: bool) {}
 
     fn publisher_ended(&self, _: &Arc<str>, _: SessionId, _: bool) {}
