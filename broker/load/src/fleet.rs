@@ -11,7 +11,7 @@ use crate::sockets::{Socket, Sockets};
 use crate::stream::{READ_BUFFER_BYTES, Stream};
 use crate::transport::{RESPONSE_TIMEOUT, Transport};
 use dunlin_codec::{
-    Connect, Decoded, Packet, PacketId, PropertiesBuf, Property, Qos, Version, decode,
+    Connect, Decoded, Disconnect, Packet, PacketId, PropertiesBuf, Property, Qos, Version, decode,
 };
 use std::{
     io,
@@ -189,7 +189,8 @@ impl Fleet {
                 }
                 due += interval;
                 connacks.started.push(Instant::now());
-                self.open(session)
+                let client = self.clients.len();
+                self.open_as(client, client, &format!("load-{client}"), session)
                     .map_err(Error::system("connect to the broker"))?;
                 requested += 1;
             }
@@ -272,26 +273,43 @@ impl Fleet {
         }
     }
 
-    fn open(&mut self, session: SessionKind) -> io::Result<()> {
-        let client = self.clients.len();
-        self.clients.push(
-            self.sockets
-                .connect(client, self.target.address_of(client))?,
-        );
+    /// Sends a DISCONNECT. Replace the client with [`open_as`](Self::open_as) before the sockets are polled again.
+    pub(crate) fn disconnect(&mut self, client: usize) -> Result<(), Error> {
+        self.outbox()
+            .send(client, &Packet::Disconnect(Disconnect::default()))?;
+        self.flush()
+    }
+
+    /// Opens a connection that replaces `client`, or is added if `client` is the next unused index, and queues its
+    /// CONNECT. `number` selects the node and the credentials.
+    pub(crate) fn open_as(
+        &mut self,
+        client: usize,
+        number: usize,
+        client_id: &str,
+        session: SessionKind,
+    ) -> io::Result<()> {
+        let address = self.target.address_of(number);
+        let stream = self.sockets.connect(client, address)?;
+        if client == self.clients.len() {
+            self.clients.push(stream);
+        } else {
+            self.clients[client] = stream;
+        }
         let version = self.target.version;
         let mut properties = PropertiesBuf::new();
         if session == SessionKind::Persistent && version == Version::Mqtt5 {
             let never = Property::SessionExpiryInterval(u32::MAX);
             properties.push(never).map_err(io::Error::other)?;
         }
-        let (username, password) = self.target.credentials_of(client).unzip();
+        let (username, password) = self.target.credentials_of(number).unzip();
         let connect = Packet::Connect(Connect {
             version,
             username: username.as_deref(),
             password: password.as_deref().map(str::as_bytes),
             clean_start: session == SessionKind::NonPersistent,
             properties: properties.as_properties(),
-            client_id: &format!("load-{client}"),
+            client_id,
             ..Connect::default()
         });
         self.outbox()

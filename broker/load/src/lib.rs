@@ -13,6 +13,7 @@
 #![forbid(unsafe_code)]
 
 mod broker_options;
+pub mod devices;
 pub mod error;
 pub mod exchange;
 pub mod fleet;

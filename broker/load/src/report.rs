@@ -81,6 +81,17 @@ pub struct ShortConnectionsReport {
     pub connack: Option<Latency>,
 }
 
+/// Result of taking numbered devices through a step.
+#[derive(Debug, Serialize)]
+pub struct DevicesReport {
+    /// Number of devices.
+    pub devices: usize,
+    /// Devices per second, from the first CONNECT to the last DISCONNECT.
+    pub devices_per_second: f64,
+    /// CPU time of the broker per device in microseconds.
+    pub broker_cpu_us: Option<f64>,
+}
+
 /// Result of measuring SUBSCRIBE requests.
 #[derive(Debug, Serialize)]
 pub struct SubscribeReport {
@@ -190,6 +201,20 @@ impl Report for ShortConnectionsReport {
             ("broker us", format!("{:.1}", self.broker_cpu_us)),
         ];
         columns.extend(self.connack.iter().flat_map(Latency::connack_columns));
+        columns
+    }
+}
+
+impl Report for DevicesReport {
+    fn columns(&self) -> Columns {
+        let mut columns = vec![
+            ("devices", self.devices.to_string()),
+            ("devices/s", format!("{:.0}", self.devices_per_second)),
+        ];
+        columns.extend(
+            self.broker_cpu_us
+                .map(|us| ("broker us", format!("{us:.1}"))),
+        );
         columns
     }
 }

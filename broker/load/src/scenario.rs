@@ -1,6 +1,7 @@
 //! Measurements and options of `dunlin bench`.
 
 use crate::broker_options::BrokerOptions;
+use crate::devices::{self, Step};
 use crate::error::Error;
 use crate::payload::Payload;
 use crate::plan::{Pace, Plan};
@@ -27,6 +28,8 @@ pub enum Scenario {
     Subscribe(Subscribe),
     /// Clients that connect and immediately disconnect.
     Visits(Visits),
+    /// Short connections of numbered devices, which leave sessions and retained messages in the broker.
+    Devices(Devices),
 }
 
 #[derive(Clone, Debug, PartialEq, Args)]
@@ -129,6 +132,30 @@ pub struct Visits {
     concurrent: u16,
 }
 
+#[derive(Clone, Debug, PartialEq, Args)]
+pub struct Devices {
+    #[command(flatten)]
+    broker: BrokerOptions,
+    /// Action of each device.
+    #[arg(long, default_value = "register")]
+    step: Step,
+    /// Number of the first device.
+    #[arg(long, default_value_t = 0)]
+    first: u32,
+    /// Number of devices.
+    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
+    count: u32,
+    /// Number of devices that are connected at the same time.
+    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=5_000))]
+    concurrent: u16,
+    /// Further nodes of the cluster, separated by commas. The number of a device selects its node.
+    #[arg(long, value_name = "ADDRESS:PORT", value_delimiter = ',')]
+    other_nodes: Vec<SocketAddr>,
+    /// Append the number of each device to its user name and password.
+    #[arg(long, requires = "username")]
+    numbered_users: bool,
+}
+
 impl Scenario {
     /// Runs the measurement and prints the result. Returns `false` if the broker delivered a message more than once, or
     /// lost a QoS 1 or 2 message.
@@ -166,6 +193,17 @@ impl Scenario {
                 let (broker, count) = (options.broker, options.count as usize);
                 let (target, process) = (broker.target()?, broker.required_process()?);
                 let report = visits::run(target, process, count, options.concurrent.into())?;
+                print(broker.json, &report)
+            }
+            Scenario::Devices(options) => {
+                let broker = options.broker;
+                let mut target = broker.target()?.with_other_nodes(&options.other_nodes)?;
+                target.has_numbered_users = options.numbered_users;
+                let first = options.first as usize;
+                let numbers = first..first.saturating_add(options.count as usize);
+                let concurrent = usize::from(options.concurrent);
+                let process = broker.process();
+                let report = devices::run(target, process, options.step, numbers, concurrent)?;
                 print(broker.json, &report)
             }
         }

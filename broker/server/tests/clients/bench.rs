@@ -68,6 +68,8 @@ fn run_all_scenarios(listener: &str, transport: &str) {
         let report = setup.report(&format!("{scenario} {transport}"), login);
         assert!(report["connack"]["p50_us"].as_f64() > Some(0.0), "{report}");
     }
+    let devices = format!("devices --count 3 --concurrent 2 {transport}");
+    assert_eq!(setup.report(&devices, &login)["devices"], 3);
 }
 
 #[test]
@@ -96,6 +98,28 @@ fn over_quic_with_client_certificates() {
         "protocol = \"quic\"\ntls.client_ca = [\"ca.pem\"]\ntls.require_client_certificate = true";
     let options = format!("--quic {TLS} --cert client.pem --key client.key");
     run_all_scenarios(&listener(keys), &options);
+}
+
+#[test]
+fn devices_find_their_sessions_and_commands() {
+    let setup = Setup::start(PLAIN_LISTENER);
+    for step in ["register", "clean", "resume"] {
+        let devices = "devices --first 100 --count 200 --concurrent 30";
+        assert_eq!(setup.report(devices, &["--step", step])["devices"], 200);
+    }
+
+    let port = setup.broker.address().port().to_string();
+    let mut publish = dunlin_command();
+    publish.args(["pub", "-h", "127.0.0.1", "-p", &port, "-q", "1"]);
+    Program::start(publish.args(["-t", "devices/299/command", "-m", "on"])).succeed();
+    // The command stays queued.
+    for _ in 0..2 {
+        setup.report("devices --step receive --first 299 --count 1", &[]);
+    }
+
+    let unknown = "devices --step resume --first 299 --count 2";
+    let output = setup.bench(unknown, &[]).fail();
+    assert!(output.contains("has no session of device 300"), "{output}");
 }
 
 #[test]
