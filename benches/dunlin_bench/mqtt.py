@@ -92,18 +92,21 @@ def unsubscribe(filters: Iterable[str], packet_id: int = 1) -> bytes:
 
 
 class Client:
-    """A connected client with a clean session and blocking calls."""
+    """A connected client with blocking calls. Its session is clean, unless a subclass sets `expiry`."""
 
     keep_alive = 0
+    expiry = 0
 
     def __init__(
         self, port: int, client_id: str, login: Sequence[str] = (), version: int = 5, timeout: float | None = None
     ) -> None:
         self.version, self.socket = version, self.open(port, timeout)
         self.reader = self.socket.makefile("rb")
-        self.send(connect(client_id, login, version, self.keep_alive))
-        if reason := self.expect(CONNACK)[1]:
+        self.send(connect(client_id, login, version, self.keep_alive, self.expiry))
+        flags, reason = self.expect(CONNACK)[:2]
+        if reason:
             raise Failure(f"{client_id} was refused with reason {reason:#x}")
+        self.is_session_present = bool(flags & 1)
 
     def __enter__(self) -> Self:
         return self
