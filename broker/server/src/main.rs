@@ -4,8 +4,9 @@ use std::process::ExitCode;
 
 use dunlin_subsystems::process;
 
+// Small messages are allocated and freed all the time. mimalloc halves what that costs.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: process::allocator::Allocator = process::allocator::Allocator;
 
 fn main() -> ExitCode {
     // Disable huge pages first, because this doesn't affect memory that is already in use.

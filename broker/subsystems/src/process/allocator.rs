@@ -1,8 +1,65 @@
-//! Controls the use of huge pages, and returns unused memory to the system.
+//! Allocates memory with mimalloc, controls the use of huge pages, and returns unused memory to the system.
 #![allow(
     unsafe_code,
     reason = "the allocator's crate has no safe function for this"
 )]
+
+use std::alloc::{GlobalAlloc, Layout};
+
+/// Alignment that mimalloc gives each block of at least this size, like `malloc`. Smaller blocks are aligned to their size.
+const NATURAL_ALIGNMENT: usize = 16;
+
+/// Global allocator of the broker.
+///
+/// The crate `mimalloc` calls `mi_malloc_aligned` for each block. That function usually adds room for the alignment unless
+/// the size class is a power of two, so that a block of 48 bytes takes 64, and one of 192 bytes takes 224. This allocator
+/// only calls it for blocks that need an unusual alignment.
+pub struct Allocator;
+
+// SAFETY: mimalloc returns null or an unused block of the requested size. The block is aligned, because the functions
+// without an alignment are only called for layouts that are aligned naturally.
+unsafe impl GlobalAlloc for Allocator {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        if is_aligned_naturally(layout) {
+            // SAFETY: The function takes any size.
+            unsafe { libmimalloc_sys::mi_malloc(layout.size()).cast() }
+        } else {
+            // SAFETY: The alignment of a layout is a power of two.
+            unsafe { libmimalloc_sys::mi_malloc_aligned(layout.size(), layout.align()).cast() }
+        }
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        if is_aligned_naturally(layout) {
+            // SAFETY: The function takes any size.
+            unsafe { libmimalloc_sys::mi_zalloc(layout.size()).cast() }
+        } else {
+            // SAFETY: The alignment of a layout is a power of two.
+            unsafe { libmimalloc_sys::mi_zalloc_aligned(layout.size(), layout.align()).cast() }
+        }
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, block: *mut u8, _: Layout) {
+        // SAFETY: The caller passes a block of this allocator.
+        unsafe { libmimalloc_sys::mi_free(block.cast()) }
+    }
+
+    #[inline]
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
+        // SAFETY: The caller passes a block of this allocator. The function adds no room for alignments up to a word.
+        unsafe {
+            libmimalloc_sys::mi_realloc_aligned(block.cast(), new_size, layout.align()).cast()
+        }
+    }
+}
+
+#[inline]
+fn is_aligned_naturally(layout: Layout) -> bool {
+    layout.align() <= NATURAL_ALIGNMENT && layout.align() <= layout.size()
+}
 
 /// Sets whether the process may use huge pages of 2 MiB. They speed up lookups, but an idle broker needs 15 MiB more
 /// memory with them. The environment variable `MIMALLOC_ALLOW_THP` takes precedence.
@@ -61,6 +118,29 @@ pub(crate) fn release_expired() {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
+    #[test]
+    fn blocks_are_aligned_and_stay_in_their_size_class() {
+        for align in [1, 8, 16, 64] {
+            for size in 1..=400 {
+                let layout = Layout::from_size_align(size, align).unwrap();
+                // SAFETY: The size isn't 0.
+                let blocks = [(); 4].map(|()| unsafe { Allocator.alloc(layout) });
+                for block in blocks {
+                    assert!(!block.is_null() && block.addr().is_multiple_of(align));
+                    // SAFETY: The block is allocated.
+                    let usable = unsafe { libmimalloc_sys::mi_usable_size(block.cast()) };
+                    if is_aligned_naturally(layout) && [48, 160, 192].contains(&size) {
+                        assert_eq!(usable, size);
+                    }
+                    // SAFETY: The block was allocated with this layout, and isn't used any more.
+                    unsafe { Allocator.dealloc(block, layout) };
+                }
+            }
+        }
+    }
+
     #[test]
     fn only_many_partitions_in_little_memory_give_up_the_delay() {
         let cases = [(128, 4), (128, 24), (512, 64)];
