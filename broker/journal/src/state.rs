@@ -21,16 +21,16 @@ pub use self::retained::RetainedIndex;
 pub use self::stored_message::StoredMessage;
 use crate::arrivals::accepted_ms;
 use crate::{
-    BacklogFiles, Change, DeliveryState, FormatVersion, LoadedPage, QueueEntry, QueuedDelivery,
-    RecentTexts, RetainedChange, SessionRecord, StreamName, invariants,
+    BacklogFiles, Change, DeliveryState, FormatVersion, IdMap, LoadedPage, QueueEntry,
+    QueuedDelivery, RecentTexts, RetainedChange, SessionRecord, StreamName, invariants,
 };
 
 /// Persistent sessions, their queues and retained messages, with the log segments that contain them.
 #[derive(Debug, Default)]
 pub struct StoreState {
-    // The records are boxed, because ascending IDs leave almost half of each node of the tree empty.
-    pub sessions: BTreeMap<SessionId, Box<SessionRecord>>,
-    pub messages: BTreeMap<MessageId, StoredMessage>,
+    // The records are boxed, so that few bytes are searched and moved in the map.
+    pub sessions: IdMap<SessionId, Box<SessionRecord>>,
+    pub messages: IdMap<MessageId, StoredMessage>,
     pub retained: RetainedIndex,
     /// Sessions whose backlog has a tail: messages that are still in memory and wait to be written to a page file.
     pub with_tail: BTreeSet<SessionId>,

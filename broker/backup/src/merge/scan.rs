@@ -1,12 +1,12 @@
 //! Reads the log of a store that is merged.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::error::Error;
 use std::time::Duration;
 
 use dunlin_journal::{
-    Change, LoadedPage, PageEntry, QueueEntry, QueuedDelivery, RecordReader, SessionRecord,
+    Change, IdMap, LoadedPage, PageEntry, QueueEntry, QueuedDelivery, RecordReader, SessionRecord,
     StoreState,
 };
 use dunlin_log::LogCursor;
@@ -34,7 +34,7 @@ pub(super) struct Scan {
     /// Number of damaged messages that were found in pages.
     pub damaged: usize,
     /// Last state of the sessions that have ended after the backup began, possibly because they have moved.
-    pub ended: BTreeMap<SessionId, Box<SessionRecord>>,
+    pub ended: IdMap<SessionId, Box<SessionRecord>>,
     /// Messages that were queued for other nodes when the backup began or later, in the order of their queues.
     pub in_transit: Vec<InTransit>,
     /// Segment of the last change.
@@ -62,7 +62,7 @@ impl Scan {
             state: StoreState::recovering(),
             loaded_pages: Vec::new(),
             damaged: 0,
-            ended: BTreeMap::new(),
+            ended: IdMap::default(),
             in_transit: Vec::new(),
             segment: 0,
             late_pages: Vec::new(),

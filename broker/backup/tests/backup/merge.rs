@@ -39,7 +39,7 @@ fn sessions_and_messages_with_the_same_ids_stay_separate() {
         (queue_of(&state, "a"), queue_of(&state, "b")),
         (vec![1], vec![2, 3])
     );
-    let (id, b) = state.sessions.last_key_value().expect("two sessions");
+    let (id, b) = state.sessions.iter().next_back().expect("two sessions");
     assert_eq!(
         b.queue[1].state,
         dunlin_journal::DeliveryState::Sent(packet_id)
@@ -405,7 +405,7 @@ fn each_session_is_in_one_part_and_each_part_has_the_retained_messages() {
             (summary.retained, state.messages.len()),
             (1, summary.queued + 1)
         );
-        clients.extend(state.sessions.into_values().map(|it| it.client_id));
+        clients.extend(state.sessions.values().map(|it| it.client_id.clone()));
         assert!(clients.contains(&bridge.as_str().into()));
     }
     assert_eq!(clients.len(), 501);

@@ -6,7 +6,7 @@ use std::ops::Range;
 use dunlin_codec::Qos;
 use dunlin_session::{Message, MessageId, SessionId};
 
-use super::{StoreState, message_bytes};
+use super::{StoreState, StoredMessage, message_bytes};
 use crate::{
     Amount, Backlog, Change, DeliveryState, EntryKey, LoadedPage, MessageSource, Page, PageEntry,
     QueueEntry,
@@ -229,7 +229,7 @@ impl StoreState {
         let is_known = self.sessions.contains_key(&session);
         let mut messages = messages.into_iter();
         for id in entries.iter().filter_map(|entry| entry.message) {
-            let stored = self.messages.entry(id).or_default();
+            let stored = self.messages.get_or_insert_with(id, StoredMessage::default);
             stored.segment = segment;
             if is_known {
                 stored.references += 1;

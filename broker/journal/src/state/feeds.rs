@@ -6,7 +6,7 @@ use std::sync::Arc;
 use dunlin_session::{MessageId, SessionId};
 
 use super::stored_message::StoredMessage;
-use crate::{FeedIndex, SessionRecord, TenantMeter};
+use crate::{FeedIndex, IdMap, SessionRecord, TenantMeter};
 
 /// Each new [`FeedIndex`] numbers its messages starting at the next multiple of this value. If a session's index is
 /// rebuilt, the new message positions are thus above all earlier ones, with room for inserting messages in front.
@@ -50,7 +50,7 @@ impl FeedIndexes {
         &mut self,
         session: SessionId,
         record: &SessionRecord,
-        messages: &BTreeMap<MessageId, StoredMessage>,
+        messages: &IdMap<MessageId, StoredMessage>,
     ) {
         if !self.is_enabled || self.by_session.contains_key(&session) {
             return;
@@ -76,7 +76,7 @@ impl FeedIndexes {
         &mut self,
         session: SessionId,
         ids: impl IntoIterator<Item = MessageId>,
-        messages: &BTreeMap<MessageId, StoredMessage>,
+        messages: &IdMap<MessageId, StoredMessage>,
         sign: i64,
     ) {
         let Some(index) = self.get_mut(session) else {

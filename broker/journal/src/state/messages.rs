@@ -1,10 +1,8 @@
 //! Stores each message once, and removes it when it is neither in a queue nor retained.
 
-use std::collections::btree_map::Entry;
-
 use dunlin_session::{Message, MessageId};
 
-use super::{StoreState, message_bytes};
+use super::{StoreState, StoredMessage, message_bytes};
 
 /// Maximum capacity of the list `StoreState::touched` that is kept after a record was applied.
 const MAX_TOUCHED_CAPACITY: usize = 1024;
@@ -19,7 +17,8 @@ impl StoreState {
         // A record that refers to a message can outlive the message's content. The ID must not be used for another
         // message, in case a repair makes that record effective again.
         self.last_message = self.last_message.max(id.get());
-        self.messages.entry(id).or_default().references += count;
+        let stored = self.messages.get_or_insert_with(id, StoredMessage::default);
+        stored.references += count;
         self.references += u64::from(count);
     }
 
@@ -33,7 +32,7 @@ impl StoreState {
     ) -> Option<MessageId> {
         let id = message.id()?;
         self.last_message = self.last_message.max(id.get());
-        let stored = self.messages.entry(id).or_default();
+        let stored = self.messages.get_or_insert_with(id, StoredMessage::default);
         stored.references += references;
         self.references += u64::from(references);
         if stored.segment != segment {
@@ -91,11 +90,11 @@ impl StoreState {
     }
 
     fn drop_unreferenced(&mut self, id: MessageId) {
-        if let Entry::Occupied(stored) = self.messages.entry(id)
-            && stored.get().references == 0
+        if let Some(removed) = self
+            .messages
+            .remove_if(&id, |stored| stored.references == 0)
         {
-            debug_assert_eq!(stored.get().in_tails, 0, "a tail has a removed message");
-            let removed = stored.remove();
+            debug_assert_eq!(removed.in_tails, 0, "a tail has a removed message");
             self.live_bytes -= removed.message.as_ref().map_or(0, message_bytes);
         }
     }

@@ -6,7 +6,7 @@ use dunlin_session::{Message, MessageId, SessionId};
 use dunlin_topic::tenant;
 
 use super::stored_message::StoredMessage;
-use crate::{Page, SessionRecord};
+use crate::{IdMap, Page, SessionRecord};
 
 /// Prefix of the client ID of the session that queues messages for another node.
 pub const NODE_CLIENT_ID_PREFIX: &str = "$node.";
@@ -40,7 +40,7 @@ impl NodeQueues {
         &mut self,
         session: SessionId,
         record: &SessionRecord,
-        messages: &BTreeMap<MessageId, StoredMessage>,
+        messages: &IdMap<MessageId, StoredMessage>,
     ) {
         if !record.client_id.starts_with(NODE_CLIENT_ID_PREFIX) {
             return;
