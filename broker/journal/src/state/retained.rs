@@ -7,41 +7,56 @@ use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 
+/// Number of hash tables. A table that grows reads the topics of all its messages, while the journal is locked.
+const TABLES: usize = 256;
+
 /// Retained message of each topic. The index reads the topics from the shared messages, so it has no copies of them.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct RetainedIndex {
     /// The ID is kept separately, because [`Message::id`] changes if the same message is recorded again.
-    entries: HashTable<(MessageId, Message)>,
+    tables: Vec<HashTable<(MessageId, Message)>>,
     hasher: RandomState,
+}
+
+impl Default for RetainedIndex {
+    fn default() -> Self {
+        RetainedIndex {
+            tables: vec![HashTable::new(); TABLES],
+            hasher: RandomState::default(),
+        }
+    }
 }
 
 impl RetainedIndex {
     /// Returns the number of topics.
     pub fn len(&self) -> usize {
-        self.entries.len()
+        self.tables.iter().map(HashTable::len).sum()
     }
 
     /// Returns whether no topic has a retained message.
     pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.tables.iter().all(HashTable::is_empty)
     }
 
     /// Returns the ID of the retained message of a topic.
     pub fn get(&self, topic: &str) -> Option<MessageId> {
         let topic = topic.as_bytes();
         let hash = self.hasher.hash_one(topic);
-        let (id, _) = self.entries.find(hash, has_topic(topic))?;
+        let (id, _) = self.tables[table_of(hash)].find(hash, has_topic(topic))?;
         Some(*id)
     }
 
     /// Returns all retained messages with their IDs, in random order.
     pub fn iter(&self) -> impl Iterator<Item = (MessageId, &Message)> {
-        self.entries.iter().map(|(id, message)| (*id, message))
+        self.tables
+            .iter()
+            .flatten()
+            .map(|(id, message)| (*id, message))
     }
 
     /// Returns the IDs of all retained messages, in random order.
     pub fn ids(&self) -> impl Iterator<Item = MessageId> {
-        self.entries.iter().map(|(id, _)| *id)
+        self.iter().map(|(id, _)| id)
     }
 
     /// Makes a message the retained one of its topic. Returns the ID of the previous one.
@@ -49,7 +64,7 @@ impl RetainedIndex {
         let topic = message.topic_bytes();
         let hash = self.hasher.hash_one(topic);
         let rehash = |(_, other): &(MessageId, Message)| self.hasher.hash_one(other.topic_bytes());
-        match self.entries.entry(hash, has_topic(topic), rehash) {
+        match self.tables[table_of(hash)].entry(hash, has_topic(topic), rehash) {
             Entry::Occupied(mut entry) => {
                 let earlier = entry.get().0;
                 // A log can contain a message twice. The state keeps the first copy, so the second must not stay here.
@@ -69,10 +84,16 @@ impl RetainedIndex {
     pub(super) fn remove(&mut self, topic: &str) -> Option<MessageId> {
         let topic = topic.as_bytes();
         let hash = self.hasher.hash_one(topic);
-        let entry = self.entries.find_entry(hash, has_topic(topic)).ok()?;
+        let table = &mut self.tables[table_of(hash)];
+        let entry = table.find_entry(hash, has_topic(topic)).ok()?;
         let ((id, _), _) = entry.remove();
         Some(id)
     }
+}
+
+/// Returns the index of the table for a hash. The tables themselves use the lowest and the highest bits.
+fn table_of(hash: u64) -> usize {
+    (hash >> 32) as usize % TABLES
 }
 
 fn has_topic(topic: &[u8]) -> impl Fn(&(MessageId, Message)) -> bool {
