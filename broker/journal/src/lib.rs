@@ -30,6 +30,7 @@ mod history;
 mod id_map;
 mod identity;
 mod invariants;
+mod packet_id_set;
 mod page;
 mod page_entry;
 mod page_list;
@@ -42,6 +43,7 @@ mod session_record;
 mod state;
 mod stream_name;
 mod subscription;
+mod subscription_list;
 
 pub use arrivals::{AgeLimit, Arrivals};
 pub use backlog::{Amount, Backlog};
@@ -56,6 +58,7 @@ pub use gaps::{Gaps, offset_after_possibly_lost_messages};
 pub use history::{Excerpt, History, HistoryPart};
 pub use id_map::{Id, IdMap};
 pub use identity::{ClientIdentity, IdentityDetails};
+pub use packet_id_set::PacketIdSet;
 pub use page::{LoadedPage, Page, PageDetails};
 pub use page_entry::{MessageSource, PageEntry};
 pub use page_list::PageList;
@@ -70,3 +73,4 @@ pub use state::{
 };
 pub use stream_name::StreamName;
 pub use subscription::{SubscriptionFlags, SubscriptionState};
+pub use subscription_list::SubscriptionList;

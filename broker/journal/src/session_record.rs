@@ -9,9 +9,11 @@ use dunlin_time::WallTime;
 
 use crate::arrivals::Arrivals;
 use crate::backlog::Backlog;
+use crate::packet_id_set::PacketIdSet;
 use crate::progress::{Offsets, Progress, ProgressChange};
 use crate::queue_entry::{DeliveryState, EntryKey, QueueEntry, identifier_bytes};
 use crate::subscription::SubscriptionState;
+use crate::subscription_list::SubscriptionList;
 
 /// Persistent state of a session.
 #[derive(Clone, Debug)]
@@ -25,16 +27,16 @@ pub struct SessionRecord {
     pub disconnected_at: Option<WallTime>,
     pub will: Option<Box<Will>>,
     /// Topic filters of the subscriptions with their options, sorted by filter.
-    pub subscriptions: Vec<(Arc<str>, SubscriptionState)>,
+    pub subscriptions: SubscriptionList,
     /// Packet IDs of incoming QoS 2 messages that the client has not released with PUBREL yet.
-    pub received: BTreeSet<PacketId>,
+    pub received: PacketIdSet,
     /// Whether the client may hold packet IDs of outgoing QoS 2 messages that aren't in `queue`.
     pub has_lost_packet_ids: bool,
     /// Messages to deliver to the client, from oldest to newest.
     pub queue: VecDeque<QueueEntry>,
     /// Number of entries at the front of `queue` that are known to have been sent already. The search for the next
     /// unsent entry starts here. More entries than this may have been sent.
-    pub(crate) sent: u32,
+    pub(crate) sent: u16,
     /// Messages that follow those in `queue`. Never empty.
     pub backlog: Option<Box<Backlog>>,
     /// State of a declared queue, a stream or a reader of streams.
@@ -72,8 +74,8 @@ impl SessionRecord {
             expiry,
             disconnected_at: None,
             will: will.map(Box::new),
-            subscriptions: Vec::new(),
-            received: BTreeSet::new(),
+            subscriptions: SubscriptionList::default(),
+            received: PacketIdSet::default(),
             has_lost_packet_ids: false,
             queue: VecDeque::new(),
             sent: 0,
@@ -90,7 +92,7 @@ impl SessionRecord {
         if self.has_lost_packet_ids {
             outbound.assume_peer_holds_stale_packet_ids();
         }
-        let received = self.received.clone();
+        let received = BTreeSet::clone(&self.received);
         SessionState {
             outbound,
             received,
@@ -166,10 +168,6 @@ impl SessionRecord {
             Ok(at) => self.subscriptions[at].1 = subscription,
             Err(at) => {
                 self.bytes += filter_bytes(&filter);
-                // Most sessions have one subscription, and `insert` would make room for four.
-                if self.subscriptions.is_empty() {
-                    self.subscriptions.reserve_exact(1);
-                }
                 self.subscriptions.insert(at, (filter, subscription));
             }
         }
@@ -206,10 +204,11 @@ impl SessionRecord {
     /// Records that a pending message is sent with this packet ID.
     pub(crate) fn send(&mut self, entry: EntryKey, packet_id: PacketId) {
         let is_pending = |state| state == DeliveryState::Pending;
-        while self
-            .queue
-            .get(self.sent as usize)
-            .is_some_and(|queued| !is_pending(queued.state))
+        while self.sent < u16::MAX
+            && self
+                .queue
+                .get(self.sent as usize)
+                .is_some_and(|queued| !is_pending(queued.state))
         {
             self.sent += 1;
         }
@@ -349,7 +348,7 @@ impl SessionRecord {
             self.queue = VecDeque::new();
         }
         if self.received.is_empty() {
-            self.received = BTreeSet::new();
+            self.received.clear();
         }
     }
 

@@ -387,7 +387,6 @@ impl StoreState {
         self.last_session = self.last_session.max(id);
         record.segment = segment;
         record.sent = 0;
-        record.subscriptions.shrink_to_fit();
         if let Some(identity) = &mut record.identity {
             *identity = self.identities.share(identity);
         }

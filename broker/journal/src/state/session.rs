@@ -81,13 +81,13 @@ mod tests {
         for change in [subscribed, disconnected] {
             apply(change, &mut record, &mut RecentTexts::default());
         }
-        assert_eq!(record.subscriptions.capacity(), 1);
+        assert_eq!(record.subscriptions.len(), 1);
         assert_eq!(record.queue.capacity(), 0);
     }
 
-    /// A larger record would take 224 bytes, the next size of the allocator.
+    /// A larger record would take 192 bytes, the next size of the allocator.
     #[test]
-    fn a_record_fits_into_192_bytes() {
-        assert!(size_of::<SessionRecord>() <= 192);
+    fn a_record_fits_into_160_bytes() {
+        assert!(size_of::<SessionRecord>() <= 160);
     }
 }
