@@ -28,5 +28,5 @@ pub use index::{
 };
 pub use mount_point::MountPoint;
 pub use name::{LEVELS_CEILING, MAX_LEVELS, MAX_TOPIC_BYTES, TopicError, TopicName};
-pub use name_tree::{Cursor, NameTree, Named, ScanPage};
+pub use name_tree::{Cursor, NameTree, Named, ScanPage, compare_names};
 pub use subscription::{Subscription, SubscriptionBuf};

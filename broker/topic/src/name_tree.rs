@@ -4,8 +4,8 @@ mod chunks;
 
 use std::cmp::Ordering;
 
-pub use self::chunks::Named;
 use self::chunks::{Chunks, SEPARATOR, compare, key, key_in};
+pub use self::chunks::{Named, compare_names};
 use crate::filter::{MULTI_LEVEL, SINGLE_LEVEL};
 use crate::{TopicFilter, TopicName};
 

@@ -147,6 +147,12 @@ pub(super) fn compare(value: &impl Named, key: &str) -> Ordering {
     own_rest.cmp(key[start..].iter().copied())
 }
 
+/// Compares two topic names level by level, which is the order of a [`NameTree`](crate::NameTree).
+pub fn compare_names(first: &[u8], second: &[u8]) -> Ordering {
+    let first = first.iter().copied().map(key_byte);
+    first.cmp(second.iter().copied().map(key_byte))
+}
+
 /// Returns the byte that a key has for a byte of a topic name.
 fn key_byte(byte: u8) -> u8 {
     if byte == b'/' { SEPARATOR as u8 } else { byte }
@@ -255,11 +261,13 @@ mod tests {
         }
         let keys: Vec<String> = names.iter().map(|name| key(name)).collect();
         let mut buffer = Vec::new();
-        for (name, own_key) in names.into_iter().zip(&keys) {
-            assert_eq!(key_in(&name, &mut buffer), own_key.as_str());
-            let value = Value(name, 0);
-            for other in &keys {
-                assert_eq!(compare(&value, other), own_key.cmp(other));
+        for (name, own_key) in names.iter().zip(&keys) {
+            assert_eq!(key_in(name, &mut buffer), own_key.as_str());
+            let value = Value(name.clone(), 0);
+            for (other_name, other) in names.iter().zip(&keys) {
+                let order = own_key.cmp(other);
+                assert_eq!(compare(&value, other), order);
+                assert_eq!(compare_names(name.as_bytes(), other_name.as_bytes()), order);
             }
         }
     }
