@@ -24,6 +24,7 @@ mod backlog_files;
 mod bytes;
 mod change;
 mod compaction;
+mod decoded;
 mod feed_index;
 mod gaps;
 mod history;
@@ -53,6 +54,7 @@ pub use bytes::{
 };
 pub use change::{Change, QueuedDelivery, RetainedChange};
 pub use compaction::CompactionItem;
+pub use decoded::DecodedRecords;
 pub use feed_index::{FeedIndex, TenantMeter};
 pub use gaps::{Gaps, offset_after_possibly_lost_messages};
 pub use history::{Excerpt, History, HistoryPart};

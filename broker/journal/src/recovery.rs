@@ -37,11 +37,22 @@ impl StoreState {
         let mut reader = RecordReader(record);
         while let Some(&kind) = reader.0.first() {
             self.format = self.format.max(FormatVersion::of_kind(kind));
-            let mut change = Change::read(&mut reader, scratch)?;
-            self.check(&change)?;
-            sort_recipients(&mut change);
-            self.apply_one(change, segment);
+            let change = Change::read(&mut reader, scratch)?;
+            self.check_and_apply(change, segment)?;
         }
+        Ok(())
+    }
+
+    /// Applies a change that was read from the log segment `segment`, unless it contradicts the earlier records.
+    #[inline]
+    pub(crate) fn check_and_apply(
+        &mut self,
+        mut change: Change<'_>,
+        segment: u64,
+    ) -> Result<(), RecordError> {
+        self.check(&change)?;
+        sort_recipients(&mut change);
+        self.apply_one(change, segment);
         Ok(())
     }
 

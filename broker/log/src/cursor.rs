@@ -4,12 +4,13 @@ use crate::disk::Disk;
 use crate::end::{EndState, LogEnd};
 use crate::error::OpenError;
 use crate::recovery::{
-    self, ReplayFn, ReplayedPart, list_segments, oldest_segment, open, replay_batch,
+    self, Recovered, RecoveryProgress, ReplayFn, ReplayedPart, list_segments, oldest_segment, open,
+    replay_batch,
 };
 use crate::segment::{Segment, SegmentEnd, damaged};
 
-/// Position in a log that another process appends to, such as a replica.
-/// [`Log::open_skipping_replayed_records`](crate::Log::open_skipping_replayed_records) continues from this position.
+/// Position in a log that another process appends to, such as a replica. [`LogCursor::read_rest`] continues from this
+/// position when the log is opened.
 #[derive(Default)]
 pub struct LogCursor {
     /// Number of the segment that is being read, and the end of its last replayed batch. `None` before the first read.
@@ -62,6 +63,20 @@ impl LogCursor {
         Ok(())
     }
 
+    /// Reads a log that is no longer written, like [`Log::open`](crate::Log::open), but skips the records that were
+    /// already replayed and modifies nothing. Pass the result to [`Log::resume`](crate::Log::resume).
+    ///
+    /// # Errors
+    /// Fails like [`Log::open`](crate::Log::open), and also if the log no longer contains the position of the cursor.
+    pub fn read_rest(
+        &self,
+        disk: &dyn Disk,
+        replay: ReplayFn<'_>,
+        progress: &mut dyn FnMut(RecoveryProgress),
+    ) -> Result<Recovered, OpenError> {
+        recovery::read(disk, self.replayed_part()?, replay, progress)
+    }
+
     /// Returns whether the log can be opened from this cursor's position without losing records. The segments that the
     /// cursor has already read are not verified again, except for their headers and the whole newest segment.
     pub fn can_open(&self, disk: &dyn Disk) -> bool {
@@ -82,7 +97,7 @@ impl LogCursor {
     }
 
     /// Returns the part of the log that was replayed, or `None` if nothing was read yet.
-    pub(crate) fn replayed_part(&self) -> Result<Option<ReplayedPart>, OpenError> {
+    fn replayed_part(&self) -> Result<Option<ReplayedPart>, OpenError> {
         if self.is_broken {
             let number = self.at.map_or(0, |(number, _)| number);
             return Err(damaged(number, 0, "an earlier read has failed"));

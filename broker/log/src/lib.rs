@@ -109,7 +109,7 @@ pub use patch::LogPatcher;
 pub use protected::{Edits, FileState, Fingerprint, ProtectedFile, Verified};
 pub use queue::{Appended, Position, Urgency};
 pub use records::{Record, Records, write_record};
-pub use recovery::{RecoveryProgress, RecoveryReport, ReplayFn, TornWrite, inspect};
+pub use recovery::{Recovered, RecoveryProgress, RecoveryReport, ReplayFn, TornWrite, inspect};
 pub use repairs::{RepairState, Repairs};
 pub use replace::replace_file;
 pub use replica::LogReplica;

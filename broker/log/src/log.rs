@@ -22,7 +22,7 @@ use crate::format::{MAX_BATCH_BYTES, SegmentKind, file_name, record_bytes};
 use crate::newest::NewestSegment;
 use crate::options::{CommitStage, MAX_SEGMENT_BYTES, Options};
 use crate::queue::{Appended, Position, Queue, Urgency};
-use crate::recovery::{self, RecoveryProgress, RecoveryReport, ReplayFn};
+use crate::recovery::{Recovered, RecoveryProgress, RecoveryReport, ReplayFn};
 use crate::repairs::Repairs;
 use crate::replicator::{LogOffset, Replicator};
 use crate::segments::Segments;
@@ -92,10 +92,22 @@ impl Log {
         replay: ReplayFn<'_>,
         progress: &mut dyn FnMut(RecoveryProgress),
     ) -> Result<Log, OpenError> {
+        let recovered = cursor.read_rest(&*disk, replay, progress)?;
+        Log::resume(disk, options, recovered)
+    }
+
+    /// Like [`Log::open`], for a log that [`LogCursor::read_rest`] has just read.
+    ///
+    /// # Errors
+    /// The options are invalid, or the disk failed.
+    pub fn resume(
+        disk: Arc<dyn Disk>,
+        options: Options,
+        recovered: Recovered,
+    ) -> Result<Log, OpenError> {
         if options.segment_bytes > MAX_SEGMENT_BYTES {
             return Err(OpenError::SegmentBytes(options.segment_bytes));
         }
-        let recovered = recovery::read(&*disk, cursor.replayed_part()?, replay, progress)?;
         let found = recovered.found.clone();
         let counters = Arc::new(Counters::default());
         let writer = Writer::resume(disk.clone(), &options, recovered, counters.clone())?;

@@ -75,14 +75,14 @@ pub fn inspect(
     Ok(read(disk, None, replay, progress)?.found)
 }
 
-/// Result of reading a log.
-pub(crate) struct Recovered {
-    pub found: RecoveryReport,
+/// Result of reading a log, with which [`Log::resume`](crate::Log::resume) opens it.
+pub struct Recovered {
+    pub(crate) found: RecoveryReport,
     /// Maps the number of each segment to its kind and length. The length excludes a torn write at the end of the
     /// segment.
-    pub segments: BTreeMap<u64, SegmentFile>,
+    pub(crate) segments: BTreeMap<u64, SegmentFile>,
     /// End of the log. `None` if there are no segments.
-    pub tail: Option<Tail>,
+    pub(crate) tail: Option<Tail>,
 }
 
 /// The last segment of a log, and its end, where writing continues.

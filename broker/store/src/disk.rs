@@ -73,20 +73,12 @@ impl DiskStore {
     pub(crate) fn open_from_preload(
         storage: Arc<dyn Disk>,
         options: Options,
-        Preload { mut state, cursor }: Preload,
+        mut preload: Preload,
         progress: &mut dyn FnMut(RecoveryProgress),
     ) -> Result<Self, OpenError> {
-        let mut scratch = Vec::new();
-        let log = Log::open_skipping_replayed_records(
-            storage.clone(),
-            options,
-            &cursor,
-            &mut |segment, record| {
-                let read = state.read(record, segment, &mut scratch);
-                Ok(read?)
-            },
-            progress,
-        )?;
+        let recovered = preload.read_rest(&*storage, progress)?;
+        let log = Log::resume(storage.clone(), options, recovered)?;
+        let mut state = preload.state;
         let damaged_at_start = recovery::finish(&mut state, &*storage, log.segment_range().1)?;
         recovery::reconcile_backlog_files_with_log(&mut state, &log, &damaged_at_start)?;
         state.index_feeds();

@@ -25,6 +25,7 @@ pub mod downtime;
 mod history;
 mod inspect;
 mod journal;
+mod loading;
 mod open;
 mod page_cache;
 mod page_reader;

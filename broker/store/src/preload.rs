@@ -1,7 +1,9 @@
 //! Loads a store while another process still writes it.
 
 use dunlin_journal::StoreState;
-use dunlin_log::{Disk, LogCursor, OpenError};
+use dunlin_log::{Disk, LogCursor, OpenError, Recovered, RecoveryProgress, segment_name};
+
+use crate::loading::{Contradiction, load};
 
 /// The part of a store that was read before the store is opened with
 /// [`DiskStore::open_preloaded`](crate::DiskStore::open_preloaded).
@@ -25,11 +27,10 @@ impl Preload {
     /// # Errors
     /// The log cannot be read any further. Start again with a new value.
     pub fn advance(&mut self, disk: &dyn Disk) -> Result<(), OpenError> {
-        let mut scratch = Vec::new();
-        self.cursor.advance(disk, &mut |segment, record| {
-            let read = self.state.read(record, segment, &mut scratch);
-            Ok(read?)
-        })
+        match load(&mut self.state, |replay| self.cursor.advance(disk, replay)) {
+            Ok(result) => result,
+            Err(contradiction) => Err(self.discard(disk, contradiction)),
+        }
     }
 
     /// Returns whether the store can be opened by continuing from the log records that were read in advance. Because
@@ -37,5 +38,34 @@ impl Preload {
     /// other data.
     pub fn can_open(&self, disk: &dyn Disk) -> bool {
         self.cursor.can_open(disk)
+    }
+
+    /// Reads the remaining changes of a log that is no longer written.
+    pub(crate) fn read_rest(
+        &mut self,
+        disk: &dyn Disk,
+        progress: &mut dyn FnMut(RecoveryProgress),
+    ) -> Result<Recovered, OpenError> {
+        let loaded = load(&mut self.state, |replay| {
+            self.cursor.read_rest(disk, replay, progress)
+        });
+        match loaded {
+            Ok(result) => result,
+            Err(contradiction) => Err(self.discard(disk, contradiction)),
+        }
+    }
+
+    /// Discards a state that lacks records which the cursor has passed, and returns the error to report.
+    fn discard(&mut self, disk: &dyn Disk, contradiction: Contradiction) -> OpenError {
+        *self = Preload::default();
+        // Only a read with one thread tells the offset of the record.
+        match crate::inspect(disk, &mut |_| ()) {
+            Err(error @ OpenError::Refused { .. }) => error,
+            _ => OpenError::Refused {
+                file: segment_name(contradiction.segment),
+                offset: 0,
+                reason: contradiction.reason.into(),
+            },
+        }
     }
 }

@@ -13,8 +13,8 @@ use dunlin_time::{ClockReading, WallTime};
 
 use super::{FormatVersion, RecordReader, kind};
 use crate::{
-    Change, DeliveryState, EntryKey, QueueEntry, QueuedDelivery, RetainedChange, SessionRecord,
-    StoreState, SubscriptionFlags, SubscriptionState,
+    Change, DecodedRecords, DeliveryState, EntryKey, QueueEntry, QueuedDelivery, RetainedChange,
+    SessionRecord, StoreState, SubscriptionFlags, SubscriptionState,
 };
 
 const ID: PacketId = NonZeroU16::new(300).unwrap();
@@ -286,6 +286,29 @@ fn provenance_and_identity_have_their_own_kinds_from_version_4() {
                 assert_eq!(session.identity.as_deref(), Some("u1:a"));
             }
         }
+    }
+}
+
+#[test]
+fn decoded_records_have_the_effect_of_reading_them() {
+    let describe = |state: &StoreState| {
+        let totals = (state.format, state.live_bytes, state.retained.len());
+        format!("{totals:?} {:?} {:?}", state.sessions, state.messages)
+    };
+    let mut expected = StoreState::recovering();
+    let mut records = Vec::new();
+    for (change, _) in changes() {
+        let mut bytes = Vec::new();
+        change.write(FormatVersion::NEWEST, &mut bytes);
+        expected.read(&bytes, 1, &mut Vec::new()).unwrap();
+        records.push(bytes);
+        let mut decoded = DecodedRecords::new(1);
+        for bytes in &records {
+            decoded.push(bytes, &mut Vec::new()).unwrap();
+        }
+        let mut state = StoreState::recovering();
+        decoded.apply_to(&mut state).unwrap();
+        assert_eq!(describe(&state), describe(&expected));
     }
 }
 
