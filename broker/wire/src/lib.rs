@@ -42,6 +42,18 @@ pub trait Wire: Sized {
         let is_present: bool = input.read()?;
         is_present.then(|| input.read()).transpose()
     }
+
+    /// Writes a `Vec<Self>`: its length, and then the items. Bytes override this to be copied at once.
+    fn put_list(items: &[Self], out: &mut Vec<u8>) {
+        (items.len() as u64).put(out);
+        items.iter().for_each(|item| item.put(out));
+    }
+
+    /// Reverses [`put_list`](Self::put_list).
+    fn read_list(input: &mut Reader<'_>) -> Result<Vec<Self>, DecodeError> {
+        let length: u64 = input.read()?;
+        (0..length).map(|_| input.read()).collect()
+    }
 }
 
 /// Enum whose variants were introduced in different cluster versions.
@@ -200,17 +212,23 @@ impl Wire for u8 {
     fn read(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         input.byte()
     }
+
+    fn put_list(items: &[Self], out: &mut Vec<u8>) {
+        put_bytes(items, out);
+    }
+
+    fn read_list(input: &mut Reader<'_>) -> Result<Vec<Self>, DecodeError> {
+        input.bytes().map(<[u8]>::to_vec)
+    }
 }
 
 impl<T: Wire> Wire for Vec<T> {
     fn put(&self, out: &mut Vec<u8>) {
-        (self.len() as u64).put(out);
-        self.iter().for_each(|item| item.put(out));
+        T::put_list(self, out);
     }
 
     fn read(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let length: u64 = input.read()?;
-        (0..length).map(|_| input.read()).collect()
+        T::read_list(input)
     }
 }
 
@@ -389,6 +407,16 @@ mod tests {
         let mut overflowing = Vec::new();
         (u64::MAX, 1_000_000_000_u32).put(&mut overflowing);
         assert!(decode::<Duration>(&overflowing).is_err());
+    }
+
+    #[test]
+    fn bytes_are_encoded_like_other_lists() {
+        let mut out = Vec::new();
+        vec![7_u8, 200].put(&mut out);
+        assert_eq!(out, [2, 7, 200]);
+        assert_eq!(decode(&out), Ok(vec![7_u8, 200]));
+        assert_eq!(decode(&[2, 7, 8]), Ok(vec![7_u16, 8]));
+        assert!(decode::<Vec<u8>>(&[3, 7, 200]).is_err());
     }
 
     #[test]
