@@ -73,9 +73,7 @@ pub(crate) async fn can_fail_back(view: &ClusterView, router: &Router) -> bool {
             .store(member.store)
             .is_some_and(|store| store.followers.contains(&owner.node.id)),
         None => {
-            if state
-                .sessions()
-                .any(|(_, session)| session.store == member.store)
+            if state.session_count(member.store) > 0
                 || !view.has_handed_over_retained
                 || router.has_orphaned_backlogs()
                 || router.has_messages_for(SHARED_MESSAGES_ON_DISK_QUEUE_ID)

@@ -104,7 +104,7 @@ pub(crate) fn handover_target(
     let own = state.member(me).ok().filter(is_ready);
     let own = own.filter(|_| view.is_up);
     let store = own.ok_or(Impossible("this node is not ready"))?.store;
-    if !state.sessions().any(|(_, session)| session.store == store) {
+    if state.session_count(store) == 0 {
         return Err(NoSessions);
     }
     let machine = state.failover_parent(me).unwrap_or(me);

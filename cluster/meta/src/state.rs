@@ -196,6 +196,11 @@ impl ClusterState {
         self.sessions.by_client.iter()
     }
 
+    /// Returns the number of persistent sessions in a session store.
+    pub fn session_count(&self, store: StoreId) -> usize {
+        self.sessions.by_client.count_in(store)
+    }
+
     /// Returns all persistent sessions as a table that is cheap to clone.
     pub fn session_table(&self) -> &SessionTable {
         &self.sessions.by_client

@@ -1,7 +1,5 @@
 //! State of the cluster for `dunlin cluster status`, the API and the dashboard.
 
-use std::collections::HashMap;
-
 use dunlin_api::cluster::{
     Cluster, ClusterProblem, Member, MovingStore, OutdatedReplica, UnavailableStore,
 };
@@ -11,8 +9,8 @@ use dunlin_subsystems::version;
 use dunlin_text::timestamps::unix_seconds;
 
 /// Returns the state of the cluster from the perspective of this node. `None` if the broker is
-/// stopping. The numbers of sessions and filters are `None` unless `has_counts` is set, which visits all
-/// persistent sessions of the cluster.
+/// stopping. The numbers of sessions and filters are `None` unless `has_counts` is set, which can visit many
+/// filters.
 pub async fn status(node: &Node, has_counts: bool) -> Option<Cluster> {
     let view = node.status_view().await?;
     let peers = node.peers();
@@ -20,13 +18,7 @@ pub async fn status(node: &Node, has_counts: bool) -> Option<Cluster> {
         view: &view,
         peers: &peers,
     };
-    let mut sessions = HashMap::<_, usize>::new();
-    if has_counts {
-        for (_, session) in view.state.sessions() {
-            *sessions.entry(session.store).or_default() += 1;
-        }
-    }
-    let sessions_in = |store| has_counts.then(|| sessions.get(&store).copied().unwrap_or(0));
+    let sessions_in = |store| has_counts.then(|| view.state.session_count(store));
     let members = view.state.members().map(|member| {
         let id = member.node.id;
         let peer = peers.iter().find(|peer| peer.node == id);

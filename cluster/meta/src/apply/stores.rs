@@ -81,7 +81,7 @@ impl Transition<'_> {
 
     pub fn fail_back(&mut self, from: NodeId, id: StoreId) -> Result<(), Refusal> {
         let owner = self.state.preferred_owner(id).map(|owner| owner.node.id);
-        let is_over = owner.is_none() && !self.state.sessions().any(|(_, it)| it.store == id);
+        let is_over = owner.is_none() && self.state.session_count(id) == 0;
         let parent = self.state.failover_parent(from);
         let parent = parent.filter(|_| self.state.has_replica_sets());
         let store = self.state.stores.owned_by(from, id)?;

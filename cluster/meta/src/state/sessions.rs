@@ -1,6 +1,7 @@
 //! Persistent sessions of all clients.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use crate::ids::{ClientHash, Generation, StoreId};
@@ -20,7 +21,11 @@ pub struct PersistentSession {
 ///
 /// A clone takes no time and shares its memory with the original, except for the parts that either changes afterwards.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct SessionTable(Table<ClientHash, PackedSession>);
+pub struct SessionTable {
+    rows: Table<ClientHash, PackedSession>,
+    /// Number of sessions in each store that has any.
+    counts: BTreeMap<StoreId, usize>,
+}
 
 /// [`PersistentSession`] without padding, because every node has one for each client.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -32,52 +37,82 @@ struct PackedSession {
 impl SessionTable {
     /// Returns the persistent session of a client.
     pub fn get(&self, client: ClientHash) -> Option<PersistentSession> {
-        self.0.get(&client).map(|session| session.unpack())
+        self.rows.get(&client).map(|session| session.unpack())
     }
 
     /// Returns all clients with their sessions.
     pub fn iter(&self) -> impl Iterator<Item = (ClientHash, PersistentSession)> {
-        let rows = self.0.iter();
+        let rows = self.rows.iter();
         rows.map(|(client, session)| (*client, session.unpack()))
     }
 
     /// Returns all clients with their sessions, in the order of [`SessionTable::iter`].
     pub(crate) fn into_rows(self) -> impl Iterator<Item = (ClientHash, PersistentSession)> {
-        let rows = self.0.into_rows();
+        let rows = self.rows.into_rows();
         rows.map(|(client, session)| (client, session.unpack()))
     }
 
-    /// Returns the number of sessions. Takes about one step for every hundred of them.
+    /// Returns the number of sessions.
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.counts.values().sum()
     }
 
     /// Returns whether there are no sessions.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.counts.is_empty()
+    }
+
+    /// Returns the number of sessions in a store.
+    pub fn count_in(&self, store: StoreId) -> usize {
+        self.counts.get(&store).copied().unwrap_or(0)
     }
 
     /// Sets the persistent session of a client.
     pub fn insert(&mut self, client: ClientHash, session: PersistentSession) {
-        let packed = PackedSession {
-            store: session.store,
-            generation: session.generation.0.to_le_bytes(),
-        };
-        self.0.insert(client, packed);
+        let replaced = self.rows.insert(client, PackedSession::new(session));
+        self.count_added(session.store);
+        self.count_removed(replaced);
     }
 
     /// Removes the persistent session of a client, if it has one.
     pub fn remove(&mut self, client: ClientHash) {
-        self.0.remove(&client);
+        let removed = self.rows.remove(&client);
+        self.count_removed(removed);
     }
 
     /// Keeps the sessions in the stores for which `keep` returns `true`.
     pub fn retain_stores(&mut self, keep: impl Fn(&StoreId) -> bool) {
-        self.0.retain(|_, session| keep(&session.store));
+        // A store is usually empty when it is removed, so no session needs to be visited.
+        if !self.counts.keys().all(&keep) {
+            self.rows.retain(|_, session| keep(&session.store));
+            self.counts.retain(|store, _| keep(store));
+        }
+    }
+
+    fn count_added(&mut self, store: StoreId) {
+        *self.counts.entry(store).or_default() += 1;
+    }
+
+    fn count_removed(&mut self, session: Option<PackedSession>) {
+        if let Some(session) = session
+            && let Entry::Occupied(mut count) = self.counts.entry(session.store)
+        {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
+        }
     }
 }
 
 impl PackedSession {
+    fn new(session: PersistentSession) -> Self {
+        PackedSession {
+            store: session.store,
+            generation: session.generation.0.to_le_bytes(),
+        }
+    }
+
     fn unpack(self) -> PersistentSession {
         PersistentSession {
             store: self.store,
@@ -179,5 +214,28 @@ mod tests {
         table.insert(client, session);
         assert_eq!(table.get(client), Some(session));
         assert!(table.iter().eq([(client, session)]));
+    }
+
+    #[test]
+    fn the_counts_follow_additions_moves_and_removals() {
+        let stores = [1, 2, 3].map(|number| StoreId::new(number).unwrap());
+        let mut table = SessionTable::default();
+        for step in 0..2_000 {
+            let [client, store, action, ..] = crate::hash::mix(step).to_le_bytes();
+            let client = ClientHash([client % 16; 16]);
+            let store = stores[usize::from(store) % stores.len()];
+            let generation = Generation(step);
+            match action {
+                0..8 => table.retain_stores(|other| *other != store),
+                8..100 => table.remove(client),
+                _ => table.insert(client, PersistentSession { store, generation }),
+            }
+            for store in stores {
+                let sessions = table.iter().filter(|(_, session)| session.store == store);
+                assert_eq!(table.count_in(store), sessions.count());
+            }
+            assert_eq!(table.len(), table.iter().count());
+            assert_eq!(table.is_empty(), table.iter().next().is_none());
+        }
     }
 }

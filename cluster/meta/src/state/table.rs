@@ -29,14 +29,6 @@ struct Page<K, V> {
 }
 
 impl<K: Ord + Clone, V: Clone> Table<K, V> {
-    pub fn len(&self) -> usize {
-        self.pages.iter().map(|page| page.rows.len()).sum()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.pages.is_empty()
-    }
-
     pub fn iter(&self) -> impl Iterator<Item = &(K, V)> {
         self.pages.iter().flat_map(|page| page.rows.iter())
     }
@@ -213,7 +205,7 @@ mod tests {
             twin.retain(|key, _| key % 3 > 0);
             for (table, twin) in copies.into_iter().chain([(table, twin)]) {
                 prop_assert!(table.iter().map(|(key, value)| (key, value)).eq(&twin));
-                prop_assert_eq!((table.len(), table.is_empty()), (twin.len(), twin.is_empty()));
+                prop_assert!(table.pages.iter().all(|page| !page.rows.is_empty()));
                 let pages = table.pages.iter();
                 prop_assert!(pages.is_sorted_by(|one, next| one.from < next.from));
             }

@@ -137,11 +137,9 @@ impl SessionDirectory {
         drop(previous);
     }
 
-    /// Returns the number of sessions in a store. Visits all sessions of the cluster.
+    /// Returns the number of sessions in a store.
     pub fn count_sessions(&self, store: StoreId) -> usize {
-        let sessions = self.sessions.read().clone();
-        let stores = sessions.iter().map(|(_, session)| session.store);
-        stores.filter(|other| *other == store).count()
+        self.sessions.read().count_in(store)
     }
 
     /// Removes a session store with all its sessions.

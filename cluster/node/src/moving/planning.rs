@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_meta::{ClientHash, NodeId, StoreId};
+use dunlin_meta::{NodeId, StoreId};
 use dunlin_router::{Dispatch, Session};
 use tokio::task::spawn_local;
 use tokio::time::sleep;
@@ -148,10 +148,12 @@ async fn choose_sessions_to_move_here(
         && let Some(owner) = directory.owner(store)
         && let Some(view) = node.view().await
     {
-        let sessions = view.state.sessions();
-        let placed = sessions.map(|(client, session)| (client, session.store));
-        let counts = count_sessions(placed, &moves.spread.runnable(), |client_id| {
-            directory.client_hash(client_id)
+        let state = &view.state;
+        let totals = state
+            .stores()
+            .map(|(id, _)| (id, state.session_count(id) as u64));
+        let counts = count_sessions(totals.collect(), &moves.spread.runnable(), |client_id| {
+            Some(state.session(directory.client_hash(client_id)?)?.store)
         });
         let spare = session_count_to_take_over(
             &counts,
@@ -185,25 +187,26 @@ async fn choose_sessions_to_move_here(
     batches
 }
 
-/// Counts the sessions in each store, except for the `spread` ones and their dead letters.
+/// Subtracts the `spread` sessions and their dead letters from the number of sessions in each store.
 ///
 /// Spread sessions only move by name, one at a time. A batch that asked for their number would stay empty, and would
 /// involve all nodes at every tick until the last of them has moved.
 fn count_sessions(
-    placed: impl Iterator<Item = (ClientHash, StoreId)>,
+    mut counts: HashMap<StoreId, u64>,
     spread: &[Arc<str>],
-    hash: impl Fn(&str) -> Option<ClientHash>,
+    store_of: impl Fn(&str) -> Option<StoreId>,
 ) -> HashMap<StoreId, u64> {
     let mut excluded = HashSet::new();
     for client_id in spread {
-        excluded.extend(hash(client_id));
-        if let Some(dead_letters) = dead_letters_of(client_id) {
-            excluded.extend(hash(&dead_letters));
-        }
+        excluded.insert(client_id.to_string());
+        excluded.extend(dead_letters_of(client_id));
     }
-    let mut counts = HashMap::new();
-    for (_, store) in placed.filter(|(client, _)| !excluded.contains(client)) {
-        *counts.entry(store).or_default() += 1;
+    for client_id in &excluded {
+        if let Some(store) = store_of(client_id)
+            && let Some(count) = counts.get_mut(&store)
+        {
+            *count = count.saturating_sub(1);
+        }
     }
     counts
 }
@@ -259,13 +262,12 @@ mod tests {
         };
         let client_ids = ["$queue.jobs", "$dead.jobs", "$stream.log", "sensor"];
         let spread = ["$queue.jobs", "$stream.log"].map(Arc::<str>::from);
-        let hash = |client_id: &str| {
-            let position = client_ids.iter().position(|other| *other == client_id)?;
-            Some(ClientHash([position as u8; 16]))
-        };
         let requested = |remaining: &[&str]| {
-            let clients = remaining.iter().copied().filter_map(hash);
-            let counts = count_sessions(clients.map(|client| (client, removed)), &spread, hash);
+            let totals = HashMap::from([(removed, remaining.len() as u64)]);
+            let counts = count_sessions(totals, &spread, |client_id| {
+                let position = remaining.iter().position(|other| *other == client_id);
+                position.map(|_| removed)
+            });
             session_count_to_take_over(&counts, &stores, own, removed, true)
         };
         assert_eq!(requested(&client_ids), 1);

@@ -172,7 +172,7 @@ impl<'a> ClusterHealth<'a> {
                 outdated: self
                     .newest_reachable_outdated_replica(id)
                     .and_then(|it| Some((name(it.node)?, it.since))),
-                sessions: state.sessions().filter(|(_, it)| it.store == id).count(),
+                sessions: state.session_count(id),
             })
         });
         stores.filter(|store| store.sessions > 0).collect()
