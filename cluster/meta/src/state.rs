@@ -73,6 +73,20 @@ impl ClusterState {
         self.last_applied
     }
 
+    /// Returns a copy for display, which has the numbers of sessions and filters, but not the sessions and filters
+    /// themselves. Unlike a clone, it doesn't keep their memory when they change. Never apply entries to it.
+    pub fn summary(&self) -> ClusterState {
+        let mut summary = self.clone();
+        summary.sessions = Sessions {
+            by_client: self.sessions.by_client.counts_only(),
+            ..Sessions::default()
+        };
+        for store in summary.stores.by_id.values_mut() {
+            store.omit_filters();
+        }
+        summary
+    }
+
     /// Returns the identity of the cluster, or `None` before the first log entry.
     pub fn cluster(&self) -> Option<&ClusterIdentity> {
         self.cluster.as_ref()

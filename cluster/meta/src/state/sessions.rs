@@ -89,6 +89,14 @@ impl SessionTable {
         }
     }
 
+    /// Returns a table that has only the numbers of sessions.
+    pub(crate) fn counts_only(&self) -> Self {
+        SessionTable {
+            rows: Table::default(),
+            counts: self.counts.clone(),
+        }
+    }
+
     fn count_added(&mut self, store: StoreId) {
         *self.counts.entry(store).or_default() += 1;
     }

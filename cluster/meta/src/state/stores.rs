@@ -28,6 +28,8 @@ pub struct SessionStore {
     pub clean_routes: Routes,
     /// Topic filters that persistent sessions subscribe to, connected or offline.
     pub persistent_routes: Routes,
+    /// Number of different filters that a [summary](crate::ClusterState::summary) has left out.
+    omitted_filter_count: usize,
 }
 
 /// Copy of a session store that may lack acknowledged changes.
@@ -67,6 +69,7 @@ impl SessionStore {
             retained: RetainedState::Loading,
             clean_routes: Routes::default(),
             persistent_routes: Routes::default(),
+            omitted_filter_count: 0,
         }
     }
 
@@ -102,7 +105,14 @@ impl SessionStore {
 
     /// Returns the number of different filters. Visits those of clean or of persistent sessions, whichever are fewer.
     pub fn topic_filter_count(&self) -> usize {
-        self.clean_routes.union_len(&self.persistent_routes)
+        self.omitted_filter_count + self.clean_routes.union_len(&self.persistent_routes)
+    }
+
+    /// Drops the filters, but keeps their number.
+    pub(crate) fn omit_filters(&mut self) {
+        self.omitted_filter_count = self.topic_filter_count();
+        self.clean_routes = Routes::default();
+        self.persistent_routes = Routes::default();
     }
 
     /// Returns the outdated copy of the store on a node.

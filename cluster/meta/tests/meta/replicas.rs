@@ -230,7 +230,16 @@ fn restarted(state: &ClusterState) -> ClusterState {
 }
 
 fn check(state: &ClusterState) {
+    let summary = state.summary();
+    assert_eq!(summary.sessions().count(), 0);
     for (id, store) in state.stores() {
+        let sessions = state.sessions().filter(|(_, session)| session.store == id);
+        assert_eq!(summary.session_count(id), sessions.count());
+        let summarized = summary.store(id).expect("a summary has all stores");
+        assert_eq!(
+            summarized.topic_filter_count(),
+            store.topic_filter_interests().count()
+        );
         let owner = state.member(store.owner).expect("a store has an owner");
         if owner.status == MemberStatus::Down {
             assert!(

@@ -1,5 +1,6 @@
 //! Reports and status of a node with a slow disk. They don't need the metadata thread, which may wait for that disk.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -60,12 +61,17 @@ impl Node {
     }
 
     /// Like [`Node::view`], but repeats the previous result while the metadata thread waits for a slow disk. The result
-    /// is only for display.
+    /// is only for display, and may have only a [summary](dunlin_meta::ClusterState::summary) of the state.
     pub async fn status_view(&self) -> Option<ClusterView> {
         let mut current = std::pin::pin!(self.view());
         loop {
             if let Ok(view) = timeout(VIEW_TIMEOUT, &mut current).await {
-                self.status_view.lock().clone_from(&view);
+                // The whole state would keep a second copy of each page of sessions and filters that changes later.
+                let summary = view.as_ref().map(|view| ClusterView {
+                    state: Arc::new(view.state.summary()),
+                    ..view.clone()
+                });
+                *self.status_view.lock() = summary;
                 return view;
             }
             let disk = *self.disk.lock();

@@ -39,7 +39,7 @@ const MIN_KEPT_ENTRIES: usize = 16_000;
 /// Highest limit for the number of applied log entries that stay in memory.
 const MAX_KEPT_ENTRIES: usize = 60_000;
 /// Maximum size of the applied log entries that stay in memory.
-const KEPT_ENTRY_BYTES: usize = 32 << 20;
+const KEPT_ENTRY_BYTES: usize = 16 << 20;
 
 /// Size of the chunks of a snapshot that are written and synced in one step.
 const SNAPSHOT_STEP_BYTES: usize = 2 << 20;
