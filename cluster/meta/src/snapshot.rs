@@ -19,6 +19,9 @@ use crate::wire::{DecodeError, Reader, wire_enum, wire_struct};
 /// First byte of each chunk of a snapshot. The chunk number follows, counting from 0, and then the items.
 const FORMAT: u8 = 1;
 
+/// Number of [`Item::Route`] in the encoding.
+const ROUTE_ITEM: u8 = 6;
+
 /// Item of a snapshot. [`ClusterState::snapshot`] defines their order.
 enum Item {
     Head {
@@ -198,7 +201,15 @@ impl SnapshotDecoder {
             if self.complete {
                 return Err(DecodeError("unexpected data after the end of a snapshot"));
             }
-            self.add_item(input.read()?)?;
+            // An `Item` would need an allocation for each of millions of filters.
+            if let Some(fields) = input.0.strip_prefix(&[ROUTE_ITEM]) {
+                input = Reader(fields);
+                let store = input.read()?;
+                let filter = input.text()?;
+                self.add_route(store, filter, input.read()?)?;
+            } else {
+                self.add_item(input.read()?)?;
+            }
         }
         let entries = &mut self.state.access.document.entries;
         entries.extend(self.access_entries.drain(..));
@@ -217,6 +228,23 @@ impl SnapshotDecoder {
             invariants::check_sessions(&self.state).map_err(DecodeError)?;
         }
         Ok(self.state)
+    }
+
+    fn add_route(
+        &mut self,
+        store: StoreId,
+        name: &str,
+        interest: Interest,
+    ) -> Result<(), DecodeError> {
+        let store = self.state.stores.by_id.get_mut(&store);
+        let store = store.ok_or(DecodeError("route without a store"))?;
+        if let Some(qos) = interest.clean {
+            store.clean_routes.append(name, qos);
+        }
+        if let Some(qos) = interest.persistent {
+            store.persistent_routes.append(name, qos);
+        }
+        Ok(())
     }
 
     fn add_item(&mut self, item: Item) -> Result<(), DecodeError> {
@@ -264,18 +292,7 @@ impl SnapshotDecoder {
                 store,
                 filter,
                 interest,
-            } => {
-                let store = state.stores.by_id.get_mut(&store);
-                let store = store.ok_or(DecodeError("route without a store"))?;
-                for (routes, qos) in [
-                    (&mut store.clean_routes, interest.clean),
-                    (&mut store.persistent_routes, interest.persistent),
-                ] {
-                    if qos.is_some() {
-                        routes.set(&filter, qos);
-                    }
-                }
-            }
+            } => self.add_route(store, &filter, interest)?,
             Item::Replicas {
                 store,
                 followers,
@@ -293,15 +310,11 @@ impl SnapshotDecoder {
                 filter,
                 interest,
             } => {
-                let filter = RouteName::of_partition(&filter, &partition).into();
-                self.add_item(Item::Route {
-                    store,
-                    filter,
-                    interest,
-                })?;
+                let name = RouteName::of_partition(&filter, &partition);
+                self.add_route(store, &name, interest)?;
             }
             Item::Session { client, session } => {
-                state.sessions.by_client.insert(client, session);
+                state.sessions.by_client.append(client, session);
             }
             Item::DurableFilters { client, filters } => {
                 state.sessions.set_durable_filters(client, filters);

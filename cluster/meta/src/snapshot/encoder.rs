@@ -162,22 +162,21 @@ impl SessionStore {
             outdated: self.outdated.clone(),
             placement: self.placement.clone(),
         });
-        let route = move |name: &str, clean, persistent| {
-            let name = RouteName::parse(name);
-            let filter = name.filter.into();
+        let route = move |name: Box<str>, clean, persistent| {
             let interest = Interest { clean, persistent };
-            match name.partition.map(Box::from) {
-                Some(partition) => Item::PartitionRoute {
+            let RouteName { filter, partition } = RouteName::parse(&name);
+            if let Some(partition) = partition {
+                return Item::PartitionRoute {
                     store,
-                    partition,
-                    filter,
+                    partition: partition.into(),
+                    filter: filter.into(),
                     interest,
-                },
-                None => Item::Route {
-                    store,
-                    filter,
-                    interest,
-                },
+                };
+            }
+            Item::Route {
+                store,
+                filter: name,
+                interest,
             }
         };
         let clean = self.clean_routes.into_filters();
@@ -188,8 +187,8 @@ impl SessionStore {
                 self.wanted_copies
                     .map(|count| Item::WantedCopies { store, count }),
             )
-            .chain(clean.map(move |(filter, qos)| route(&filter, Some(qos), None)))
-            .chain(persistent.map(move |(filter, qos)| route(&filter, None, Some(qos))))
+            .chain(clean.map(move |(filter, qos)| route(filter, Some(qos), None)))
+            .chain(persistent.map(move |(filter, qos)| route(filter, None, Some(qos))))
     }
 }
 

@@ -108,6 +108,18 @@ impl FilterTable {
         }
     }
 
+    /// Inserts a filter like [`FilterTable::insert`], but much faster if filters are added in ascending order.
+    pub fn append(&mut self, key: Key<'_>, qos: u8) -> Option<u8> {
+        if let Some(Page { rows, .. }) = self.pages_mut().last_mut()
+            && !rows.is_full()
+            && rows.entries.last().is_some_and(|last| last.hash < key.hash)
+        {
+            Arc::make_mut(rows).push(key, qos);
+            return None;
+        }
+        self.insert(key, qos)
+    }
+
     /// Removes a filter and returns its QoS.
     pub fn remove(&mut self, key: Key<'_>) -> Option<u8> {
         let (page, Ok(row)) = self.find(key) else {
@@ -257,6 +269,18 @@ impl Rows {
         }
     }
 
+    /// Adds a row after all others, and expects further ones. Spare capacity is released when the page is full.
+    fn push(&mut self, key: Key<'_>, qos: u8) {
+        let Key { hash, filter } = key;
+        self.entries.reserve_exact(PAGE_ROWS - self.len());
+        self.text.push_str(filter);
+        let end = self.text.len() as u32;
+        self.entries.push(Entry { hash, end, qos });
+        if self.is_full() {
+            *self = self.copy(0..self.len());
+        }
+    }
+
     /// Removes a row and returns its QoS.
     fn remove(&mut self, row: usize) -> u8 {
         let filter = self.start(row)..self.start(row + 1);
@@ -342,6 +366,7 @@ mod tests {
                 let key = keys[number];
                 match action {
                     0 => prop_assert_eq!(table.remove(key), twin.remove(&key)),
+                    1 => prop_assert_eq!(table.append(key, action), twin.insert(key, action)),
                     _ => prop_assert_eq!(table.insert(key, action), twin.insert(key, action)),
                 }
                 prop_assert_eq!(table.get(key), twin.get(&key).copied());
@@ -388,6 +413,14 @@ mod tests {
             table.insert(*key, 1);
         }
         assert_eq!(table.pages.len(), 100);
+        let mut appended = FilterTable::default();
+        for key in &keys {
+            appended.append(*key, 1);
+        }
+        assert!(appended == table && appended.pages.len() == 100);
+        for Page { rows, .. } in appended.pages.iter() {
+            assert_eq!(rows.text.capacity(), rows.text.len());
+        }
         for key in keys.chunks(32).flat_map(|keys| &keys[1..]) {
             table.remove(*key);
         }

@@ -75,14 +75,25 @@ impl Routes {
             Some(qos) => self.table.insert(key, qos),
             None => self.table.remove(key),
         };
+        self.update_hash(key, before, qos);
+        before != qos
+    }
+
+    /// Sets the QoS of a filter like [`Routes::set`], but much faster if filters are added in the order of the table.
+    pub(crate) fn append(&mut self, filter: &str, qos: u8) {
+        let key = Key::new(filter);
+        let before = self.table.append(key, qos);
+        self.update_hash(key, before, Some(qos));
+    }
+
+    fn update_hash(&mut self, key: Key<'_>, before: Option<u8>, after: Option<u8>) {
         let [added, removed] =
-            [qos, before].map(|qos| qos.map_or(0, |qos| hash_with(key.hash, &[qos])));
+            [after, before].map(|qos| qos.map_or(0, |qos| hash_with(key.hash, &[qos])));
         self.hash = self.hash.wrapping_add(added).wrapping_sub(removed);
         debug_assert!(
             !self.table.is_empty() || self.hash == 0,
             "the hash has filters that the table lacks"
         );
-        before != qos
     }
 
     /// Returns each filter with the highest subscribed QoS, in the order of [`Routes::iter`].

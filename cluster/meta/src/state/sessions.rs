@@ -74,6 +74,13 @@ impl SessionTable {
         self.count_removed(replaced);
     }
 
+    /// Sets a session like [`SessionTable::insert`], but much faster if sessions are added in the order of the table.
+    pub(crate) fn append(&mut self, client: ClientHash, session: PersistentSession) {
+        let replaced = self.rows.append(client, PackedSession::new(session));
+        self.count_added(session.store);
+        self.count_removed(replaced);
+    }
+
     /// Removes the persistent session of a client, if it has one.
     pub fn remove(&mut self, client: ClientHash) {
         let removed = self.rows.remove(&client);

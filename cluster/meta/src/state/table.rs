@@ -53,6 +53,20 @@ impl<K: Ord + Clone, V: Clone> Table<K, V> {
         }
     }
 
+    /// Inserts a row like [`Table::insert`], but much faster if rows are added in ascending order.
+    pub fn append(&mut self, key: K, value: V) -> Option<V> {
+        if let Some(Page { rows, .. }) = self.pages_mut().last_mut()
+            && rows.len() < PAGE_ROWS
+            && rows.last().is_some_and(|last| last.0 < key)
+        {
+            let rows = Arc::make_mut(rows);
+            rows.reserve_exact(PAGE_ROWS - rows.len());
+            rows.push((key, value));
+            return None;
+        }
+        self.insert(key, value)
+    }
+
     pub fn remove(&mut self, key: &K) -> Option<V> {
         let (page, Ok(row)) = self.find(key) else {
             return None;
@@ -197,6 +211,7 @@ mod tests {
                 }
                 match action {
                     0 => prop_assert_eq!(table.remove(&key), twin.remove(&key)),
+                    1 => prop_assert_eq!(table.append(key, step), twin.insert(key, step)),
                     _ => prop_assert_eq!(table.insert(key, step), twin.insert(key, step)),
                 }
                 prop_assert_eq!(table.get(&key), twin.get(&key));
@@ -221,6 +236,16 @@ mod tests {
         for Page { rows, .. } in table.pages.iter() {
             assert!(rows.capacity() < rows.len() + SPARE_ROWS);
         }
+    }
+
+    #[test]
+    fn appended_rows_fill_their_pages() {
+        let mut table: Table<usize, ()> = Table::default();
+        for key in 0..3 * PAGE_ROWS {
+            table.append(key, ());
+        }
+        assert!(table.iter().map(|row| row.0).eq(0..3 * PAGE_ROWS));
+        assert_eq!(table.pages.len(), 3);
     }
 
     #[test]
