@@ -76,6 +76,8 @@ pub enum Change {
         store: StoreId,
         /// The topic filter.
         filter: Box<str>,
+        /// The store's previous interest in the filter.
+        before: Interest,
         /// The store's new interest in the filter.
         interest: Interest,
     },

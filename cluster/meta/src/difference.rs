@@ -2,6 +2,7 @@
 
 use crate::changes::Change;
 use crate::ids::StoreId;
+use crate::join::join;
 use crate::state::ClusterState;
 use crate::state::members::{Member, MemberStatus};
 use crate::state::routes::Interest;
@@ -17,8 +18,10 @@ impl ClusterState {
     /// these changes, apply [`route_changes_since`](Self::route_changes_since), and take the new sessions from
     /// [`session_table`](Self::session_table).
     pub fn changes_since(&self, older: &ClusterState, mut report: impl FnMut(Change)) {
-        for (client, PersistentSession { store, generation }) in older.sessions() {
-            if self.session(client) != Some(PersistentSession { store, generation }) {
+        for (client, before, now) in join(older.sessions(), self.sessions()) {
+            if let Some(PersistentSession { store, generation }) = before
+                && before != now
+            {
                 report(Change::SessionEnded {
                     client,
                     store,
@@ -46,15 +49,21 @@ impl ClusterState {
         }
     }
 
-    /// Reports each topic filter in which a session store has another interest than after the
-    /// [changes since](Self::changes_since) the older state. The arguments of `report` are those of a [`Change::Route`].
+    /// Reports each topic filter in which a session store has another interest than in the older state, or than after
+    /// the [changes since](Self::changes_since) that state. The arguments of `report` are the store, the filter, the
+    /// interest in the older state, and the interest in this one.
     pub fn route_changes_since(
         &self,
         older: &ClusterState,
-        mut report: impl FnMut(StoreId, &str, Interest),
+        mut report: impl FnMut(StoreId, &str, Interest, Interest),
     ) {
         for (id, store) in self.stores() {
             store.route_changes_since(id, older.store(id), &mut report);
+        }
+        for (id, store) in older.stores().filter(|(id, _)| self.store(*id).is_none()) {
+            for (filter, before) in store.topic_filter_interests() {
+                report(id, filter, before, Interest::default());
+            }
         }
     }
 }
@@ -140,27 +149,16 @@ impl SessionStore {
         &self,
         store: StoreId,
         older: Option<&SessionStore>,
-        report: &mut impl FnMut(StoreId, &str, Interest),
+        report: &mut impl FnMut(StoreId, &str, Interest, Interest),
     ) {
         let new = SessionStore::new(self.owner);
         let older = older.unwrap_or(&new);
         let has_incarnation_ended = self.has_incarnation_ended(older);
-        let before = |filter: &str| Interest {
-            clean: older
-                .clean_routes
-                .get(filter)
-                .filter(|_| !has_incarnation_ended),
-            persistent: older.persistent_routes.get(filter),
-        };
-        for (filter, interest) in self.topic_filter_interests() {
-            if interest != before(filter) {
-                report(store, filter, interest);
-            }
-        }
-        let none = Interest::default();
-        for (filter, _) in older.topic_filter_interests() {
-            if self.interest(filter) == none && before(filter) != none {
-                report(store, filter, none);
+        for (key, before, now) in join(older.sorted_interests(), self.sorted_interests()) {
+            let before = before.unwrap_or_default();
+            let now = now.unwrap_or_default();
+            if before != now || (has_incarnation_ended && now.clean.is_some()) {
+                report(store, key.filter, before, now);
             }
         }
     }

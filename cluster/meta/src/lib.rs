@@ -71,7 +71,8 @@
 //!     commands: vec![Command::Route { store, filter: "door/+".into(), interest }],
 //! };
 //! let changes = state.apply(5, subscribe.clone())?;
-//! assert_eq!(changes.made, [Change::Route { store, filter: "door/+".into(), interest }]);
+//! let before = Interest::default();
+//! assert_eq!(changes.made, [Change::Route { store, filter: "door/+".into(), before, interest }]);
 //!
 //! // If the response is lost, node 2 proposes the batch again. The repetition has no effect.
 //! assert_eq!(state.apply(6, subscribe), Err(Refusal::AlreadyApplied));
@@ -108,7 +109,7 @@
 //!  apply.rs  snapshot.rs  difference.rs  operations on the whole state
 //!  proposal.rs  layout.rs  changes.rs    entries of the log, their encoding and their effects
 //!  state.rs                              ClusterState, with its parts in state/
-//!  refusal.rs  wire.rs  ids.rs           types that the other modules share
+//!  refusal.rs  wire.rs  ids.rs  join.rs  parts that the other modules share
 //! ```
 //!
 //! [`Proposal`] and [`Command`] define the entries, and `apply.rs` applies them. `layout.rs` defines the encoding. A
@@ -121,6 +122,7 @@ mod changes;
 mod difference;
 pub mod hash;
 mod ids;
+mod join;
 mod layout;
 mod proposal;
 mod refusal;

@@ -135,12 +135,14 @@ impl Transition<'_> {
         interest: Interest,
     ) -> Result<(), Refusal> {
         let store = self.state.stores.owned_by(from, id)?;
+        let before = store.interest(&filter);
         let clean = store.clean_routes.set(&filter, interest.clean);
         let persistent = store.persistent_routes.set(&filter, interest.persistent);
         if clean || persistent {
             self.made.push(Change::Route {
                 store: id,
                 filter,
+                before,
                 interest,
             });
         }

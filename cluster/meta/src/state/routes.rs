@@ -50,6 +50,11 @@ impl Routes {
         self.table.is_empty()
     }
 
+    /// Returns each filter with the highest subscribed QoS, in ascending order of the keys.
+    pub(crate) fn rows(&self) -> impl Iterator<Item = (Key<'_>, u8)> {
+        self.table.iter()
+    }
+
     /// Returns the number of filters that are in at least one of the two tables.
     pub(crate) fn union_len(&self, other: &Routes) -> usize {
         if self.len() > other.len() {

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use crate::ids::{Incarnation, NodeId, StoreId, UnixTime};
+use crate::join::join;
 use crate::refusal::Refusal;
+use crate::state::filter_table::Key;
 use crate::state::routes::{Interest, Routes};
 
 /// Session store as recorded in the metadata log.
@@ -83,24 +85,14 @@ impl SessionStore {
 
     /// Returns every subscribed topic filter once with its interest, in no particular order.
     pub fn topic_filter_interests(&self) -> impl Iterator<Item = (&str, Interest)> {
-        let with_clean = self.clean_routes.iter().map(move |(filter, qos)| {
-            let interest = Interest {
-                clean: Some(qos),
-                persistent: self.persistent_routes.get(filter),
-            };
-            (filter, interest)
-        });
-        let persistent = self.persistent_routes.iter();
-        let only_persistent = persistent
-            .filter(|(filter, _)| self.clean_routes.get(filter).is_none())
-            .map(|(filter, qos)| {
-                let interest = Interest {
-                    clean: None,
-                    persistent: Some(qos),
-                };
-                (filter, interest)
-            });
-        with_clean.chain(only_persistent)
+        let rows = self.sorted_interests();
+        rows.map(|(key, interest)| (key.filter, interest))
+    }
+
+    /// Returns every subscribed topic filter once with its interest, in ascending order of the keys.
+    pub(crate) fn sorted_interests(&self) -> impl Iterator<Item = (Key<'_>, Interest)> {
+        let rows = join(self.clean_routes.rows(), self.persistent_routes.rows());
+        rows.map(|(key, clean, persistent)| (key, Interest { clean, persistent }))
     }
 
     /// Returns the number of different filters. Visits those of clean or of persistent sessions, whichever are fewer.

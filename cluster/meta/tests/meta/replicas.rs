@@ -50,8 +50,10 @@ impl Observed {
             Change::Route {
                 store,
                 filter,
+                before,
                 interest,
             } => {
+                assert_eq!(before, self.interest(store, &filter));
                 let reported = incarnation(state, store, interest);
                 self.routes.insert((store, filter), (interest, reported));
             }
@@ -92,6 +94,17 @@ impl Observed {
         }
         self.routes
             .retain(|_, (interest, _)| *interest != Interest::default());
+    }
+
+    fn interest(&self, store: StoreId, filter: &str) -> Interest {
+        let route = self.routes.get(&(store, filter.into()));
+        route.map_or(Interest::default(), |route| route.0)
+    }
+
+    /// Returns all routes without their incarnations.
+    fn interests(&self) -> BTreeMap<(StoreId, Box<str>), Interest> {
+        let routes = self.routes.iter();
+        routes.map(|(key, route)| (key.clone(), route.0)).collect()
     }
 
     /// Reads the data directly from a cluster state, to compare it with the data rebuilt from changes.
@@ -294,10 +307,17 @@ proptest! {
         }
         prop_assert_eq!(&follower, &Observed::of(&one));
         let (older, mut returned) = missed_from.unwrap_or_default();
+        // The changes of routes are also complete without the other changes.
+        let mut interests = returned.interests();
         one.changes_since(&older, |change| returned.follow(&one, change));
-        one.route_changes_since(&older, |store, filter, interest| {
-            returned.follow(&one, Change::Route { store, filter: filter.into(), interest });
+        one.route_changes_since(&older, |store, filter, before, interest| {
+            let replaced = interests.insert((store, filter.into()), interest);
+            assert_eq!(replaced.unwrap_or_default(), before);
+            let before = returned.interest(store, filter);
+            returned.follow(&one, Change::Route { store, filter: filter.into(), before, interest });
         });
+        interests.retain(|_, interest| *interest != Interest::default());
+        prop_assert_eq!(interests, follower.interests());
         let new_sessions = one.sessions().filter(|(client, session)| older.session(*client) != Some(*session));
         for (client, PersistentSession { store, generation }) in new_sessions {
             returned.follow(&one, Change::SessionBegan { client, store, generation });

@@ -232,10 +232,11 @@ fn after_a_snapshot_clean_routes_of_a_new_epoch_are_reported_again() {
     log.state
         .changes_since(&older, |change| changes.push(change));
     log.state
-        .route_changes_since(&older, |store, filter, interest| {
+        .route_changes_since(&older, |store, filter, before, interest| {
             changes.push(Change::Route {
                 store,
                 filter: filter.into(),
+                before,
                 interest,
             });
         });

@@ -62,7 +62,7 @@ impl Effects {
             self.perform_one(change, state, proposals);
         }
         if let Some(older) = replaced {
-            state.route_changes_since(older, |store, filter, interest| {
+            state.route_changes_since(older, |store, filter, _, interest| {
                 self.peers.set_route(store, filter, interest, state);
             });
             self.directory.share_sessions(state.session_table());
@@ -134,6 +134,7 @@ impl Effects {
                 store,
                 filter,
                 interest,
+                ..
             } => self.peers.set_route(store, &filter, interest, state),
             Change::CleanRoutesRemoved { store, routes, .. } => {
                 self.peers.update_routes(store, &routes, state);
