@@ -5,6 +5,7 @@ mod confirmations;
 mod delayed_removals;
 pub(crate) mod forwarder;
 pub(crate) mod groups;
+pub(crate) mod hashed_routes;
 pub(crate) mod incoming;
 pub(crate) mod interests;
 mod lane;

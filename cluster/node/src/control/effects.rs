@@ -59,10 +59,14 @@ impl Effects {
         let has_joined = |change: &Change| matches!(change, Change::Joined { .. });
         let have_stores_changed = have_members_changed || changes.iter().any(has_joined);
         for change in changes {
+            if replaced.is_none() {
+                self.routing.hashed.apply(&change);
+            }
             self.perform_one(change, state, proposals);
         }
         if let Some(older) = replaced {
-            state.route_changes_since(older, |store, filter, _, interest| {
+            state.route_changes_since(older, |store, filter, before, interest| {
+                self.routing.hashed.update(store, filter, before, interest);
                 self.peers.set_route(store, filter, interest, state);
             });
             self.directory.share_sessions(state.session_table());
@@ -141,6 +145,7 @@ impl Effects {
             }
             Change::StoreRemoved { store, routes } => {
                 self.peers.update_routes(store, &routes, state);
+                self.peers.update_store_link(store, state);
                 self.directory.remove_store(store);
                 self.sessions.drop_queue(store);
             }

@@ -245,8 +245,7 @@ impl ports::Forwarder for Forwarder {
         plan: &RemotePlan,
     ) -> Forwarded {
         let mut forwarded = Forwarded::default();
-        let routing = self.routing.clone();
-        let links = routing.links.load();
+        let links = self.routing.links.load();
         if let Some(stamp) = stamp {
             // Every node keeps retained messages, with or without subscribers.
             for link in links.values().filter(|link| link.is_up()) {

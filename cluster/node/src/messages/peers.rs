@@ -9,6 +9,7 @@ use dunlin_peer::Transport;
 use dunlin_router::{Recipients, Router};
 
 use crate::frames::messages::BatchHeader;
+use crate::messages::hashed_routes::HashedRoutes;
 use crate::messages::link::{Link, REFORWARDING_THREAD_NUMBER};
 use crate::messages::reroute::Rerouter;
 use crate::messages::routing_table::RoutingTable;
@@ -58,6 +59,7 @@ impl Peers {
 
     /// Creates the link to a new member, unless the member is this node.
     pub fn add(&mut self, node: NodeId, store: StoreId, state: &ClusterState) {
+        let is_new_store = !self.owners.contains_key(&store);
         self.owners.entry(store).or_insert(node);
         if node == self.me {
             return;
@@ -71,6 +73,10 @@ impl Peers {
             link.start_queueing(|_| ());
         }
         self.routing.links.insert(Arc::new(link));
+        // An existing store keeps its link until `update_owner`, which follows the rerouting of unconfirmed messages.
+        if is_new_store {
+            self.update_store_link(store, state);
+        }
     }
 
     fn connect(&self, node: NodeId, state: &ClusterState) {
@@ -101,7 +107,7 @@ impl Peers {
         self.routing.links.remove(node);
     }
 
-    /// Sets the interest of a session store in a topic filter.
+    /// Sets the interest of a session store in a topic filter. Ignores the filters of [`HashedRoutes`].
     pub fn set_route(
         &mut self,
         store: StoreId,
@@ -109,6 +115,9 @@ impl Peers {
         interest: Interest,
         state: &ClusterState,
     ) {
+        if HashedRoutes::accepts(filter) {
+            return;
+        }
         let owner = state.store(store).map(|store| store.owner);
         let serves = |owner| state.member(owner).is_ok_and(|it| it.store == store);
         let (link, interest) = match owner {
@@ -132,7 +141,10 @@ impl Peers {
 
     /// Updates the routes to a session store after some of its sessions have ended.
     pub fn update_routes(&mut self, store: StoreId, ended: &Routes, state: &ClusterState) {
-        for (filter, _) in ended.iter() {
+        for (filter, _) in ended
+            .iter()
+            .filter(|(filter, _)| !HashedRoutes::accepts(filter))
+        {
             let now = state.store(store);
             let interest = now.map_or(Interest::default(), |now| now.interest(filter));
             self.set_route(store, filter, interest, state);
@@ -157,6 +169,24 @@ impl Peers {
                 self.set_route(id, filter, interest, state);
             }
         }
+        self.update_store_link(id, state);
+    }
+
+    /// Sets the link for the hashed routes of a session store, after the store was created, assigned or removed.
+    pub fn update_store_link(&mut self, id: StoreId, state: &ClusterState) {
+        let serves = |owner| state.member(owner).is_ok_and(|member| member.store == id);
+        let link = match state.store(id).map(|store| store.owner) {
+            Some(owner) if !serves(owner) => Some(self.queue_only_link_for_offline_store(id)),
+            Some(owner) if owner != self.me => {
+                // If the owner has joined with the same log entry, a later change assigns the store again.
+                let Some(link) = self.routing.links.get(owner) else {
+                    return;
+                };
+                Some(link)
+            }
+            _ => None,
+        };
+        self.routing.set_store_link(id, link);
     }
 
     /// Returns the link for a session store that no node serves. The link only queues messages.

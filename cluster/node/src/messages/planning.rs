@@ -4,6 +4,7 @@
 mod tests;
 
 use dunlin_codec::Qos;
+use dunlin_meta::{Interest, StoreId};
 use dunlin_router::ports::{
     GroupDelivery, GroupDestination, LocalMembers, MemberCounts, OfflineDestination, PlanRequest,
     RemoteMembers, RemotePlan, StoreAction, StoreDelivery,
@@ -13,7 +14,7 @@ use dunlin_topic::MatchCache;
 
 use crate::messages::groups::RemoteGroup;
 use crate::messages::link::Link;
-use crate::messages::routes::{Route, StoreRoute};
+use crate::messages::routes::Route;
 use crate::messages::routing_table::RoutingTable;
 
 /// Decides which other nodes get a message that is published on `thread`. Looks up the routes to other nodes once. Only
@@ -25,6 +26,23 @@ pub(crate) fn plan(
     request: &PlanRequest<'_>,
 ) -> RemotePlan {
     let mut plan = RemotePlan::default();
+    let mut add_store = |id: StoreId, link: &Link, interest: Interest| {
+        // Several filters with subscribers in this store may match. Each one can raise the QoS, and thereby
+        // change whether the message is sent, queued or dropped.
+        let store = find_or_add(&mut plan.stores, id, link);
+        let qos = |subscribed| delivery_qos(subscribed, request.message.qos);
+        store.clean = store.clean.max(qos(interest.clean));
+        store.persistent = store.persistent.max(qos(interest.persistent));
+        store.action = choose_delivery_to_store(routing, store, link, thread, request);
+    };
+    if request.group.is_none() {
+        routing.hashed.lookup(request.topic, |store, interest| {
+            let links = routing.store_links();
+            if let Some(link) = links.get(&store) {
+                add_store(store, link, interest);
+            }
+        });
+    }
     if routing.routes.is_empty() {
         return plan;
     }
@@ -42,32 +60,29 @@ pub(crate) fn plan(
             }
             Route::Partition(_) => continue,
         };
-        // Several filters with subscribers in this store may match. Each one can raise the QoS, and thereby
-        // change whether the message is sent, queued or dropped.
-        let store = find_or_add(&mut plan.stores, route);
-        let qos = |subscribed| delivery_qos(subscribed, request.message.qos);
-        store.clean = store.clean.max(qos(route.interest.clean));
-        store.persistent = store.persistent.max(qos(route.interest.persistent));
-        store.action = choose_delivery_to_store(routing, store, &route.link, thread, request);
+        add_store(route.store, &route.link, route.interest);
     }
     plan
 }
 
+/// Returns the delivery to a store. `stores` stay sorted, so that a plan doesn't depend on the random order of routes.
 fn find_or_add<'p>(
     stores: &'p mut Vec<StoreDelivery>,
-    route: &StoreRoute,
+    id: StoreId,
+    link: &Link,
 ) -> &'p mut StoreDelivery {
-    let store_id = route.store.get();
-    let at = stores.iter().position(|store| store.store_id == store_id);
-    let at = at.unwrap_or_else(|| {
-        stores.push(StoreDelivery {
+    let store_id = id.get();
+    let at = stores.binary_search_by_key(&store_id, |store| store.store_id);
+    let at = at.unwrap_or_else(|at| {
+        let store = StoreDelivery {
             store_id,
-            node: route.link.node.0,
+            node: link.node.0,
             clean: None,
             persistent: None,
             action: StoreAction::Drop,
-        });
-        stores.len() - 1
+        };
+        stores.insert(at, store);
+        at
     });
     &mut stores[at]
 }

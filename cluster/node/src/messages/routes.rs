@@ -1,4 +1,4 @@
-//! Index of subscriptions on other nodes.
+//! Index of the subscriptions on other nodes that `hashed_routes.rs` doesn't cover.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;

@@ -1,10 +1,11 @@
 //! Data for forwarding messages to other nodes, shared by all threads that publish.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
+use arc_swap::{ArcSwap, Guard};
 use dunlin_meta::{Interest, NodeId, RouteName, StoreId};
 use dunlin_time::Clock;
 use dunlin_topic::SubscriptionIndex;
@@ -12,6 +13,7 @@ use parking_lot::Mutex;
 
 use crate::clients::queued::QueuedClients;
 use crate::messages::groups::RemoteGroups;
+use crate::messages::hashed_routes::HashedRoutes;
 use crate::messages::link::Link;
 use crate::messages::links::Links;
 use crate::messages::routes::{Route, set_route};
@@ -20,7 +22,11 @@ pub(crate) struct RoutingTable {
     pub me: NodeId,
     pub clock: Clock,
     pub links: Links,
-    /// Subscriptions on other nodes.
+    /// Subscriptions of all stores to single topics and to prefixes.
+    pub hashed: HashedRoutes,
+    /// Link for the `hashed` routes of each store, except for the store that this node serves.
+    store_links: ArcSwap<BTreeMap<StoreId, Arc<Link>>>,
+    /// Subscriptions on other nodes that `hashed` doesn't accept.
     pub routes: SubscriptionIndex<Route>,
     /// Shared subscriptions with members on other nodes.
     pub groups: RemoteGroups,
@@ -38,6 +44,8 @@ impl RoutingTable {
             me,
             clock,
             links: Links::default(),
+            hashed: HashedRoutes::default(),
+            store_links: ArcSwap::default(),
             routes: SubscriptionIndex::new(),
             groups: RemoteGroups::new(clock),
             queued,
@@ -70,8 +78,22 @@ impl RoutingTable {
         }
     }
 
-    /// Sets the highest QoS with which sessions in another node's store subscribe to a filter. An
-    /// empty interest removes the store from the index.
+    /// Returns the link for the hashed routes of each store, except for the store that this node serves.
+    #[inline]
+    pub fn store_links(&self) -> Guard<Arc<BTreeMap<StoreId, Arc<Link>>>> {
+        self.store_links.load()
+    }
+
+    /// Sets the link for the hashed routes of a store. Without one, they are ignored. Only the metadata thread calls this.
+    pub fn set_store_link(&self, store: StoreId, link: Option<Arc<Link>>) {
+        let mut links = BTreeMap::clone(&self.store_links());
+        links.remove(&store);
+        links.extend(link.map(|link| (store, link)));
+        self.store_links.store(Arc::new(links));
+    }
+
+    /// Sets the highest QoS with which sessions in another node's store subscribe to a filter that
+    /// [`HashedRoutes`] doesn't accept. An empty interest removes the store from the index.
     pub fn set_route(&self, store: StoreId, link: &Arc<Link>, name: &str, interest: Interest) {
         let name = RouteName::parse(name);
         let RouteName {

@@ -13,6 +13,7 @@ use dunlin_topic::{CacheLimits, TopicName};
 
 use super::*;
 use crate::messages::forwarder::Forwarder;
+use crate::messages::hashed_routes::HashedRoutes;
 use crate::testing::MockTransport;
 
 /// Availability of another node.
@@ -64,7 +65,14 @@ impl Routes {
         let [clean, persistent] = qos;
         let interest = Interest { clean, persistent };
         self.0.links.insert(link.clone());
-        self.0.set_route(store, &link, filter, interest);
+        if HashedRoutes::accepts(filter) {
+            self.0.set_store_link(store, Some(link.clone()));
+            self.0
+                .hashed
+                .update(store, filter, Interest::default(), interest);
+        } else {
+            self.0.set_route(store, &link, filter, interest);
+        }
         link
     }
 
@@ -431,7 +439,11 @@ fn qos_2_messages_wait_for_sent_ones_after_the_first_persistent_session_has_subs
     assert!(wait(message.publisher).is_none());
     let (clean, persistent) = (Some(2), Some(2));
     let interest = Interest { clean, persistent };
-    routes.0.set_route(link.store, &link, "t", interest);
+    let before = Interest {
+        persistent: None,
+        ..interest
+    };
+    routes.0.hashed.update(link.store, "t", before, interest);
     assert!(wait(SessionId::new(1, 7)).is_none());
     let acks = wait(message.publisher).unwrap();
     assert!(!acks.is_complete());
