@@ -45,6 +45,9 @@ const MAX_EVENTS_PER_ITERATION: usize = 256;
 /// keep their leader until they hear from another one.
 const MAX_LEADER_SILENCE: Duration = Duration::from_secs(4);
 
+/// Time after which a snapshot continues if its link was full. Links don't report when they have room again.
+const FULL_LINK_DELAY: Duration = Duration::from_millis(5);
+
 const TICK: Duration = Duration::from_millis(TICK_MS);
 
 /// Metadata log of a node with everything that depends on the log. Driven by a thread, or by a
@@ -146,7 +149,10 @@ impl Metadata {
                 .rounds
                 .next_check()
                 .map_or(tick, |round| round.min(tick));
-            let wait = next.saturating_duration_since(Instant::now());
+            let mut wait = next.saturating_duration_since(Instant::now());
+            if self.member.snapshots.is_sending() {
+                wait = wait.min(FULL_LINK_DELAY);
+            }
             match self.events.recv_timeout(wait) {
                 Ok(event) => self.handle(event, Instant::now()),
                 Err(RecvTimeoutError::Timeout) => {}
@@ -262,6 +268,7 @@ impl Metadata {
 
     fn tick(&mut self, now: Instant) {
         self.consensus.tick();
+        self.member.snapshots.tick();
         self.check_disks(now);
         self.member.stop_serving_if_removed();
         let LocalMember {
@@ -317,6 +324,7 @@ impl Metadata {
                 self.conditions.disconnected(node);
                 self.member.reports.diverged.remove(&node);
                 self.consensus.report_unreachable(node);
+                self.member.snapshots.disconnected(node);
                 self.member.snapshots.cancel();
             }
             // Changes of subscriptions are announced after all events are handled.

@@ -12,9 +12,17 @@ use crate::frames::encode;
 /// Size of the frames that are encoded and sent in one step, for all nodes together.
 const STEP_BYTES: usize = 1 << 20;
 
+/// Maximum number of ticks for which a sent snapshot counts as in transit. Each [`STEP_BYTES`] add one tick.
+const MAX_TRANSIT_TICKS: usize = 50;
+
 #[derive(Default)]
 pub(crate) struct SnapshotTransfers {
     outgoing: Vec<OutgoingSnapshot>,
+    /// Nodes for which the links have accepted a whole snapshot, with the remaining ticks until Raft is told so.
+    ///
+    /// Raft continues without this report as soon as the node confirms the snapshot. After the report, it sends entries,
+    /// which would overtake the buffered chunks. The node would reject them, and get another snapshot.
+    in_transit: Vec<(NodeId, usize)>,
     /// Size of the frames that the last step has sent.
     step_bytes: usize,
     /// Snapshot that is being received from another node.
@@ -26,6 +34,7 @@ pub(crate) struct SnapshotTransfers {
 /// Snapshot that is being sent to a node.
 struct OutgoingSnapshot {
     to: NodeId,
+    sent_bytes: usize,
     /// Frames are encoded when the link has room for them, because a snapshot can be large.
     frames: Peekable<Box<dyn Iterator<Item = Bytes> + Send>>,
 }
@@ -39,7 +48,12 @@ impl SnapshotTransfers {
         let end = encode(&BulkFrame::SnapshotEnd { message });
         let frames: Box<dyn Iterator<Item = Bytes> + Send> = Box::new(chunks.chain([end]));
         let frames = frames.peekable();
-        self.outgoing.push(OutgoingSnapshot { to, frames });
+        self.in_transit.retain(|(node, _)| *node != to);
+        self.outgoing.push(OutgoingSnapshot {
+            to,
+            sent_bytes: 0,
+            frames,
+        });
     }
 
     /// Continues to send snapshots until the links are full or [`STEP_BYTES`] are sent. Returns the nodes to which a
@@ -59,6 +73,7 @@ impl SnapshotTransfers {
                 match transport.send(snapshot.to, Channel::Bulk, 0, frame.clone()) {
                     Ok(()) => {
                         bytes += frame_bytes;
+                        snapshot.sent_bytes += frame_bytes;
                         snapshot.frames.next();
                     }
                     Err(SendError::Full) => return true,
@@ -68,11 +83,33 @@ impl SnapshotTransfers {
                     }
                 }
             }
-            ended.push((snapshot.to, true));
+            let ticks = MAX_TRANSIT_TICKS.min(snapshot.sent_bytes / STEP_BYTES);
+            self.in_transit.push((snapshot.to, ticks));
             false
         });
         self.step_bytes = bytes;
+        let arrived = self.in_transit.extract_if(.., |(_, ticks)| *ticks == 0);
+        ended.extend(arrived.map(|(node, _)| (node, true)));
         ended
+    }
+
+    /// Advances the time of the snapshots in transit. Call it at each tick of Raft.
+    pub fn tick(&mut self) {
+        for (_, ticks) in &mut self.in_transit {
+            *ticks = ticks.saturating_sub(1);
+        }
+    }
+
+    /// Stops waiting for a snapshot in transit to a node, because the link to the node has ended.
+    pub fn disconnected(&mut self, node: NodeId) {
+        for (_, ticks) in self.in_transit.iter_mut().filter(|(to, _)| *to == node) {
+            *ticks = 0;
+        }
+    }
+
+    /// Returns whether a snapshot has frames that no link has accepted yet.
+    pub fn is_sending(&self) -> bool {
+        !self.outgoing.is_empty()
     }
 
     /// Returns whether the last step has ended at its size limit, so that the next one needn't wait for the links.
@@ -153,15 +190,23 @@ mod tests {
 
         *transport.capacity.lock() = None;
         let mut sent = Vec::new();
-        while ended.len() < 2 {
+        while transfers.is_sending() {
             ended.extend(transfers.send_and_report_transfer_success(&transport));
             let step = transport.take();
             let bytes: usize = step.iter().map(|(_, frame)| frame.len()).sum();
             assert!(bytes < 2 * STEP_BYTES, "{bytes} bytes");
-            assert!(transfers.has_more_to_send() || ended.len() == 2);
+            assert!(transfers.has_more_to_send() || !transfers.is_sending());
             sent.extend(step);
         }
-        assert_eq!(ended, [(id(2), true), (id(3), true)]);
         assert!(sent == expected);
+
+        // The two steps of each snapshot may be in transit for two ticks, unless the link ends.
+        assert!(ended.is_empty());
+        transfers.disconnected(id(3));
+        for node in [id(3), id(2)] {
+            transfers.tick();
+            let ended = transfers.send_and_report_transfer_success(&transport);
+            assert_eq!(ended, [(node, true)]);
+        }
     }
 }
