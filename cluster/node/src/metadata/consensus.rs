@@ -107,6 +107,8 @@ pub(crate) trait ConsensusHandler {
 pub(crate) struct Consensus {
     raw: RawNode<Entries>,
     disk: disk::LogFiles,
+    /// Whether [`Consensus::compact`] has run since the last tick.
+    has_compacted_in_tick: bool,
     /// Set while the voters elect a successor for a leader whose process has exited.
     succession: Option<SuccessorElection>,
     catch_up: CatchUp,
@@ -148,6 +150,7 @@ impl Consensus {
         Ok(Consensus {
             raw,
             disk,
+            has_compacted_in_tick: false,
             succession: None,
             catch_up: CatchUp::new(process),
             heartbeats: HeartbeatCheck::default(),
@@ -159,6 +162,7 @@ impl Consensus {
 
     /// Advances Raft's clock. Must be called every [`TICK_MS`].
     pub fn tick(&mut self) {
+        self.has_compacted_in_tick = false;
         self.tick_recovery();
         let timeout = elections::timeout_ticks(&self.raw);
         self.raw.raft.set_randomized_election_timeout(timeout);
@@ -450,6 +454,11 @@ impl Consensus {
         // A snapshot replaces the entries that show a missed failover.
         self.disk
             .set_missed_failover(handler.has_missed_failover())?;
+        // A client waits for several turns of this thread, so it would also wait for a step in each of them.
+        if self.has_compacted_in_tick && self.disk.can_delay_snapshot_step(self.raw.store()) {
+            return Ok(());
+        }
+        self.has_compacted_in_tick = true;
         self.disk.compact(self.raw.mut_store(), handler.state())?;
         Ok(())
     }

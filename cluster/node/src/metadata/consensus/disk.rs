@@ -342,6 +342,12 @@ impl LogFiles {
         self.log.drop_before(end)
     }
 
+    /// Returns whether a snapshot is being written, and the log grows so slowly that its next step can wait.
+    pub fn can_delay_snapshot_step(&self, entries: &Entries) -> bool {
+        let log_bytes = entries.total_applied_bytes() - self.applied_bytes_at_snapshot;
+        self.unfinished.is_some() && log_bytes < MAX_LOG_BYTES_DURING_SNAPSHOT / 4
+    }
+
     fn finish_snapshot(&mut self, entries: &Entries) -> io::Result<()> {
         while self.unfinished.is_some() {
             self.continue_snapshot(entries)?;

@@ -140,6 +140,10 @@ fn entries_written_during_a_large_snapshot_survive_a_crash_at_any_step() {
         .expect("a whole log");
         assert_eq!(restored.entries.last(), entries.last());
         assert_eq!(restored.state == state, files.unfinished.is_none());
+        assert_eq!(
+            files.can_delay_snapshot_step(&entries),
+            files.unfinished.is_some()
+        );
     }
     assert_eq!(entries.last(), index + 3);
 }
