@@ -307,6 +307,9 @@ impl Subscriber {
                 turn.context.waker().wake_by_ref();
             }
             ScanOutcome::StoreBusy => {}
+            ScanOutcome::Fetching => worker
+                .router
+                .wake_when_scan_is_fetched(&client.session, turn.context),
         }
     }
 }

@@ -197,6 +197,10 @@ impl TenantData<'_> {
         // Scan the topics of all tenants, because no narrower filter matches all topics that start with `$tenant/NAME:$`.
         let filter = format!("{}#", tenant::PREFIX);
         let filter = TopicFilter::new(&filter).map_err(|error| error.to_string())?;
+        if let Some(fetch) = self.router.fetch_retained(filter) {
+            let fetched = timeout(TIMEOUT, fetch).await;
+            fetched.map_err(|_| "this node is still copying retained messages from other nodes")?;
+        }
         let mut cleared = 0;
         let mut from = None;
         loop {

@@ -119,6 +119,7 @@ pub use queues::limits::{LimitsWaivedWithDiskBacklog, QueueLimits, QueueUsage, W
 pub use queues::overflow::QueueFillLevel;
 pub use queues::refused::RefusedFilter;
 pub use restore::RestoredSession;
+pub use retained::fetches::{FetchOrder, RetainedFetch};
 pub use retained::limits::RetainedLimit;
 pub use retained::merge::MergedRetained;
 pub use retained::scan::{RETAINED_TOPICS_PER_STEP, ScanOutcome};
@@ -126,6 +127,7 @@ pub use retained::storage::RetainedCopy;
 pub use retained::withholding::WithholdCheck;
 pub use retentions::Retention;
 pub use router::Router;
+pub use router::retained_fetches::OnDemand;
 pub use router::waiting::FullQueue;
 pub use selection::{BacklogView, SelectionStep, Selector};
 pub use sessions::access::{CheckScope, SessionAccess};

@@ -1,6 +1,7 @@
 //! Retained messages of all topics.
 
 mod client_states;
+pub mod fetches;
 mod late_disconnects;
 pub mod limits;
 pub mod merge;

@@ -10,6 +10,7 @@ mod partitions;
 mod publishing;
 mod queue_limits;
 mod retained;
+pub(crate) mod retained_fetches;
 mod sessions;
 mod storage;
 mod subscriptions;

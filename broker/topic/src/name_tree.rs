@@ -38,6 +38,11 @@ impl Cursor {
         // Appending the smallest character gives the smallest key that is greater than the key of `name`.
         Cursor(format!("{}{SEPARATOR}", key(name.as_str())).into())
     }
+
+    /// Returns the topic from which [`Cursor::at`] creates this cursor. Only valid for the cursor of a [`ScanPage`].
+    pub fn topic(&self) -> String {
+        self.0.replace(SEPARATOR, "/")
+    }
 }
 
 /// Result of one step of a scan through a [`NameTree`].

@@ -44,7 +44,7 @@ use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_router::Router;
 use dunlin_store::{DiskStore, Preload};
 use dunlin_time::Now;
-use dunlin_topic::TopicName;
+use dunlin_topic::{TopicFilter, TopicName};
 use tokio::io::DuplexStream;
 use tokio::runtime::{Builder, EnterGuard, Runtime};
 use tokio::task::{LocalSet, yield_now};
@@ -433,6 +433,13 @@ impl Process {
     /// Returns whether a task of the process may be ready, so that [`Process::run`] must be called now.
     pub fn is_woken(&self) -> bool {
         self.woken.is_set()
+    }
+
+    /// Returns whether a new subscriber would get the retained message of a topic that the process has now. Otherwise,
+    /// starts the fetch that the subscriber would wait for.
+    pub fn has_fetched(&self, topic: &str) -> bool {
+        let filter = TopicFilter::new(topic).expect("the topic is valid");
+        self.router.fetch_retained(filter).is_none()
     }
 
     /// Returns the number in the payload of a topic's retained message, if there is one. The number identifies the

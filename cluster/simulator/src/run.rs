@@ -243,6 +243,7 @@ impl Run {
             .checker
             .check_shared(&self.world.cluster.incidents, !has_faults)?;
         self.workloads.check(&self.world)?;
+        self.fetch_retained()?;
         self.check_retained()?;
         self.check_feeds()?;
         self.check_copies()?;
@@ -303,6 +304,35 @@ impl Run {
         }
     }
 
+    /// Lets all nodes that lack retained messages fetch those of the checked topics, as they would for a subscriber.
+    fn fetch_retained(&mut self) -> Result<(), Violation> {
+        let end = self.world.cluster.now + RECOVERY_TIMEOUT;
+        loop {
+            let mut missing = 0;
+            for process in self
+                .world
+                .cluster
+                .nodes
+                .iter()
+                .filter_map(SimulatedNode::running)
+            {
+                if process.serves_retained() {
+                    missing += TOPICS
+                        .iter()
+                        .filter(|topic| !process.has_fetched(topic))
+                        .count();
+                }
+            }
+            if missing == 0 {
+                return Ok(());
+            }
+            if self.world.cluster.now > end {
+                return Err(ViolationKind::RetainedWrong.because("a fetch does not end"));
+            }
+            self.run_for(Duration::from_millis(370))?;
+        }
+    }
+
     /// Checks that all nodes have the same retained messages, and that these are the newest.
     fn check_retained(&self) -> Result<(), Violation> {
         let nodes = self
@@ -328,12 +358,26 @@ impl Run {
     /// Checks that no node retains an outdated will. Nodes may lack the newest retained message during faults.
     fn check_retained_wills(&mut self) {
         let world = &mut self.world;
+        for process in world
+            .cluster
+            .nodes
+            .iter()
+            .filter_map(SimulatedNode::running)
+        {
+            if process.serves_retained() && process.router.may_lack_retained() {
+                world
+                    .checker
+                    .counts
+                    .add("samples with retained messages on demand");
+            }
+        }
         if !world.cluster.is_healthy() {
             return;
         }
         for (node, member) in world.cluster.nodes.iter().enumerate() {
             for device in &self.devices {
                 if let Some(process) = member.running().filter(|it| it.serves_retained())
+                    && process.has_fetched(&device.status_topic)
                     && let Some(number) = process.retained(&device.status_topic)
                     && let Err(violation) = world.devices.check_retained(node, number)
                 {

@@ -49,6 +49,7 @@ const EXPECTED_COUNTS: &[&str] = &[
     "samples with a full tenant",
     "samples with a shortened session",
     "samples with a shortened stream",
+    "samples with retained messages on demand",
     "samples with split pages",
     "tasks delivered within a quota",
     "tenants deleted",

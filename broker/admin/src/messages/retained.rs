@@ -1,12 +1,16 @@
-//! `retained`: lists, returns and deletes retained messages. Every node of a cluster has all retained messages.
+//! `retained`: lists, returns and deletes retained messages. Any node of a cluster can answer for all of them.
+
+use std::time::Duration;
 
 use dunlin_api::messages::{RetainedMessage, RetainedMessages, RetainedSummary};
 use dunlin_codec::Qos;
-use dunlin_router::Publication;
+use dunlin_router::{Publication, Router};
 use dunlin_session::Message;
 use dunlin_time::ClockReading;
 use dunlin_topic::{Cursor, TopicFilter, TopicName};
+use hyper::StatusCode;
 use tokio::task::yield_now;
+use tokio::time::timeout;
 
 use super::payload::payload_excerpt;
 use super::publisher::publish_as_operator;
@@ -16,6 +20,9 @@ use crate::http::parameter::{FILTER, LIMIT, Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
 use crate::route::{NoContent, Route};
 use crate::tenant_scope;
+
+/// Maximum time for which a request waits for retained messages from another node.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 const PARAMETERS: &[Parameter] = &[
     FILTER,
@@ -43,6 +50,20 @@ pub fn routes() -> Vec<Route> {
     ]
 }
 
+/// Waits until this node has the retained messages that match a topic filter or name. An invalid one matches nothing.
+pub async fn fetch(router: &Router, filter: &str) -> Answer<()> {
+    let filter = TopicFilter::new_bounded(filter, usize::MAX).ok();
+    let Some(fetch) = filter.and_then(|filter| router.fetch_retained(filter)) else {
+        return Ok(());
+    };
+    timeout(FETCH_TIMEOUT, fetch).await.map_err(|_| {
+        reply::error(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "this node is still copying retained messages from other nodes: try again",
+        )
+    })
+}
+
 async fn list(call: &Call) -> Answer<RetainedMessages> {
     let (limit, router) = (call.limit(), &call.admin.router);
     let filter = tenant_scope::filter(&call.caller, call.text("filter").unwrap_or("#"))?;
@@ -50,6 +71,7 @@ async fn list(call: &Call) -> Answer<RetainedMessages> {
     let Ok(filter) = TopicFilter::new_bounded(&filter, usize::MAX) else {
         return Err(reply::bad_request("filter: must be a topic filter"));
     };
+    fetch(router, filter.as_str()).await?;
     let after = call
         .text("after")
         .and_then(|after| TopicName::new_bounded(after, usize::MAX).ok());
@@ -84,17 +106,18 @@ fn summary(message: &Message, now: ClockReading) -> RetainedSummary {
     }
 }
 
-fn find(call: &Call) -> Answer<Message> {
+async fn find(call: &Call) -> Answer<Message> {
     let topic = call.text("topic").unwrap_or_default();
     tenant_scope::check_name(&call.caller, topic)?;
     let topic = TopicName::new_bounded(topic, usize::MAX);
     let topic = topic.map_err(|error| reply::bad_request(&format!("topic: {error}")))?;
+    fetch(&call.admin.router, topic.as_str()).await?;
     let message = call.admin.router.retained_message(topic);
     message.ok_or_else(|| reply::not_found("this topic has no retained message"))
 }
 
 async fn details(call: &Call) -> Answer<RetainedMessage> {
-    let message = find(call)?;
+    let message = find(call).await?;
     let payload = message.payload();
     let mut content = payload_excerpt(payload, payload.len());
     Decoder::new(&call.admin.router).annotate(message.topic(), &mut content, payload.len());
@@ -106,7 +129,7 @@ async fn details(call: &Call) -> Answer<RetainedMessage> {
 }
 
 async fn delete(call: &Call) -> Answer<NoContent> {
-    let message = find(call)?;
+    let message = find(call).await?;
     let Ok(topic) = TopicName::new_bounded(message.topic(), usize::MAX) else {
         return Err(reply::bad_request("topic: must be a topic name"));
     };

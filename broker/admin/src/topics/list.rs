@@ -17,6 +17,7 @@ use crate::call::Call;
 use crate::context::Admin;
 use crate::http::parameter::{FILTER, LIMIT, Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
+use crate::messages::retained::fetch;
 use crate::messages::sparkplug::Decoder;
 use crate::peers::replies::NodeReplies;
 use crate::peers::request::NodeRequest;
@@ -142,6 +143,9 @@ async fn respond(
     if call.caller.is_node {
         // Another node gets only this node's topic history, in an internal format. `Err` bypasses the response type.
         return Err(reply::json(&own));
+    }
+    for filter in selection.filters() {
+        fetch(&admin.router, filter.as_str()).await?;
     }
     let request = NodeRequest::get(&call.caller, node_target);
     let (replies, missing) = request.send_to_all(&admin.cluster).await;

@@ -9,6 +9,7 @@ use super::value::{self, rounded};
 use crate::call::Call;
 use crate::http::parameter::{LIMIT, Parameter, ParameterType};
 use crate::http::reply::Answer;
+use crate::messages::retained::fetch;
 use crate::messages::sparkplug::Decoder;
 use crate::peers::replies::NodeReplies;
 use crate::route::Route;
@@ -28,6 +29,9 @@ pub fn routes() -> Vec<Route> {
 async fn values(call: &Call) -> Answer<TopicValues> {
     let (admin, name) = (&call.admin, call.text("topic").unwrap_or_default());
     tenant_scope::check_name(&call.caller, name)?;
+    if !call.caller.is_node {
+        fetch(&admin.router, name).await?;
+    }
     let table = admin.topic_history.table();
     let (entry, now) = (table.get(name), admin.router.now().wall);
     let rate = entry.map(|entry| entry.window.rate(now));
@@ -36,7 +40,7 @@ async fn values(call: &Call) -> Answer<TopicValues> {
     let values = values.flat_map(|entry| entry.earlier.iter().chain([&entry.latest]).rev());
     let values = values
         .map(|recent| value::from_topic_history(&admin.name, recent, admin.router.read_clock()));
-    // Leave out the retained message in replies to other nodes, because every node has its own copy.
+    // Leave out the retained message in replies to other nodes, because the asking node adds it.
     let topic = TopicName::new_bounded(name, usize::MAX).ok();
     let topic = topic.filter(|_| !call.caller.is_node);
     let retained = topic.and_then(|topic| admin.router.retained_message(topic));

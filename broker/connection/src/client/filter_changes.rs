@@ -1,9 +1,12 @@
 //! Progress of a SUBSCRIBE or UNSUBSCRIBE. A packet with many topic filters is handled in several turns.
 
 use std::ops::Range;
+use std::pin::Pin;
+use std::task::Context;
 use std::vec;
 
 use dunlin_codec::{PacketId, PropertiesBuf, ReasonCodesBuf, SubscriptionOptions};
+use dunlin_router::RetainedFetch;
 use dunlin_router::ports::Barrier;
 use dunlin_topic::SubscriptionBuf;
 
@@ -32,9 +35,12 @@ pub(crate) struct PendingSubscribe {
     pub barrier: Barrier,
     /// Description of the first limit that has refused a topic filter.
     pub first_limit: Option<&'static str>,
+    /// Running or completed fetch of the retained messages for the first of `filters`.
+    pub fetch: Option<RetainedFetch>,
 }
 
 /// Topic filter of a SUBSCRIBE.
+#[derive(Clone)]
 pub(crate) struct RequestedFilter {
     /// Position in [`PendingSubscribe::texts`].
     pub text: Range<usize>,
@@ -52,6 +58,16 @@ impl FilterChanges {
             reasons: ReasonCodesBuf::new(),
             remaining,
         }
+    }
+
+    /// Returns whether the next topic filter waits for retained messages from another node. The connection is then woken
+    /// when they have arrived.
+    pub fn waits_for_fetch(&mut self, context: &mut Context<'_>) -> bool {
+        let RemainingFilters::Subscribe(subscribe) = &mut self.remaining else {
+            return false;
+        };
+        let fetch = subscribe.fetch.as_mut();
+        fetch.is_some_and(|fetch| Pin::new(fetch).poll(context).is_pending())
     }
 
     /// Returns whether all topic filters are handled.

@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 
 use dunlin_auth::{Coverage, Decision, RequestedSubscription};
-use dunlin_codec::{Qos, ReasonCode, SubscriptionOptions};
+use dunlin_codec::{Qos, ReasonCode, RetainHandling, SubscriptionOptions};
 use dunlin_metrics::Counter;
 use dunlin_router::{SubscribeOutcome, SubscribeRequest};
 use dunlin_session::Failure;
@@ -34,13 +34,30 @@ pub(super) fn remove_filter(
     }
 }
 
-/// Handles one topic filter of a SUBSCRIBE. Returns the reason code for SUBACK.
-pub(super) fn add_filter(
+/// Handles the next topic filter of a SUBSCRIBE. Returns the reason code for SUBACK, or `None` if the filter must be
+/// handled again after [`PendingSubscribe::fetch`].
+pub(super) fn add_next_filter(
+    client: &mut Client,
+    turn: &mut Turn<'_, '_>,
+    subscribe: &mut PendingSubscribe,
+) -> Result<Option<ReasonCode>, Failure> {
+    let Some(filter) = subscribe.filters.as_slice().first().cloned() else {
+        return Ok(None);
+    };
+    let reason = add_filter(client, turn, subscribe, filter)?;
+    if reason.is_some() {
+        subscribe.filters.next();
+        subscribe.fetch = None;
+    }
+    Ok(reason)
+}
+
+fn add_filter(
     client: &mut Client,
     turn: &mut Turn<'_, '_>,
     subscribe: &mut PendingSubscribe,
     filter: RequestedFilter,
-) -> Result<ReasonCode, Failure> {
+) -> Result<Option<ReasonCode>, Failure> {
     let counters = &turn.worker.counters;
     let reason = match filter.subscription {
         // This topic filter is refused anyway, so it needs no permission check.
@@ -55,18 +72,18 @@ pub(super) fn add_filter(
                 &subscription,
                 subscribe.properties.as_properties(),
             ) {
-                Ok(consumption) => subscribe_to(
-                    client,
-                    turn,
-                    subscribe,
-                    (subscription, consumption),
-                    filter.options,
-                )?,
+                Ok(consumption) => {
+                    let target = (subscription, consumption);
+                    match subscribe_to(client, turn, subscribe, target, filter.options)? {
+                        Some(reason) => reason,
+                        None => return Ok(None),
+                    }
+                }
                 Err((reason, cause)) => {
                     counters.add(Counter::SubscribesDenied, 1);
                     subscribe.first_limit.get_or_insert(cause);
                     client.report_subscription_refused(turn, &subscribe.texts[filter.text], cause);
-                    return Ok(reason);
+                    return Ok(Some(reason));
                 }
             }
         }
@@ -82,21 +99,22 @@ pub(super) fn add_filter(
         ReasonCode::QuotaExceeded => {
             "limits.subscriptions is reached, or topic filters exceed their share of limits.memory"
         }
-        _ => return Ok(reason),
+        _ => return Ok(Some(reason)),
     };
     subscribe.first_limit.get_or_insert(cause);
     client.report_subscription_refused(turn, &subscribe.texts[filter.text], cause);
-    Ok(reason)
+    Ok(Some(reason))
 }
 
-/// Adds a subscription if the access rules permit it. Returns the reason code for SUBACK.
+/// Adds a subscription if the access rules permit it. Returns the reason code for SUBACK, or `None` if it has started a
+/// fetch of retained messages instead.
 fn subscribe_to(
     client: &mut Client,
     turn: &mut Turn<'_, '_>,
     subscribe: &mut PendingSubscribe,
     (subscription, consumption): (SubscriptionBuf, Option<Consumption>),
     mut options: SubscriptionOptions,
-) -> Result<ReasonCode, Failure> {
+) -> Result<Option<ReasonCode>, Failure> {
     let properties = subscribe.properties.as_properties();
     let identifier = properties
         .subscription_identifier()
@@ -111,7 +129,7 @@ fn subscribe_to(
     if share.is_some() && !client.mqtt.options().shared_subscriptions {
         let cause = "shared subscriptions are disabled";
         client.report_subscription_refused(turn, subscription.as_str(), cause);
-        return Ok(ReasonCode::SharedSubscriptionsNotSupported);
+        return Ok(Some(ReasonCode::SharedSubscriptionsNotSupported));
     }
     // Refuse subscriptions to `$CONTROL/`. `mosquitto_ctrl` subscribes to its response topic first, and after a refusal
     // it stops without sending its command.
@@ -124,7 +142,7 @@ fn subscribe_to(
         counters.add(Counter::SubscribesDenied, 1);
         subscribe.first_limit.get_or_insert(CONTROL_TOPIC_REFUSAL);
         client.report_subscription_refused(turn, subscription.as_str(), CONTROL_TOPIC_REFUSAL);
-        return Ok(ReasonCode::NotAuthorized);
+        return Ok(Some(ReasonCode::NotAuthorized));
     }
     if client.mqtt.is_bridge() {
         options.no_local = share.is_none();
@@ -156,7 +174,7 @@ fn subscribe_to(
     if let Some(reason) = refusal {
         counters.add(Counter::SubscribesDenied, 1);
         client.report_subscription_denied(turn, &subscribing, feed, decision, plugin);
-        return Ok(reason);
+        return Ok(Some(reason));
     }
     options.qos = options.qos.min(client.mqtt.options().maximum_qos);
     let topic_filter_coverage = access.topic_filter_coverage(principal, filter);
@@ -169,7 +187,18 @@ fn subscribe_to(
             // Refused, because the client may not receive any of these messages. As a member of the shared
             // subscription, it would only cause permission checks and attract messages from other nodes.
             counters.add(Counter::SubscribesDenied, 1);
-            return Ok(ReasonCode::NotAuthorized);
+            return Ok(Some(ReasonCode::NotAuthorized));
+        }
+    }
+    // The fetch follows the permission check, so that a client can't make this node load messages that it may not read. It
+    // precedes the subscription, so that the retained messages are queued with SUBACK and before newer ones.
+    let gets_retained = share.is_none()
+        && options.retain_handling != RetainHandling::DoNotSend
+        && topic_filter_coverage != Coverage::None;
+    if gets_retained && subscribe.fetch.is_none() {
+        subscribe.fetch = turn.worker.router.fetch_retained(filter);
+        if subscribe.fetch.is_some() {
+            return Ok(None);
         }
     }
     let consumption = consumption.map(|it| (subscription.clone(), it));
@@ -183,12 +212,12 @@ fn subscribe_to(
     match router.subscribe(&client.session, request, counters) {
         SubscribeOutcome::LimitReached => {
             counters.add(Counter::SubscriptionsOverLimit, 1);
-            return Ok(ReasonCode::QuotaExceeded);
+            return Ok(Some(ReasonCode::QuotaExceeded));
         }
         SubscribeOutcome::Done(barrier) => subscribe.barrier = subscribe.barrier.max(barrier),
     }
     if let Some((subscription, consumption)) = consumption {
         feeds::start(client, turn, subscription, consumption);
     }
-    Ok(ReasonCode::granted(options.qos))
+    Ok(Some(ReasonCode::granted(options.qos)))
 }

@@ -11,7 +11,7 @@ use crate::client::filter_changes::{
 };
 use crate::close_reason::CloseReason;
 use crate::publisher::back_pressure::BackPressure;
-use crate::subscriber::filter::{add_filter, remove_filter};
+use crate::subscriber::filter::{add_next_filter, remove_filter};
 use crate::subscriber::{Subscriber, feeds};
 use crate::worker::turn::Turn;
 
@@ -46,6 +46,7 @@ impl Subscriber {
             properties: subscribe.properties.into(),
             barrier: Barrier::default(),
             first_limit: None,
+            fetch: None,
         });
         let changes = FilterChanges::new(subscribe.packet_id, remaining);
         self.start_filter_changes(client, back_pressure, turn, changes)
@@ -134,14 +135,13 @@ fn apply(
     // The cost of a permission check can't be estimated: it depends on the number and shape of the rules, and on plugins.
     let has_rules = client.permissions.is_restricted();
     let clock = turn.worker.clock;
-    while !changes.is_complete() && turn.may_work(BUDGET_COST_PER_TOPIC_FILTER) {
+    while !changes.is_complete()
+        && !changes.waits_for_fetch(turn.context)
+        && turn.may_work(BUDGET_COST_PER_TOPIC_FILTER)
+    {
         let started_us = has_rules.then(|| clock.now_and_uptime_us().1);
         let reason = match &mut changes.remaining {
-            RemainingFilters::Subscribe(subscribe) => {
-                let filter = subscribe.filters.next();
-                let reason = filter.map(|filter| add_filter(client, turn, subscribe, filter));
-                reason.transpose()?
-            }
+            RemainingFilters::Subscribe(subscribe) => add_next_filter(client, turn, subscribe)?,
             RemainingFilters::Unsubscribe(filters) => filters
                 .next()
                 .map(|subscription| remove_filter(client, turn, subscription)),

@@ -44,6 +44,9 @@ pub trait Cluster: Send + Sync + 'static {
     /// Withdraws a subscription that was announced with [`Cluster::subscribed`].
     fn unsubscribed(&self, client_id: &str, subscription: &SubscriptionBuf, is_persistent: bool);
 
+    /// Tells the cluster to call [`OnDemand::take_orders`](crate::OnDemand::take_orders).
+    fn retained_fetch_ordered(&self);
+
     /// Tells the other nodes whether this node has the session of a partition.
     fn announce_partition(&self, client_id: &str, is_here: bool);
 

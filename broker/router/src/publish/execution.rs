@@ -210,7 +210,16 @@ impl FanOut {
         if let RetainedPlan::Refused(limit) = plan.retained {
             report_not_retained(plan.message.topic, limit, &self.outbox.counters);
             router.count_refusal_for_tenant(plan.message.topic, limit);
-            if router.retained_message(plan.topic).is_some() {
+            // Other nodes may have a message that this node lacks. A tombstone clears it, if there is room for one.
+            let tombstone = MessageParts {
+                payload: &[],
+                ..*plan.message
+            };
+            if router.retained_message(plan.topic).is_some()
+                || router.may_lack_retained()
+                    && !plan.message.topic.starts_with('$')
+                    && router.check_retained(&tombstone).is_ok()
+            {
                 self.clear_retained(router, plan.message.topic);
             }
         }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use dunlin_journal::{Change, RetainedChange};
 use dunlin_session::Message;
-use dunlin_topic::TopicName;
+use dunlin_topic::{Cursor, TopicFilter, TopicName};
 
 use super::storage::RetainedCopy;
 use super::store::Retained;
@@ -48,6 +48,19 @@ impl Retained {
                 is_first || size <= bytes
             })
             .collect()
+    }
+
+    /// Returns the result of [`OnDemand::find`](crate::OnDemand::find).
+    pub fn matching_copies(
+        &self,
+        filter: TopicFilter<'_>,
+        from: &str,
+        limit: usize,
+    ) -> (Vec<RetainedCopy>, Option<String>) {
+        let from = topic_name(from).map(Cursor::at);
+        let (mut copies, next) = self.lock().scan_copies(filter, from.as_ref(), limit);
+        copies.retain(|copy| is_synchronized(&copy.message));
+        (copies, next.as_ref().map(Cursor::topic))
     }
 
     /// Merges a page of another node's retained messages into those of this node. `remote` contains all messages that

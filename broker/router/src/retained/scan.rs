@@ -46,6 +46,9 @@ pub enum ScanOutcome {
     NoRoom,
     /// More retained messages may follow: continue when the store has committed its backlog of changes.
     StoreBusy,
+    /// This node may have missed retained messages since the subscription: continue after
+    /// [`Router::wake_when_scan_is_fetched`](crate::Router::wake_when_scan_is_fetched).
+    Fetching,
 }
 
 /// Work counter and plugin time budget of the connection for which retained messages are queued.
@@ -85,6 +88,7 @@ impl Retained {
                 _ if *turn.scanned >= until || turn.plugin_time.should_yield() => {
                     Some(ScanOutcome::More)
                 }
+                _ if self.must_fetch_for(&scan) => Some(ScanOutcome::Fetching),
                 0 => Some(ScanOutcome::NoRoom),
                 _ if session.is_stored() && self.store.is_busy() => Some(ScanOutcome::StoreBusy),
                 quota => {
@@ -100,6 +104,11 @@ impl Retained {
                 return outcome;
             }
         }
+    }
+
+    fn must_fetch_for(&self, scan: &RetainedScan) -> bool {
+        let is_running = scan.fetch.as_ref().is_some_and(|fetch| !fetch.is_done());
+        self.fetches.is_needed() && (is_running || scan.fetch_period != self.fetches.period())
     }
 
     /// Continues a scan: visits up to `names` more topics and queues matching retained messages until the session's

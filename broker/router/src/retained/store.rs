@@ -10,6 +10,7 @@ use dunlin_topic::{Cursor, TopicName};
 use foldhash::fast::FixedState;
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
+use super::fetches::Fetches;
 use super::limits::RetainedLimit;
 use super::stamp_floor;
 use super::values::RetainedMessages;
@@ -39,6 +40,7 @@ pub(crate) struct Retained {
     // Locked to look up or replace retained messages.
     messages: Mutex<RetainedMessages>,
     pub(super) store: StoreLog,
+    pub fetches: Fetches,
 }
 
 impl Retained {
@@ -53,6 +55,7 @@ impl Retained {
             topics: [const { Mutex::new(()) }; TOPIC_LOCKS],
             messages: Mutex::new(RetainedMessages::new(limits, clock, tenants)),
             store,
+            fetches: Fetches::default(),
         }
     }
 

@@ -1,6 +1,6 @@
 //! Storage of retained messages (MQTT 5, section 3.3.1.3).
 //!
-//! In a cluster, every node has all retained messages. Each one has a stamp, which is based on the time and greater
+//! In a cluster, every node gets all retained messages. Each one has a stamp, which is based on the time and greater
 //! than all stamps that its node has seen. Of two messages of a topic, the one with the greater stamp wins. A message
 //! without payload clears its topic. It is kept as a tombstone until all nodes have it: otherwise, a node that was
 //! offline would bring the old message back.
@@ -62,6 +62,8 @@ pub(crate) struct RetainedMessages {
     round: u8,
     /// Other session stores that this node relies on to keep their retained messages.
     remote_stores: Vec<NonZeroU16>,
+    /// Whether a Sparkplug birth certificate was retained below a mount point, so that its topic doesn't start with `$`.
+    has_mounted_births: bool,
     withholding: RetainedVisibilityFilter,
     pub(super) states: ClientStates,
     /// Topics of tenants' expired retained messages, which no longer count towards a quota. A subset of `values`. An
@@ -99,6 +101,7 @@ impl RetainedMessages {
             synchronized_until: None,
             round: 0,
             remote_stores: Vec::new(),
+            has_mounted_births: false,
             withholding: RetainedVisibilityFilter::default(),
             states: ClientStates::default(),
             uncharged: BTreeSet::new(),
@@ -210,6 +213,8 @@ impl RetainedMessages {
                 account.retained_messages.add(1);
                 account.retained_bytes.add(message.memory_bytes() as u64);
             }
+        } else if topic.as_str().contains("$sparkplug/certificates/") {
+            self.has_mounted_births = true;
         }
         self.bytes += message.memory_bytes();
         if storage.is_recorded() {

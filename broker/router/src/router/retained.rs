@@ -31,7 +31,7 @@ impl Router {
     }
 
     /// Visits some retained messages and returns those that match a filter, sorted by topic level. To continue after an
-    /// earlier call, pass the `next` of its result as `from`.
+    /// earlier call, pass the `next` of its result as `from`. In a cluster, [fetch](Self::fetch_retained) first.
     pub fn scan_retained(
         &self,
         filter: TopicFilter<'_>,
@@ -44,7 +44,7 @@ impl Router {
         page
     }
 
-    /// Returns the retained message of a topic.
+    /// Returns the retained message of a topic. In a cluster, [fetch](Self::fetch_retained) first.
     pub fn retained_message(&self, topic: TopicName<'_>) -> Option<Message> {
         self.retained.lock().get(topic)
     }

@@ -28,8 +28,9 @@ impl Router {
             || session.owner().is_feed()
             || session.owner() == QueueOwner::Bridge
                 && own_limits().is_some_and(|limits| limits.upgrades_qos_0);
+        let fetch_period = self.retained.fetches.period();
         self.subscriptions
-            .subscribe(session, request, upgrades_qos, counters)
+            .subscribe(session, request, upgrades_qos, fetch_period, counters)
     }
 
     /// Removes a subscription. Returns whether it existed.

@@ -10,6 +10,7 @@ use dunlin_topic::{Cursor, SubscriptionBuf};
 use super::filter_index::FilterIndex;
 use super::filter_list::FilterList;
 use crate::ports::ReadAccess;
+use crate::retained::fetches::RetainedFetch;
 
 /// Number of topic filters from which a session uses a [`FilterIndex`] instead of keeping the filters sorted.
 const MIN_FILTERS_FOR_INDEX: usize = 1024;
@@ -227,6 +228,10 @@ pub(crate) struct RetainedScan {
     pub identifier: Option<NonZeroU32>,
     /// Position after the retained topics that were already visited; `None` for a new scan.
     pub from: Option<Cursor>,
+    /// [Period](crate::retained::fetches::Fetches::period) in which the matching messages were last fetched.
+    pub fetch_period: u32,
+    /// Fetch for a scan that has outlasted the period of its subscription.
+    pub fetch: Option<RetainedFetch>,
 }
 
 impl RetainedScan {
@@ -234,12 +239,15 @@ impl RetainedScan {
         subscription: SubscriptionBuf,
         flags: SubscriptionFlags,
         identifier: Option<NonZeroU32>,
+        fetch_period: u32,
     ) -> Self {
         RetainedScan {
             subscription,
             flags,
             identifier,
             from: None,
+            fetch_period,
+            fetch: None,
         }
     }
 }

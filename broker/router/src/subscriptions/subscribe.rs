@@ -25,7 +25,8 @@ use crate::store_log::StoreLog;
 use crate::subscriptions::local_partitions::LocalPartitions;
 use crate::subscriptions::target::PartitionTarget;
 
-/// Request to subscribe to one topic filter. The caller has already checked the access rules.
+/// Request to subscribe to one topic filter. The caller has already checked the access rules, and has
+/// [fetched](crate::Router::fetch_retained) the retained messages that the subscription gets.
 #[derive(Clone, Debug)]
 pub struct SubscribeRequest {
     /// Topic filter, including the listener's mount point.
@@ -117,6 +118,7 @@ impl Subscriptions {
         session: &Arc<Session>,
         request: SubscribeRequest,
         upgrades_qos: bool,
+        fetch_period: u32,
         counters: &WorkerCounters,
     ) -> SubscribeOutcome {
         let flags = Self::flags(&request, upgrades_qos);
@@ -176,7 +178,8 @@ impl Subscriptions {
             RetainHandling::DoNotSend => false,
         };
         if sends_retained {
-            subscriptions.push_scan(RetainedScan::new(subscription, flags, identifier));
+            let scan = RetainedScan::new(subscription, flags, identifier, fetch_period);
+            subscriptions.push_scan(scan);
         }
         SubscribeOutcome::Done(barrier)
     }

@@ -30,7 +30,7 @@ pub(crate) struct Effects {
     /// Whether the metadata log has marked this process as ready for clients.
     pub is_ready: bool,
     /// Whether this node must still propose `Ready`. It does so once its sessions and subscriptions
-    /// are in the metadata log, retained messages are copied (or a timeout has passed), and
+    /// are in the metadata log, retained messages are copied or can be fetched (or a timeout has passed), and
     /// outdated sessions are deleted.
     pub must_propose_ready: bool,
 }

@@ -327,8 +327,8 @@ impl Metadata {
                 self.member.snapshots.disconnected(node);
                 self.member.snapshots.cancel();
             }
-            // Changes of subscriptions are announced after all events are handled.
-            MetadataEvent::SubscriptionsChanged => {}
+            // Changes of subscriptions are announced, and fetches sent, after all events are handled.
+            MetadataEvent::SubscriptionsChanged | MetadataEvent::RetainedFetchOrdered => {}
             MetadataEvent::SetDigests(digests) => self.member.digests = digests,
             MetadataEvent::SetCondition(condition) => {
                 self.conditions.record(self.member.node_id(), condition);

@@ -1,11 +1,11 @@
-use dunlin_meta::Epoch;
+use dunlin_meta::{Epoch, StoreId};
 
 use super::golden::expect_kinds;
 use super::id;
 use crate::frames::clients::{ClaimFrame, NodeEpoch, StoreWill, WillContent, WillFrame, WillId};
 use crate::frames::control::{
     BulkFrame, ControlFrame, LogStatus, NodeCondition, NodeMemory, RetainedDifferences,
-    RetainedDigests,
+    RetainedDigests, RetainedMatches,
 };
 
 #[test]
@@ -171,9 +171,46 @@ fn bulk_frames_have_fixed_bytes() {
                     equal: vec![[7; 16]],
                     messages: vec![8],
                     is_complete: true,
+                    partial_store: StoreId::new(2),
+                    newest_stamp: 300,
+                    are_all_needed: false,
                 },
             },
-            "15 03 00 01 07x16 01 08 01",
+            "15 03 00 01 07x16 01 08 01 01 02 ac 02 00",
+        ),
+        (
+            BulkFrame::RefreshRetained {
+                request: RetainedDigests {
+                    number: 3,
+                    after: "t/1".into(),
+                    range_ends: Vec::new(),
+                    last: None,
+                    digests: vec![[7; 16]],
+                },
+                store: StoreId::new(2).expect("not 0"),
+                topics: vec!["t/2".into()],
+            },
+            "16 03 't/1' 00 00 01 07x16 02 01 't/2'",
+        ),
+        (
+            BulkFrame::FetchRetained {
+                number: 3,
+                filters: vec![("t/+".into(), "t/1".into())],
+            },
+            "17 03 01 't/+' 't/1'",
+        ),
+        (
+            BulkFrame::FetchedRetained {
+                response: RetainedMatches {
+                    number: 3,
+                    finished: 2,
+                    next: Some("t/2".into()),
+                    messages: vec![8],
+                    is_complete: true,
+                    are_all_needed: false,
+                },
+            },
+            "18 03 02 01 't/2' 01 08 01 00",
         ),
     ]);
 }

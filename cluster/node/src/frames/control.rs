@@ -1,7 +1,7 @@
 //! Frames for the cluster metadata: small ones on the control channel, and large ones on the bulk
 //! channel.
 
-use dunlin_meta::{Epoch, NodeId};
+use dunlin_meta::{Epoch, NodeId, StoreId};
 use dunlin_meta::{wire_enum, wire_struct};
 
 /// Information that a node reports to the other nodes about itself, for the status of the cluster
@@ -157,6 +157,29 @@ pub(crate) struct RetainedDifferences {
     pub messages: Vec<u8>,
     /// Whether the sender has the retained messages of all stores.
     pub is_complete: bool,
+    /// Store of the sender, if the sender is a failover instance that doesn't want all messages.
+    pub partial_store: Option<StoreId>,
+    /// Greatest stamp that the sender has seen.
+    pub newest_stamp: u64,
+    /// Whether a node needs all messages to serve clients, for example because a limit is near.
+    pub are_all_needed: bool,
+}
+
+/// Retained messages and tombstones of the sender that match the topic filters of a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct RetainedMatches {
+    /// Number of the request.
+    pub number: u64,
+    /// Number of filters at the start of the request that have no further matches.
+    pub finished: u16,
+    /// Topic with which the filter after the finished ones continues.
+    pub next: Option<String>,
+    /// Messages encoded by [`put_message`](crate::frames::messages::put_message).
+    pub messages: Vec<u8>,
+    /// Whether the sender has the retained messages of all stores. Otherwise, it sends none.
+    pub is_complete: bool,
+    /// Whether a node needs all messages to serve clients, for example because a limit is near.
+    pub are_all_needed: bool,
 }
 
 /// Large frames that can be delayed: snapshots of the metadata, and retained messages.
@@ -200,9 +223,26 @@ pub(crate) enum BulkFrame {
     CompareRetained {
         request: RetainedDigests,
     },
-    /// Response to `CompareRetained`.
+    /// Response to `CompareRetained` and `RefreshRetained`.
     ComparedRetained {
         response: RetainedDifferences,
+    },
+    /// Replaces `CompareRetained` for the failover instance of `store`. It only compares the `topics` that the instance
+    /// has, and the messages that it must have.
+    RefreshRetained {
+        request: RetainedDigests,
+        store: StoreId,
+        topics: Vec<String>,
+    },
+    /// Requests the retained messages that match topic filters. Each filter has the topic with which its next page starts,
+    /// or an empty text for the first page.
+    FetchRetained {
+        number: u64,
+        filters: Vec<(String, String)>,
+    },
+    /// Response to `FetchRetained`.
+    FetchedRetained {
+        response: RetainedMatches,
     },
 }
 
@@ -211,7 +251,8 @@ wire_struct! {
     NodeCondition { machine host unready_reason is_disk_full configuration_error }
     NodeMemory { used_bytes own_bytes limit_bytes }
     RetainedDigests { number after range_ends last digests }
-    RetainedDifferences { number last equal messages is_complete }
+    RetainedDifferences { number last equal messages is_complete partial_store newest_stamp are_all_needed }
+    RetainedMatches { number finished next messages is_complete are_all_needed }
 }
 
 wire_enum! {
@@ -249,5 +290,8 @@ wire_enum! {
         9 ConfirmRetained { number } since 5
         20 CompareRetained { request } since 6
         21 ComparedRetained { response } since 6
+        22 RefreshRetained { request store topics } since 6
+        23 FetchRetained { number filters } since 6
+        24 FetchedRetained { response } since 6
     }
 }

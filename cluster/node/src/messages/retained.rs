@@ -1,5 +1,6 @@
-//! Synchronization of retained messages. Every node has all of them in memory, but only a part in its store
-//! (decision 087). A node that comes up copies those that it lacks.
+//! Synchronization of retained messages. Every regular node has all of them in memory, but only a part in its store
+//! (decision 087). A node that comes up copies those that it lacks. It serves clients once it has the topics below `$`,
+//! and fetches the others on demand meanwhile. A failover instance only updates the topics that it has (decision 097).
 //!
 //! ```text
 //!  Loading ──▶ other nodes send new messages ──▶ this node copies older ones, page by page ──▶ Ready
@@ -11,6 +12,8 @@
 //! topic, the newer one wins. Messages that only this node has are sent to the others.
 
 mod comparison;
+mod copy;
+mod fetcher;
 mod offers;
 mod pages;
 mod requests;
@@ -23,33 +26,37 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dunlin_meta::wire::DecodeError;
-use dunlin_meta::{ClusterState, Command, Epoch, MemberStatus, NodeId, RetainedState, StoreId};
+use dunlin_meta::{ClusterState, Command, Epoch, NodeId, RetainedState, StoreId};
 use dunlin_peer::Transport;
 use dunlin_router::ports::Commit;
-use dunlin_router::{MergedRetained, Presence, Router};
+use dunlin_router::{OnDemand, Presence, Router};
 
-use self::comparison::{Comparison, Differences};
+use self::fetcher::{Fetcher, IncomingFetches};
 use self::offers::Offers;
 use self::pages::PageChannel;
-use self::requests::{CopySource, Request};
+use self::requests::{CopySource, DIGESTS_VERSION, Request};
 use self::stores::{Adoption, Handover, reliable_own_store, unserved_stores};
-use crate::frames::control::{BulkFrame, RetainedDifferences};
+use crate::frames::control::BulkFrame;
 
-/// Timeout for a requested page of retained messages. Afterwards, another node is asked if there is
-/// one.
-const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time without a new page of retained messages after which this node accepts clients although
 /// messages may be missing.
 const NO_SOURCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Replaces [`NO_SOURCE_TIMEOUT`] while this node may lack all messages of a store. It is long enough for a takeover after
 /// a restart of the whole cluster.
 const MISSING_STORE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time after which this node starts to copy retained messages from other nodes, even if some of them haven't applied
-/// the log entry that marks this node as up.
-const PRELIMINARY_COPY_DELAY: Duration = Duration::from_secs(1);
 /// Time for which tombstones (records of deleted retained messages) are kept after all nodes have
 /// them, because an older message may still be in transit.
 const TOMBSTONE_LIFETIME: Duration = Duration::from_secs(60);
+
+/// State of the first step of a copy, which gets the topics that start with `$` from a node that has all messages.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SystemPass {
+    Due,
+    /// This node can serve clients, and fetch the other messages.
+    Done,
+    /// This node needs all messages to serve clients.
+    Insufficient,
+}
 
 pub(crate) struct RetainedSync {
     router: Arc<Router>,
@@ -77,13 +84,21 @@ pub(crate) struct RetainedSync {
     offers: Offers,
     adoption: Adoption,
     handover: Handover,
-    /// Whether this node has the messages of all stores, or has given up waiting for them.
+    system_pass: SystemPass,
+    fetcher: Fetcher,
+    incoming_fetches: IncomingFetches,
+    /// Whether this failover instance has begun a full copy after all, and hasn't finished it.
+    is_copy_extended: bool,
+    /// Whether this node has the messages of all stores, or has given up waiting for them. A failover instance that makes
+    /// no full copy only has those that it needs.
     is_complete: bool,
     /// State of this node's retained messages that was proposed but is not in the metadata log yet.
     proposed_state: Option<RetainedState>,
     /// Time when the last page of retained messages arrived, or when the synchronization started.
     last_progress: Option<Instant>,
-    /// Whether clients can be accepted with the retained messages copied so far.
+    /// Whether no client needs to wait for the rest of the copy.
+    has_copied: bool,
+    /// Whether clients can be accepted, because the retained messages are copied or can be fetched.
     pub may_serve: bool,
     /// Time since which all nodes have all retained messages, and the highest stamp (ordering timestamp) among this
     /// node's retained messages at that time. Tombstones up to that stamp can be purged later.
@@ -93,11 +108,7 @@ pub(crate) struct RetainedSync {
 impl RetainedSync {
     pub fn new(router: Arc<Router>, transport: Arc<dyn Transport>) -> Self {
         RetainedSync {
-            channel: PageChannel {
-                router: router.clone(),
-                transport,
-                own_store: None,
-            },
+            channel: PageChannel::new(router.clone(), transport),
             router,
             epoch: Epoch::default(),
             source: None,
@@ -111,9 +122,14 @@ impl RetainedSync {
             offers: Offers::default(),
             adoption: Adoption::default(),
             handover: Handover::default(),
+            system_pass: SystemPass::Insufficient,
+            fetcher: Fetcher::default(),
+            incoming_fetches: IncomingFetches::default(),
+            is_copy_extended: false,
             is_complete: false,
             proposed_state: None,
             last_progress: None,
+            has_copied: false,
             may_serve: false,
             ready_since: None,
         }
@@ -139,9 +155,16 @@ impl RetainedSync {
                 requests: std::mem::take(&mut self.requests),
                 last_request: member.epoch.0 << 24,
                 adoption: std::mem::take(&mut self.adoption),
+                fetcher: self.fetcher.restart(member.epoch),
+                incoming_fetches: std::mem::take(&mut self.incoming_fetches),
                 ..RetainedSync::new(self.router.clone(), self.channel.transport.clone())
             };
             Presence(&self.router).set_may_lack_states(true);
+            if state.version() >= DIGESTS_VERSION {
+                OnDemand(&self.router).begin();
+                self.system_pass = SystemPass::Due;
+                self.channel.partial_store = state.failover_parent(me).map(|_| member.store);
+            }
         }
         self.proposed_state = self
             .proposed_state
@@ -160,7 +183,17 @@ impl RetainedSync {
             .poll(&self.channel, |node| state.is_up(*node), now);
         self.begin_due_repeats();
         self.missed.retain(|node| state.is_up(*node));
-        let is_done = match (known, self.missed.is_empty()) {
+        if self.router.may_lack_retained() {
+            let has_gap = self.has_gap();
+            self.fetcher.poll(&self.channel, state, me, has_gap, now);
+        }
+        let needs_all =
+            self.system_pass == SystemPass::Insufficient || self.fetcher.needs_full_copy(now);
+        if needs_all && self.channel.is_partial() {
+            self.extend_copy_to_all_messages();
+        }
+        let is_up_to_date = self.missed.is_empty() && !self.is_copy_extended;
+        let is_done = match (known, is_up_to_date) {
             (RetainedState::Ready, true) => {
                 self.is_complete = true;
                 self.source = None;
@@ -178,8 +211,12 @@ impl RetainedSync {
             self.stop_waiting(state);
         }
         if is_done || waited > NO_SOURCE_TIMEOUT && self.is_complete {
-            self.may_serve = true;
+            self.has_copied = true;
         }
+        if is_done {
+            self.is_copy_extended = false;
+        }
+        self.admit_readers();
         if is_done && known != RetainedState::Ready {
             self.propose_state(member.store, RetainedState::Ready)
         } else {
@@ -190,14 +227,48 @@ impl RetainedSync {
     /// Returns whether this node's store can be deleted without losing retained messages. Only valid if the store's node
     /// was removed.
     pub fn has_handed_over(&self) -> bool {
-        self.may_serve && self.handover.has_offered_all() && self.offers.is_empty()
+        self.has_copied && self.handover.has_offered_all() && self.offers.is_empty()
+    }
+
+    /// Lets clients connect, and read without fetches, as far as the copy permits.
+    fn admit_readers(&mut self) {
+        let can_fetch =
+            self.system_pass == SystemPass::Done && !self.is_preliminary && self.missed.is_empty();
+        if !self.may_serve && (self.has_copied || can_fetch) {
+            self.may_serve = true;
+            OnDemand(&self.router).note_system_topics();
+        }
+        if self.has_copied && !self.channel.is_partial() && self.router.may_lack_retained() {
+            self.fetcher.finish(&self.channel);
+        }
+    }
+
+    /// Makes this failover instance copy all messages, like a regular node.
+    fn extend_copy_to_all_messages(&mut self) {
+        tracing::info!(
+            "this failover instance cannot serve with a part of the retained messages, copying all of them: no other \
+             node has all, a limit for them is near, or Sparkplug births are below a mount point"
+        );
+        self.channel.partial_store = None;
+        self.system_pass = SystemPass::Insufficient;
+        self.is_copy_extended = true;
+        self.is_complete = false;
+        self.has_copied = false;
+        self.source = None;
+        self.copied_nodes.clear();
+        self.last_progress = None;
+    }
+
+    /// Returns whether another node may have new messages that it hasn't sent to this node.
+    fn has_gap(&self) -> bool {
+        self.is_preliminary || !self.missed.is_empty() || !self.repeats.is_empty()
     }
 
     /// Lets this node accept clients although it may lack retained messages.
     fn stop_waiting(&mut self, state: &ClusterState) {
         if let Some(source) = &self.source {
             // The copy stays incomplete, so that no other node relies on it.
-            if !self.may_serve {
+            if !self.has_copied {
                 tracing::warn!(
                     node = %source.node,
                     "the copy of retained messages makes no progress, accepting clients without the rest: check this node's disk and the network"
@@ -211,12 +282,12 @@ impl RetainedSync {
                 "cannot copy the retained messages of all session stores, accepting clients without them: start the nodes that are down"
             );
         }
-        self.may_serve = true;
+        self.has_copied = true;
     }
 
     fn begin_due_repeats(&mut self) {
         // A congested link must neither delay the start without end, nor let the offers of many passes pile up.
-        if !self.may_serve || !self.offers.is_empty() {
+        if !self.has_copied || !self.offers.is_empty() {
             return;
         }
         let source = self.source.as_ref().map(|source| source.node);
@@ -227,9 +298,9 @@ impl RetainedSync {
     }
 
     fn answer_requests(&mut self) {
+        let is_complete = self.is_complete && !self.has_gap() && !self.channel.is_partial();
+        self.incoming_fetches.answer(&self.channel, is_complete);
         while let Some((node, request)) = self.requests.pop_first() {
-            let has_gaps = !self.missed.is_empty() || !self.repeats.is_empty();
-            let is_complete = self.is_complete && !self.is_preliminary && !has_gaps;
             let frame = request.into_response(&self.channel, is_complete);
             // If the response is lost, the requesting node starts again, with another node if
             // possible.
@@ -240,98 +311,6 @@ impl RetainedSync {
     fn propose_state(&mut self, store: StoreId, state: RetainedState) -> Option<Command> {
         let was_proposed = self.proposed_state.replace(state) == Some(state);
         (!was_proposed).then_some(Command::Retained { store, state })
-    }
-
-    /// Continues copying retained messages from other nodes. Returns whether all messages are
-    /// copied.
-    fn continue_copying_from_peers(
-        &mut self,
-        state: &ClusterState,
-        me: NodeId,
-        applied: &HashMap<NodeId, u64>,
-        now: Instant,
-    ) -> bool {
-        let members = state.members().filter(|member| member.node.id != me);
-        let others = members.filter(|member| member.status != MemberStatus::Down);
-        let mut others: Vec<_> = others
-            .map(|member| {
-                let store = state.store(member.store);
-                let is_ready = store.is_some_and(|store| store.retained == RetainedState::Ready);
-                (member.node.id, is_ready)
-            })
-            .collect();
-        // Other nodes only send new retained messages to this node once they have applied the log entry that marks it
-        // as up. Copying the existing messages before then could miss some.
-        let know = |(node, _): &(NodeId, bool)| applied.get(node) >= Some(&self.epoch.0);
-        if others.iter().all(know) {
-            self.unknown_since = None;
-            self.restart_copy_if_started_early();
-        } else if now - *self.unknown_since.get_or_insert(now) < PRELIMINARY_COPY_DELAY {
-            return false;
-        } else {
-            // Start copying from the nodes that know this node is up. A node that doesn't may have failed, and marking
-            // it as down can take longer than this node waits before it accepts clients.
-            self.is_preliminary = true;
-            others.retain(know);
-        }
-        let has_copied_all = others
-            .iter()
-            .all(|(node, _)| self.copied_nodes.contains(node));
-        if has_copied_all && !self.is_preliminary && unserved_stores(state).next().is_none() {
-            self.is_complete = true;
-        }
-        if self.is_complete && !self.is_preliminary && self.missed.is_empty() {
-            self.may_serve = true;
-            // A failed node may have sent its last message to only one of the others. So copying
-            // continues until this node has compared its messages with those of all nodes that are
-            // up.
-            if has_copied_all && self.offers.is_empty() && self.repeats.is_empty() {
-                return true;
-            }
-        }
-        let unresponsive = self.source.take_if(|source| {
-            let requested_at = source.requested_at;
-            requested_at.is_some_and(|requested_at| now - requested_at > PAGE_TIMEOUT)
-        });
-        if self.source.is_none() {
-            let unresponsive = unresponsive.map(|source| source.node);
-            let rest = others.iter();
-            let rest = rest.filter(|(node, _)| !self.copied_nodes.contains(node));
-            let best = rest.max_by_key(|(node, is_ready)| {
-                let missed = self.missed.contains(node);
-                (missed, *is_ready, Some(*node) != unresponsive)
-            });
-            self.source = best.map(|(node, _)| CopySource::new(*node));
-        }
-        self.request_page(state.version(), now);
-        false
-    }
-
-    /// Discards the progress of a copy that began before all nodes knew that this node is up, so that copying starts
-    /// over. Does nothing while a requested page is on its way.
-    fn restart_copy_if_started_early(&mut self) {
-        let is_idle = (self.source.as_ref()).is_none_or(|source| source.requested_at.is_none());
-        if self.is_preliminary && is_idle {
-            self.is_preliminary = false;
-            self.source = None;
-            self.copied_nodes.clear();
-            self.is_complete = self.is_complete && self.may_serve;
-        }
-    }
-
-    /// Requests the next page of retained messages, unless the local disk is busy.
-    fn request_page(&mut self, version: u16, now: Instant) {
-        let Some(source) = &mut self.source else {
-            return;
-        };
-        if source.requested_at.is_some() || self.router.is_store_busy() {
-            return;
-        }
-        self.last_request += 1;
-        let frame = source.next_request(self.last_request, version, &self.channel);
-        // A refused request times out like a lost one, because the source may never return.
-        self.channel.send(source.node, &frame);
-        source.requested_at = Some(now);
     }
 
     /// Handles a frame about retained messages.
@@ -350,6 +329,30 @@ impl RetainedSync {
             }
             BulkFrame::CompareRetained { request } => {
                 self.requests.insert(from, Request::Differences(request));
+            }
+            BulkFrame::RefreshRetained {
+                request,
+                store,
+                topics,
+            } => {
+                let request = Request::Refresh {
+                    request,
+                    store,
+                    topics,
+                };
+                self.requests.insert(from, request);
+            }
+            BulkFrame::FetchRetained { number, filters } => {
+                self.incoming_fetches.add(from, number, filters);
+            }
+            BulkFrame::FetchedRetained { response } => {
+                let newer = self.fetcher.receive(&self.channel, from, response, now)?;
+                // The comparison with `from` will no longer find these messages, but the earlier sources lacked them.
+                let source = self.source.as_ref().map(|source| source.node);
+                let earlier = self.copied_nodes.iter().copied().chain(source);
+                for node in earlier.filter(|node| *node != from) {
+                    self.offers.add(node, &newer);
+                }
             }
             BulkFrame::ComparedRetained { response } => {
                 self.handle_differences(from, response, now)?;
@@ -393,67 +396,6 @@ impl RetainedSync {
             BulkFrame::SnapshotChunk { .. } | BulkFrame::SnapshotEnd { .. } => {}
         }
         Ok(())
-    }
-
-    fn handle_differences(
-        &mut self,
-        from: NodeId,
-        response: RetainedDifferences,
-        now: Instant,
-    ) -> Result<(), DecodeError> {
-        let differences = Differences {
-            copies: self.channel.read(&response.messages)?,
-            equal: response.equal,
-            last: response.last,
-        };
-        // A delayed response is ignored. It omits what this node had at that time, and may have lost since.
-        let source = self.source.as_mut().filter(|source| source.node == from);
-        let is_current = |comparison: &mut Comparison| comparison.number == response.number;
-        if let Some(comparison) = source.and_then(|source| source.comparison.take_if(is_current)) {
-            let merged = MergedRetained {
-                newer: self.router.apply_retained(&differences.copies),
-                missing: comparison.into_missing(&differences),
-            };
-            self.finish_page(&merged, differences.last, response.is_complete, now);
-        }
-        Ok(())
-    }
-
-    /// Offers the differences of a page to the nodes that lack them. The copy continues after the topic `last`, or ends.
-    fn finish_page(
-        &mut self,
-        merged: &MergedRetained,
-        last: Option<String>,
-        is_complete: bool,
-        now: Instant,
-    ) {
-        let Some(source) = &mut self.source else {
-            return;
-        };
-        self.last_progress = Some(now);
-        if !is_complete {
-            source.is_complete = false;
-        }
-        self.offers.add(source.node, &merged.missing);
-        // The nodes that this node has already copied from lacked the newer messages too.
-        for node in &self.copied_nodes {
-            self.offers.add(*node, &merged.newer);
-        }
-        match last {
-            Some(last) => {
-                source.after = last;
-                source.requested_at = None;
-                source.comparison = None;
-            }
-            None => {
-                if source.is_complete {
-                    self.is_complete = true;
-                }
-                self.missed.remove(&source.node);
-                self.copied_nodes.insert(source.node);
-                self.source = None;
-            }
-        }
     }
 
     /// Reports when all session stores have the same retained messages, and deletes tombstones (records of deleted retained

@@ -20,6 +20,8 @@ pub(crate) enum MetadataEvent {
     Disconnected(NodeId),
     /// Subscriptions of this node have changed and must be announced to other nodes.
     SubscriptionsChanged,
+    /// Readers wait for retained messages that this node must fetch.
+    RetainedFetchOrdered,
     /// Announces SHA-256 digests, by name, of files that should be the same on all nodes.
     SetDigests(BTreeMap<String, [u8; 32]>),
     /// Reports the condition of this node to the other nodes.

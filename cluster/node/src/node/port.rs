@@ -63,6 +63,10 @@ impl ports::Cluster for Node {
         }
     }
 
+    fn retained_fetch_ordered(&self) {
+        self.metadata.send(MetadataEvent::RetainedFetchOrdered);
+    }
+
     fn announce_partition(&self, client_id: &str, is_here: bool) {
         self.interests.set_has_partition(client_id, is_here);
         self.metadata.send(MetadataEvent::SubscriptionsChanged);

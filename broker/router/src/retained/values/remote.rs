@@ -3,7 +3,7 @@
 use std::num::NonZeroU16;
 
 use dunlin_session::Message;
-use dunlin_topic::TopicName;
+use dunlin_topic::{Cursor, TopicFilter, TopicName};
 
 use super::{RetainedMessages, order_key};
 use crate::presence::topics;
@@ -25,6 +25,35 @@ impl RetainedMessages {
             message: entry.message.clone(),
             stored_in: entry.storage.remote_store(),
         })
+    }
+
+    /// Like [`scan`](Self::scan), but with tombstones and the store of each message.
+    pub fn scan_copies(
+        &self,
+        filter: TopicFilter<'_>,
+        from: Option<&Cursor>,
+        limit: usize,
+    ) -> (Vec<RetainedCopy>, Option<Cursor>) {
+        let page = self.values.scan(filter, from, limit);
+        let copies = page.matches.into_iter().map(|(_, entry)| RetainedCopy {
+            stored_in: entry.storage.remote_store(),
+            message: entry.message,
+        });
+        (copies.collect(), page.next)
+    }
+
+    pub fn raise_stamp_floor(&mut self, stamp: u64) {
+        self.stamp_floor = self.stamp_floor.max(stamp);
+    }
+
+    /// Returns whether a node with only a part of the messages would act differently. It can neither enforce a limit
+    /// that is near, nor wait for a fetch while it decodes a Sparkplug message.
+    pub fn are_all_needed(&self) -> bool {
+        let is_near = |used: usize, limit: usize| used >= limit - limit / 10;
+        let count = self.values.len() - self.own_count - self.states.count;
+        self.has_mounted_births
+            || is_near(count, self.limits.messages)
+            || is_near(self.bytes - self.states.bytes, self.limits.bytes)
     }
 
     /// Changes the store of a message that this node already has. Returns the message if this node must now record it.

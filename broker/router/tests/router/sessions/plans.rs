@@ -103,6 +103,8 @@ impl OtherNodes {
 }
 
 impl Cluster for OtherNodes {
+    fn retained_fetch_ordered(&self) {}
+
     fn save_presence(&self, _: &Arc<str>, _: &[u8]) -> Option<Arc<PendingAcks>> {
         None
     }

@@ -12,9 +12,10 @@ mod tests;
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 
+use dunlin_meta::StoreId;
 use dunlin_router::RetainedCopy;
 use dunlin_session::Message;
-use foldhash::HashMap;
+use foldhash::{HashMap, HashSet};
 use sha2::{Digest, Sha256};
 
 use crate::frames::control::{BucketDigest, RetainedDigests};
@@ -41,6 +42,33 @@ impl Window {
         let last = last_topic(&copies).filter(|last| !page_after(last.as_str(), 0).is_empty());
         Window { copies, last }
     }
+
+    pub fn topics(&self) -> Vec<String> {
+        let topics = self.copies.iter().map(|copy| copy.message.topic());
+        topics.map(String::from).collect()
+    }
+
+    /// Removes the messages that the failover instance of `store` doesn't need. It has messages for `topics`.
+    pub fn restrict_to_instance(&mut self, store: StoreId, topics: &[String]) {
+        keep_for_instance(&mut self.copies, store, topics.iter().map(String::as_str));
+    }
+}
+
+/// Keeps the messages that the failover instance of `store` must have: those that replace its messages for `topics`, those
+/// that belong on its disk, and those below `$`, whose readers can't wait for a fetch.
+pub(super) fn keep_for_instance<'t>(
+    copies: &mut Vec<RetainedCopy>,
+    store: StoreId,
+    topics: impl Iterator<Item = &'t str>,
+) {
+    let topics: HashSet<&str> = topics.collect();
+    copies.retain(|copy| {
+        let topic = copy.message.topic();
+        copy.stored_in == Some(NonZeroU16::from(store))
+            || copy.is_recorded_by_all_nodes()
+            || topic.starts_with('$')
+            || topics.contains(topic)
+    });
 }
 
 /// Buckets whose digests this node has sent. A message that arrives afterwards counts as arriving after the comparison.

@@ -2,9 +2,10 @@
 
 use std::num::NonZeroU16;
 use std::sync::Arc;
+use std::time::Duration;
 
-use dunlin_meta::NodeId;
 use dunlin_meta::wire::{DecodeError, Reader};
+use dunlin_meta::{NodeId, StoreId};
 use dunlin_peer::{Channel, Transport};
 use dunlin_router::{RetainedCopy, Router};
 use dunlin_session::Message;
@@ -16,6 +17,8 @@ use crate::frames::messages::{Envelope, put_message, read_message};
 
 /// Approximate size of a page of retained messages, in bytes.
 pub(super) const PAGE_BYTES: usize = 64 << 10;
+/// Timeout for a requested page of retained messages. Afterwards, another node is asked if there is one.
+pub(super) const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sends and reads pages of retained messages.
 pub(super) struct PageChannel {
@@ -23,9 +26,25 @@ pub(super) struct PageChannel {
     pub transport: Arc<dyn Transport>,
     /// Store that is named for the messages that this node keeps. Without one, the receiver records them.
     pub own_store: Option<NonZeroU16>,
+    /// Store of this node, if it is a failover instance that makes no full copy.
+    pub partial_store: Option<StoreId>,
 }
 
 impl PageChannel {
+    pub fn new(router: Arc<Router>, transport: Arc<dyn Transport>) -> Self {
+        PageChannel {
+            router,
+            transport,
+            own_store: None,
+            partial_store: None,
+        }
+    }
+
+    /// Returns whether this node is a failover instance that makes no full copy.
+    pub fn is_partial(&self) -> bool {
+        self.partial_store.is_some()
+    }
+
     /// Sends a frame, which can be lost.
     pub fn send(&self, to: NodeId, frame: &BulkFrame) {
         let _ = self.transport.send(to, Channel::Bulk, 0, encode(frame));

@@ -2,15 +2,15 @@
 
 use std::time::Instant;
 
-use dunlin_meta::NodeId;
-use dunlin_router::RetainedCopy;
+use dunlin_meta::{NodeId, StoreId};
+use dunlin_router::{OnDemand, RetainedCopy};
 
-use super::comparison::{Comparison, Differences, DigestCache};
+use super::comparison::{Comparison, Differences, DigestCache, Window};
 use super::pages::{PAGE_BYTES, PageChannel};
 use crate::frames::control::{BulkFrame, RetainedDifferences, RetainedDigests};
 
-/// Cluster version from which nodes compare digests instead of copying all messages.
-const DIGESTS_VERSION: u16 = 6;
+/// Cluster version from which nodes compare digests instead of copying all messages, and fetch messages on demand.
+pub(super) const DIGESTS_VERSION: u16 = 6;
 
 /// Node that retained messages are copied from.
 pub(super) struct CopySource {
@@ -23,6 +23,8 @@ pub(super) struct CopySource {
     pub comparison: Option<Comparison>,
     /// Whether the node had the messages of all stores when it sent each of its pages.
     pub is_complete: bool,
+    /// Whether only the topics that start with `$` are copied.
+    pub is_system_pass: bool,
     digest_cache: DigestCache,
 }
 
@@ -34,7 +36,17 @@ impl CopySource {
             requested_at: None,
             comparison: None,
             is_complete: true,
+            is_system_pass: false,
             digest_cache: DigestCache::default(),
+        }
+    }
+
+    /// Returns a source of the topics that start with `$`.
+    pub fn for_system_topics(node: NodeId) -> Self {
+        CopySource {
+            after: "$".into(),
+            is_system_pass: true,
+            ..CopySource::new(node)
         }
     }
 
@@ -45,6 +57,7 @@ impl CopySource {
             return BulkFrame::RequestRetained { after };
         }
         let window = channel.window_after(&after);
+        let partial = channel.partial_store.map(|store| (store, window.topics()));
         let (comparison, request) = Comparison::start(
             number,
             after,
@@ -53,7 +66,14 @@ impl CopySource {
             &mut self.digest_cache,
         );
         self.comparison = Some(comparison);
-        BulkFrame::CompareRetained { request }
+        match partial {
+            Some((store, topics)) => BulkFrame::RefreshRetained {
+                request,
+                store,
+                topics,
+            },
+            None => BulkFrame::CompareRetained { request },
+        }
     }
 }
 
@@ -63,6 +83,12 @@ pub(super) enum Request {
     Page { after: String },
     /// Request for the messages that differ.
     Differences(RetainedDigests),
+    /// Request of the failover instance of `store` for the messages that differ, as far as it needs them.
+    Refresh {
+        request: RetainedDigests,
+        store: StoreId,
+        topics: Vec<String>,
+    },
 }
 
 impl Request {
@@ -79,18 +105,39 @@ impl Request {
             }
             Request::Differences(request) => {
                 let window = channel.window_after(&request.after);
-                let differences = Differences::find(&request, window, channel.own_store);
-                let response = RetainedDifferences {
-                    number: request.number,
-                    last: differences.last,
-                    equal: differences.equal,
-                    messages: encode_all(&differences.copies, channel),
-                    is_complete,
-                };
-                BulkFrame::ComparedRetained { response }
+                compare(&request, window, channel, is_complete)
+            }
+            Request::Refresh {
+                request,
+                store,
+                topics,
+            } => {
+                let mut window = channel.window_after(&request.after);
+                window.restrict_to_instance(store, &topics);
+                compare(&request, window, channel, is_complete)
             }
         }
     }
+}
+
+fn compare(
+    request: &RetainedDigests,
+    window: Window,
+    channel: &PageChannel,
+    is_complete: bool,
+) -> BulkFrame {
+    let differences = Differences::find(request, window, channel.own_store);
+    let response = RetainedDifferences {
+        number: request.number,
+        last: differences.last,
+        equal: differences.equal,
+        messages: encode_all(&differences.copies, channel),
+        is_complete,
+        partial_store: channel.partial_store,
+        newest_stamp: channel.router.newest_retained_stamp(),
+        are_all_needed: OnDemand(&channel.router).are_all_needed(),
+    };
+    BulkFrame::ComparedRetained { response }
 }
 
 fn encode_all(copies: &[RetainedCopy], channel: &PageChannel) -> Vec<u8> {

@@ -1,13 +1,44 @@
 //! The copy of retained messages by a starting node.
 
-use dunlin_meta::Member;
+use dunlin_codec::Qos;
+use dunlin_meta::{Member, NodeInfo, Proposal};
+use dunlin_router::RetainedCopy;
 use dunlin_router::ports::NoStore;
+use dunlin_session::{Message, MessageParts, SessionId};
 use dunlin_time::Clock;
+use dunlin_topic::TopicFilter;
 
+use super::pages::PAGE_TIMEOUT;
 use super::*;
 use crate::frames::control::RetainedDigests;
 use crate::frames::decode;
 use crate::testing::{MockTransport, apply_command, cluster_of_version, id};
+
+pub(super) fn empty_router() -> Arc<Router> {
+    Router::new(
+        Default::default(),
+        Clock::start(),
+        Arc::new(NoStore),
+        Arc::default(),
+    )
+}
+
+/// Returns a retained message with the stamp 7.
+pub(super) fn copy_of(topic: &str, payload: &[u8]) -> RetainedCopy {
+    let parts = MessageParts {
+        publisher: SessionId::SERVER,
+        qos: Qos::AtLeastOnce,
+        retain: true,
+        expires: None,
+        topic,
+        forwarded: &[],
+        provenance: &[],
+        payload,
+    };
+    let message = Message::new(parts, &mut Vec::new());
+    message.set_stamp(7);
+    message.into()
+}
 
 /// Node 1 in a cluster of three.
 struct StartingNode {
@@ -20,14 +51,8 @@ struct StartingNode {
 impl StartingNode {
     fn new() -> Self {
         let transport = Arc::new(MockTransport::default());
-        let router = Router::new(
-            Default::default(),
-            Clock::start(),
-            Arc::new(NoStore),
-            Arc::default(),
-        );
         StartingNode {
-            sync: RetainedSync::new(router, transport.clone()),
+            sync: RetainedSync::new(empty_router(), transport.clone()),
             transport,
             state: cluster_of_version(5),
             now: Instant::now(),
@@ -160,4 +185,143 @@ fn a_copy_that_was_left_unfinished_does_not_hide_a_later_drop() {
         .unwrap();
     node.request_after(Duration::ZERO);
     assert_eq!(node.sync.proposed_state, Some(RetainedState::Loading));
+}
+
+/// Node 3 is down, and node 1 and the failover instance 4 with its store are starting. Node 2 has all messages.
+struct Cluster {
+    state: ClusterState,
+    nodes: BTreeMap<NodeId, (RetainedSync, Arc<MockTransport>)>,
+    now: Instant,
+}
+
+impl Cluster {
+    fn new(messages: &[RetainedCopy]) -> Self {
+        let mut state = cluster_of_version(6);
+        let &Member { epoch, store, .. } = state.member(id(3)).unwrap();
+        let assign = Command::AssignStore {
+            store,
+            incarnation: state.store(store).unwrap().incarnation,
+            owner: id(3),
+            follower: Some(id(2)),
+        };
+        apply_command(&mut state, 3, assign);
+        apply_command(&mut state, 2, Command::Down { node: id(3), epoch });
+        let node = NodeInfo {
+            id: id(4),
+            name: "n3 beside n2".into(),
+            ..state.member(id(3)).unwrap().node.clone()
+        };
+        let failover = Command::StartFailover {
+            node: node.clone(),
+            store,
+            parent: id(2),
+        };
+        apply_command(&mut state, 2, failover);
+        let up = Proposal::Up {
+            node,
+            previous_epoch: state.member(id(4)).unwrap().epoch,
+            process: 4,
+        };
+        assert!(state.apply(state.last_applied() + 1, up).is_ok());
+        let ready = Command::Retained {
+            store: state.member(id(2)).unwrap().store,
+            state: RetainedState::Ready,
+        };
+        apply_command(&mut state, 2, ready);
+        let nodes = [1, 2, 4].map(|number| {
+            let transport = Arc::new(MockTransport::default());
+            let sync = RetainedSync::new(empty_router(), transport.clone());
+            (id(number), (sync, transport))
+        });
+        let mut cluster = Cluster {
+            state,
+            nodes: nodes.into(),
+            now: Instant::now(),
+        };
+        cluster.sync(2).router.apply_retained(messages);
+        cluster.step(&[2]);
+        cluster
+    }
+
+    fn sync(&self, number: u64) -> &RetainedSync {
+        &self.nodes[&id(number)].0
+    }
+
+    fn topics(&self, number: u64) -> Vec<String> {
+        let copies = self.sync(number).router.retained_after("", usize::MAX);
+        Vec::from_iter(copies.iter().map(|copy| copy.message.topic().to_owned()))
+    }
+
+    /// Polls the nodes in this order, and delivers their frames.
+    fn step(&mut self, numbers: &[u64]) {
+        let applied = HashMap::from([1, 2, 4].map(|number| (id(number), u64::MAX)));
+        for &number in numbers {
+            let (sync, transport) = self.nodes.get_mut(&id(number)).unwrap();
+            let command = sync.poll(&self.state, id(number), &applied, |_| false, self.now);
+            let frames = transport.take();
+            if let Some(command) = command {
+                apply_command(&mut self.state, number, command);
+            }
+            for (to, frame) in frames {
+                let (sync, _) = self.nodes.get_mut(&to).unwrap();
+                let frame = decode(&frame).unwrap();
+                sync.receive(id(number), frame, self.now).unwrap();
+            }
+        }
+    }
+
+    fn settle(&mut self) {
+        for _ in 0..20 {
+            self.step(&[1, 2, 4]);
+        }
+    }
+}
+
+#[test]
+fn a_node_serves_once_it_has_the_system_topics() {
+    let messages = ["$SYS/clients/a/state", "/a"].map(|topic| copy_of(topic, b"1"));
+    let mut cluster = Cluster::new(&messages);
+    cluster.step(&[1, 2, 1]);
+    assert!(cluster.sync(1).may_serve && cluster.sync(1).router.may_lack_retained());
+    assert_eq!(cluster.topics(1), ["$SYS/clients/a/state"]);
+    cluster.settle();
+    assert!(!cluster.sync(1).router.may_lack_retained());
+    assert_eq!(cluster.topics(1), cluster.topics(2));
+}
+
+#[test]
+fn an_instance_updates_and_offers_its_messages_and_fetches_the_others() {
+    let messages = ["$a", "fetched", "held", "other"].map(|topic| copy_of(topic, b"2"));
+    let mut cluster = Cluster::new(&messages);
+    let own = ["held", "own"].map(|topic| copy_of(topic, b"1"));
+    own[0].message.set_stamp(6);
+    let instance = cluster.sync(4).router.clone();
+    instance.apply_retained(&own);
+    cluster.settle();
+    assert!(cluster.sync(4).may_serve);
+    for (_, store) in cluster.state.stores() {
+        assert_eq!(store.retained, RetainedState::Ready);
+    }
+    assert_eq!(cluster.topics(4), ["$a", "held", "own"]);
+    assert_eq!(instance.retained_after("$a", 0)[0].message.payload(), b"2");
+    for node in [1, 2] {
+        assert_eq!(
+            cluster.topics(node),
+            ["$a", "fetched", "held", "other", "own"]
+        );
+    }
+
+    let filter = TopicFilter::new("fetched").unwrap();
+    assert!(instance.fetch_retained(filter).is_some());
+    cluster.settle();
+    assert_eq!(cluster.topics(4), ["$a", "fetched", "held", "own"]);
+}
+
+#[test]
+fn an_instance_copies_everything_if_a_reader_cannot_fetch() {
+    let messages = ["a", "site/$sparkplug/certificates/a"].map(|topic| copy_of(topic, b"1"));
+    let mut cluster = Cluster::new(&messages);
+    cluster.settle();
+    assert!(!cluster.sync(4).router.may_lack_retained());
+    assert_eq!(cluster.topics(4), cluster.topics(2));
 }
