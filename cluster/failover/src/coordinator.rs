@@ -17,6 +17,7 @@ use crate::deadlock::is_deadlocked;
 use crate::handover::IncomingHandover;
 use crate::host::{FailoverHost, InstanceOptions, StandbyState};
 use crate::repair::CheckDepth;
+use crate::retained::RetainedReader;
 use crate::takeover::{Takeover, TakeoverContext, TakeoverStep};
 use crate::upkeep::{Upkeep, UpkeepTask};
 
@@ -84,8 +85,18 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
     }
 
     /// Takes over the stores of nodes that have been unreachable for `delay`, restarts and retires failover instances,
-    /// and deletes unneeded replicas. Returns when the node stops. Must not run in a failover instance.
+    /// deletes unneeded replicas, and reads the retained messages of missing stores. Returns when the node stops. Must not
+    /// run in a failover instance.
     pub async fn run(&self, delay: Duration) {
+        let reader = RetainedReader::default();
+        tokio::select! {
+            biased;
+            () = self.keep_checking(delay, &reader) => {}
+            never = reader.run(&self.node, &self.host) => match never {},
+        }
+    }
+
+    async fn keep_checking(&self, delay: Duration, reader: &RetainedReader) {
         let mut takeover = Takeover::new(delay);
         let mut upkeep = Upkeep::default();
         loop {
@@ -93,6 +104,7 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
             let Some(view) = self.node.view().await else {
                 return;
             };
+            reader.set_awaited(&view.awaited_replicas);
             let checked = self.check(&view, &mut takeover, &mut upkeep).await;
             if let Err(error) = &checked {
                 tracing::warn!(

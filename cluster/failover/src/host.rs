@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use dunlin_meta::{NodeId, StoreId};
 use dunlin_node::Node;
+use dunlin_session::Message;
 
 use crate::repair::CheckDepth;
 
@@ -29,6 +30,9 @@ pub trait FailoverHost {
         store: StoreId,
         depth: CheckDepth,
     ) -> io::Result<()>;
+
+    /// Returns the retained messages in a replica. Neither locks nor changes it, so that a takeover can proceed.
+    async fn read_retained(&self, store: StoreId) -> io::Result<Vec<Message>>;
 
     /// Starts a process that loads a replica and follows it as it grows.
     fn start_standby(&self, store: StoreId, options: &InstanceOptions) -> io::Result<()>;

@@ -38,6 +38,7 @@ mod placement;
 mod removal;
 mod repair;
 mod replicator;
+mod retained;
 mod returning;
 mod starting;
 mod stopping;

@@ -1,8 +1,8 @@
 //! Failback by a failover instance that cannot finish its start.
 //!
-//! After a restart of all nodes, no process gets ready until all stores are served, because each has some of the retained
-//! messages. A returning node serves no store until it has its own back. If a missing store needs that node, the instance
-//! must not wait until it is ready.
+//! After a restart of all nodes, no process gets ready until all stores are served or their replicas are read, because each
+//! has some of the retained messages. A returning node serves no store until it has its own back. If a missing store needs
+//! that node, the instance must not wait until it is ready.
 
 use dunlin_meta::{ClusterState, NodeId, SessionStore, StoreId};
 use dunlin_node::{ClusterView, Node};

@@ -73,5 +73,6 @@ pub(crate) fn view_of(state: &ClusterState, node: u64) -> ClusterView {
         failover: None,
         has_full_replica: true,
         has_handed_over_retained: true,
+        awaited_replicas: Vec::new(),
     }
 }

@@ -96,6 +96,7 @@ pub use joining::retired::{
     archive_removed_node_data, has_instance_setting_changed, record_instance, retire,
 };
 pub use joining::tokens::{MAX_TOKEN_NODES, TOKEN_LIFETIME};
+pub use messages::retained::AwaitedReplica;
 pub use metadata::deleted_stores::DeletedStore;
 pub use metadata::error::{MetadataError, Unreadable};
 pub use metadata::failover_record::FailoverRecord;

@@ -27,6 +27,11 @@ impl RetainedCopy {
         order_key(&self.message)
     }
 
+    /// Returns whether all nodes should have the message. Others only concern the node that has retained them.
+    pub fn is_synchronized(&self) -> bool {
+        is_synchronized(&self.message)
+    }
+
     /// Returns whether each node records the message in its own store, whichever store another node names.
     pub fn is_recorded_by_all_nodes(&self) -> bool {
         self.message.expires().is_some() || topics::is_presence(self.message.topic())

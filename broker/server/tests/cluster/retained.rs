@@ -4,7 +4,7 @@ use dunlin_codec::Qos;
 use dunlin_testkit::Daemon;
 use rustix::process::Signal;
 
-use crate::failover::{WAIT, expect_even_replicas};
+use crate::failover::{WAIT, expect_even_replicas, instances};
 use crate::moves::expect_no_instances;
 use crate::nodes::{cluster_command, three_nodes_with};
 
@@ -129,4 +129,16 @@ fn stopping_all_nodes_adds_no_copies() {
         (0..3).all(|node| after[node] <= before[node]),
         "{before:?} became {after:?}"
     );
+}
+
+#[test]
+fn clients_do_not_wait_for_the_takeover_of_a_missing_store() {
+    let settings = "cluster.min_copies = 2\ncluster.takeover = \"600s\"\n";
+    let mut nodes = three_nodes_with(&format!("{NAMES}{settings}"));
+    expect_even_replicas(&nodes);
+    publish_on_all(&nodes);
+    nodes.iter_mut().for_each(Daemon::crash);
+    start(&mut nodes[..2]);
+    nodes[..2].iter().for_each(expect_all);
+    assert!(nodes[..2].iter().all(|node| instances(node).is_empty()));
 }

@@ -15,6 +15,8 @@ use dunlin_log::{Directory, trim_replica};
 use dunlin_node::{FailoverDirectories, Node, NodeId, StoreId, enrol_instance, replica_directory};
 use dunlin_os::linux::private_memory_bytes;
 use dunlin_router::{MemoryPressure, Router};
+use dunlin_session::Message;
+use dunlin_store::read_retained;
 use dunlin_subsystems::process::instance_channel::{InstanceStart, ToInstance};
 use dunlin_subsystems::process::usage;
 use dunlin_subsystems::storage::damaged;
@@ -72,6 +74,15 @@ impl FailoverHost for Instances {
         let path = repair::find_copy(node, &self.directories.0, store).await?;
         let path = path.ok_or(io::ErrorKind::NotFound)?;
         repair::check_copy(node.clone(), store, path, depth).await
+    }
+
+    async fn read_retained(&self, store: StoreId) -> io::Result<Vec<Message>> {
+        let path = self.replica(store);
+        let read = move || {
+            let replica = Directory::open_unlocked(path).map_err(io::Error::other)?;
+            read_retained(&replica)
+        };
+        spawn_blocking(read).await?
     }
 
     fn start_standby(&self, store: StoreId, options: &InstanceOptions) -> io::Result<()> {

@@ -141,7 +141,8 @@ impl Metadata {
     /// Runs the metadata thread until the node is stopped. After an error, the process must exit.
     pub(crate) fn run(&mut self) -> Result<(), MetadataError> {
         while self.turn_with(Instant::now)? {
-            if self.member.snapshots.has_more_to_send() {
+            let is_merging = self.member.proposals.is_up && self.member.retained_sync.can_merge();
+            if is_merging || self.member.snapshots.has_more_to_send() {
                 continue;
             }
             let tick = self.next_tick.unwrap_or_else(Instant::now);
@@ -329,6 +330,9 @@ impl Metadata {
             }
             // Changes of subscriptions are announced, and fetches sent, after all events are handled.
             MetadataEvent::SubscriptionsChanged | MetadataEvent::RetainedFetchOrdered => {}
+            MetadataEvent::RetainedOfReplica(replica, messages) => {
+                self.member.retained_sync.add_replica(replica, messages);
+            }
             MetadataEvent::SetDigests(digests) => self.member.digests = digests,
             MetadataEvent::SetCondition(condition) => {
                 self.conditions.record(self.member.node_id(), condition);
@@ -435,6 +439,7 @@ impl Metadata {
             failover: state_machine.failover(),
             has_full_replica: state_machine.has_full_replica(),
             has_handed_over_retained: self.member.retained_sync.has_handed_over(),
+            awaited_replicas: self.member.awaited_replicas(),
         }
     }
 

@@ -24,8 +24,8 @@ use crate::control::pauses::PauseDetector;
 use crate::control::service::{NodeStatePublisher, ServiceChange};
 use crate::frames::control::ControlFrame;
 use crate::messages::barriers::SubscriptionBarriers;
-use crate::messages::retained::RetainedSync;
 use crate::messages::retained::stores::reliable_own_store;
+use crate::messages::retained::{AwaitedReplica, RetainedSync};
 use crate::metadata::consensus::{Committed, ConsensusHandler, Outgoing};
 use crate::metadata::deleted_stores::{DeletedStore, DeletedStores, UnreplicatedStores};
 use crate::metadata::error::{MetadataError, Unreadable};
@@ -336,6 +336,15 @@ impl LocalMember {
         if let Some(command) = command {
             self.proposals.push(command, None);
         }
+    }
+
+    /// Returns the replicas on this node whose retained messages clients wait for.
+    pub fn awaited_replicas(&self) -> Vec<AwaitedReplica> {
+        if !self.proposals.is_up {
+            return Vec::new();
+        }
+        let state = self.state_machine.state();
+        self.retained_sync.awaited_replicas(state, self.node_id())
     }
 
     /// Stops serving clients that are still connected, because other nodes continue without this

@@ -174,9 +174,10 @@ fn bulk_frames_have_fixed_bytes() {
                     partial_store: StoreId::new(2),
                     newest_stamp: 300,
                     are_all_needed: false,
+                    covered: vec![StoreId::new(3).expect("not 0")],
                 },
             },
-            "15 03 00 01 07x16 01 08 01 01 02 ac 02 00",
+            "15 03 00 01 07x16 01 08 01 01 02 ac 02 00 01 03",
         ),
         (
             BulkFrame::RefreshRetained {
@@ -211,6 +212,12 @@ fn bulk_frames_have_fixed_bytes() {
                 },
             },
             "18 03 02 01 't/2' 01 08 01 00",
+        ),
+        (
+            BulkFrame::CoversRetained {
+                stores: vec![StoreId::new(3).expect("not 0")],
+            },
+            "19 01 03",
         ),
     ]);
 }

@@ -163,6 +163,8 @@ pub(crate) struct RetainedDifferences {
     pub newest_stamp: u64,
     /// Whether a node needs all messages to serve clients, for example because a limit is near.
     pub are_all_needed: bool,
+    /// Stores whose retained messages the sender has from a replica, on that node or another one.
+    pub covered: Vec<StoreId>,
 }
 
 /// Retained messages and tombstones of the sender that match the topic filters of a request.
@@ -244,6 +246,11 @@ pub(crate) enum BulkFrame {
     FetchedRetained {
         response: RetainedMatches,
     },
+    /// Reports that the sender has the retained messages of these stores, which no node serves. It is repeated until the
+    /// receiver is ready.
+    CoversRetained {
+        stores: Vec<StoreId>,
+    },
 }
 
 wire_struct! {
@@ -251,7 +258,7 @@ wire_struct! {
     NodeCondition { machine host unready_reason is_disk_full configuration_error }
     NodeMemory { used_bytes own_bytes limit_bytes }
     RetainedDigests { number after range_ends last digests }
-    RetainedDifferences { number last equal messages is_complete partial_store newest_stamp are_all_needed }
+    RetainedDifferences { number last equal messages is_complete partial_store newest_stamp are_all_needed covered }
     RetainedMatches { number finished next messages is_complete are_all_needed }
 }
 
@@ -293,5 +300,6 @@ wire_enum! {
         22 RefreshRetained { request store topics } since 6
         23 FetchRetained { number filters } since 6
         24 FetchedRetained { response } since 6
+        25 CoversRetained { stores } since 6
     }
 }

@@ -13,6 +13,7 @@
 
 mod comparison;
 mod copy;
+mod coverage;
 mod fetcher;
 mod offers;
 mod pages;
@@ -30,12 +31,15 @@ use dunlin_meta::{ClusterState, Command, Epoch, NodeId, RetainedState, StoreId};
 use dunlin_peer::Transport;
 use dunlin_router::ports::Commit;
 use dunlin_router::{OnDemand, Presence, Router};
+use dunlin_session::Message;
 
+pub use self::coverage::AwaitedReplica;
+use self::coverage::Coverage;
 use self::fetcher::{Fetcher, IncomingFetches};
 use self::offers::Offers;
 use self::pages::PageChannel;
 use self::requests::{CopySource, DIGESTS_VERSION, Request};
-use self::stores::{Adoption, Handover, reliable_own_store, unserved_stores};
+use self::stores::{Adoption, Handover, reliable_own_store};
 use crate::frames::control::BulkFrame;
 
 /// Time without a new page of retained messages after which this node accepts clients although
@@ -84,6 +88,7 @@ pub(crate) struct RetainedSync {
     offers: Offers,
     adoption: Adoption,
     handover: Handover,
+    coverage: Coverage,
     system_pass: SystemPass,
     fetcher: Fetcher,
     incoming_fetches: IncomingFetches,
@@ -122,6 +127,7 @@ impl RetainedSync {
             offers: Offers::default(),
             adoption: Adoption::default(),
             handover: Handover::default(),
+            coverage: Coverage::default(),
             system_pass: SystemPass::Insufficient,
             fetcher: Fetcher::default(),
             incoming_fetches: IncomingFetches::default(),
@@ -172,6 +178,12 @@ impl RetainedSync {
         self.channel.own_store = reliable_own_store(state, me, &self.router);
         self.answer_requests();
         self.adoption.poll(state, member.store, &self.router, now);
+        if self.coverage.merge_step(&self.channel, state, me) {
+            self.last_progress = Some(now);
+        }
+        if !self.has_gap() {
+            self.coverage.announce(&self.channel, state, me, now);
+        }
         self.handover.poll(
             state,
             member.store,
@@ -230,6 +242,26 @@ impl RetainedSync {
         self.has_copied && self.handover.has_offered_all() && self.offers.is_empty()
     }
 
+    /// Returns the replicas on this node whose retained messages it needs, because no other node has all messages.
+    pub fn awaited_replicas(&self, state: &ClusterState, me: NodeId) -> Vec<AwaitedReplica> {
+        let is_waiting = self.system_pass == SystemPass::Insufficient && !self.is_complete;
+        if is_waiting && state.version() >= DIGESTS_VERSION {
+            self.coverage.awaited_replicas(state, me)
+        } else {
+            Vec::new()
+        }
+    }
+
+    /// Begins to merge the retained messages of a replica.
+    pub fn add_replica(&mut self, replica: AwaitedReplica, messages: Vec<Message>) {
+        self.coverage.add(replica, messages);
+    }
+
+    /// Returns whether the next poll would merge messages of a replica.
+    pub fn can_merge(&self) -> bool {
+        self.coverage.is_merging() && !self.router.is_store_busy()
+    }
+
     /// Lets clients connect, and read without fetches, as far as the copy permits.
     fn admit_readers(&mut self) {
         let can_fetch =
@@ -276,7 +308,8 @@ impl RetainedSync {
             }
         } else {
             self.is_complete = true;
-            let stores = Vec::from_iter(unserved_stores(state).map(StoreId::get));
+            let stores = self.coverage.missing_stores(state);
+            let stores = Vec::from_iter(stores.into_iter().map(StoreId::get));
             tracing::warn!(
                 ?stores,
                 "cannot copy the retained messages of all session stores, accepting clients without them: start the nodes that are down"
@@ -301,7 +334,9 @@ impl RetainedSync {
         let is_complete = self.is_complete && !self.has_gap() && !self.channel.is_partial();
         self.incoming_fetches.answer(&self.channel, is_complete);
         while let Some((node, request)) = self.requests.pop_first() {
-            let frame = request.into_response(&self.channel, is_complete);
+            let covered = self.coverage.stores.iter().filter(|_| !self.has_gap());
+            let covered = covered.copied().collect();
+            let frame = request.into_response(&self.channel, is_complete, covered);
             // If the response is lost, the requesting node starts again, with another node if
             // possible.
             self.channel.send(node, &frame);
@@ -354,6 +389,7 @@ impl RetainedSync {
                     self.offers.add(node, &newer);
                 }
             }
+            BulkFrame::CoversRetained { stores } => self.copy_again_if_covered(from, &stores),
             BulkFrame::ComparedRetained { response } => {
                 self.handle_differences(from, response, now)?;
             }

@@ -7,9 +7,11 @@ use bytes::Bytes;
 use dunlin_log::DiskState;
 use dunlin_meta::{Command, Epoch, NodeId, Refusal};
 use dunlin_peer::Channel;
+use dunlin_session::Message;
 use tokio::sync::oneshot;
 
 use crate::frames::control::{NodeCondition, NodeMemory};
+use crate::messages::retained::AwaitedReplica;
 use crate::metadata::proposals::Reply;
 use crate::metadata::view::ClusterView;
 
@@ -22,6 +24,8 @@ pub(crate) enum MetadataEvent {
     SubscriptionsChanged,
     /// Readers wait for retained messages that this node must fetch.
     RetainedFetchOrdered,
+    /// Retained messages that were read from a replica on this node.
+    RetainedOfReplica(AwaitedReplica, Vec<Message>),
     /// Announces SHA-256 digests, by name, of files that should be the same on all nodes.
     SetDigests(BTreeMap<String, [u8; 32]>),
     /// Reports the condition of this node to the other nodes.

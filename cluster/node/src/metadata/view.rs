@@ -7,6 +7,7 @@ use dunlin_meta::{ClusterState, MemberStatus, NodeId, StoreId};
 use dunlin_replication::FullDiskSpaceShare;
 
 use crate::frames::control::{NodeCondition, NodeMemory};
+use crate::messages::retained::AwaitedReplica;
 use crate::metadata::deleted_stores::DeletedStore;
 use crate::metadata::failover_record::FailoverRecord;
 
@@ -61,6 +62,9 @@ pub struct ClusterView {
     pub has_full_replica: bool,
     /// Whether another store has all retained messages of this one. Only valid if the store's node was removed.
     pub has_handed_over_retained: bool,
+    /// Replicas whose retained messages must be passed to
+    /// [`Node::merge_retained_of_replica`](crate::Node::merge_retained_of_replica).
+    pub awaited_replicas: Vec<AwaitedReplica>,
 }
 
 impl ClusterView {

@@ -6,10 +6,13 @@ use std::time::Duration;
 use dunlin_log::Disk;
 use dunlin_meta::StoreId;
 use dunlin_replication::FullDiskSpaceShare;
+use dunlin_session::Message;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep};
 
 use super::Node;
+use crate::messages::retained::AwaitedReplica;
+use crate::metadata::handle::MetadataEvent;
 
 /// Maximum time for which an incoming replication stream waits until this node has read the ID of its own session store
 /// from the metadata log.
@@ -17,6 +20,12 @@ const STORE_ID_TIMEOUT: Duration = Duration::from_secs(2);
 const STORE_ID_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Node {
+    /// Merges all retained messages of a replica, which were read after [`Node::view`] had listed it as awaited.
+    pub fn merge_retained_of_replica(&self, replica: AwaitedReplica, messages: Vec<Message>) {
+        self.metadata
+            .send(MetadataEvent::RetainedOfReplica(replica, messages));
+    }
+
     /// Receives another node's log over a stream, see [`receive`](dunlin_replication::ReplicaStreams::receive). `open`
     /// gets the store, and whether it is this node's own one.
     ///

@@ -11,6 +11,9 @@ use dunlin_failover::{
 use dunlin_log::{FaultyDisk, trim_replica};
 use dunlin_meta::{Command, NodeId, StoreId};
 use dunlin_node::Node;
+use dunlin_session::Message;
+use dunlin_store::read_retained;
+use tokio::time::sleep;
 
 use super::disks::NodeDisks;
 use super::loader::Loader;
@@ -99,6 +102,13 @@ impl FailoverHost for SimulatedHost {
         check_before_serving(node, store, &disk, depth)
             .await
             .map(drop)
+    }
+
+    async fn read_retained(&self, store: StoreId) -> io::Result<Vec<Message>> {
+        // Read a snapshot, because operations on the disk itself would count towards a scheduled crash.
+        let disk = self.replica(store)?.snapshot();
+        sleep(self.machine.environment.settings.load_time(&disk)).await;
+        read_retained(&disk)
     }
 
     fn start_standby(&self, store: StoreId, options: &InstanceOptions) -> io::Result<()> {

@@ -531,6 +531,7 @@ fn retained_messages_are_copied_twice_if_a_node_learns_late_of_this_one() {
                     partial_store: None,
                     newest_stamp: 0,
                     are_all_needed: false,
+                    covered: Vec::new(),
                 };
                 let page = BulkFrame::ComparedRetained { response };
                 sync.receive(node, page, now).expect("a valid frame");

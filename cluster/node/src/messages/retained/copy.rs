@@ -4,13 +4,12 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use dunlin_meta::wire::DecodeError;
-use dunlin_meta::{ClusterState, MemberStatus, NodeId, RetainedState};
+use dunlin_meta::{ClusterState, MemberStatus, NodeId, RetainedState, StoreId};
 use dunlin_router::{MergedRetained, OnDemand};
 
 use super::comparison::{Comparison, Differences, keep_for_instance};
 use super::pages::PAGE_TIMEOUT;
 use super::requests::{CopySource, DIGESTS_VERSION};
-use super::stores::unserved_stores;
 use super::{RetainedSync, SystemPass};
 use crate::frames::control::RetainedDifferences;
 
@@ -54,7 +53,8 @@ impl RetainedSync {
         let has_copied_all = others
             .iter()
             .all(|(node, _)| self.copied_nodes.contains(node));
-        if has_copied_all && !self.is_preliminary && unserved_stores(state).next().is_none() {
+        if has_copied_all && !self.is_preliminary && self.coverage.missing_stores(state).is_empty()
+        {
             self.is_complete = true;
         }
         if self.is_complete && !self.is_preliminary && self.missed.is_empty() {
@@ -126,6 +126,20 @@ impl RetainedSync {
         }
     }
 
+    /// Repeats the pass over the messages of `node`, if it now has those of `stores` that this node waits for.
+    pub(super) fn copy_again_if_covered(&mut self, node: NodeId, stores: &[StoreId]) {
+        let mut news = stores.to_vec();
+        news.retain(|store| !self.coverage.stores.contains(store));
+        if self.is_complete || self.channel.is_partial() || news.is_empty() {
+            return;
+        }
+        self.copied_nodes.remove(&node);
+        let lacks_news = |covered: &Vec<StoreId>| news.iter().any(|it| !covered.contains(it));
+        self.source.take_if(|source| {
+            source.node == node && source.covered.as_ref().is_some_and(lacks_news)
+        });
+    }
+
     /// Requests the next page of retained messages, unless the local disk is busy.
     fn request_page(&mut self, version: u16, now: Instant) {
         let Some(source) = &mut self.source else {
@@ -165,6 +179,12 @@ impl RetainedSync {
                 keep_for_instance(&mut merged.missing, store, topics);
             }
             OnDemand(&self.router).raise_stamp_floor(response.newest_stamp);
+            if let Some(source) = &mut self.source {
+                let covered = source
+                    .covered
+                    .get_or_insert_with(|| response.covered.clone());
+                covered.retain(|store| response.covered.contains(store));
+            }
             let is_system_pass = (self.source.as_ref()).is_some_and(|source| source.is_system_pass);
             let is_sufficient =
                 response.is_complete && !(is_system_pass && response.are_all_needed);
@@ -212,6 +232,10 @@ impl RetainedSync {
             None => {
                 if source.is_complete {
                     self.is_complete = true;
+                }
+                if !self.channel.is_partial() {
+                    let covered = source.covered.take().unwrap_or_default();
+                    self.coverage.stores.extend(covered);
                 }
                 self.missed.remove(&source.node);
                 self.copied_nodes.insert(source.node);

@@ -23,6 +23,8 @@ pub(super) struct CopySource {
     pub comparison: Option<Comparison>,
     /// Whether the node had the messages of all stores when it sent each of its pages.
     pub is_complete: bool,
+    /// Unserved stores that the node covered when it sent each of its pages. `None` before the first page.
+    pub covered: Option<Vec<StoreId>>,
     /// Whether only the topics that start with `$` are copied.
     pub is_system_pass: bool,
     digest_cache: DigestCache,
@@ -36,6 +38,7 @@ impl CopySource {
             requested_at: None,
             comparison: None,
             is_complete: true,
+            covered: None,
             is_system_pass: false,
             digest_cache: DigestCache::default(),
         }
@@ -92,8 +95,14 @@ pub(super) enum Request {
 }
 
 impl Request {
-    /// Returns the response. `is_complete` says whether this node has the messages of all stores.
-    pub fn into_response(self, channel: &PageChannel, is_complete: bool) -> BulkFrame {
+    /// Returns the response. `is_complete` says whether this node has the messages of all stores, and `covered`
+    /// names the stores whose messages it has from replicas.
+    pub fn into_response(
+        self,
+        channel: &PageChannel,
+        is_complete: bool,
+        covered: Vec<StoreId>,
+    ) -> BulkFrame {
         match self {
             Request::Page { after } => {
                 let copies = channel.router.retained_after(&after, PAGE_BYTES);
@@ -105,7 +114,7 @@ impl Request {
             }
             Request::Differences(request) => {
                 let window = channel.window_after(&request.after);
-                compare(&request, window, channel, is_complete)
+                compare(&request, window, channel, is_complete, covered)
             }
             Request::Refresh {
                 request,
@@ -114,7 +123,7 @@ impl Request {
             } => {
                 let mut window = channel.window_after(&request.after);
                 window.restrict_to_instance(store, &topics);
-                compare(&request, window, channel, is_complete)
+                compare(&request, window, channel, is_complete, covered)
             }
         }
     }
@@ -125,6 +134,7 @@ fn compare(
     window: Window,
     channel: &PageChannel,
     is_complete: bool,
+    covered: Vec<StoreId>,
 ) -> BulkFrame {
     let differences = Differences::find(request, window, channel.own_store);
     let response = RetainedDifferences {
@@ -136,6 +146,7 @@ fn compare(
         partial_store: channel.partial_store,
         newest_stamp: channel.router.newest_retained_stamp(),
         are_all_needed: OnDemand(&channel.router).are_all_needed(),
+        covered,
     };
     BulkFrame::ComparedRetained { response }
 }

@@ -99,7 +99,8 @@ fn only_the_response_to_the_current_comparison_counts() {
     };
     for request in [earlier, request] {
         let is_current = request.number == current;
-        let response = Request::Differences(request).into_response(&node.sync.channel, true);
+        let response =
+            Request::Differences(request).into_response(&node.sync.channel, true, Vec::new());
         node.sync.receive(source, response, node.now).unwrap();
         assert_eq!(node.sync.copied_nodes.contains(&source), is_current);
         assert_eq!(node.sync.is_complete, is_current);
@@ -187,6 +188,21 @@ fn a_copy_that_was_left_unfinished_does_not_hide_a_later_drop() {
     assert_eq!(node.sync.proposed_state, Some(RetainedState::Loading));
 }
 
+/// Marks node 3 as down. Node 2 has the replica of its store, which is returned.
+fn lose_third_node(state: &mut ClusterState) -> StoreId {
+    let &Member { epoch, store, .. } = state.member(id(3)).unwrap();
+    apply_command(state, 3, Command::WantCopies { store, count: 2 });
+    let assign = Command::AssignStore {
+        store,
+        incarnation: state.store(store).unwrap().incarnation,
+        owner: id(3),
+        follower: Some(id(2)),
+    };
+    apply_command(state, 3, assign);
+    apply_command(state, 2, Command::Down { node: id(3), epoch });
+    store
+}
+
 /// Node 3 is down, and node 1 and the failover instance 4 with its store are starting. Node 2 has all messages.
 struct Cluster {
     state: ClusterState,
@@ -197,15 +213,7 @@ struct Cluster {
 impl Cluster {
     fn new(messages: &[RetainedCopy]) -> Self {
         let mut state = cluster_of_version(6);
-        let &Member { epoch, store, .. } = state.member(id(3)).unwrap();
-        let assign = Command::AssignStore {
-            store,
-            incarnation: state.store(store).unwrap().incarnation,
-            owner: id(3),
-            follower: Some(id(2)),
-        };
-        apply_command(&mut state, 3, assign);
-        apply_command(&mut state, 2, Command::Down { node: id(3), epoch });
+        let store = lose_third_node(&mut state);
         let node = NodeInfo {
             id: id(4),
             name: "n3 beside n2".into(),
@@ -228,19 +236,23 @@ impl Cluster {
             state: RetainedState::Ready,
         };
         apply_command(&mut state, 2, ready);
+        let mut cluster = Cluster::with_state(state);
+        cluster.sync(2).router.apply_retained(messages);
+        cluster.step(&[2]);
+        cluster
+    }
+
+    fn with_state(state: ClusterState) -> Self {
         let nodes = [1, 2, 4].map(|number| {
             let transport = Arc::new(MockTransport::default());
             let sync = RetainedSync::new(empty_router(), transport.clone());
             (id(number), (sync, transport))
         });
-        let mut cluster = Cluster {
+        Cluster {
             state,
             nodes: nodes.into(),
             now: Instant::now(),
-        };
-        cluster.sync(2).router.apply_retained(messages);
-        cluster.step(&[2]);
-        cluster
+        }
     }
 
     fn sync(&self, number: u64) -> &RetainedSync {
@@ -324,4 +336,23 @@ fn an_instance_copies_everything_if_a_reader_cannot_fetch() {
     cluster.settle();
     assert!(!cluster.sync(4).router.may_lack_retained());
     assert_eq!(cluster.topics(4), cluster.topics(2));
+}
+
+#[test]
+fn the_replica_of_a_missing_store_ends_the_wait_of_all_nodes() {
+    let mut state = cluster_of_version(6);
+    lose_third_node(&mut state);
+    let mut cluster = Cluster::with_state(state);
+    cluster.settle();
+    assert!(!cluster.sync(1).may_serve && !cluster.sync(2).may_serve);
+    assert_eq!(cluster.sync(1).awaited_replicas(&cluster.state, id(1)), []);
+    let replica = cluster.sync(2).awaited_replicas(&cluster.state, id(2))[0];
+    let messages = ["$SYS/retained/stamp-floor", "a"].map(|topic| copy_of(topic, b"1").message);
+    let (follower, _) = cluster.nodes.get_mut(&id(2)).unwrap();
+    follower.add_replica(replica, messages.into());
+    cluster.settle();
+    for node in [1, 2] {
+        assert!(cluster.sync(node).may_serve);
+        assert_eq!(cluster.topics(node), ["a"]);
+    }
 }
