@@ -4,7 +4,7 @@ use dunlin_codec::Qos;
 use dunlin_testkit::Daemon;
 use rustix::process::Signal;
 
-use crate::failover::{WAIT, expect_even_replicas, instances};
+use crate::failover::{WAIT, create_session, expect_even_replicas, instances, resume};
 use crate::moves::expect_no_instances;
 use crate::nodes::{cluster_command, three_nodes_with};
 
@@ -141,4 +141,18 @@ fn clients_do_not_wait_for_the_takeover_of_a_missing_store() {
     start(&mut nodes[..2]);
     nodes[..2].iter().for_each(expect_all);
     assert!(nodes[..2].iter().all(|node| instances(node).is_empty()));
+}
+
+#[test]
+fn a_session_in_a_failover_instance_gets_the_messages_of_all_stores() {
+    let mut nodes = three_nodes_with(&format!("{NAMES}cluster.min_copies = 2\n"));
+    expect_even_replicas(&nodes);
+    create_session(&nodes[2], "device");
+    publish_on_all(&nodes);
+    nodes[2].crash();
+    let mut device = resume(&nodes[0], "device");
+    device.subscribe("t/#", Qos::AtLeastOnce);
+    for topic in (0..3).flat_map(topics) {
+        device.expect_message(&topic, &PAYLOAD);
+    }
 }
