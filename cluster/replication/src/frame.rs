@@ -29,8 +29,8 @@ pub enum ReplicationRequest {
     },
     /// Deletes all log segments of the replica before this one.
     DropBefore { segment: u64 },
-    /// Deletes one log segment of the replica. Used instead of `DropBefore` if an older segment must stay because it is
-    /// an attachment: a file with queued messages, which outlives the segments around it.
+    /// Deletes one log segment of the replica. Older segments may stay, because an attachment (a file with queued
+    /// messages) outlives the segments around it.
     Remove { segment: u64 },
     /// Requests a response once all previous writes are stored, and synced if `BeginIncarnation` has requested
     /// this.

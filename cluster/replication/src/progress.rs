@@ -1,6 +1,7 @@
 //! Progress of replicating this node's log to its followers.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use dunlin_log::{LogOffset, Replicator};
 use dunlin_meta::NodeId;
@@ -18,6 +19,8 @@ pub struct Replication {
     awaited: Mutex<LogOffset>,
     required: Mutex<RequiredFollowers>,
     caught_up: Condvar,
+    /// Number of threads that wait for the followers.
+    waiting_threads: AtomicUsize,
 }
 
 /// Followers (nodes with a replica of the log) that must store each change before it is committed.
@@ -72,6 +75,11 @@ impl Replication {
         *self.awaited.lock()
     }
 
+    /// Returns whether a thread waits for the followers, for a commit or for the removal of segments.
+    pub(crate) fn has_waiting_thread(&self) -> bool {
+        self.waiting_threads.load(Ordering::Relaxed) > 0
+    }
+
     pub fn requires(&self, node: NodeId) -> bool {
         self.required.lock().nodes.contains_key(&node)
     }
@@ -108,9 +116,11 @@ impl Replicator for Replication {
 
     fn wait_replicated(&self, end: LogOffset) -> bool {
         let mut required = self.required.lock();
+        self.waiting_threads.fetch_add(1, Ordering::Relaxed);
         while !required.have_stored(end) {
             self.caught_up.wait(&mut required);
         }
+        self.waiting_threads.fetch_sub(1, Ordering::Relaxed);
         true
     }
 }

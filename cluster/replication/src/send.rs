@@ -8,10 +8,12 @@ mod tests;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io;
+use std::pin::pin;
 use std::time::Duration;
 
 use dunlin_log::{
-    DiskFile, Log, LogOffset, RepairState, is_segment_intact, read_zeroing_unreadable_sectors,
+    CommitStage, DiskFile, Log, LogOffset, RepairState, is_segment_intact,
+    read_zeroing_unreadable_sectors,
 };
 use dunlin_meta::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -22,9 +24,15 @@ use crate::frame::{
 };
 use crate::progress::Replication;
 
-/// Timeout for a follower to store a batch of log data. Afterwards, commits continue without the
+/// Time within which a follower must make progress. Afterwards, commits continue without the
 /// follower, once the metadata log no longer names it.
-const BATCH_TIMEOUT: Duration = Duration::from_millis(800);
+const PROGRESS_TIMEOUT: Duration = Duration::from_millis(800);
+/// Amount of log data after which a follower confirms its progress, also within a commit.
+const PROGRESS_BYTES: u64 = 4 << 20;
+/// Amount of log data that the deletion of a file counts as.
+const DELETION_BYTES: u64 = PROGRESS_BYTES / 4;
+/// Number of steps in which a timeout is measured. If this thread doesn't run for a while, the follower loses only one.
+const TIMEOUT_STEPS: u32 = 4;
 /// Timeout for requests that can take long, because the follower reads or syncs a large part of its
 /// replica.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
@@ -57,6 +65,10 @@ pub struct ReplicaSender<'a, S> {
     restored_segment_count: u64,
     /// Whether the follower has caught up, so that it gets only data that was just written.
     is_following: bool,
+    /// Amount of work that the follower has got since the last request for a sync, see [`PROGRESS_BYTES`].
+    unsynced_bytes: u64,
+    /// Number of requests for a sync whose responses are not read yet.
+    unanswered_syncs: u32,
 }
 
 impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
@@ -81,6 +93,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
             file: None,
             restored_segment_count: 0,
             is_following: false,
+            unsynced_bytes: 0,
+            unanswered_syncs: 0,
         };
         let ReplicationResponse::Segments { extents } =
             sending.request_response(begin, READ_TIMEOUT).await?
@@ -110,9 +124,19 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
 
     async fn send_until(&mut self, written: LogOffset) -> io::Result<()> {
         while self.sent < written {
-            timeout(BATCH_TIMEOUT, self.send_piece(written))
-                .await
-                .map_err(|_| timed_out())??;
+            self.request_progress_if_due().await?;
+            let timeout = self.timeout(PROGRESS_TIMEOUT);
+            timeout.run(self.send_piece(written)).await?;
+        }
+        Ok(())
+    }
+
+    /// Asks the follower to confirm its work so far, if there is much of it. Doesn't wait for the response.
+    async fn request_progress_if_due(&mut self) -> io::Result<()> {
+        if self.unsynced_bytes >= PROGRESS_BYTES {
+            self.send(&ReplicationRequest::Sync {}).await?;
+            self.unsynced_bytes = 0;
+            self.unanswered_syncs += 1;
         }
         Ok(())
     }
@@ -126,7 +150,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
         self.send_until(written).await?;
         let LogOffset { segment, offset } = written;
         let request = ReplicationRequest::SyncUntil { segment, offset };
-        self.sync(request, BATCH_TIMEOUT * batches).await?;
+        self.sync(request, PROGRESS_TIMEOUT * batches).await?;
         self.report_stored();
         Ok(())
     }
@@ -163,10 +187,10 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
                 self.send_written(written).await?;
             } else if written > self.sent {
                 self.send_until(written).await?;
-                let flushed = timeout(BATCH_TIMEOUT, self.stream.flush()).await;
-                flushed.map_err(|_| timed_out())??;
+                let timeout = self.timeout(PROGRESS_TIMEOUT);
+                timeout.run(self.stream.flush()).await?;
             } else {
-                let _ = timeout(BATCH_TIMEOUT, grown).await;
+                let _ = timeout(PROGRESS_TIMEOUT, grown).await;
             }
         }
     }
@@ -234,6 +258,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
             offset: offset + piece.len() as u64,
         };
         self.segments.insert(segment);
+        self.unsynced_bytes += piece.len() as u64;
         let request = ReplicationRequest::Write {
             segment,
             offset,
@@ -269,17 +294,17 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
         let is_kept = |segment| own.binary_search_by_key(&segment, |it| it.0).is_ok();
         let older = self.segments.range(..self.sent.segment).copied();
         let removed: Vec<_> = older.filter(|segment| !is_kept(*segment)).collect();
+        // Deleting many large files takes long, so the follower confirms its progress in between.
+        for &segment in &removed {
+            self.request_progress_if_due().await?;
+            self.send(&ReplicationRequest::Remove { segment }).await?;
+            self.segments.remove(&segment);
+            self.unsynced_bytes += DELETION_BYTES;
+        }
+        // The replica may also have old files from a repair, which this stream doesn't know.
         if removed.first().is_some_and(|segment| *segment < first) {
             let request = ReplicationRequest::DropBefore { segment: first };
-            write_frame(&mut self.stream, &request).await?;
-        }
-        for segment in removed {
-            self.segments.remove(&segment);
-            // `Remove` is only needed if an older segment stays, which is only the case for attachments (files with
-            // queued messages).
-            if segment > first {
-                write_frame(&mut self.stream, &ReplicationRequest::Remove { segment }).await?;
-            }
+            self.send(&request).await?;
         }
         Ok(())
     }
@@ -304,32 +329,90 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
     }
 
     async fn sync(&mut self, request: ReplicationRequest, limit: Duration) -> io::Result<()> {
+        self.unsynced_bytes = 0;
         match self.request_response(&request, limit).await? {
             ReplicationResponse::Synced {} => Ok(()),
             _ => Err(unexpected_response()),
         }
     }
 
+    /// Sends a request, and waits for its response. `limit` starts again whenever the follower confirms earlier work.
     async fn request_response(
         &mut self,
         request: &ReplicationRequest,
         limit: Duration,
     ) -> io::Result<ReplicationResponse> {
-        write_frame(&mut self.stream, request).await?;
-        self.stream.flush().await?;
-        let response = timeout(limit, read_frame(&mut self.stream)).await;
-        match response.map_err(|_| timed_out())?? {
+        let timeout = self.timeout(limit);
+        timeout.run(write_frame(&mut self.stream, request)).await?;
+        timeout.run(self.stream.flush()).await?;
+        while self.unanswered_syncs > 0 {
+            let ReplicationResponse::Synced {} = self.receive(limit).await? else {
+                return Err(unexpected_response());
+            };
+            self.unanswered_syncs -= 1;
+        }
+        self.receive(limit).await
+    }
+
+    async fn send(&mut self, request: &ReplicationRequest) -> io::Result<()> {
+        let timeout = self.timeout(PROGRESS_TIMEOUT);
+        timeout.run(write_frame(&mut self.stream, request)).await
+    }
+
+    async fn receive(&mut self, limit: Duration) -> io::Result<ReplicationResponse> {
+        let timeout = self.timeout(limit);
+        let response: ReplicationResponse = timeout.run(read_frame(&mut self.stream)).await?;
+        match response {
             ReplicationResponse::NoRoom {} => Err(io::Error::other(
                 "follower has no free disk space for the replica",
             )),
             response => Ok(response),
         }
     }
+
+    fn timeout(&self, limit: Duration) -> FollowerTimeout<'a> {
+        FollowerTimeout {
+            limit,
+            log: self.log,
+            replication: self.replication,
+            follower: self.to,
+        }
+    }
 }
 
-fn timed_out() -> io::Error {
-    let message = "follower did not respond in time";
-    io::Error::new(io::ErrorKind::TimedOut, message)
+/// Time limit for a follower, which doesn't count the delays of the log's owner.
+struct FollowerTimeout<'a> {
+    limit: Duration,
+    log: &'a Log,
+    replication: &'a Replication,
+    follower: NodeId,
+}
+
+impl FollowerTimeout<'_> {
+    async fn run<T>(&self, transfer: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+        let mut transfer = pin!(transfer);
+        let mut steps = 0;
+        while steps < TIMEOUT_STEPS {
+            if let Ok(result) = timeout(self.limit / TIMEOUT_STEPS, &mut transfer).await {
+                return result;
+            }
+            if !self.is_suspended() {
+                steps += 1;
+            }
+        }
+        let message = "follower did not respond in time";
+        Err(io::Error::new(io::ErrorKind::TimedOut, message))
+    }
+
+    /// Returns whether the follower delays nothing, because the owner has not synced its own data yet. Only applies to
+    /// a required follower, whose silence blocks the next commit and so ends the suspension.
+    fn is_suspended(&self) -> bool {
+        let synced = self.log.watermark(CommitStage::Synced).reached();
+        let written = self.log.watermark(CommitStage::Written).reached();
+        synced < written
+            && !self.replication.has_waiting_thread()
+            && self.replication.requires(self.follower)
+    }
 }
 
 fn unexpected_response() -> io::Error {

@@ -375,9 +375,96 @@ async fn a_follower_gets_time_for_each_segment_of_a_commit() {
             panic!("the follower has not responded");
         };
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
-        let timeouts = start.elapsed().as_millis() / BATCH_TIMEOUT.as_millis();
+        let timeouts = start.elapsed().as_millis() / PROGRESS_TIMEOUT.as_millis();
         assert_eq!(timeouts, u128::from(batches));
     }
+}
+
+/// Replaces the follower with one that needs half of [`PROGRESS_TIMEOUT`] for each [`PROGRESS_BYTES`] of work, and
+/// stalls after this number of syncs.
+fn use_slow_follower(sending: &mut ReplicaSender<'_, DuplexStream>, mut syncs: u32) {
+    let (near, mut far) = tokio::io::duplex(64 << 20);
+    sending.stream = near;
+    tokio::spawn(async move {
+        let mut bytes = 0;
+        while let Ok(request) = read_frame::<ReplicationRequest>(&mut far).await {
+            match request {
+                ReplicationRequest::Write { bytes: piece, .. } => bytes += piece.0.len() as u64,
+                ReplicationRequest::Remove { .. } => bytes += DELETION_BYTES,
+                ReplicationRequest::Sync {} | ReplicationRequest::SyncUntil { .. } if syncs > 0 => {
+                    let share = bytes as f64 / PROGRESS_BYTES as f64;
+                    sleep(PROGRESS_TIMEOUT.mul_f64(share / 2.0)).await;
+                    bytes = 0;
+                    syncs -= 1;
+                    let synced = write_frame(&mut far, &ReplicationResponse::Synced {}).await;
+                    synced.expect("an open stream");
+                }
+                _ => {}
+            }
+        }
+    });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_commit_may_take_long_while_the_follower_makes_progress() {
+    for (syncs, is_stored) in [(u32::MAX, true), (2, false)] {
+        let options = Options {
+            low_space_bytes: 0,
+            ..Options::default()
+        };
+        let disk = Arc::new(MemoryDisk::default());
+        let log = Log::open(disk, options, &mut |_, _| Ok(()), &mut |_| ()).expect("a new log");
+        let replication = Replication::default();
+        let (mut sending, _) = align(&log, &replication, &MemoryDisk::default()).await;
+        sending.catch_up().await.expect("the follower responds");
+        use_slow_follower(&mut sending, syncs);
+        let record = vec![7; PIECE_BYTES];
+        for _ in 0..16 {
+            log.append(&record, Urgency::Now);
+        }
+        log.commit_all().expect("it is written");
+        let start = tokio::time::Instant::now();
+        assert_eq!(sending.send_written(log.end()).await.is_ok(), is_stored);
+        // This is the time for all the work, or for half of it and one timeout.
+        let timeouts = start.elapsed().as_millis() / PROGRESS_TIMEOUT.as_millis();
+        assert_eq!(timeouts, 2);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_deletions_may_take_long_while_the_follower_makes_progress() {
+    let (log, _) = open(&MemoryDisk::default());
+    for _ in 0..100 {
+        log.append(&[7; 1000], Urgency::Now);
+        log.commit().expect("it is written");
+    }
+    let replication = Replication::default();
+    let (mut sending, _) = align(&log, &replication, &MemoryDisk::default()).await;
+    sending.catch_up().await.expect("the follower responds");
+    use_slow_follower(&mut sending, u32::MAX);
+    let newest = log.segment_range().1;
+    log.drop_before(newest).expect("older segments");
+    let start = tokio::time::Instant::now();
+    sending.drop_removed_segments().await.expect("it is sent");
+    let sent = sending.send_written(log.end()).await;
+    sent.expect("the follower responds");
+    assert!(start.elapsed() > 2 * PROGRESS_TIMEOUT);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_time_of_a_follower_runs_once_the_owner_has_synced() {
+    let (log, _) = open(&MemoryDisk::default());
+    let replication = Replication::default();
+    let (mut sending, _) = align(&log, &replication, &MemoryDisk::default()).await;
+    sending.catch_up().await.expect("the follower responds");
+    use_slow_follower(&mut sending, 0);
+    log.append(b"deferred", Urgency::Later);
+    assert!(log.commit_or_defer().expect("it is written"));
+    let mut sent = pin!(sending.send_written(log.end()));
+    assert!(timeout(10 * PROGRESS_TIMEOUT, &mut sent).await.is_err());
+    log.commit_all().expect("it is synced");
+    let ended = timeout(PROGRESS_TIMEOUT * 9 / 8, sent).await;
+    assert!(ended.expect("the follower is given up").is_err());
 }
 
 #[tokio::test(start_paused = true)]
