@@ -21,6 +21,9 @@ const PLANNED_STOP_GRACE: Duration = Duration::from_secs(20);
 /// Minimum wait for an owner that has just got the store and is loading it. Also limits the total time that repeated
 /// reconnects can add through [`RECONNECT_GRACE`].
 const NEW_OWNER_GRACE: Duration = Duration::from_secs(30);
+/// Maximum wait for an owner that has exited, after its replica is loaded. A takeover serves a large store sooner than
+/// a restart does.
+const MAX_RESTART_GRACE: Duration = Duration::from_secs(1);
 /// Additional wait for each follower that is asked to take over before this node.
 const DELAY_PER_FOLLOWER: Duration = Duration::from_secs(3);
 /// Time by which the standby process starts to load the replica before a takeover is due.
@@ -198,9 +201,10 @@ impl Absence {
             self.standby = Standby::Done;
             // This node's standby process has just finished loading the replica. If the process of the store's owner
             // has exited, it is usually being restarted, and needs longer than that to load its store. So the takeover
-            // is postponed by the time that the standby took to load.
+            // is postponed by the time that the standby took to load, up to a limit.
             if self.silent_for.is_none() && due > self.noticed_at {
-                self.not_before = self.not_before.max(now + (now - since));
+                let grace = MAX_RESTART_GRACE.min(now - since);
+                self.not_before = self.not_before.max(now + grace);
             }
         }
         let due = due.max(self.not_before);
@@ -323,7 +327,12 @@ mod tests {
     #[test]
     fn a_node_that_exits_gets_the_time_to_restart() {
         assert_eq!(takeover_after(100, |ms| (1, Some(ms))), 1_000);
-        assert_eq!(takeover_after(3_000, |ms| (1, Some(ms))), 6_000);
+        assert_eq!(takeover_after(700, |ms| (1, Some(ms))), 1_400);
+    }
+
+    #[test]
+    fn a_large_store_is_taken_over_a_second_after_it_is_loaded() {
+        assert_eq!(takeover_after(3_000, |ms| (1, Some(ms))), 4_000);
     }
 
     #[test]
