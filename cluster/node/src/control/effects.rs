@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dunlin_meta::{Change, ClusterState, Epoch, MemberStatus, NodeId, PersistentSession};
+use dunlin_meta::{Change, ClusterState, Epoch, Interest, MemberStatus, NodeId, PersistentSession};
 
 use crate::clients::claims::Claims;
 use crate::clients::members::LiveMembers;
@@ -201,9 +201,12 @@ impl Effects {
         self.must_propose_ready = true;
     }
 
-    /// Proposes all subscriptions and persistent sessions of this node for the metadata log.
+    /// Proposes all subscriptions and persistent sessions of this node that the metadata log lacks.
     fn announce_all(&mut self, state: &ClusterState, proposals: &mut Proposals) {
-        self.interests.announce_all();
+        let store = self.directory.own_store().and_then(|id| state.store(id));
+        self.interests.announce_missing(|filter| {
+            store.map_or(Interest::default(), |store| store.interest(filter))
+        });
         for command in self.sessions.reconcile(state) {
             proposals.push(command, None);
         }

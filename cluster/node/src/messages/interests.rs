@@ -106,8 +106,9 @@ impl InterestTable {
                 self.set_has_partition(&session.client_id, true);
             }
             for subscription in router.subscriptions_of(&session) {
+                let flags = router.subscription_flags(&session, &subscription);
                 let interest = LocalSubscriptionAnnouncement {
-                    qos: Qos::ExactlyOnce,
+                    qos: flags.map_or(Qos::ExactlyOnce, |flags| flags.qos()),
                     is_persistent: session.is_stored(),
                     replaces: false,
                 };
@@ -230,12 +231,22 @@ impl InterestTable {
         Barrier(changes.count)
     }
 
-    /// Announces all current subscriptions, and from now on each change.
-    pub fn announce_all(&self) {
+    /// Announces the current subscriptions that the metadata log lacks, and from now on each change. `logged` returns
+    /// the interest that the log has for a filter.
+    pub fn announce_missing(&self, logged: impl Fn(&str) -> Interest) {
         self.has_no_peers.store(false, Ordering::Release);
+        // Another node may not have applied a logged route yet, so SUBACK still needs a barrier. Any new entry of the log
+        // serves as one for all of these routes.
+        let mut common_barrier = None;
         for mut entry in self.filters.iter_mut() {
-            let barrier = self.announce(entry.key());
-            entry.value_mut().barrier = barrier;
+            let filter = entry.key();
+            let barrier = if entry.value().highest_subscribed_qos() == logged(filter) {
+                *common_barrier.get_or_insert_with(|| self.announce(filter))
+            } else {
+                self.announce(filter)
+            };
+            let counts = entry.value_mut();
+            counts.barrier = counts.barrier.max(barrier);
         }
     }
 
@@ -305,7 +316,7 @@ mod tests {
     /// delay of its removal has started at `now`.
     fn with_delayed_removal(now: Instant) -> InterestTable {
         let interests = InterestTable::new();
-        interests.announce_all();
+        interests.announce_missing(|_| Interest::default());
         interests.add(&"a".into(), clean(Qos::AtLeastOnce));
         interests.take_changes(10);
         assert!(!interests.remove("a", false));
@@ -324,7 +335,7 @@ mod tests {
     #[test]
     fn only_the_first_and_last_subscriber_are_announced() {
         let interests = InterestTable::new();
-        interests.announce_all();
+        interests.announce_missing(|_| Interest::default());
         assert_eq!(
             interests.add(&"a".into(), clean(Qos::AtLeastOnce)),
             (true, Barrier(1))
@@ -397,7 +408,7 @@ mod tests {
     #[test]
     fn routes_of_shared_subscriptions_and_partitions_are_removed_at_once() {
         let interests = InterestTable::new();
-        interests.announce_all();
+        interests.announce_missing(|_| Interest::default());
         let partition = RouteName::of_partition("a", "client");
         for name in ["$share/group/a", partition.as_str()] {
             interests.add(&name.into(), clean(Qos::AtLeastOnce));
@@ -419,6 +430,27 @@ mod tests {
     }
 
     #[test]
+    fn routes_that_the_log_has_share_one_announcement() {
+        let interests = InterestTable::new();
+        let logged_filters = ["a", "b", "c"];
+        for filter in logged_filters {
+            interests.add(filter, persistent(Qos::AtLeastOnce));
+        }
+        interests.add(&"higher".into(), persistent(Qos::ExactlyOnce));
+        interests.announce_missing(|_| Interest {
+            clean: None,
+            persistent: Some(1),
+        });
+        let (last, changes) = interests.take_changes(10);
+        assert_eq!(changes.len(), 2);
+        assert_eq!(&*changes[1].0, "higher");
+        for filter in logged_filters {
+            let (is_new, barrier) = interests.add(filter, persistent(Qos::AtLeastOnce));
+            assert!(!is_new && Barrier::default() < barrier && barrier <= last);
+        }
+    }
+
+    #[test]
     fn the_entry_of_a_filter_is_small() {
         assert_eq!(size_of::<FilterInterest>(), 24);
     }
@@ -429,7 +461,7 @@ mod tests {
         let subscription = SubscriptionBuf::new("a").expect("a filter");
         let name = route_name("client", &subscription);
         interests.add(&name, persistent(Qos::AtLeastOnce));
-        interests.announce_all();
+        interests.announce_missing(|_| Interest::default());
         let (_, changes) = interests.take_changes(10);
         assert!(Arc::ptr_eq(&changes[0].0, subscription.shared_text()));
     }
@@ -442,7 +474,7 @@ mod tests {
             (true, Barrier(0))
         );
         assert!(interests.take_changes(10).1.is_empty());
-        interests.announce_all();
+        interests.announce_missing(|_| Interest::default());
         assert_eq!(interests.take_changes(10).1.len(), 1);
     }
 }
