@@ -66,7 +66,8 @@ pub async fn start(
     let data = prepare_data_dir(&loaded, &inherited, requests, report_wait).await?;
     let preload = data.preload.unwrap_or(preload);
 
-    let (core, workers) = Core::start(&loaded, &startup, preload, data.is_unchecked).await?;
+    let (core, workers) =
+        Core::start(&loaded, &startup, preload, data.metadata, data.is_unchecked).await?;
     let mut parts = Parts::start(&loaded, core, workers, inherited).await?;
     let pid_file = serve_clients(&parts, &mut loaded, &startup).await?;
     let config = &loaded.config;

@@ -38,6 +38,9 @@ use crate::wait_requests::CopierRequests;
 /// Maximum number of nodes that one join token admits.
 pub const MAX_TOKEN_NODES: u16 = 100;
 
+/// Placeholder for a preloaded metadata log, which this build never has.
+pub enum MetadataPreload {}
+
 /// Placeholder for cluster membership.
 #[derive(Clone)]
 pub struct Cluster(());
@@ -52,6 +55,7 @@ impl Cluster {
         _: &Arc<Router>,
         _: Clock,
         _: bool,
+        _: Option<MetadataPreload>,
     ) -> Result<Self, ClusterError> {
         if loaded.config.cluster.join.is_empty() {
             Ok(Cluster(()))

@@ -18,6 +18,7 @@
 //!    instances   instance          child processes that serve the sessions of other nodes
 //!  recover   remains               new cluster from the stores and replicas on a surviving node
 //!  returning   copier              take the sessions of this node back before it starts
+//!    loader                        reads the store and the metadata log meanwhile
 //!    readiness                     checks first that the node could serve them
 //! ```
 
@@ -35,6 +36,7 @@ mod instance;
 mod instances;
 mod join;
 mod leaving;
+mod loader;
 mod members;
 mod membership;
 mod metrics;
@@ -60,7 +62,7 @@ mod waiting;
 pub use bootstrap::init;
 pub use copier::{is_store_copier_process, run as run_store_copier_process};
 pub use data_dir::prepare_data_dir;
-pub use dunlin_node::MAX_TOKEN_NODES;
+pub use dunlin_node::{MAX_TOKEN_NODES, MetadataPreload};
 pub use exit_notifier::run as run_exit_notifier;
 pub use failover::Failover;
 pub use members::Member;

@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 pub struct PreparedStore {
     /// The part of the store that was already read.
     pub preload: Option<dunlin_store::Preload>,
+    /// The part of the metadata log that was already read.
+    pub metadata: Option<crate::MetadataPreload>,
     /// Whether the store still has to be compared with its copies on other nodes.
     pub is_unchecked: bool,
 }

@@ -97,6 +97,7 @@ pub use joining::retired::{
 };
 pub use joining::tokens::{MAX_TOKEN_NODES, TOKEN_LIFETIME};
 pub use messages::retained::AwaitedReplica;
+pub use metadata::consensus::MetadataPreload;
 pub use metadata::deleted_stores::DeletedStore;
 pub use metadata::error::{MetadataError, Unreadable};
 pub use metadata::failover_record::FailoverRecord;

@@ -99,7 +99,7 @@ impl Broker {
         let store = Arc::new(NoStore);
         let router = Router::new(Default::default(), clock, store, metrics.clone());
         let address = settings.listen;
-        let node = Node::start(settings, &router, clock).unwrap();
+        let node = Node::start(settings, &router, clock, None).unwrap();
         // Drives the connections of the only worker to other nodes, as its thread does.
         tokio::spawn(router.cluster().unwrap().attach_worker(0).unwrap());
         Broker {

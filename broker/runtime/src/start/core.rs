@@ -9,7 +9,7 @@ use dunlin_admin::{Startup, StartupStage};
 use dunlin_config::{LoadedConfig, mosquitto};
 use dunlin_connection::{SessionLocator, Traces};
 use dunlin_control::ClientGate;
-use dunlin_membership::Cluster;
+use dunlin_membership::{Cluster, MetadataPreload};
 use dunlin_metrics::{Registry, WorkerCounters};
 use dunlin_router::{Dispatch, Router};
 use dunlin_store::Preload;
@@ -55,6 +55,7 @@ impl Core {
         loaded: &LoadedConfig,
         startup: &Startup,
         preload: Preload,
+        metadata: Option<MetadataPreload>,
         is_unchecked: bool,
     ) -> Result<(Self, Workers), Error> {
         let collector = match Collector::from_config(&loaded.config.opentelemetry) {
@@ -77,7 +78,7 @@ impl Core {
         let checks_store =
             is_unchecked || is_damaged && node_identity::is_clustered(&loaded.config);
         startup.set_stage(StartupStage::Connecting);
-        let cluster = Cluster::start(loaded, &router, clock, checks_store).await?;
+        let cluster = Cluster::start(loaded, &router, clock, checks_store, metadata).await?;
         // Two starting nodes may each wait for a file that only the other one has.
         cluster.serve_uploads(Uploads::new(&loaded.config.data_dir));
         startup.set_cluster(&cluster, &router);

@@ -169,7 +169,7 @@ async fn copy(
     let config = &loaded.config;
     let record = FailoverRecord::load(&directory(config))?;
     let empty = restore(loaded, &Arc::default(), &Arc::default(), Preload::default()).await?;
-    let node = start::start(loaded, &empty.router, empty.clock, record.is_none()).await?;
+    let node = start::start(loaded, &empty.router, empty.clock, record.is_none(), None).await?;
     let node = node.ok_or("this broker belongs to no cluster")?;
     member.get_or_init(|| node.clone());
     // If the parent process has exited, `run` ends the copier.

@@ -45,6 +45,7 @@ pub async fn prepare_data_dir(
     let failover = || FailoverRecord::load(&directory(config)).map_err(failed);
     let mut prepared = PreparedStore {
         preload: None,
+        metadata: None,
         is_unchecked: has_copies,
     };
     let mut repairs = 0;
@@ -52,8 +53,10 @@ pub async fn prepare_data_dir(
         if let Some(record) = failover()? {
             // The copier checks the rest of the configuration. Only this process has the inherited sockets.
             sockets.check_addresses(config)?;
-            let preload = take_store_back(loaded, record, requests, &on_wait).await?;
-            prepared.preload = keep_if_usable(loaded, preload).await?;
+            let preloaded = take_store_back(loaded, record, requests, &on_wait).await?;
+            prepared.preload = keep_if_usable(loaded, preloaded.store).await?;
+            // Without the store, another copier may run for a repair, and replace the metadata log.
+            prepared.metadata = preloaded.metadata.filter(|_| prepared.preload.is_some());
             // `preload` is the store as it was read into memory during the failback. Without it, the failback may have
             // happened before this process started, and the data directory may be outdated, so it must be compared with
             // the replicas.

@@ -13,8 +13,8 @@ use dunlin_failover::{Failback, fail_back_unless_ready};
 use dunlin_journal::FormatVersion;
 use dunlin_log::DiskState;
 use dunlin_node::{
-    ClusterHealth, ClusterPlacement, ClusterSessionLocator, Node, WaitingSessionLocator,
-    run_evictions,
+    ClusterHealth, ClusterPlacement, ClusterSessionLocator, MetadataPreload, Node,
+    WaitingSessionLocator, run_evictions,
 };
 use dunlin_queues::{Feeds, SingleNode, supervise};
 use dunlin_router::{Dispatch, Router};
@@ -50,8 +50,9 @@ impl Cluster {
         router: &Arc<Router>,
         clock: Clock,
         checks_store: bool,
+        metadata: Option<MetadataPreload>,
     ) -> Result<Self, ClusterError> {
-        start::start(loaded, router, clock, checks_store)
+        start::start(loaded, router, clock, checks_store, metadata)
             .await
             .map(Cluster)
     }

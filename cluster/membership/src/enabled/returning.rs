@@ -7,26 +7,23 @@
 //!  proposes `FailBack` ──────────▶ exits ─────────────── Returned ─▶ reads the rest, and starts as usual
 //! ```
 
-use std::io::{self, Write};
+use std::io;
 use std::os::fd::OwnedFd;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command};
-use std::sync::mpsc;
-use std::thread::Builder;
 use std::time::Duration;
 
 use dunlin_config::LoadedConfig;
 use dunlin_log::Directory;
 use dunlin_node::{FailoverRecord, complete_failback};
-use dunlin_store::Preload;
-use dunlin_subsystems::process::instance_channel::{COPIER_VARIABLE, LOADED};
-use dunlin_subsystems::storage::standby;
+use dunlin_subsystems::node_identity::directory;
+use dunlin_subsystems::process::instance_channel::COPIER_VARIABLE;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::UnixStream;
-use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::copier::{CopierReport, send_request};
+use super::loader::{Loader, Preloaded};
 use super::removal;
 use crate::error::ClusterError;
 use crate::view::StartupWaitReason;
@@ -38,8 +35,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const EXIT_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Waits until the failover instance that serves this node's sessions has handed them back, and passes the reason for
-/// each wait to `on_wait`. To shorten the clients' downtime, this process reads the store into memory while it waits,
-/// and returns what it has read.
+/// each wait to `on_wait`. To shorten the clients' downtime, this process reads the store and the metadata log into
+/// memory while it waits, and returns what it has read.
 ///
 /// # Errors
 /// The data directory cannot be used, or the node cannot join its cluster. The error message names the fix.
@@ -48,17 +45,17 @@ pub async fn take_store_back(
     record: FailoverRecord,
     requests: &CopierRequests,
     on_wait: impl Fn(StartupWaitReason),
-) -> Result<Option<Preload>, ClusterError> {
+) -> Result<Preloaded, ClusterError> {
     let data = &loaded.config.data_dir;
     let failed = |error| ClusterError::Failback(data.clone(), error);
     let _lock = Directory::open(data)?;
     tracing::info!("copying sessions back from the node that took them over");
     let replica = record.log_directory(data).map_err(failed)?;
-    let copied = copy_back(&replica, requests, on_wait).await;
-    let (report, preload) = copied.map_err(ClusterError::CopyBack)?;
+    let copied = copy_back(loaded, &replica, requests, on_wait).await;
+    let (report, preloaded) = copied.map_err(ClusterError::CopyBack)?;
     match report {
         CopierReport::Failed(error) => return Err(ClusterError::Copier(error)),
-        CopierReport::Removed => return removal::rejoin(loaded).map(|()| None),
+        CopierReport::Removed => return removal::rejoin(loaded).map(|()| Preloaded::default()),
         CopierReport::Returned {
             is_complete: false, ..
         } => {
@@ -79,7 +76,7 @@ pub async fn take_store_back(
         tracing::error!(%error, "cannot write to data_dir, so this node cannot take its sessions back, retrying");
         sleep(RETRY_INTERVAL).await;
     }
-    Ok(preload)
+    Ok(preloaded)
 }
 
 /// Repairs this node's damaged store with a child process, which fetches the missing data from other nodes. If another
@@ -98,7 +95,7 @@ pub async fn repair_store(
     tracing::warn!(
         "the store in data_dir is incomplete or damaged, comparing it with the copies on other nodes"
     );
-    let (report, _) = copy_back(data, requests, on_wait)
+    let (report, _) = copy_back(loaded, data, requests, on_wait)
         .await
         .map_err(ClusterError::Repair)?;
     match report {
@@ -112,10 +109,11 @@ pub async fn repair_store(
 /// Runs the child process that fetches this node's store from other nodes into the directory `replica`, and loads the
 /// arriving data into memory when the child asks for it. Returns the child's final status message and the loaded data.
 async fn copy_back(
+    loaded: &LoadedConfig,
     replica: &Path,
     requests: &CopierRequests,
     on_wait: impl Fn(StartupWaitReason),
-) -> io::Result<(CopierReport, Option<Preload>)> {
+) -> io::Result<(CopierReport, Preloaded)> {
     let (near, far) = std::os::unix::net::UnixStream::pair()?;
     near.set_nonblocking(true)?;
     let mut reports = BufReader::new(UnixStream::from_std(near.try_clone()?)?).lines();
@@ -150,21 +148,23 @@ async fn copy_back(
             if let Some(outdated) = loader.take() {
                 outdated.finish().await;
             }
-            loader = Some(Loader::start(replica.to_owned(), near.try_clone()?)?);
+            let node_directory = directory(&loaded.config);
+            let socket = near.try_clone()?;
+            loader = Some(Loader::start(replica.to_owned(), node_directory, socket)?);
             continue;
         }
         // The copier closes its socket by exiting, after it has written its log.
         let _ = timeout(EXIT_TIMEOUT, reports.next_line()).await;
-        let preload = match (&report, loader) {
+        let preloaded = match (&report, loader) {
             (
                 CopierReport::Returned {
                     is_unchanged: true, ..
                 },
                 Some(loader),
             ) => loader.finish().await,
-            _ => None,
+            _ => Preloaded::default(),
         };
-        return Ok((report, preload));
+        return Ok((report, preloaded));
     }
     let status = copier.0.wait()?;
     if let Some(code) = status.code().filter(|code| *code > 1) {
@@ -202,52 +202,5 @@ impl Drop for StoreCopierProcess {
         // Both calls do nothing if the process has exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
-    }
-}
-
-/// Thread that loads the replica and follows it. Dropping this value stops the thread.
-struct Loader {
-    // Dropped first, so that the thread doesn't report its stop as a failure.
-    preload: oneshot::Receiver<Option<Preload>>,
-    stop: mpsc::Sender<PathBuf>,
-}
-
-impl Loader {
-    /// Starts the thread that loads the replica into memory. The thread sends [`LOADED`] exactly once to `copier`, the
-    /// child process that fetches the replica. It does so even if loading fails, because the failback waits for that
-    /// byte.
-    fn start(replica: PathBuf, mut copier: std::os::unix::net::UnixStream) -> io::Result<Self> {
-        let (stop, stopped) = mpsc::channel();
-        let (done, preload) = oneshot::channel();
-        let load = move || {
-            // Writing fails if the copier has exited.
-            let mut report = Some(move || drop(copier.write_all(&[LOADED])));
-            let mut report_once = || report.take().map_or((), |mut report| report());
-            let followed = standby::preload_replica_until_takeover(&replica, &stopped, || {
-                tracing::info!(
-                    "loaded this node's sessions into memory while another node still serves them; that node sends \
-                     its changes, and this node keeps following them until the failback"
-                );
-                report_once();
-            });
-            report_once();
-            if let (Err(error), false) = (&followed, done.is_closed()) {
-                tracing::warn!(
-                    error = error.to_string(),
-                    "cannot load this node's sessions into memory while another node still serves them; they are \
-                     loaded after the failback instead, so their clients cannot connect for longer"
-                );
-            }
-            let _ = done.send(followed.ok().map(|(preload, _)| preload));
-        };
-        Builder::new().name("preload".into()).spawn(load)?;
-        Ok(Loader { preload, stop })
-    }
-
-    /// Stops following the replica, and returns the part that was read.
-    async fn finish(self) -> Option<Preload> {
-        // The error is ignored, because sending only fails if the loader thread has already ended.
-        let _ = self.stop.send(PathBuf::new());
-        self.preload.await.ok().flatten()
     }
 }

@@ -8,7 +8,7 @@ use dunlin_control::LOST_NODES_DELAY;
 use dunlin_failover::{CheckDepth, StoreCheck};
 use dunlin_journal::FormatVersion;
 use dunlin_net::with_ipv4_fallback;
-use dunlin_node::{Node, Settings, Versions, record_instance};
+use dunlin_node::{MetadataPreload, Node, Settings, Versions, record_instance};
 use dunlin_router::Router;
 use dunlin_subsystems::node_identity::{directory, node_name};
 use dunlin_subsystems::version;
@@ -40,6 +40,7 @@ pub async fn start(
     router: &Arc<Router>,
     clock: Clock,
     checks_store: bool,
+    mut metadata: Option<MetadataPreload>,
 ) -> Result<Option<Arc<Node>>, ClusterError> {
     let config = &loaded.config;
     let directory = directory(config);
@@ -89,7 +90,7 @@ pub async fn start(
     drop(reserved);
     let mut retries = if is_fixed { 0 } else { PORT_RETRIES };
     let node = loop {
-        match Node::start(settings.clone(), router, clock) {
+        match Node::start(settings.clone(), router, clock, metadata.take()) {
             Ok(node) => break node,
             // Another node on this machine has taken the port while this one opened its metadata log.
             Err(error) if error.kind() == ErrorKind::AddrInUse && retries > 0 => retries -= 1,

@@ -454,7 +454,8 @@ impl ConsensusHandler for LocalMember {
         let Committed::Proposal(index, bytes) = entry else {
             return Ok(());
         };
-        // A leader may apply further entries between announcing a snapshot and encoding its state.
+        // A leader may apply further entries between announcing a snapshot and encoding its state. A preloaded state is
+        // ahead of its snapshot too.
         if index <= self.state_machine.state().last_applied() {
             return Ok(());
         }

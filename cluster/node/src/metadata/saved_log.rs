@@ -6,7 +6,7 @@ use std::sync::Arc;
 use dunlin_log::{Disk, EndState, Log, LogEnd, OutdatedMark};
 
 use crate::metadata::consensus::{
-    RecoveryReason, RestoredRaftLog, log_options, quarantine_damaged_log, restore,
+    MetadataPreload, RecoveryReason, RestoredRaftLog, log_options, quarantine_damaged_log, restore,
 };
 use crate::metadata::roster::RosterFile;
 
@@ -25,13 +25,14 @@ impl SavedLog {
     /// # Errors
     /// Returns an error if the disk cannot be written, or a newer version has written the log.
     pub fn open(disk: Arc<dyn Disk>, process: u64) -> io::Result<Self> {
-        Self::open_with(disk.clone(), RosterFile::open(disk), process)
+        Self::open_with(disk.clone(), RosterFile::open(disk), process, None)
     }
 
     pub(crate) fn open_with(
         disk: Arc<dyn Disk>,
         roster: RosterFile,
         process: u64,
+        preload: Option<MetadataPreload>,
     ) -> io::Result<Self> {
         let mark = OutdatedMark(&*disk);
         let end = LogEnd::examine(&*disk)?;
@@ -55,6 +56,10 @@ impl SavedLog {
         // sessions again. Continuing with the older state could bring back deleted users or old passwords.
         let opened = if is_lost && roster.is_alone() {
             replace()?
+        } else if let Some(preload) = preload
+            && let Ok(opened) = preload.open(disk.clone(), log_options(process))
+        {
+            opened
         } else {
             match open() {
                 Ok(opened) => opened,

@@ -21,6 +21,7 @@ use crate::joining::membership::Membership;
 use crate::joining::recover::discard_log;
 use crate::joining::token_ages::revoke_expired_tokens;
 use crate::joining::tokens::add_permanent_token;
+use crate::metadata::consensus::MetadataPreload;
 use crate::metadata::error::MetadataError;
 use crate::metadata::failover_record::FailoverRecord;
 use crate::metadata::handle::MetadataHandle;
@@ -37,11 +38,17 @@ const MAX_NON_WORKER_THREADS: u16 = 4;
 impl Node {
     /// Starts a node whose directory was prepared by [`bootstrap`](crate::bootstrap) or
     /// [`join`](crate::join). Connects the router to the cluster. Accept connections only after
-    /// [`Node::wait_until_ready`]. Requires a tokio runtime with time and I/O enabled.
+    /// [`Node::wait_until_ready`]. Requires a tokio runtime with time and I/O enabled. `preload` is the part of the
+    /// metadata log that was already read.
     ///
     /// # Errors
     /// Returns an error with the path or address if the disk or the network fails.
-    pub fn start(settings: Settings, router: &Arc<Router>, clock: Clock) -> io::Result<Arc<Self>> {
+    pub fn start(
+        settings: Settings,
+        router: &Arc<Router>,
+        clock: Clock,
+        preload: Option<MetadataPreload>,
+    ) -> io::Result<Arc<Self>> {
         let directory = &settings.directory;
         let roster = RosterFile::open(Arc::new(
             Directory::open_unlocked(directory).map_err(io::Error::from)?,
@@ -51,7 +58,7 @@ impl Node {
         getrandom::fill(&mut process_secret).map_err(io::Error::other)?;
         let process = process_id_from_exit_secret(&process_secret);
         let files = Directory::open(directory.join("log")).map_err(io::Error::other)?;
-        let log = SavedLog::open_with(Arc::new(files), roster, process)?;
+        let log = SavedLog::open_with(Arc::new(files), roster, process, preload)?;
         let known_members = if log.restored.is_empty() && log.roster.get().is_none() {
             membership.members?
         } else {

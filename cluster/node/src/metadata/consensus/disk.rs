@@ -75,20 +75,26 @@ impl RestoredRaftLog {
 
     /// Returns the cluster state after all committed entries. `state` alone ends at the last snapshot.
     pub fn into_committed_state(mut self) -> Result<ClusterState, DecodeError> {
-        let commit = self.entries.hard_state().commit;
+        self.apply_committed()?;
+        Ok(self.state)
+    }
+
+    /// Applies the committed entries that `state` lacks. They stay unapplied for Raft.
+    pub(super) fn apply_committed(&mut self) -> Result<(), DecodeError> {
+        let missing = self.state.last_applied() + 1..=self.entries.hard_state().commit;
         for entry in self.entries.unapplied() {
             let is_proposal = entry.get_entry_type() == EntryType::EntryNormal;
-            if entry.index <= commit && is_proposal && !entry.data.is_empty() {
+            if missing.contains(&entry.index) && is_proposal && !entry.data.is_empty() {
                 // A refused proposal changes nothing, as on a running node.
                 let _ = self
                     .state
                     .apply(entry.index, Proposal::decode(&entry.data)?);
             }
         }
-        Ok(self.state)
+        Ok(())
     }
 
-    fn read(&mut self, record: &[u8]) -> Result<(), DecodeError> {
+    pub(super) fn read(&mut self, record: &[u8]) -> Result<(), DecodeError> {
         let mut input = Reader(record);
         match input.byte()? {
             RECORD_ENTRIES => {
