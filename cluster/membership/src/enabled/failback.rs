@@ -15,6 +15,8 @@ use super::removal::restart_process;
 /// Interval at which a node checks whether another node has taken over its sessions, for example during a network
 /// partition.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval of the checks until this process has been up for the first time. After a crash, a failover is likely.
+const START_CHECK_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Restarts this process if other nodes have taken over its sessions, so that it copies them back. Returns when the
 /// node stops.
@@ -23,7 +25,11 @@ pub async fn restart_on_failover(
     coordinator: Rc<FailoverCoordinator<Instances>>,
     directory: PathBuf,
 ) {
+    let mut interval = START_CHECK_INTERVAL;
     while let Some(view) = node.view().await {
+        if view.is_up || view.failover.is_some() {
+            interval = CHECK_INTERVAL;
+        }
         if let Some(record) = view.failover.filter(|_| !coordinator.is_stopping()) {
             tracing::warn!(
                 "another node has taken over the sessions of this node; this node now restarts itself to discard its \
@@ -40,6 +46,6 @@ pub async fn restart_on_failover(
             }
         }
         drop(view);
-        sleep(CHECK_INTERVAL).await;
+        sleep(interval).await;
     }
 }
