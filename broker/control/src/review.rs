@@ -2,10 +2,13 @@
 //!
 //! A pass visits every session once. If users or rules change during a pass, the rest of that pass applies the new ones. One
 //! more pass then covers the sessions that were visited earlier, however many changes have arrived meanwhile.
+//!
+//! Passes leave out the stored sessions that aren't loaded yet. Each of these gets all changes so far when it is loaded.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 
 use dunlin_auth::Login;
 use dunlin_connection::is_reserved_client_id;
@@ -28,9 +31,11 @@ struct SessionReviewState {
     /// Changed users and access rules, which the background task is applying to one session after the other. `None`
     /// while that task doesn't run.
     terms: RefCell<Option<SessionTerms>>,
+    /// Users and access rules for sessions that are loaded later. The router drops them after the last session.
+    load_terms: RefCell<Weak<SessionTerms>>,
     progress: watch::Sender<Progress>,
     /// Whether a session has had a user name with [`Login::Unknown`]. A new user of that name ends such a session.
-    has_unknown_logins: Cell<bool>,
+    has_unknown_logins: Arc<AtomicBool>,
 }
 
 /// Counts the changes of users and access rules: how many were requested, and how many are applied to all sessions.
@@ -42,6 +47,7 @@ struct Progress {
 
 /// Handle to wait until all changes that were requested before its creation have been applied to all sessions.
 pub struct ReviewCompletion {
+    router: Arc<Router>,
     progress: watch::Receiver<Progress>,
     change: u64,
 }
@@ -51,8 +57,9 @@ impl SessionReview {
         SessionReview(Rc::new(SessionReviewState {
             router,
             terms: RefCell::default(),
+            load_terms: RefCell::default(),
             progress: watch::Sender::default(),
-            has_unknown_logins: Cell::new(false),
+            has_unknown_logins: Arc::default(),
         }))
     }
 
@@ -60,6 +67,7 @@ impl SessionReview {
     /// returns.
     pub fn apply_to_all_sessions(&self, terms: SessionTerms) {
         let shared = &self.0;
+        shared.apply_to_unloaded_sessions(&terms);
         let mut pending = shared.terms.borrow_mut();
         match &mut *pending {
             Some(pending) => pending.replace_with_newer(terms),
@@ -70,7 +78,7 @@ impl SessionReview {
                 sessions.sort_unstable_by_key(|session| session.id);
                 for session in sessions {
                     terms.enforce_on_session(&shared.router, &session);
-                    shared.note_login(&session);
+                    note_login(&shared.has_unknown_logins, &session);
                 }
                 return;
             }
@@ -87,9 +95,12 @@ impl SessionReview {
     pub fn apply_added_users(&self, terms: SessionTerms) {
         let mut policies = terms.policies.iter();
         let has_plugin = policies.any(|(_, policy)| policy.may_lose_logins_to_new_users());
-        if has_plugin || self.0.has_unknown_logins.get() {
+        if has_plugin || self.0.has_unknown_logins.load(Ordering::Relaxed) {
             self.apply_to_all_sessions(terms);
-        } else if let Some(pending) = &mut *self.0.terms.borrow_mut() {
+            return;
+        }
+        self.0.apply_to_unloaded_sessions(&terms);
+        if let Some(pending) = &mut *self.0.terms.borrow_mut() {
             // With its older users, a running pass would take the new ones for deleted.
             pending.replace_with_newer(terms);
         }
@@ -97,12 +108,13 @@ impl SessionReview {
 
     /// Takes note of a session that comes from another node, and that no pass has visited.
     pub fn note_arrival(&self, session: &Session) {
-        self.0.note_login(session);
+        note_login(&self.0.has_unknown_logins, session);
     }
 
     /// Returns a handle to wait until all changes requested so far have been applied to all sessions.
     pub fn completion(&self) -> ReviewCompletion {
         ReviewCompletion {
+            router: self.0.router.clone(),
             progress: self.0.progress.subscribe(),
             change: self.0.progress.borrow().requested,
         }
@@ -112,11 +124,18 @@ impl SessionReview {
 impl ReviewCompletion {
     /// Returns whether the changes have reached all sessions.
     pub fn is_complete(&self) -> bool {
-        self.progress.borrow().completed >= self.change
+        self.router.are_all_sessions_loaded() && self.progress.borrow().completed >= self.change
     }
 
     /// Waits until the changes have reached all sessions.
-    pub async fn wait(mut self) {
+    pub async fn wait(self) {
+        // Otherwise, a later change could undo this one before it has ended a session that isn't loaded yet.
+        self.router.load_all_sessions().await;
+        self.wait_for_loaded_sessions().await;
+    }
+
+    /// Waits until no client and no message can reach a session that lacks the changes.
+    pub async fn wait_for_loaded_sessions(mut self) {
         // Waiting fails only at shutdown.
         let _ = self
             .progress
@@ -126,22 +145,35 @@ impl ReviewCompletion {
 }
 
 impl SessionReviewState {
-    fn note_login(&self, session: &Session) {
-        let client = session.client_info();
-        let is_unknown = client.user.is_some() && Login::decode(client.login) == Login::Unknown;
-        if is_unknown && !is_reserved_client_id(&session.client_id) {
-            self.has_unknown_logins.set(true);
+    /// Makes the router apply `newer` and all earlier changes to each session that it loads from now on.
+    fn apply_to_unloaded_sessions(&self, newer: &SessionTerms) {
+        if self.router.are_all_sessions_loaded() {
+            return;
         }
+        let earlier = self.load_terms.borrow().upgrade();
+        let mut terms = earlier.as_deref().cloned().unwrap_or_default();
+        terms.replace_with_newer(newer.clone());
+        let terms = Arc::new(terms);
+        *self.load_terms.borrow_mut() = Arc::downgrade(&terms);
+        let router = Arc::downgrade(&self.router);
+        let has_unknown_logins = self.has_unknown_logins.clone();
+        let enforce = move |session: &Arc<Session>| {
+            if let Some(router) = router.upgrade() {
+                terms.enforce_on_session(&router, session);
+                note_login(&has_unknown_logins, session);
+            }
+        };
+        self.router.set_load_hook(Box::new(enforce));
     }
 
     /// Applies the changed users and access rules to every session. Starts over if they change again meanwhile.
     async fn apply_access_changes_in_background(self: Rc<Self>) {
         loop {
             let change = self.progress.borrow().requested;
-            sessions::for_each(&self.router, |session| {
+            sessions::for_each_loaded(&self.router, |session| {
                 if let Some(terms) = &*self.terms.borrow() {
                     terms.enforce_on_session(&self.router, &session);
-                    self.note_login(&session);
+                    note_login(&self.has_unknown_logins, &session);
                 }
             })
             .await;
@@ -151,5 +183,13 @@ impl SessionReviewState {
                 return;
             }
         }
+    }
+}
+
+fn note_login(has_unknown_logins: &AtomicBool, session: &Session) {
+    let client = session.client_info();
+    let is_unknown = client.user.is_some() && Login::decode(client.login) == Login::Unknown;
+    if is_unknown && !is_reserved_client_id(&session.client_id) {
+        has_unknown_logins.store(true, Ordering::Relaxed);
     }
 }

@@ -13,7 +13,7 @@ use dunlin_queues::Address;
 use dunlin_router::{ClientInfo, Revocation, Router, Session};
 
 /// Users and access rules to apply to each session. Applying them twice has no further effect.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct SessionTerms {
     /// Listeners from whose access rules the read permissions of each session are computed again. `None` if this change
     /// doesn't affect read permissions.

@@ -30,7 +30,7 @@ pub trait StartSteps {
     /// Loads the configuration with the newest managed settings that the node knows.
     async fn load_newest_settings(&mut self) -> Result<Self::Prepared, Self::Error>;
 
-    /// Waits until the current users and rules apply to all sessions.
+    /// Waits until the current users and rules apply to all loaded sessions. The others get them when they are loaded.
     async fn wait_until_access_applied(&self);
 
     /// Compares the store with its copies on other nodes.

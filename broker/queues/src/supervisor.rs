@@ -70,7 +70,9 @@ async fn follow_catalog<P: Placement>(context: Rc<HostContext<P>>) {
     let mut stored = Vec::new();
     context
         .router
-        .for_each_session(|session| stored.extend(FeedId::from_client_id(&session.client_id)))
+        .for_each_loaded_session(|session| {
+            stored.extend(FeedId::from_client_id(&session.client_id))
+        })
         .await;
     stored.sort_unstable();
     let mut known_topics = Vec::new();
@@ -128,7 +130,7 @@ async fn follow_catalog<P: Placement>(context: Rc<HostContext<P>>) {
 async fn notify_consumers(router: &Router) {
     let mut consumers = Vec::new();
     router
-        .for_each_session(|session| {
+        .for_each_loaded_session(|session| {
             if session.is_connected()
                 && router
                     .subscriptions_of(&session)

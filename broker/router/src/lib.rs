@@ -62,6 +62,7 @@ mod publication;
 mod publish;
 mod queues;
 mod restore;
+mod restore_plan;
 mod retained;
 mod retentions;
 mod router;
@@ -120,6 +121,7 @@ pub use queues::overflow::QueueFillLevel;
 pub use queues::refused::RefusedFilter;
 pub use restore::RestoredSession;
 pub use retained::fetches::{FetchOrder, RetainedFetch};
+pub use restore_plan::RestorePlan;
 pub use retained::limits::RetainedLimit;
 pub use retained::merge::MergedRetained;
 pub use retained::scan::{RETAINED_TOPICS_PER_STEP, ScanOutcome};
@@ -144,6 +146,7 @@ pub use sessions::session::{
     QUEUE_CLIENT_ID_PREFIX, STREAM_CLIENT_ID_PREFIX, Session, is_feed_client_id,
 };
 pub use sessions::traffic::{Traffic, TrafficRates};
+pub use sessions::unloaded::LoadHook;
 pub use settings::{RetainedLimits, Settings};
 pub use stored_originals::SHARED_MESSAGES_ON_DISK_QUEUE_ID;
 pub use subscriptions::groups::{Group, group_identifier};

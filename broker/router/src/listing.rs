@@ -39,11 +39,15 @@ impl<'r> Listing<'r> {
     /// Does one step of building the index of client IDs. Returns whether another step is needed: the caller should
     /// then let other tasks run and call again.
     pub fn index_clients(self) -> bool {
+        if self.0.load_some_sessions() {
+            return true;
+        }
         self.0.sessions.directory.index_client_ids_of_next_shard()
     }
 
     /// Returns the first `count` client IDs that are greater than `after`, in ascending order. Call
-    /// [`Listing::index_clients`] first, or this call builds the whole index at once.
+    /// [`Listing::index_clients`] first, or this call builds the whole index at once, and lacks the sessions that
+    /// aren't loaded yet.
     pub fn client_ids(self, after: &str, count: usize) -> Vec<Arc<str>> {
         self.0.sessions.directory.client_ids(after, count)
     }
@@ -56,6 +60,9 @@ impl<'r> Listing<'r> {
         let directory = &router.sessions.directory;
         if router.memory_pressure() != MemoryPressure::Normal {
             return false;
+        }
+        if router.load_some_sessions() {
+            return true;
         }
         sorted.continue_building_sorted_list(directory, router.now().monotonic)
     }

@@ -1,9 +1,8 @@
-//! Restore of stored sessions at startup, before the first connection.
+//! Restore of stored sessions into the tables of this node.
 
 use std::sync::Arc;
 
-use dunlin_journal::{ClientIdentity, SubscriptionState};
-use dunlin_metrics::{Counter, WorkerCounters};
+use dunlin_journal::{ClientIdentity, SessionRecord, SubscriptionState};
 use dunlin_session::{Delivery, SessionId, SessionState, Will};
 use dunlin_time::{Now, WallTime};
 use dunlin_topic::SubscriptionBuf;
@@ -43,8 +42,36 @@ pub struct RestoredSession {
 }
 
 impl RestoredSession {
+    /// Creates the session for a stored record. If its client was connected, it counts as disconnected at `now`.
+    pub fn from_record(
+        id: SessionId,
+        record: &SessionRecord,
+        queue: Vec<Delivery>,
+        state: SessionState,
+        now: WallTime,
+    ) -> Self {
+        let subscriptions = record.subscriptions.iter();
+        RestoredSession {
+            id,
+            client_id: record.client_id.clone(),
+            identity: record.identity.clone(),
+            disconnected_at: record.disconnected_at.unwrap_or(now),
+            expiry: record.expiry,
+            will: record.will.as_deref().cloned(),
+            // No filter is skipped here, because all filters were validated when the client subscribed.
+            subscriptions: subscriptions
+                .filter_map(|(filter, how)| {
+                    Some((SubscriptionBuf::new(filter.clone()).ok()?, *how))
+                })
+                .collect(),
+            queue,
+            state,
+        }
+    }
+
     /// Adds the session with its subscriptions to the tables of this node. `worker` is the worker thread that receives
     /// messages for the session until its client connects. `transfer` is set if the session is moving to this node.
+    /// `is_counted` is set if it already counts towards the number and the memory use of sessions.
     pub(crate) fn insert_into(
         self,
         sessions: &SessionTable,
@@ -52,8 +79,8 @@ impl RestoredSession {
         worker: u16,
         transfer: Option<BacklogTransfer>,
         now: Now,
-        counters: &WorkerCounters,
-    ) {
+        is_counted: bool,
+    ) -> Arc<Session> {
         let session = Arc::new(Session::new(self.id, self.client_id, worker, true));
         if transfer.is_some() {
             // The session is marked as moving before its subscriptions are added, because the mark decides whether a
@@ -92,11 +119,12 @@ impl RestoredSession {
             };
             subscriptions.add_target(subscription, target);
         }
-        counters.add(Counter::SubscriptionsAdded, filters.len() as u64);
         // `into_iter` would reuse the larger buffer of `filters`, which the session would then keep.
         let filters = filters.iter().map(|(filter, _)| filter.clone());
         let filters: Vec<_> = filters.collect();
-        sessions.memory.add(filters.iter().map(filter_bytes).sum());
+        if !is_counted {
+            sessions.memory.add(filters.iter().map(filter_bytes).sum());
+        }
         session.subscriptions.lock().filters = filters.into();
         let deliveries = queue.iter_mut().chain(state.outbound.deliveries_mut());
         resolve_unknown_groups(deliveries, || subscriptions.groups_of(&session));
@@ -112,10 +140,17 @@ impl RestoredSession {
         sessions
             .directory
             .schedule_will_or_expiry_timer(&session, &mut detached);
-        shard.insert(DirectoryEntry {
+        let entry = DirectoryEntry {
             session: session.clone(),
             owner: SessionOwner::Detached(detached),
             connection_number: 0,
-        });
+        };
+        if is_counted {
+            shard.insert_counted(entry);
+        } else {
+            shard.insert(entry);
+        }
+        drop(shard);
+        session
     }
 }

@@ -5,6 +5,7 @@
 mod availability;
 mod backlogs;
 mod cluster;
+mod loading;
 mod memory;
 mod partitions;
 mod publishing;

@@ -277,6 +277,8 @@ impl TenantAccount {
     /// Returns whether all counters that can outlive the tenant's connections and sessions are zero.
     fn is_empty(&self) -> bool {
         let figures = [
+            // A session that isn't loaded yet has no reference to the account.
+            &self.sessions,
             &self.expired_messages,
             &self.tombstones,
             &self.retained_messages,

@@ -7,6 +7,7 @@ mod parts;
 mod prepared;
 mod settings;
 
+use std::cell::Cell;
 use std::rc::Rc;
 
 use dunlin_admin::{ActiveConfig, Admin, AdminTokens, Startup, StartupStage};
@@ -18,7 +19,7 @@ use dunlin_subsystems::listeners::InheritedSockets;
 use dunlin_subsystems::logging::LogHandle;
 use dunlin_subsystems::process::supervisor::Supervisor;
 use dunlin_subsystems::process::usage::resident_memory_bytes;
-use dunlin_subsystems::storage::restore::complete_interrupted_restore;
+use dunlin_subsystems::storage::restore::{complete_interrupted_restore, load_remaining_sessions};
 use dunlin_subsystems::version;
 use dunlin_subsystems::wiring::load_admin_tls;
 use tokio::sync::mpsc;
@@ -96,6 +97,9 @@ pub async fn start(
     tracing::info!("ready for clients");
     supervisor.notify_ready(READY_STATUS);
     spawn_local(supervisor.clone().run_watchdog(heartbeats));
+    spawn_local(load_remaining_sessions(admin.router.clone()));
+    let is_loaded = admin.router.are_all_sessions_loaded();
+    let restored_memory = is_loaded.then(|| resident_memory_bytes().unwrap_or(0));
     Ok(Broker {
         admin,
         loaded,
@@ -105,7 +109,7 @@ pub async fn start(
         clock,
         supervisor,
         store_threads,
-        restored_memory: resident_memory_bytes().unwrap_or(0),
+        restored_memory: Cell::new(restored_memory),
         system_topics: SystemTopics::default(),
         reloads,
         _pid_file: pid_file,

@@ -1,9 +1,12 @@
 //! Loads stored data into the router.
 
 #[cfg(test)]
+mod partly_tests;
+#[cfg(test)]
 mod tests;
 
-use std::collections::HashSet;
+use std::panic::resume_unwind;
+use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 
 use dunlin_journal::{
@@ -11,10 +14,9 @@ use dunlin_journal::{
 };
 use dunlin_metrics::{Counter, WorkerCounters};
 use dunlin_router::ports::{Store, Urgency};
-use dunlin_router::{RestoredSession, Router, is_feed_client_id};
+use dunlin_router::{RestorePlan, RestoredSession, Router, is_feed_client_id};
 use dunlin_session::{Delivery, SessionId, SessionState};
 use dunlin_time::{ClockReading, Now, WallTime};
-use dunlin_topic::SubscriptionBuf;
 
 use crate::DiskStore;
 
@@ -41,22 +43,59 @@ impl DiskStore {
     /// Loads all live data into the router. Call it before the first client connects. Sessions whose clients were
     /// connected when the last process ended are restored as disconnected.
     pub fn restore(&self, router: &Router, now: Now, cells: &WorkerCounters) -> RestoreSummary {
-        self.end_replaced_sessions();
+        self.restore_immediate(router, usize::MAX, now, cells).0
+    }
+
+    /// Like [`DiskStore::restore`], but with more than `max_immediate` sessions, the router loads most offline clients
+    /// [later](Router::postpone_sessions). The router must use this store.
+    pub fn restore_partly(
+        &self,
+        router: &Arc<Router>,
+        max_immediate: usize,
+        now: Now,
+        cells: &WorkerCounters,
+    ) -> RestoreSummary {
+        let (restored, plan) = self.restore_immediate(router, max_immediate, now, cells);
+        router.postpone_sessions(plan, cells);
+        restored
+    }
+
+    /// Loads the retained messages, and the sessions that the returned plan doesn't postpone.
+    fn restore_immediate(
+        &self,
+        router: &Router,
+        max_immediate: usize,
+        now: Now,
+        cells: &WorkerCounters,
+    ) -> (RestoreSummary, RestorePlan) {
+        let mut restored = RestoreSummary {
+            damaged: self.damaged_at_start.values().sum(),
+            ..RestoreSummary::default()
+        };
+        let (plan, expired) = {
+            let journal = self.journal.lock();
+            let state = &journal.state;
+            std::thread::scope(|scope| {
+                let planning = scope.spawn(move || plan_sessions(state, max_immediate));
+                let expired = restore_retained(state, router, now.wall, &mut restored);
+                let plan = planning.join().unwrap_or_else(|panic| resume_unwind(panic));
+                (plan, expired)
+            })
+        };
+        for &session in &plan.replaced {
+            self.record(&[Change::SessionEnded { session }], Urgency::Later);
+        }
         self.add_arrival_times_to_old_format_feeds(router.read_clock());
         let mut journal = self.journal.lock();
         journal.state.feeds.set_meter(router.tenants().clone());
         let state = &journal.state;
         router.reserve_session_ids_up_to(state.last_session);
-        let mut restored = RestoreSummary {
-            sessions: state.sessions.len(),
-            damaged: self.damaged_at_start.values().sum(),
-            ..RestoreSummary::default()
-        };
-        let expired = restore_retained(state, router, now.wall, &mut restored);
+        restored.sessions = state.sessions.len();
+        let immediate = plan.immediate.as_slice();
         restored.queued = std::thread::scope(|scope| {
             let (sender, receiver) = sync_channel(MAX_PENDING_CHUNKS);
             // Looking up the messages in the sessions' queues takes much of the time, so it has its own thread.
-            scope.spawn(move || send_sessions(state, now, &sender));
+            scope.spawn(move || send_sessions(state, immediate, now, &sender));
             let mut queued = 0;
             for session in receiver.iter().flatten() {
                 queued += session.queue.len() + session.state.outbound.inflight_len();
@@ -64,7 +103,8 @@ impl DiskStore {
             }
             queued
         });
-        for record in state.sessions.values() {
+        for id in immediate {
+            let record = &state.sessions[id];
             if let Some(backlog) = &record.backlog
                 && let Some(session) = router.session(&record.client_id)
             {
@@ -83,28 +123,7 @@ impl DiskStore {
             self.record(&[Change::RetainedCleared { topic }], Urgency::Later);
         }
         self.disconnect_all(now.wall);
-        restored
-    }
-
-    /// Ends sessions whose client has a newer session. They remain if the broker crashed before it recorded their end.
-    fn end_replaced_sessions(&self) {
-        let replaced: Vec<_> = {
-            let journal = self.journal.lock();
-            let sessions = &journal.state.sessions;
-            let mut clients = HashSet::with_capacity(sessions.len());
-            // The newest session of each client is kept, because sessions are visited from newest to oldest.
-            let mut replaced = Vec::new();
-            for (id, session) in sessions.iter().rev() {
-                let is_newest = clients.insert(&*session.client_id);
-                if !is_newest {
-                    replaced.push(*id);
-                }
-            }
-            replaced
-        };
-        for session in replaced {
-            self.record(&[Change::SessionEnded { session }], Urgency::Later);
-        }
+        (restored, plan)
     }
 
     /// Assigns arrival times to the messages of queues and streams that were stored in an older format.
@@ -148,6 +167,12 @@ impl DiskStore {
     }
 }
 
+fn plan_sessions(state: &StoreState, max_immediate: usize) -> RestorePlan {
+    let sessions = state.sessions.iter();
+    let sessions: Vec<_> = sessions.map(|(id, record)| (*id, &**record)).collect();
+    RestorePlan::new(&sessions, max_immediate)
+}
+
 /// Restores retained messages. Returns the topics whose expired messages were left out, so that the caller removes
 /// these messages from the store. The router never would, because it doesn't know them.
 fn restore_retained(
@@ -182,45 +207,25 @@ const CHUNK_SESSIONS: usize = 256;
 /// Maximum number of chunks of sessions that wait for the restoring thread.
 const MAX_PENDING_CHUNKS: usize = 4;
 
-/// Sends all stored sessions to the thread that restores them, ordered by ID, so that the result is reproducible.
-fn send_sessions(state: &StoreState, now: Now, sender: &SyncSender<Vec<RestoredSession>>) {
-    let mut sessions = state.sessions.iter();
-    loop {
-        let chunk = sessions.by_ref().take(CHUNK_SESSIONS);
-        let chunk: Vec<_> = chunk
-            .map(|(id, record)| restore_session(state, *id, record, now))
-            .collect();
-        if chunk.is_empty() {
-            return;
-        }
-        if sender.send(chunk).is_err() {
+/// Sends stored sessions to the thread that restores them, in the order of `ids`, so that the result is reproducible.
+fn send_sessions(
+    state: &StoreState,
+    ids: &[SessionId],
+    now: Now,
+    sender: &SyncSender<Vec<RestoredSession>>,
+) {
+    for chunk in ids.chunks(CHUNK_SESSIONS) {
+        let sessions = chunk.iter().map(|id| restore_session(state, *id, now));
+        if sender.send(sessions.collect()).is_err() {
             return;
         }
     }
 }
 
-fn restore_session(
-    state: &StoreState,
-    id: SessionId,
-    record: &SessionRecord,
-    now: Now,
-) -> RestoredSession {
+fn restore_session(state: &StoreState, id: SessionId, now: Now) -> RestoredSession {
+    let record = &state.sessions[&id];
     let (queue, open) = split_queue(state, record);
-    let subscriptions = record.subscriptions.iter();
-    RestoredSession {
-        id,
-        client_id: record.client_id.clone(),
-        identity: record.identity.clone(),
-        disconnected_at: record.disconnected_at.unwrap_or(now.wall),
-        expiry: record.expiry,
-        will: record.will.as_deref().cloned(),
-        // No filter is skipped here, because all filters were validated when the client subscribed.
-        subscriptions: subscriptions
-            .filter_map(|(filter, how)| Some((SubscriptionBuf::new(filter.clone()).ok()?, *how)))
-            .collect(),
-        queue,
-        state: open,
-    }
+    RestoredSession::from_record(id, record, queue, open, now.wall)
 }
 
 /// Separates the queued messages that were not sent yet from those already sent with a packet ID.

@@ -36,6 +36,8 @@ use crate::wiring;
 
 /// Interval at which the progress of loading the store is logged.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of stored sessions that are all loaded before the first client is served.
+const MAX_IMMEDIATE_SESSIONS: usize = 10_000;
 /// Exit code of the broker after a disk failure (EX_IOERR).
 const DISK_FAILED_EXIT_CODE: i32 = 74;
 
@@ -163,10 +165,12 @@ impl Storage {
         }
     }
 
-    /// Loads the stored sessions and messages into the router. Call this before the first client connects.
-    pub fn restore(&self, router: &Router, counters: &WorkerCounters) {
+    /// Loads the stored sessions and messages into the router. Call this before the first client connects. Of
+    /// many sessions, most are left for [`restore::load_remaining_sessions`].
+    pub fn restore(&self, router: &Arc<Router>, counters: &WorkerCounters) {
         if let Storage::Disk(disk) = self {
-            let restored = disk.restore(router, router.now(), counters);
+            let restored =
+                disk.restore_partly(router, MAX_IMMEDIATE_SESSIONS, router.now(), counters);
             router.finish_restore();
             tracing::info!(
                 sessions = restored.sessions,

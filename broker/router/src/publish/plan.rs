@@ -86,7 +86,8 @@ pub(crate) enum LocalDelivery<'m> {
 }
 
 impl<'m> Plan<'m> {
-    /// Decides what happens to a message on this node. Changes nothing, but locks the topic of a retained message.
+    /// Decides what happens to a message on this node. Changes nothing, but loads the stored sessions that may get it,
+    /// and locks the topic of a retained message.
     #[inline(always)]
     pub fn new(
         router: &'m Router,
@@ -96,6 +97,8 @@ impl<'m> Plan<'m> {
         origin: Origin,
         is_from_peer: bool,
     ) -> Self {
+        let unloaded = &router.sessions.directory.unloaded;
+        unloaded.load_subscribers_of_topic(topic.as_str());
         let is_from_node = is_from_peer || origin.is_from_other_node();
         let retained = if message.retain {
             plan_retained(router, message, origin, is_from_node)

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dunlin_metrics::WorkerCounters;
+use dunlin_metrics::{Counter, WorkerCounters};
 use dunlin_session::SessionId;
 use dunlin_time::Now;
 
@@ -19,19 +19,21 @@ impl Router {
         self.sessions.directory.get(client_id)
     }
 
-    /// Returns up to `limit` sessions in arbitrary order, for display.
+    /// Returns up to `limit` loaded sessions in arbitrary order. Those that aren't loaded yet are offline clients without
+    /// wills, queued messages or shared subscriptions. Call [`Router::load_all_sessions`] first to include them.
     pub fn list_sessions(&self, limit: usize) -> Vec<Arc<Session>> {
         self.sessions.directory.list(limit)
     }
 
-    /// Returns the sessions in one shard of the session directory, in arbitrary order, or `None` after the last shard.
-    /// Tasks that visit all sessions should use [`Router::for_each_session`].
+    /// Returns the loaded sessions in one shard of the session directory, in arbitrary order, or `None` after the last
+    /// shard. Tasks that visit all sessions should use [`Router::for_each_loaded_session`].
     pub fn sessions_in_shard(&self, shard: usize) -> Option<Vec<Arc<Session>>> {
         self.sessions.directory.sessions_in_shard(shard)
     }
 
-    /// Calls `visit` for each session, in arbitrary order. Yields to other tasks in between: 50,000 sessions take 10 ms.
-    pub async fn for_each_session(&self, mut visit: impl FnMut(Arc<Session>)) {
+    /// Calls `visit` for each [loaded](Router::list_sessions) session, in arbitrary order. Yields to other tasks in
+    /// between: 50,000 sessions take 10 ms.
+    pub async fn for_each_loaded_session(&self, mut visit: impl FnMut(Arc<Session>)) {
         const SESSIONS_PER_STEP: usize = 500;
         let shards = (0..).map_while(|shard| self.sessions_in_shard(shard));
         for (visited, session) in (1..).zip(shards.flatten()) {
@@ -42,7 +44,7 @@ impl Router {
         }
     }
 
-    /// Returns the number of sessions, connected or offline. Includes the queues for other nodes.
+    /// Returns the number of sessions, connected or offline, loaded or not. Includes the queues for other nodes.
     pub fn total_sessions(&self) -> usize {
         self.sessions.directory.len()
     }
@@ -83,18 +85,18 @@ impl Router {
         now: Now,
         counters: &WorkerCounters,
     ) {
-        // Spreads the sessions over the workers until their clients connect.
-        let worker = restored.id.number() % u64::from(self.settings.workers.max(1));
+        let count = restored.subscriptions.len();
+        counters.add(Counter::SubscriptionsAdded, count as u64);
+        let worker = self.first_worker_of(restored.id);
+        let is_counted = false;
         let sessions = &self.sessions;
         let subscriptions = &self.subscriptions;
-        restored.insert_into(
-            sessions,
-            subscriptions,
-            worker as u16,
-            transfer,
-            now,
-            counters,
-        );
+        restored.insert_into(sessions, subscriptions, worker, transfer, now, is_counted);
+    }
+
+    /// Returns the worker of a stored session until its client connects, so that such sessions spread over the workers.
+    pub(super) fn first_worker_of(&self, session: SessionId) -> u16 {
+        (session.number() % u64::from(self.settings.workers.max(1))) as u16
     }
 
     /// Completes the restore. Raises the memory limit of sessions if the restored ones exceed it.

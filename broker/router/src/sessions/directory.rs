@@ -16,6 +16,7 @@ use super::detached::DetachedSession;
 use super::memory_limit::SessionMemory;
 use super::page::Page;
 use super::session::Session;
+use super::unloaded::UnloadedSessions;
 
 /// Number of timer wheels. Sessions that expire at about the same time move through a wheel together, which would lock
 /// a single wheel for too long. The number is prime, because session numbers often advance in even steps.
@@ -36,6 +37,9 @@ pub(crate) struct Directory {
     // Locked to look up, attach and detach sessions. A thread never locks two shards at once, and never holds a lock
     // across an await.
     shards: Vec<Mutex<Entries>>,
+    /// Stored sessions that aren't in `shards` yet.
+    pub unloaded: UnloadedSessions,
+    /// Number of sessions, including those that aren't loaded yet.
     len: AtomicUsize,
     /// Number of sessions that are queues for other nodes, declared queues or streams.
     unlisted: AtomicUsize,
@@ -115,6 +119,7 @@ impl Directory {
     pub fn new(now: Monotonic, session_memory: Arc<SessionMemory>) -> Self {
         Directory {
             shards: (0..Self::SHARD_COUNT).map(|_| Mutex::default()).collect(),
+            unloaded: UnloadedSessions::default(),
             len: AtomicUsize::new(0),
             unlisted: AtomicUsize::new(0),
             connected_clients: AtomicUsize::new(0),
@@ -129,6 +134,11 @@ impl Directory {
 
     pub fn len(&self) -> usize {
         self.len.load(Ordering::Relaxed)
+    }
+
+    /// Counts sessions that are added later with [`Shard::insert_counted`].
+    pub fn count_unloaded(&self, sessions: usize) {
+        self.len.fetch_add(sessions, Ordering::Relaxed);
     }
 
     /// Returns the number of sessions of clients and bridges.
@@ -181,6 +191,12 @@ impl Directory {
             .map(|entry| entry.session.clone())
     }
 
+    pub fn get_if_loaded(&self, client_id: &str) -> Option<Arc<Session>> {
+        self.lock_without_loading(client_id)
+            .entry()
+            .map(|entry| entry.session.clone())
+    }
+
     pub fn list(&self, limit: usize) -> Vec<Arc<Session>> {
         let mut all = Vec::new();
         for shard in &self.shards {
@@ -206,7 +222,13 @@ impl Directory {
         shard_index(hash(client_id))
     }
 
+    /// Locks the shard of a client. If the client has a stored session that isn't loaded yet, first loads it.
     pub fn lock<'d>(&'d self, client_id: &'d str) -> Shard<'d> {
+        self.unloaded.load_client(client_id);
+        self.lock_without_loading(client_id)
+    }
+
+    fn lock_without_loading<'d>(&'d self, client_id: &'d str) -> Shard<'d> {
         let hash = hash(client_id);
         Shard {
             directory: self,
@@ -274,8 +296,14 @@ impl Shard<'_> {
     }
 
     pub fn insert(&mut self, entry: DirectoryEntry) {
-        debug_assert!(self.entry().is_none(), "a client has one session");
         self.directory.session_memory.add(self.client_id.len());
+        self.insert_counted(entry);
+        self.directory.len.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Inserts a session that already counts towards the number and the memory use of sessions.
+    pub fn insert_counted(&mut self, entry: DirectoryEntry) {
+        debug_assert!(self.entry().is_none(), "a client has one session");
         let hash = |entry: &DirectoryEntry| hash(&entry.session.client_id);
         if !entry.session.owner().appears_in_client_list() {
             self.directory.unlisted.fetch_add(1, Ordering::Relaxed);
@@ -283,7 +311,6 @@ impl Shard<'_> {
             sorted.insert(entry.session.client_id.clone());
         }
         self.entries.table.insert_unique(self.hash, entry, hash);
-        self.directory.len.fetch_add(1, Ordering::Relaxed);
     }
 
     pub fn remove(&mut self) -> Option<DirectoryEntry> {

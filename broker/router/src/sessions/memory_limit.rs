@@ -61,7 +61,12 @@ impl SessionMemory {
 /// Returns the approximate memory use of a subscription. The session and the store share its text. The topic index has
 /// a copy, and so can the sorted list for operators.
 pub(crate) fn filter_bytes(filter: &SubscriptionBuf) -> usize {
-    128 + 3 * filter.as_str().len()
+    filter_text_bytes(filter.as_str())
+}
+
+/// Returns the [`filter_bytes`] of a subscription with this text.
+pub(crate) fn filter_text_bytes(filter: &str) -> usize {
+    128 + 3 * filter.len()
 }
 
 /// Returns the memory use of a will. The session and the store each have a copy.

@@ -87,7 +87,7 @@ impl StartSteps for Steps<'_> {
 
     async fn wait_until_access_applied(&self) {
         let review = self.parts.listeners.borrow().access_change_completion();
-        review.wait().await;
+        review.wait_for_loaded_sessions().await;
     }
 
     async fn check_store(&mut self) -> Result<(), Error> {

@@ -142,7 +142,7 @@ impl Core {
 
 /// Warns if the store is empty and an earlier version of Dunlin has left another store next to it.
 fn warn_unused_store(loaded: &LoadedConfig, router: &Router) {
-    let is_empty = router.retained_count_and_bytes().0 == 0 && router.list_sessions(1).is_empty();
+    let is_empty = router.retained_count_and_bytes().0 == 0 && router.total_sessions() == 0;
     let data_dir = &loaded.config.data_dir;
     let origin = loaded.origins.get("data_dir");
     if let Some(unused) = mosquitto::unused_store(data_dir, origin).filter(|_| is_empty) {

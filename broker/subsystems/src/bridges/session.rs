@@ -24,7 +24,7 @@ const END_TIMEOUT: Duration = Duration::from_secs(5);
 /// Returns the names of all remote systems that have a session in this broker.
 pub async fn systems_with_sessions(router: &Router) -> Vec<String> {
     let mut names = Vec::new();
-    sessions::for_each(router, |session| {
+    sessions::for_each_loaded(router, |session| {
         let name = session.client_id.strip_prefix(BRIDGE_CLIENT_ID_PREFIX);
         names.extend(name.map(str::to_owned));
     })

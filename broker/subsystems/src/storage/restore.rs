@@ -62,6 +62,17 @@ pub async fn restore(
     result.await.unwrap_or(Err(StorageError::Crashed))
 }
 
+/// Loads the stored sessions that the start has left out. Run it once clients are served.
+pub async fn load_remaining_sessions(router: Arc<Router>) {
+    if router.are_all_sessions_loaded() {
+        return;
+    }
+    let start = Instant::now();
+    router.load_all_sessions().await;
+    let milliseconds = start.elapsed().as_millis() as u64;
+    tracing::info!(milliseconds, "loaded the remaining offline sessions");
+}
+
 /// Completes a `dunlin restore` or `dunlin cluster recover` that a crash has interrupted while it moved files.
 ///
 /// # Errors

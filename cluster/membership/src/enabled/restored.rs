@@ -23,7 +23,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns which data this node brings into the cluster that it joins or creates.
 pub fn initial_data(config: &Config, router: &Router) -> DataBeforeJoining {
-    let is_empty = router.list_sessions(1).is_empty()
+    let is_empty = router.total_sessions() == 0
         && router.retained_count_and_bytes().0 == 0
         && !file::exists(&config.data_dir);
     match read_restored_part(&config.data_dir) {

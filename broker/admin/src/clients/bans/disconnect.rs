@@ -57,7 +57,8 @@ pub async fn disconnect(admin: &Admin, targets: &HashSet<BanTarget>) {
         }
     }
     if needs_scan {
-        sessions::for_each(router, visit).await;
+        // A session that isn't loaded yet has neither a connection nor a will.
+        sessions::for_each_loaded(router, visit).await;
     }
 }
 

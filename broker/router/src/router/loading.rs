@@ -1,0 +1,104 @@
+//! Loading of stored sessions while the broker already serves clients. Decision 097 explains the design.
+
+use std::sync::Arc;
+
+use dunlin_journal::SessionRecord;
+use dunlin_metrics::{Counter, WorkerCounters};
+use dunlin_session::SessionId;
+
+use super::Router;
+use crate::restore::RestoredSession;
+use crate::restore_plan::RestorePlan;
+use crate::sessions::session::Session;
+use crate::sessions::unloaded::{LoadHook, Loader};
+
+/// Number of sessions that a task loads before it lets other tasks run.
+const SESSIONS_PER_STEP: usize = 128;
+
+impl Router {
+    /// Takes on the sessions that `plan` postpones. They count towards all limits at once. Each is loaded from the store
+    /// when its client ID is used, when a message may match one of its filters, or by [`Router::load_all_sessions`].
+    pub fn postpone_sessions(self: &Arc<Self>, plan: RestorePlan, counters: &WorkerCounters) {
+        let usage = plan.usage;
+        if usage.sessions == 0 {
+            return;
+        }
+        let directory = &self.sessions.directory;
+        directory.count_unloaded(usage.sessions);
+        self.sessions.memory.add(usage.bytes);
+        counters.add(Counter::SubscriptionsAdded, usage.subscriptions as u64);
+        for (name, sessions) in &usage.tenants {
+            let account = self.tenants().account(name);
+            account.sessions.add(*sessions);
+        }
+        let router = Arc::downgrade(self);
+        let loader: Loader = Box::new(move |id| router.upgrade()?.load_postponed(id));
+        directory
+            .unloaded
+            .set(plan.ids, &plan.is_postponed, plan.index, loader);
+    }
+
+    /// Returns whether all stored sessions are known to be loaded.
+    pub fn are_all_sessions_loaded(&self) -> bool {
+        self.sessions.directory.unloaded.is_empty()
+    }
+
+    /// Loads the remaining stored sessions. Yields to other tasks in between.
+    pub async fn load_all_sessions(&self) {
+        while self.load_some_sessions() {
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Does one step of [`Router::load_all_sessions`]. Returns whether another step is needed.
+    pub fn load_some_sessions(&self) -> bool {
+        self.load_sessions(SESSIONS_PER_STEP)
+    }
+
+    /// Loads up to `count` stored sessions. Returns whether more may be left.
+    pub fn load_sessions(&self, count: usize) -> bool {
+        self.sessions.directory.unloaded.load_next(count)
+    }
+
+    /// Loads the stored sessions that have this topic filter.
+    pub fn load_subscribers_of(&self, filter: &str) {
+        let unloaded = &self.sessions.directory.unloaded;
+        unloaded.load_subscribers_of_filter(filter);
+    }
+
+    /// Sets the function that gets each session that is loaded from now on, before any client or message does. It runs
+    /// on any thread, and must use no other session. All sessions that it won't get are loaded when this returns.
+    pub fn set_load_hook(&self, hook: LoadHook) {
+        self.sessions.directory.unloaded.set_hook(hook);
+    }
+
+    /// Returns the stored sessions that aren't loaded, oldest first. To miss no session that is being loaded, call this
+    /// before [`Router::list_sessions`]; both may then return it.
+    pub fn unloaded_sessions(&self) -> impl Iterator<Item = (SessionId, SessionRecord)> + '_ {
+        let ids = self.sessions.directory.unloaded.ids().into_iter();
+        ids.filter_map(move |id| Some((id, self.store.session(id)?)))
+    }
+
+    /// Returns the session of a client like [`Router::session`], but doesn't load it.
+    pub fn session_if_loaded(&self, client_id: &str) -> Option<Arc<Session>> {
+        self.sessions.directory.get_if_loaded(client_id)
+    }
+
+    fn load_postponed(&self, id: SessionId) -> Option<Arc<Session>> {
+        let record = self.store.session(id);
+        debug_assert!(record.is_some(), "only a loaded session can end");
+        let record = record?;
+        let now = self.now();
+        let state = record.state(Vec::new());
+        let restored = RestoredSession::from_record(id, &record, Vec::new(), state, now.wall);
+        // The loaded session charges its tenant itself.
+        if let Some(account) = self.tenants().owner_of(&record.client_id) {
+            account.sessions.subtract(1);
+        }
+        let worker = self.first_worker_of(id);
+        let is_counted = true;
+        let sessions = &self.sessions;
+        let subscriptions = &self.subscriptions;
+        Some(restored.insert_into(sessions, subscriptions, worker, None, now, is_counted))
+    }
+}
