@@ -41,7 +41,10 @@ pub trait Cluster: Send + Sync + 'static {
         interest: LocalSubscriptionAnnouncement,
     ) -> Barrier;
 
-    /// Withdraws a subscription that was announced with [`Cluster::subscribed`].
+    /// Registers a subscription of a stored session that is [loaded late](crate::Router::postpone_sessions).
+    fn subscription_loaded(&self, subscription: &SubscriptionBuf, qos: Qos);
+
+    /// Withdraws a subscription that was announced with [`Cluster::subscribed`], or loaded from the store.
     fn unsubscribed(&self, client_id: &str, subscription: &SubscriptionBuf, is_persistent: bool);
 
     /// Tells the cluster to call [`OnDemand::take_orders`](crate::OnDemand::take_orders).

@@ -91,6 +91,11 @@ impl Router {
         let now = self.now();
         let state = record.state(Vec::new());
         let restored = RestoredSession::from_record(id, &record, Vec::new(), state, now.wall);
+        if let Some(cluster) = self.cluster() {
+            for (subscription, state) in &restored.subscriptions {
+                cluster.subscription_loaded(subscription, state.flags.qos());
+            }
+        }
         // The loaded session charges its tenant itself.
         if let Some(account) = self.tenants().owner_of(&record.client_id) {
             account.sessions.subtract(1);

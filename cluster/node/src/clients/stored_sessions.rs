@@ -66,10 +66,10 @@ impl StoredSessions {
         if ended.is_empty() {
             return;
         }
-        for session in self.persistent_client_sessions() {
-            let client = self.directory.client_hash(&session.client_id);
+        for client_id in self.persistent_client_ids() {
+            let client = self.directory.client_hash(&client_id);
             if client.is_some_and(|client| ended.contains(&client)) {
-                self.delete_outdated_session(&session.client_id);
+                self.delete_outdated_session(&client_id);
             }
         }
     }
@@ -114,14 +114,41 @@ impl StoredSessions {
             && router.is_committed(self.deletion, Durability::Full)
     }
 
-    /// Returns the persistent sessions on this node, except the internal ones that queue messages for other nodes.
-    fn persistent_client_sessions(&self) -> Vec<Arc<Session>> {
-        let mut sessions = self.router.list_sessions(usize::MAX);
+    /// Returns the client IDs of the persistent sessions on this node, except the internal ones that queue messages for
+    /// other nodes. Includes the sessions that aren't loaded yet, without loading them.
+    fn persistent_client_ids(&self) -> Vec<Arc<str>> {
+        let unloaded = self.router.unloaded_sessions();
+        let mut sessions: Vec<_> = unloaded
+            .map(|(id, record)| (id, record.client_id))
+            .collect();
         let is_node = |it: &Session| it.client_id.starts_with(NODE_CLIENT_ID_PREFIX);
-        sessions.retain(|it| it.is_stored() && !is_node(it));
+        for session in self.router.list_sessions(usize::MAX) {
+            if session.is_stored() && !is_node(&session) {
+                sessions.push((session.id, session.client_id.clone()));
+            }
+        }
         // Sorted, so that simulations are reproducible.
-        sessions.sort_unstable_by_key(|session| session.id);
+        sessions.sort_unstable_by_key(|(id, _)| *id);
+        // A session that another thread has just loaded is in both lists.
+        sessions.dedup_by_key(|(id, _)| *id);
         sessions
+            .into_iter()
+            .map(|(_, client_id)| client_id)
+            .collect()
+    }
+
+    /// Loads the sessions with a subscription that the metadata log lacks, so that it gets announced. The store may be
+    /// outdated, restored or new to the cluster, or its last process has ended before the SUBACK.
+    pub fn load_subscribers_without_routes(&self, state: &ClusterState) {
+        let store = self.directory.own_store().and_then(|id| state.store(id));
+        for (_, record) in self.router.unloaded_sessions() {
+            for (filter, subscription) in &record.subscriptions {
+                let routed_qos = store.and_then(|store| store.interest(filter).persistent);
+                if routed_qos.is_none_or(|qos| qos < subscription.flags.qos() as u8) {
+                    self.router.load_subscribers_of(filter);
+                }
+            }
+        }
     }
 
     /// Returns commands that make the metadata log list the persistent sessions on this node.
@@ -132,15 +159,16 @@ impl StoredSessions {
             return commands;
         };
         let mut local_clients = HashSet::new();
-        let mut sessions = self.persistent_client_sessions();
-        sessions.retain(|session| !self.outdated.contains(&session.client_id));
-        for session in sessions {
-            let Some(client) = self.directory.client_hash(&session.client_id) else {
+        let mut client_ids = self.persistent_client_ids();
+        client_ids.retain(|client_id| !self.outdated.contains(client_id));
+        for client_id in &client_ids {
+            let Some(client) = self.directory.client_hash(client_id) else {
                 continue;
             };
             match state.session(client) {
                 Some(known) if known.store != store => {
-                    let (client_id, messages) = (&session.client_id, session.queue_len());
+                    let session = self.router.session(client_id);
+                    let messages = session.map_or(0, |session| session.queue_len());
                     tracing::warn!(
                         client_id = &**client_id,
                         messages,

@@ -203,6 +203,7 @@ impl Effects {
 
     /// Proposes all subscriptions and persistent sessions of this node that the metadata log lacks.
     fn announce_all(&mut self, state: &ClusterState, proposals: &mut Proposals) {
+        self.sessions.load_subscribers_without_routes(state);
         let store = self.directory.own_store().and_then(|id| state.store(id));
         self.interests.announce_missing(|filter| {
             store.map_or(Interest::default(), |store| store.interest(filter))

@@ -1,8 +1,8 @@
 //! Subscriptions on this node, and changes to be announced to other nodes.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
 
 use dashmap::DashMap;
@@ -34,6 +34,8 @@ pub(crate) struct InterestTable {
     /// Whether this process has not seen other nodes in the cluster yet. Until it does, changes of subscriptions are
     /// not written to the metadata log.
     has_no_peers: AtomicBool,
+    /// Router that may have stored sessions which aren't loaded yet, and which `filters` therefore lacks.
+    router: OnceLock<Weak<Router>>,
     /// Sequence number of the last change of this node's subscriptions that all other live nodes have applied.
     pub acknowledged: Watermark,
 }
@@ -43,7 +45,7 @@ struct FilterInterest {
     clean: SubscriberCount,
     persistent: SubscriberCount,
     /// Sequence number of the last announced change of this filter's subscribers. SUBACK waits until all live nodes
-    /// have applied the change with this number.
+    /// have applied the change with this number. The default if this process has never announced the filter.
     barrier: Barrier,
 }
 
@@ -94,13 +96,15 @@ impl InterestTable {
             changes: Mutex::default(),
             delayed: Mutex::default(),
             has_no_peers: AtomicBool::new(true),
+            router: OnceLock::new(),
             acknowledged: Watermark::new(0),
         }
     }
 
     /// Registers the subscriptions of sessions that were restored from disk, to announce them to
     /// other nodes.
-    pub fn restore(&self, router: &Router) {
+    pub fn restore(&self, router: &Arc<Router>) {
+        self.router.get_or_init(|| Arc::downgrade(router));
         for session in router.list_sessions(usize::MAX) {
             if Partition::from_client_id(&session.client_id).is_some() {
                 self.set_has_partition(&session.client_id, true);
@@ -115,6 +119,14 @@ impl InterestTable {
                 self.add(&route_name(&session.client_id, &subscription), interest);
             }
         }
+    }
+
+    /// Adds a subscriber whose session is loaded late. Announces nothing, because such a session only stays unloaded if
+    /// the metadata log has its routes.
+    pub fn add_loaded(&self, filter: &Arc<str>, qos: Qos) {
+        let mut counts = self.filters.entry(filter.clone()).or_default();
+        counts.persistent.sessions += 1;
+        counts.persistent.qos = counts.persistent.qos.max(qos as u8);
     }
 
     /// Adds or removes the route that says that this node has the session of a partition.
@@ -140,7 +152,9 @@ impl InterestTable {
         let count = counts.subscriber_count_mut(added.is_persistent);
         count.sessions += u32::from(!added.replaces);
         count.qos = count.qos.max(added.qos as u8);
-        let is_new = counts.highest_subscribed_qos() != before;
+        // If only sessions that were loaded late have the filter, its route may have a lower QoS, and there is no barrier.
+        let is_unannounced = counts.barrier == Barrier::default();
+        let is_new = is_unannounced || counts.highest_subscribed_qos() != before;
         if is_new {
             counts.barrier = self.announce(filter);
         }
@@ -269,6 +283,12 @@ impl InterestTable {
         };
         filters.sort_unstable();
         filters.dedup();
+        // An announcement replaces the route, so it must include the subscribers that aren't loaded yet.
+        if let Some(router) = self.router.get().and_then(Weak::upgrade) {
+            for filter in &filters {
+                router.load_subscribers_of(filter);
+            }
+        }
         let interest = |filter: &str| {
             let counts = self.filters.get(filter);
             counts.map_or(Interest::default(), |counts| {
@@ -434,7 +454,7 @@ mod tests {
         let interests = InterestTable::new();
         let logged_filters = ["a", "b", "c"];
         for filter in logged_filters {
-            interests.add(filter, persistent(Qos::AtLeastOnce));
+            interests.add(&filter.into(), persistent(Qos::AtLeastOnce));
         }
         interests.add(&"higher".into(), persistent(Qos::ExactlyOnce));
         interests.announce_missing(|_| Interest {
@@ -445,9 +465,22 @@ mod tests {
         assert_eq!(changes.len(), 2);
         assert_eq!(&*changes[1].0, "higher");
         for filter in logged_filters {
-            let (is_new, barrier) = interests.add(filter, persistent(Qos::AtLeastOnce));
+            let (is_new, barrier) = interests.add(&filter.into(), persistent(Qos::AtLeastOnce));
             assert!(!is_new && Barrier::default() < barrier && barrier <= last);
         }
+    }
+
+    #[test]
+    fn a_filter_that_is_loaded_late_is_announced_for_its_next_subscriber() {
+        let interests = InterestTable::new();
+        interests.announce_missing(|_| Interest::default());
+        interests.add_loaded(&"a".into(), Qos::ExactlyOnce);
+        assert!(interests.take_changes(10).1.is_empty());
+        let added = interests.add(&"a".into(), persistent(Qos::ExactlyOnce));
+        assert_eq!(added, (true, Barrier(1)));
+        assert!(!interests.remove("a", true));
+        assert!(interests.remove("a", true));
+        expect_removal(&interests);
     }
 
     #[test]

@@ -267,6 +267,10 @@ impl Source<'_> {
                 && (!session.is_connected() || may_disconnect(session))
                 && self.admit(session).is_some()
         };
+        if count > 0 {
+            // Shortly after a start, there may be too few loaded sessions to choose from.
+            self.router.load_some_sessions();
+        }
         let shards = (0..)
             .map_while(|shard| self.router.sessions_in_shard(shard))
             .flatten();

@@ -111,7 +111,6 @@ impl NodeBuilder {
         let wills = Arc::new(Wills::new(me, transport.clone(), attaching, to_publish));
         let directory = Arc::new(SessionDirectory::default());
         let interests = Arc::new(InterestTable::new());
-        router.load_sessions(usize::MAX);
         interests.restore(&router);
         let routing = Arc::new(RoutingTable::new(
             self.info.id,

@@ -54,6 +54,10 @@ impl ports::Cluster for Node {
         barrier
     }
 
+    fn subscription_loaded(&self, subscription: &SubscriptionBuf, qos: Qos) {
+        self.interests.add_loaded(subscription.shared_text(), qos);
+    }
+
     fn unsubscribed(&self, client_id: &str, subscription: &SubscriptionBuf, is_persistent: bool) {
         if self
             .interests

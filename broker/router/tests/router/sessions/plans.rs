@@ -149,6 +149,8 @@ impl Cluster for OtherNodes {
         Barrier::default()
     }
 
+    fn subscription_loaded(&self, _: &SubscriptionBuf, _: Qos) {}
+
     fn unsubscribed(&self, _: &str, _: &SubscriptionBuf, _: bool) {}
 
     fn announce_partition(&self, _: &str, _: bool) {}
