@@ -49,6 +49,8 @@ pub struct Features {
     pub is_restored: bool,
     /// Whether an operator deletes the data of [`LEAVING_TENANT`].
     pub has_tenant_deletion: bool,
+    /// Whether processes serve for some seconds before they have loaded all stored sessions.
+    pub has_partly_loaded_stores: bool,
 }
 
 impl Features {
@@ -69,6 +71,7 @@ impl Features {
             has_plugins: rng.one_in(4),
             is_restored: rng.one_in(3),
             has_tenant_deletion: rng.one_in(6),
+            has_partly_loaded_stores: rng.one_in(2),
         }
     }
 

@@ -192,7 +192,17 @@ impl Broker {
         Presence(&router).set_enabled(features.has_presence);
         Presence(&router).set_lifetime(PRESENCE_LIFETIME);
         if let Some(store) = &store {
-            store.restore(&router, clock.now(), &metrics.register_thread());
+            let max_immediate = if features.has_partly_loaded_stores {
+                0
+            } else {
+                usize::MAX
+            };
+            store.restore_partly(
+                &router,
+                max_immediate,
+                clock.now(),
+                &metrics.register_thread(),
+            );
         }
 
         // Half of the processes page their queues into backlogs on disk. The other processes only get backlogs through

@@ -10,6 +10,7 @@ use dunlin_connection::serve;
 use dunlin_failover::{Failback, replicate};
 use dunlin_node::{exchange_queues, run_evictions, serve_moves, serve_peers};
 use dunlin_replication::Replication;
+use dunlin_router::Router;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 
@@ -27,6 +28,9 @@ use crate::bug::Bug;
 const FAILOVER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval at which a failover instance checks whether it was removed from the cluster.
 const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which a partly loaded store loads one session, and the number of such steps before it loads the rest.
+const LOAD_INTERVAL: Duration = Duration::from_secs(1);
+const LOAD_STEPS: usize = 5;
 
 /// Makes the commits of the broker's store wait for its followers. Returns the task that replicates the store.
 pub fn start_replication(broker: &Broker) -> Option<impl Future<Output = ()> + use<>> {
@@ -73,6 +77,15 @@ pub async fn run(broker: Rc<Broker>) -> io::Result<Exit> {
     }
 }
 
+/// Loads the remaining sessions over several seconds, as a store with very many of them would.
+async fn load_sessions_slowly(router: Arc<Router>) {
+    for _ in 0..LOAD_STEPS {
+        sleep(LOAD_INTERVAL).await;
+        router.load_sessions(1);
+    }
+    router.load_all_sessions().await;
+}
+
 async fn serve_until_stopped(broker: &Rc<Broker>) -> io::Result<Exit> {
     let Broker { node, router, .. } = &**broker;
     // A process that is told to stop before it is ready exits at once.
@@ -82,6 +95,9 @@ async fn serve_until_stopped(broker: &Rc<Broker>) -> io::Result<Exit> {
         started = start(broker) => if let Err(exit) = started { return exit },
     }
     broker.has_started.set(true);
+    if !router.are_all_sessions_loaded() {
+        spawn_local(load_sessions_slowly(router.clone()));
+    }
     serve_other_nodes(broker);
     spawn_local(plugins::keep_applying(broker.clone()));
     if broker

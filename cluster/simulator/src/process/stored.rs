@@ -12,11 +12,23 @@ use dunlin_store::PageReader;
 use super::Process;
 
 impl Process {
-    /// Returns all sessions, including those of queues, streams and other nodes.
+    /// Returns all loaded sessions, including those of queues, streams and other nodes.
     pub fn sessions(&self) -> impl Iterator<Item = Arc<Session>> {
         (0..)
             .map_while(|shard| self.router.sessions_in_shard(shard))
             .flatten()
+    }
+
+    /// Returns the client IDs of the stored sessions that aren't loaded yet.
+    pub fn unloaded_client_ids(&self) -> Vec<Arc<str>> {
+        let unloaded = self.router.unloaded_sessions();
+        unloaded.map(|(_, record)| record.client_id).collect()
+    }
+
+    /// Returns whether a client has a stored session that isn't loaded yet.
+    pub fn has_unloaded_session(&self, client_id: &str) -> bool {
+        let mut unloaded = self.router.unloaded_sessions();
+        unloaded.any(|(_, record)| *record.client_id == *client_id)
     }
 
     /// Returns whether a session is the copy of one that is still moving to this process.

@@ -31,9 +31,15 @@ pub async fn erase(broker: &Broker) -> Result<TenantDeleted, String> {
 /// The queue is unavailable.
 pub async fn find_leftover(broker: &Broker) -> Result<Option<String>, String> {
     let sessions = broker.router.list_sessions(usize::MAX);
-    if sessions
-        .iter()
-        .any(|session| tenant::of(&session.client_id) == Some(LEAVING_TENANT))
+    let is_leaving = |client_id: &str| tenant::of(client_id) == Some(LEAVING_TENANT);
+    let has_unloaded = broker
+        .router
+        .unloaded_sessions()
+        .any(|(_, record)| is_leaving(&record.client_id));
+    if has_unloaded
+        || sessions
+            .iter()
+            .any(|session| is_leaving(&session.client_id))
     {
         return Ok(Some("a session".into()));
     }

@@ -222,6 +222,9 @@ fn measure(process: &Process) -> Option<UsageMetrics> {
             );
         }
     }
+    for client_id in process.unloaded_client_ids() {
+        add(&client_id, UsageMetric::Sessions, 1);
+    }
     let retained = process.router.retained_after("", usize::MAX);
     for message in retained
         .iter()

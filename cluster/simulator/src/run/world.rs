@@ -256,7 +256,9 @@ impl World {
         let sessions = processes.flat_map(|process| {
             let store = process.node.store_id();
             let sessions = process.router.list_sessions(usize::MAX).into_iter();
-            sessions.filter_map(move |session| Some((store?, session.client_id.clone())))
+            let loaded = sessions.map(|session| session.client_id.clone());
+            let client_ids = loaded.chain(process.unloaded_client_ids());
+            client_ids.filter_map(move |client_id| Some((store?, client_id)))
         });
         self.session_stores.update(sessions, self.cluster.now);
     }
