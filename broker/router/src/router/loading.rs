@@ -1,4 +1,4 @@
-//! Loading of stored sessions while the broker already serves clients. Decision 097 explains the design.
+//! Loading of stored sessions while the broker already serves clients. Decision 098 explains the design.
 
 use std::sync::Arc;
 

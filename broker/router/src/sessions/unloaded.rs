@@ -1,4 +1,4 @@
-//! Stored sessions that aren't in the directory and the topic index yet. Decision 097 explains the design.
+//! Stored sessions that aren't in the directory and the topic index yet. Decision 098 explains the design.
 
 use std::cell::RefCell;
 use std::sync::Arc;
