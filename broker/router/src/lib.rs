@@ -120,8 +120,8 @@ pub use queues::limits::{LimitsWaivedWithDiskBacklog, QueueLimits, QueueUsage, W
 pub use queues::overflow::QueueFillLevel;
 pub use queues::refused::RefusedFilter;
 pub use restore::RestoredSession;
-pub use retained::fetches::{FetchOrder, RetainedFetch};
 pub use restore_plan::RestorePlan;
+pub use retained::fetches::{FetchOrder, RetainedFetch};
 pub use retained::limits::RetainedLimit;
 pub use retained::merge::MergedRetained;
 pub use retained::scan::{RETAINED_TOPICS_PER_STEP, ScanOutcome};

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::io;
 
 use dunlin_journal::{
-    Change, DeliveryState, FormatVersion, Page, ProgressChange, QueueEntry, QueuedDelivery,
+    Change, DeliveryState, FormatVersion, IdMap, Page, ProgressChange, QueueEntry, QueuedDelivery,
     RecordError, RecordReader, SessionRecord, StoreState,
 };
 use dunlin_log::{DamagedPart, Disk, LogSalvage, Salvaged};
@@ -50,7 +50,7 @@ pub(super) struct ReplayedSession {
 pub(super) struct Replay<'a> {
     log: &'a LogSalvage<'a>,
     result: Replayed,
-    copy: BTreeMap<SessionId, Box<SessionRecord>>,
+    copy: IdMap<SessionId, Box<SessionRecord>>,
     uncertain: BTreeMap<SessionId, UncertainBacklog>,
     ended: HashSet<SessionId>,
     /// Whether no message was published since the last gap.
