@@ -7,14 +7,14 @@ use crate::recovery::{
     self, Recovered, RecoveryProgress, ReplayFn, ReplayedPart, list_segments, oldest_segment, open,
     replay_batch,
 };
-use crate::segment::{Segment, SegmentEnd, damaged};
+use crate::segment::{Segment, damaged};
 
 /// Position in a log that another process appends to, such as a replica. [`LogCursor::read_rest`] continues from this
 /// position when the log is opened.
 #[derive(Default)]
 pub struct LogCursor {
-    /// Number of the segment that is being read, and the end of its last replayed batch. `None` before the first read.
-    at: Option<(u64, SegmentEnd)>,
+    /// End of the last replayed batch in the segment that is being read. `None` before the first read.
+    at: Option<ReplayedPart>,
     /// Whether reading has failed within a segment, so that the replayed records are unknown.
     is_broken: bool,
 }
@@ -23,8 +23,8 @@ impl LogCursor {
     /// Passes the records that were appended since the last call to `replay`. Stops before a batch that is incomplete.
     ///
     /// # Errors
-    /// The disk failed, the log is damaged, or segments were dropped before they were read. Start again with a new
-    /// cursor, and discard the replayed records.
+    /// The disk failed, the log is damaged, or segments were replaced, or dropped before they were read. Start again
+    /// with a new cursor, and discard the replayed records.
     pub fn advance(&mut self, disk: &dyn Disk, replay: ReplayFn<'_>) -> Result<(), OpenError> {
         let existing = list_segments(disk)?;
         let first = match self.replayed_part()? {
@@ -46,10 +46,10 @@ impl LogCursor {
                 break;
             };
             let start = match self.at {
-                Some((current, end)) if current == number => end,
+                Some(part) if part.segment == number => part.end_in(&segment.header)?,
                 // The previous segment seemed complete when it was read, but this header shows that its last batches
                 // are missing.
-                Some((_, end)) if segment.header.first != end.position + 1 => {
+                Some(part) if segment.header.first != part.end.position + 1 => {
                     return Err(damaged(number, 0, "the previous segment is incomplete"));
                 }
                 _ => segment.start(),
@@ -58,7 +58,12 @@ impl LogCursor {
             let end = segment.walk_from(start, &mut |offset, body, records| {
                 replay_batch(number, offset, body, records, replay)
             })?;
-            (self.at, self.is_broken) = (Some((number, end)), false);
+            self.at = Some(ReplayedPart {
+                segment: number,
+                tag: segment.header.tag,
+                end,
+            });
+            self.is_broken = false;
         }
         Ok(())
     }
@@ -99,10 +104,10 @@ impl LogCursor {
     /// Returns the part of the log that was replayed, or `None` if nothing was read yet.
     fn replayed_part(&self) -> Result<Option<ReplayedPart>, OpenError> {
         if self.is_broken {
-            let number = self.at.map_or(0, |(number, _)| number);
+            let number = self.at.map_or(0, |part| part.segment);
             return Err(damaged(number, 0, "an earlier read has failed"));
         }
-        Ok(self.at.map(|(segment, end)| ReplayedPart { segment, end }))
+        Ok(self.at)
     }
 }
 
@@ -229,6 +234,26 @@ mod tests {
             .remove(&crate::format::file_name(oldest))
             .unwrap();
         assert!(!cursor.can_open(&incomplete));
+    }
+
+    #[test]
+    fn a_log_that_was_written_again_is_refused() {
+        let (disk, _log) = log_with(1);
+        let mut cursor = LogCursor::default();
+        cursor.advance(&disk, &mut |_, _| Ok(())).unwrap();
+
+        let rewritten = MemoryDisk::default();
+        let options = Options {
+            low_space_bytes: 0,
+            ..Options::default()
+        };
+        let files = Arc::new(rewritten.clone());
+        let log = Log::open(files, options, &mut |_, _| Ok(()), &mut |_| ()).unwrap();
+        log.append(&[7; 2000], Urgency::Now);
+        log.commit().unwrap();
+        drop(log);
+        assert!(!cursor.can_open(&rewritten));
+        assert!(cursor.advance(&rewritten, &mut |_, _| Ok(())).is_err());
     }
 
     #[test]

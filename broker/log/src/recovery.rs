@@ -100,7 +100,21 @@ pub(crate) struct Tail {
 #[derive(Clone, Copy)]
 pub(crate) struct ReplayedPart {
     pub segment: u64,
+    /// Random number in the header of the segment.
+    pub tag: u64,
     pub end: SegmentEnd,
+}
+
+impl ReplayedPart {
+    /// Returns where reading continues in the segment that now has this header. Fails if the segment was replaced,
+    /// because its batches would look like a torn write and be skipped.
+    pub fn end_in(self, header: &SegmentHeader) -> Result<SegmentEnd, OpenError> {
+        if header.tag != self.tag {
+            let problem = "the segment was replaced after it was preloaded";
+            return Err(damaged(self.segment, 0, problem));
+        }
+        Ok(self.end)
+    }
 }
 
 pub(crate) fn read(
@@ -113,7 +127,7 @@ pub(crate) fn read(
     let mut found = RecoveryReport::default();
     let mut segments = BTreeMap::new();
     let tail = find_tail(disk, &mut numbers, &mut found)?;
-    if let Some(ReplayedPart { segment, end }) = replayed {
+    if let Some(ReplayedPart { segment, end, .. }) = replayed {
         let contains = |tail: &Tail| {
             tail.oldest <= segment && (segment, end.offset) <= (tail.header.segment, tail.end)
         };
@@ -281,8 +295,10 @@ fn replay_all(
             return Err(damaged(number, 0, "the segment header is invalid"));
         };
         check_continuation(&segment.header, position)?;
-        let start = replayed.filter(|part| part.segment == number);
-        let start = start.map_or(segment.start(), |part| part.end);
+        let start = match replayed {
+            Some(part) if part.segment == number => part.end_in(&segment.header)?,
+            _ => segment.start(),
+        };
         let end = segment.walk_from(start, &mut |offset, body, records| {
             replay_batch(number, offset, body, records, replay)?;
             now.records += u64::from(records);

@@ -21,8 +21,8 @@ pub struct MetadataPreload {
 
 impl MetadataPreload {
     /// Reads the metadata log in a node's directory as it grows. Calls `should_continue` whenever the end is reached,
-    /// which may block until more should be read. The result is only valid if the log is not replaced before the node
-    /// starts.
+    /// which may block until more should be read. If the log is replaced before the node starts, the node reads all of
+    /// it.
     ///
     /// # Errors
     /// The log cannot be read any further.
