@@ -217,9 +217,12 @@ impl SnapshotDecoder {
     }
 
     /// Returns the decoded cluster state. Call it after the last chunk.
-    pub fn finish(self) -> Result<ClusterState, DecodeError> {
+    pub fn finish(mut self) -> Result<ClusterState, DecodeError> {
         if !self.complete || self.state.cluster.is_none() {
             return Err(DecodeError("snapshot is incomplete"));
+        }
+        for store in self.state.stores.by_id.values_mut() {
+            store.count_filters();
         }
         // A node must be able to start with every snapshot that it has stored, so release builds accept a state that
         // violates an invariant. In debug builds, the next log entry would fail at the assertion.

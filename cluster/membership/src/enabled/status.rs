@@ -9,8 +9,7 @@ use dunlin_subsystems::version;
 use dunlin_text::timestamps::unix_seconds;
 
 /// Returns the state of the cluster from the perspective of this node. `None` if the broker is
-/// stopping. The numbers of sessions and filters are `None` unless `has_counts` is set, which can visit many
-/// filters.
+/// stopping. The numbers of sessions and filters are `None` unless `has_counts` is set.
 pub async fn status(node: &Node, has_counts: bool) -> Option<Cluster> {
     let view = node.status_view().await?;
     let peers = node.peers();

@@ -135,10 +135,8 @@ impl Transition<'_> {
         interest: Interest,
     ) -> Result<(), Refusal> {
         let store = self.state.stores.owned_by(from, id)?;
-        let before = store.interest(&filter);
-        let clean = store.clean_routes.set(&filter, interest.clean);
-        let persistent = store.persistent_routes.set(&filter, interest.persistent);
-        if clean || persistent {
+        let before = store.set_interest(&filter, interest);
+        if before != interest {
             self.made.push(Change::Route {
                 store: id,
                 filter,

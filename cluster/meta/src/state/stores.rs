@@ -30,8 +30,8 @@ pub struct SessionStore {
     pub clean_routes: Routes,
     /// Topic filters that persistent sessions subscribe to, connected or offline.
     pub persistent_routes: Routes,
-    /// Number of different filters that a [summary](crate::ClusterState::summary) has left out.
-    omitted_filter_count: usize,
+    /// Number of different filters, including those that a [summary](crate::ClusterState::summary) has left out.
+    filter_count: usize,
 }
 
 /// Copy of a session store that may lack acknowledged changes.
@@ -71,7 +71,7 @@ impl SessionStore {
             retained: RetainedState::Loading,
             clean_routes: Routes::default(),
             persistent_routes: Routes::default(),
-            omitted_filter_count: 0,
+            filter_count: 0,
         }
     }
 
@@ -95,14 +95,28 @@ impl SessionStore {
         rows.map(|(key, clean, persistent)| (key, Interest { clean, persistent }))
     }
 
-    /// Returns the number of different filters. Visits those of clean or of persistent sessions, whichever are fewer.
+    /// Returns the number of different filters.
     pub fn topic_filter_count(&self) -> usize {
-        self.omitted_filter_count + self.clean_routes.union_len(&self.persistent_routes)
+        self.filter_count
+    }
+
+    /// Sets the interest in a filter, and returns the previous one.
+    pub(crate) fn set_interest(&mut self, filter: &str, interest: Interest) -> Interest {
+        let before = self.interest(filter);
+        self.clean_routes.set(filter, interest.clean);
+        self.persistent_routes.set(filter, interest.persistent);
+        self.filter_count += usize::from(interest != Interest::default());
+        self.filter_count -= usize::from(before != Interest::default());
+        before
+    }
+
+    /// Counts the filters after their tables were changed directly. Visits those of the smaller table.
+    pub(crate) fn count_filters(&mut self) {
+        self.filter_count = self.clean_routes.union_len(&self.persistent_routes);
     }
 
     /// Drops the filters, but keeps their number.
     pub(crate) fn omit_filters(&mut self) {
-        self.omitted_filter_count = self.topic_filter_count();
         self.clean_routes = Routes::default();
         self.persistent_routes = Routes::default();
     }
@@ -164,7 +178,9 @@ impl SessionStore {
         if self.retained == RetainedState::Ready {
             self.retained = RetainedState::Loading;
         }
-        std::mem::take(&mut self.clean_routes)
+        let routes = std::mem::take(&mut self.clean_routes);
+        self.count_filters();
+        routes
     }
 }
 
