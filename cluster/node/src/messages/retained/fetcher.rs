@@ -99,7 +99,9 @@ impl Fetcher {
         let is_failing = self
             .failing_since
             .is_some_and(|since| now - since > STALL_TIMEOUT);
-        self.are_all_needed || is_failing && !self.jobs.is_empty()
+        // With several slow sources, a failed job is sent to the next one at once.
+        let mut sent = self.requests.values().flat_map(|request| &request.jobs);
+        self.are_all_needed || is_failing && (!self.jobs.is_empty() || sent.next().is_some())
     }
 
     /// Sends the requests that are due. `has_gap` says whether this node may be missing new messages.

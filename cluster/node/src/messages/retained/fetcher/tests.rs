@@ -118,3 +118,15 @@ fn a_full_copy_is_needed_if_no_source_is_complete() {
     nodes.exchange(|_| false);
     assert!(nodes.fetcher.needs_full_copy(nodes.now));
 }
+
+#[test]
+fn a_full_copy_is_needed_even_while_the_next_source_is_asked() {
+    let mut nodes = Nodes::new(&[]);
+    assert!(nodes.must_wait("a"));
+    nodes.exchange(|_| false);
+    nodes.now += 2 * STALL_TIMEOUT;
+    let state = cluster_of_version(6);
+    let fetcher = &mut nodes.fetcher;
+    fetcher.poll(&nodes.own, &state, id(1), false, nodes.now);
+    assert!(fetcher.jobs.is_empty() && fetcher.needs_full_copy(nodes.now));
+}
