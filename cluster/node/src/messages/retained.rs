@@ -383,10 +383,12 @@ impl RetainedSync {
             BulkFrame::FetchedRetained { response } => {
                 let newer = self.fetcher.receive(&self.channel, from, response, now)?;
                 // The comparison with `from` will no longer find these messages, but the earlier sources lacked them.
-                let source = self.source.as_ref().map(|source| source.node);
-                let earlier = self.copied_nodes.iter().copied().chain(source);
-                for node in earlier.filter(|node| *node != from) {
-                    self.offers.add(node, &newer);
+                if !self.copied_nodes.contains(&from) {
+                    let source = self.source.as_ref().map(|source| source.node);
+                    let earlier = self.copied_nodes.iter().copied().chain(source);
+                    for node in earlier.filter(|node| *node != from) {
+                        self.offers.add(node, &newer);
+                    }
                 }
             }
             BulkFrame::CoversRetained { stores } => self.copy_again_if_covered(from, &stores),

@@ -330,6 +330,21 @@ fn an_instance_updates_and_offers_its_messages_and_fetches_the_others() {
 }
 
 #[test]
+fn messages_fetched_from_a_compared_node_are_not_offered() {
+    let mut cluster = Cluster::new(&[copy_of("a", b"1")]);
+    // Node 1 doesn't answer, so the instance keeps comparing with it.
+    for _ in 0..5 {
+        cluster.step(&[4, 2]);
+    }
+    let instance = cluster.sync(4).router.clone();
+    let filter = TopicFilter::new("a").unwrap();
+    assert!(instance.fetch_retained(filter).is_some());
+    cluster.step(&[4, 2]);
+    assert_eq!(cluster.topics(4), ["a"]);
+    assert!(cluster.sync(4).offers.is_empty());
+}
+
+#[test]
 fn an_instance_copies_everything_if_a_reader_cannot_fetch() {
     let messages = ["a", "site/$sparkplug/certificates/a"].map(|topic| copy_of(topic, b"1"));
     let mut cluster = Cluster::new(&messages);
