@@ -228,7 +228,7 @@ impl RetainedSync {
         if is_done {
             self.is_copy_extended = false;
         }
-        self.admit_readers();
+        self.admit_readers(now);
         if is_done && known != RetainedState::Ready {
             self.propose_state(member.store, RetainedState::Ready)
         } else {
@@ -263,14 +263,19 @@ impl RetainedSync {
     }
 
     /// Lets clients connect, and read without fetches, as far as the copy permits.
-    fn admit_readers(&mut self) {
+    fn admit_readers(&mut self, now: Instant) {
         let can_fetch =
             self.system_pass == SystemPass::Done && !self.is_preliminary && self.missed.is_empty();
         if !self.may_serve && (self.has_copied || can_fetch) {
             self.may_serve = true;
             OnDemand(&self.router).note_system_topics();
         }
-        if self.has_copied && !self.channel.is_partial() && self.router.may_lack_retained() {
+        // A copy can stall, for example on a busy disk, while fetches still give complete answers.
+        let keeps_fetching = !self.is_complete
+            && self.system_pass == SystemPass::Done
+            && !self.fetcher.needs_full_copy(now);
+        let is_partial = self.channel.is_partial() || keeps_fetching;
+        if self.has_copied && !is_partial && self.router.may_lack_retained() {
             self.fetcher.finish(&self.channel);
         }
     }

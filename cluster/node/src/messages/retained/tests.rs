@@ -302,6 +302,17 @@ fn a_node_serves_once_it_has_the_system_topics() {
 }
 
 #[test]
+fn readers_keep_fetching_while_the_copy_is_stalled() {
+    let mut cluster = Cluster::new(&[copy_of("a", b"1")]);
+    cluster.step(&[1, 2, 1]);
+    cluster.now += 2 * MISSING_STORE_TIMEOUT;
+    cluster.step(&[1]);
+    assert!(cluster.sync(1).has_copied && cluster.sync(1).router.may_lack_retained());
+    cluster.settle();
+    assert!(!cluster.sync(1).router.may_lack_retained());
+}
+
+#[test]
 fn an_instance_updates_and_offers_its_messages_and_fetches_the_others() {
     let messages = ["$a", "fetched", "held", "other"].map(|topic| copy_of(topic, b"2"));
     let mut cluster = Cluster::new(&messages);
