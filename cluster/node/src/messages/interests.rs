@@ -251,17 +251,29 @@ impl InterestTable {
         self.has_no_peers.store(false, Ordering::Release);
         // Another node may not have applied a logged route yet, so SUBACK still needs a barrier. Any new entry of the log
         // serves as one for all of these routes.
-        let mut common_barrier = None;
+        let first = self.first_filter();
+        let common_barrier = first.map_or(Barrier::default(), |filter| self.announce(&filter));
         for mut entry in self.filters.iter_mut() {
             let filter = entry.key();
             let barrier = if entry.value().highest_subscribed_qos() == logged(filter) {
-                *common_barrier.get_or_insert_with(|| self.announce(filter))
+                common_barrier
             } else {
                 self.announce(filter)
             };
             let counts = entry.value_mut();
             counts.barrier = counts.barrier.max(barrier);
         }
+    }
+
+    /// Returns the smallest filter. The order of the table is random, but simulations must be reproducible.
+    fn first_filter(&self) -> Option<Arc<str>> {
+        let mut first: Option<Arc<str>> = None;
+        for entry in self.filters.iter() {
+            if first.as_ref().is_none_or(|first| entry.key() < first) {
+                first = Some(entry.key().clone());
+            }
+        }
+        first
     }
 
     /// Returns the sequence number of the latest subscription change that was queued for announcement to other nodes.
@@ -463,7 +475,7 @@ mod tests {
         });
         let (last, changes) = interests.take_changes(10);
         assert_eq!(changes.len(), 2);
-        assert_eq!(&*changes[1].0, "higher");
+        assert_eq!([&*changes[0].0, &*changes[1].0], ["a", "higher"]);
         for filter in logged_filters {
             let (is_new, barrier) = interests.add(&filter.into(), persistent(Qos::AtLeastOnce));
             assert!(!is_new && Barrier::default() < barrier && barrier <= last);
