@@ -186,6 +186,10 @@ impl Effects {
         let own_epoch = epoch.0 + u64::from(!proposals.is_up);
         self.routing.links.set_own_epoch(Epoch(own_epoch));
         if proposals.is_up {
+            // Another thread ends the outdated sessions, possibly before `announce_all` runs.
+            if !self.peers.is_alone() {
+                self.interests.start_announcing();
+            }
             self.sessions.end_outdated(state);
             self.sessions.drop_leftover_queues(state);
             self.wills.handle_own_node_up(epoch);

@@ -245,10 +245,15 @@ impl InterestTable {
         Barrier(changes.count)
     }
 
+    /// Announces each change from now on. Until then, the end of a subscription leaves its route in the metadata log.
+    pub fn start_announcing(&self) {
+        self.has_no_peers.store(false, Ordering::Release);
+    }
+
     /// Announces the current subscriptions that the metadata log lacks, and from now on each change. `logged` returns
     /// the interest that the log has for a filter.
     pub fn announce_missing(&self, logged: impl Fn(&str) -> Interest) {
-        self.has_no_peers.store(false, Ordering::Release);
+        self.start_announcing();
         // Another node may not have applied a logged route yet, so SUBACK still needs a barrier. Any new entry of the log
         // serves as one for all of these routes.
         let first = self.first_filter();
@@ -492,6 +497,16 @@ mod tests {
         assert_eq!(added, (true, Barrier(1)));
         assert!(!interests.remove("a", true));
         assert!(interests.remove("a", true));
+        expect_removal(&interests);
+    }
+
+    #[test]
+    fn a_subscription_that_ends_before_the_comparison_with_the_log_loses_its_route() {
+        let interests = InterestTable::new();
+        interests.add_loaded(&"a".into(), Qos::AtLeastOnce);
+        interests.start_announcing();
+        assert!(interests.remove("a", true));
+        interests.announce_missing(|_| Interest::default());
         expect_removal(&interests);
     }
 
