@@ -111,7 +111,6 @@ impl NodeBuilder {
         let wills = Arc::new(Wills::new(me, transport.clone(), attaching, to_publish));
         let directory = Arc::new(SessionDirectory::default());
         let interests = Arc::new(InterestTable::new());
-        interests.restore(&router);
         let routing = Arc::new(RoutingTable::new(
             self.info.id,
             self.clock,
@@ -226,6 +225,9 @@ impl NodeBuilder {
             closed_lease: Default::default(),
             status_view: Mutex::default(),
         });
+        // Nothing may use the router between these two calls. Any lookup can load a stored session, and both would miss
+        // its subscriptions.
+        node.interests.restore(&router);
         router.join_cluster(node.clone());
         // Until this node has a lease, it must not publish stored wills or let sessions expire. It doesn't know the
         // subscribers on other nodes yet, nor whether another node has taken over its sessions.
