@@ -115,8 +115,8 @@ async fn drain_clean_sessions(admin: &Admin, drain_timeout: Duration) {
     let stopped = wait_until(|| admin.bridges.borrow().are_stopped());
     let _ = timeout(drain_timeout / 2, stopped).await;
     if admin.cluster.has_live_peers() {
-        let mut sessions = admin.router.list_sessions(usize::MAX);
-        sessions.retain(|session| session.is_connected() && !session.is_persistent());
+        let mut sessions = admin.router.connected_sessions();
+        sessions.retain(|session| !session.is_persistent());
         drain::disconnect_gradually(&sessions, SHUTDOWN_REASON, drain_timeout / 2, || true).await;
         // Finish the wills of the disconnected clients before the queues for other nodes close and this node is marked
         // as down.
@@ -137,7 +137,7 @@ async fn close_quic_connections(admin: &Admin) {
 /// Waits until no connection is attached to a session, and all published wills are confirmed and removed from the
 /// store.
 async fn wait_until_detached(router: &Router) {
-    let mut sessions = router.list_sessions(usize::MAX);
+    let mut sessions = router.connected_sessions();
     wait_until(|| {
         sessions.retain(|session| session.is_connected());
         sessions.is_empty() && !router.has_unconfirmed_wills()

@@ -67,7 +67,9 @@ impl Router {
 
     /// Closes the connections of all sessions. New connections are still accepted.
     pub fn close_connections(&self, reason: ReasonCode, message: &'static str) {
-        let mut sessions = self.list_sessions(usize::MAX);
+        // A connection that claims its session later checks for a shutdown and for the end of the lease itself. An offline
+        // session would keep the request, and close its next connection.
+        let mut sessions = self.sessions.directory.list_owned();
         // Connections are closed in the order of their session IDs, so that simulations are reproducible.
         sessions.sort_unstable_by_key(|session| session.id);
         for session in sessions {

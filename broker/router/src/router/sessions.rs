@@ -25,6 +25,13 @@ impl Router {
         self.sessions.directory.list(limit)
     }
 
+    /// Returns the sessions with a connection, in arbitrary order. Offline sessions add almost nothing to the cost.
+    pub fn connected_sessions(&self) -> Vec<Arc<Session>> {
+        let mut sessions = self.sessions.directory.list_owned();
+        sessions.retain(|session| session.is_connected());
+        sessions
+    }
+
     /// Returns the loaded sessions in one shard of the session directory, in arbitrary order, or `None` after the last
     /// shard. Tasks that visit all sessions should use [`Router::for_each_loaded_session`].
     pub fn sessions_in_shard(&self, shard: usize) -> Option<Vec<Arc<Session>>> {

@@ -212,6 +212,21 @@ impl Directory {
         all
     }
 
+    /// Returns the sessions that a connection owns or is attaching to, and those that another task holds. Reads only the
+    /// tables, and none of the offline sessions.
+    pub fn list_owned(&self) -> Vec<Arc<Session>> {
+        let mut owned = Vec::new();
+        for shard in &self.shards {
+            let entries = shard.lock();
+            for entry in &entries.table {
+                if matches!(entry.owner, SessionOwner::Connection) {
+                    owned.push(entry.session.clone());
+                }
+            }
+        }
+        owned
+    }
+
     pub fn sessions_in_shard(&self, shard: usize) -> Option<Vec<Arc<Session>>> {
         let table = &self.shards.get(shard)?.lock().table;
         Some(table.iter().map(|entry| entry.session.clone()).collect())

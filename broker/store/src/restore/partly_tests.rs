@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use dunlin_codec::Qos;
+use dunlin_codec::{Qos, ReasonCode};
 use dunlin_journal::{Change, SubscriptionFlags, SubscriptionState};
 use dunlin_log::{MemoryDisk, Options};
 use dunlin_metrics::Registry;
@@ -70,6 +70,15 @@ fn a_lookup_loads_the_session_of_its_client() {
     assert_eq!(router.subscription_count(&session), 1);
     assert_eq!(loaded(&router), ["b"]);
     assert_eq!(router.unloaded_sessions().count(), 1);
+}
+
+#[test]
+fn closing_all_connections_leaves_nothing_for_the_next_connection_of_an_offline_client() {
+    let router = start(&[("a", "a")]);
+    let session = router.session("a").unwrap();
+    router.close_connections(ReasonCode::UseAnotherServer, "isolated");
+    assert!(session.next_control().is_none());
+    assert!(router.connected_sessions().is_empty());
 }
 
 #[test]

@@ -32,11 +32,9 @@ pub async fn disconnect_gradually(
 /// Returns the sessions whose clients can move to another node. Excludes clients that are connected to another node,
 /// bridges, and connections between nodes.
 pub fn drainable_sessions(router: &Router) -> Vec<Arc<Session>> {
-    let mut sessions = router.list_sessions(usize::MAX);
+    let mut sessions = router.connected_sessions();
     sessions.retain(|session| {
-        session.is_connected()
-            && !session.client_info().is_relayed
-            && !is_reserved_client_id(&session.client_id)
+        !session.client_info().is_relayed && !is_reserved_client_id(&session.client_id)
     });
     sessions
 }

@@ -200,9 +200,8 @@ impl StoredSessions {
     /// Returns the IDs of all clients connected to this node, except reserved IDs and those of old connections that are
     /// being closed because this node was marked as down.
     pub fn connected_clients(&self) -> Vec<Arc<str>> {
-        let sessions = self.router.list_sessions(usize::MAX).into_iter();
-        let connected =
-            sessions.filter(|it| it.is_connected() && !is_reserved_client_id(&it.client_id));
+        let sessions = self.router.connected_sessions().into_iter();
+        let connected = sessions.filter(|it| !is_reserved_client_id(&it.client_id));
         let client_ids = connected.map(|session| session.client_id.clone());
         client_ids.filter(|id| !self.closing.contains(id)).collect()
     }
