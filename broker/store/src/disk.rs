@@ -331,6 +331,23 @@ impl Store for DiskStore {
         Some(record)
     }
 
+    fn visit_sessions(
+        &self,
+        sessions: &[SessionId],
+        visit: &mut dyn FnMut(SessionId, &SessionRecord),
+    ) {
+        const SESSIONS_PER_STEP: usize = 256;
+        for step in sessions.chunks(SESSIONS_PER_STEP) {
+            self.journal.step(|journal| {
+                for id in step {
+                    if let Some(record) = journal.state.sessions.get(id) {
+                        visit(*id, record);
+                    }
+                }
+            });
+        }
+    }
+
     fn progress(&self, session: SessionId) -> Progress {
         let state = &self.journal.lock().state;
         let progress = state

@@ -65,6 +65,15 @@ pub trait Store: Send + Sync + 'static {
         None
     }
 
+    /// Calls `visit` with the record of each of these sessions that exists, without copying it. `visit` runs while the
+    /// store is locked, so it must be quick, and must use neither the store nor the router.
+    fn visit_sessions(
+        &self,
+        _sessions: &[SessionId],
+        _visit: &mut dyn FnMut(SessionId, &SessionRecord),
+    ) {
+    }
+
     /// Returns the stored read state of a session: the range of message offsets if it holds a stream, the read position
     /// of each of its subscriptions to streams, and the number of failed deliveries of each queued message.
     fn progress(&self, _session: SessionId) -> Progress {

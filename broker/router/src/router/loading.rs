@@ -72,11 +72,19 @@ impl Router {
         self.sessions.directory.unloaded.set_hook(hook);
     }
 
-    /// Returns the stored sessions that aren't loaded, oldest first. To miss no session that is being loaded, call this
-    /// before [`Router::list_sessions`]; both may then return it.
-    pub fn unloaded_sessions(&self) -> impl Iterator<Item = (SessionId, SessionRecord)> + '_ {
-        let ids = self.sessions.directory.unloaded.ids().into_iter();
-        ids.filter_map(move |id| Some((id, self.store.session(id)?)))
+    /// Calls `visit` for each stored session that isn't loaded, oldest first. `visit` runs while the store is locked, so
+    /// it must be quick, and must not use the router. To miss no session that is being loaded, call this before
+    /// [`Router::list_sessions`]; both may then include it.
+    pub fn for_each_unloaded_session(&self, mut visit: impl FnMut(SessionId, &SessionRecord)) {
+        let ids = self.sessions.directory.unloaded.ids();
+        self.store.visit_sessions(&ids, &mut visit);
+    }
+
+    /// Returns the client IDs of the stored sessions that aren't loaded, oldest first.
+    pub fn unloaded_client_ids(&self) -> Vec<Arc<str>> {
+        let mut client_ids = Vec::new();
+        self.for_each_unloaded_session(|_, record| client_ids.push(record.client_id.clone()));
+        client_ids
     }
 
     /// Returns the session of a client like [`Router::session`], but doesn't load it.

@@ -69,7 +69,7 @@ fn a_lookup_loads_the_session_of_its_client() {
     let session = router.session("b").unwrap();
     assert_eq!(router.subscription_count(&session), 1);
     assert_eq!(loaded(&router), ["b"]);
-    assert_eq!(router.unloaded_sessions().count(), 1);
+    assert_eq!(router.unloaded_client_ids(), [Arc::<str>::from("a")]);
 }
 
 #[test]
@@ -118,7 +118,8 @@ fn special_sessions_and_those_with_a_common_filter_are_loaded_at_once() {
     let crowd = ["1", "2", "3", "4", "5", "6", "7", "8", "9"];
     sessions.extend(crowd.map(|client_id| (client_id, "all/#")));
     let router = start(&sessions);
-    let unloaded: Vec<_> = router.unloaded_sessions().map(|(id, _)| id).collect();
+    let mut unloaded = Vec::new();
+    router.for_each_unloaded_session(|id, _| unloaded.push(id));
     assert_eq!(unloaded, [SessionId::new(0, 5)]);
     assert_eq!(router.total_sessions(), sessions.len() - 1);
 }

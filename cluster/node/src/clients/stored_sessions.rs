@@ -6,9 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_connection::is_reserved_client_id;
-use dunlin_meta::{ClusterState, Command, PersistentSession, StoreId};
+use dunlin_journal::SessionRecord;
+use dunlin_meta::{ClientHash, ClusterState, Command, StoreId};
 use dunlin_router::ports::{Commit, Durability};
-use dunlin_router::{NODE_CLIENT_ID_PREFIX, Router, SHARED_MESSAGES_ON_DISK_QUEUE_ID, Session};
+use dunlin_router::{NODE_CLIENT_ID_PREFIX, Router, SHARED_MESSAGES_ON_DISK_QUEUE_ID};
+use dunlin_session::SessionId;
 use dunlin_time::Monotonic;
 
 use crate::clients::claims::Claims;
@@ -33,6 +35,13 @@ pub(crate) struct StoredSessions {
     deadline: Monotonic,
     /// Store commit after which the deletion of outdated sessions is durable.
     deletion: Commit,
+}
+
+/// Persistent session on this node.
+struct LocalSession {
+    id: SessionId,
+    client_id: Arc<str>,
+    client: ClientHash,
 }
 
 impl StoredSessions {
@@ -66,11 +75,14 @@ impl StoredSessions {
         if ended.is_empty() {
             return;
         }
-        for client_id in self.persistent_client_ids() {
-            let client = self.directory.client_hash(&client_id);
-            if client.is_some_and(|client| ended.contains(&client)) {
-                self.delete_outdated_session(&client_id);
-            }
+        let mut sessions = self.persistent_sessions(|_| ());
+        sessions.retain(|session| ended.contains(&session.client));
+        // Sorted, so that simulations are reproducible.
+        sessions.sort_unstable_by_key(|session| session.id);
+        // A session that another thread has just loaded is listed twice.
+        sessions.dedup_by_key(|session| session.id);
+        for session in sessions {
+            self.delete_outdated_session(&session.client_id);
         }
     }
 
@@ -114,87 +126,103 @@ impl StoredSessions {
             && router.is_committed(self.deletion, Durability::Full)
     }
 
-    /// Returns the client IDs of the persistent sessions on this node, except the internal ones that queue messages for
-    /// other nodes. Includes the sessions that aren't loaded yet, without loading them.
-    fn persistent_client_ids(&self) -> Vec<Arc<str>> {
-        let unloaded = self.router.unloaded_sessions();
-        let mut sessions: Vec<_> = unloaded
-            .map(|(id, record)| (id, record.client_id))
-            .collect();
-        let is_node = |it: &Session| it.client_id.starts_with(NODE_CLIENT_ID_PREFIX);
-        for session in self.router.list_sessions(usize::MAX) {
-            if session.is_stored() && !is_node(&session) {
-                sessions.push((session.id, session.client_id.clone()));
-            }
-        }
-        // Sorted, so that simulations are reproducible.
-        sessions.sort_unstable_by_key(|(id, _)| *id);
-        // A session that another thread has just loaded is in both lists.
-        sessions.dedup_by_key(|(id, _)| *id);
-        sessions
-            .into_iter()
-            .map(|(_, client_id)| client_id)
-            .collect()
-    }
-
-    /// Loads the sessions with a subscription that the metadata log lacks, so that it gets announced. The store may be
-    /// outdated, restored or new to the cluster, or its last process has ended before the SUBACK.
-    pub fn load_subscribers_without_routes(&self, state: &ClusterState) {
-        let store = self.directory.own_store().and_then(|id| state.store(id));
-        for (_, record) in self.router.unloaded_sessions() {
-            for (filter, subscription) in &record.subscriptions {
-                let routed_qos = store.and_then(|store| store.interest(filter).persistent);
-                if routed_qos.is_none_or(|qos| qos < subscription.flags.qos() as u8) {
-                    self.router.load_subscribers_of(filter);
-                }
-            }
-        }
-    }
-
-    /// Returns commands that make the metadata log list the persistent sessions on this node.
-    /// Deletes sessions whose client now has a session on another node.
-    pub fn reconcile(&mut self, state: &ClusterState) -> Vec<Command> {
-        let mut commands = Vec::new();
-        let Some(store) = self.directory.own_store() else {
-            return commands;
-        };
-        let mut local_clients = HashSet::new();
-        let mut client_ids = self.persistent_client_ids();
-        client_ids.retain(|client_id| !self.outdated.contains(client_id));
-        for client_id in &client_ids {
-            let Some(client) = self.directory.client_hash(client_id) else {
-                continue;
-            };
-            match state.session(client) {
-                Some(known) if known.store != store => {
-                    let session = self.router.session(client_id);
-                    let messages = session.map_or(0, |session| session.queue_len());
-                    tracing::warn!(
-                        client_id = &**client_id,
-                        messages,
-                        "deleting session and its queued messages, the client has a newer session on another node"
-                    );
-                    self.delete_outdated_session(client_id);
-                }
-                Some(_) => drop(local_clients.insert(client)),
-                None => {
-                    local_clients.insert(client);
-                    commands.push(Command::BeginSession { client, store });
-                }
-            }
-        }
-        let is_here = |client| local_clients.contains(&client) || self.directory.has_bridge(client);
-        let logged = state.sessions();
-        let missing = logged.filter(|(client, at)| at.store == store && !is_here(*client));
-        let ends =
-            missing.map(
-                |(client, PersistentSession { generation, .. })| Command::EndSession {
+    /// Returns the persistent sessions on this node in arbitrary order, except the internal ones that queue messages for
+    /// other nodes. Includes the sessions that aren't loaded yet, and passes their records to `inspect` while the store
+    /// is locked. A session that is loaded meanwhile may be listed twice.
+    fn persistent_sessions(&self, mut inspect: impl FnMut(&SessionRecord)) -> Vec<LocalSession> {
+        let mut sessions = Vec::with_capacity(self.router.total_sessions());
+        let mut add = |id: SessionId, client_id: &Arc<str>| {
+            if let Some(client) = self.directory.client_hash(client_id) {
+                let client_id = client_id.clone();
+                sessions.push(LocalSession {
+                    id,
+                    client_id,
                     client,
-                    generation,
-                },
-            );
-        commands.extend(ends);
+                });
+            }
+        };
+        self.router.for_each_unloaded_session(|id, record| {
+            inspect(record);
+            add(id, &record.client_id);
+        });
+        for session in self.router.list_sessions(usize::MAX) {
+            if session.is_stored() && !session.client_id.starts_with(NODE_CLIENT_ID_PREFIX) {
+                add(session.id, &session.client_id);
+            }
+        }
+        sessions
+    }
+
+    /// Returns commands that make the metadata log list the persistent sessions on this node. Deletes sessions whose
+    /// client now has a session on another node.
+    ///
+    /// Also loads the sessions with a subscription that the metadata log lacks, so that it can be announced. The store
+    /// may be outdated, restored or new to the cluster, or its last process has ended before the SUBACK.
+    pub fn reconcile(&mut self, state: &ClusterState) -> Vec<Command> {
+        let own_store = self.directory.own_store();
+        let routes = own_store.and_then(|id| state.store(id));
+        let mut unrouted = Vec::new();
+        let mut sessions = self.persistent_sessions(|record| {
+            for (filter, subscription) in &record.subscriptions {
+                let routed_qos = routes.and_then(|routes| routes.interest(filter).persistent);
+                if routed_qos.is_none_or(|qos| qos < subscription.flags.qos() as u8) {
+                    unrouted.push(filter.clone());
+                }
+            }
+        });
+        for filter in unrouted {
+            self.router.load_subscribers_of(&filter);
+        }
+        let Some(store) = own_store else {
+            return Vec::new();
+        };
+        sessions.retain(|session| !self.outdated.contains(&session.client_id));
+        // In this order, consecutive lookups in the cluster state read the same pages.
+        let key = |client: ClientHash| u128::from_be_bytes(client.0);
+        sessions.sort_unstable_by_key(|session| key(session.client));
+        sessions.dedup_by_key(|session| session.client);
+        let is_logged_here = |client| state.session(client).is_some_and(|it| it.store == store);
+        let mut differing: Vec<_> = sessions
+            .iter()
+            .filter(|it| !is_logged_here(it.client))
+            .collect();
+        let has_all_logged = sessions.len() - differing.len() == state.session_count(store);
+        differing.sort_unstable_by_key(|session| session.id);
+        let mut commands = Vec::new();
+        for session in differing {
+            let client = session.client;
+            if state.session(client).is_some() {
+                self.delete_replaced_session(&session.client_id);
+            } else {
+                commands.push(Command::BeginSession { client, store });
+            }
+        }
+        if has_all_logged {
+            return commands;
+        }
+        let is_here = |client: ClientHash| {
+            let found = sessions.binary_search_by_key(&key(client), |it| key(it.client));
+            found.is_ok() || self.directory.has_bridge(client)
+        };
+        for (client, logged) in state.sessions() {
+            if logged.store == store && !is_here(client) {
+                let generation = logged.generation;
+                commands.push(Command::EndSession { client, generation });
+            }
+        }
         commands
+    }
+
+    /// Deletes the session of a client that has a newer one on another node.
+    fn delete_replaced_session(&mut self, client_id: &Arc<str>) {
+        let session = self.router.session(client_id);
+        let messages = session.map_or(0, |session| session.queue_len());
+        tracing::warn!(
+            client_id = &**client_id,
+            messages,
+            "deleting session and its queued messages, the client has a newer session on another node"
+        );
+        self.delete_outdated_session(client_id);
     }
 
     /// Returns the IDs of all clients connected to this node, except reserved IDs and those of old connections that are

@@ -207,12 +207,14 @@ impl Effects {
 
     /// Proposes all subscriptions and persistent sessions of this node that the metadata log lacks.
     fn announce_all(&mut self, state: &ClusterState, proposals: &mut Proposals) {
-        self.sessions.load_subscribers_without_routes(state);
+        // `reconcile` may end sessions, whose routes must be removed, and loads those whose routes are missing.
+        self.interests.start_announcing();
+        let commands = self.sessions.reconcile(state);
         let store = self.directory.own_store().and_then(|id| state.store(id));
         self.interests.announce_missing(|filter| {
             store.map_or(Interest::default(), |store| store.interest(filter))
         });
-        for command in self.sessions.reconcile(state) {
+        for command in commands {
             proposals.push(command, None);
         }
     }

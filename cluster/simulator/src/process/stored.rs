@@ -21,14 +21,13 @@ impl Process {
 
     /// Returns the client IDs of the stored sessions that aren't loaded yet.
     pub fn unloaded_client_ids(&self) -> Vec<Arc<str>> {
-        let unloaded = self.router.unloaded_sessions();
-        unloaded.map(|(_, record)| record.client_id).collect()
+        self.router.unloaded_client_ids()
     }
 
     /// Returns whether a client has a stored session that isn't loaded yet.
     pub fn has_unloaded_session(&self, client_id: &str) -> bool {
-        let mut unloaded = self.router.unloaded_sessions();
-        unloaded.any(|(_, record)| *record.client_id == *client_id)
+        let unloaded = self.router.unloaded_client_ids();
+        unloaded.iter().any(|id| **id == *client_id)
     }
 
     /// Returns whether a session is the copy of one that is still moving to this process.

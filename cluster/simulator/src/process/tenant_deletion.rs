@@ -32,10 +32,8 @@ pub async fn erase(broker: &Broker) -> Result<TenantDeleted, String> {
 pub async fn find_leftover(broker: &Broker) -> Result<Option<String>, String> {
     let sessions = broker.router.list_sessions(usize::MAX);
     let is_leaving = |client_id: &str| tenant::of(client_id) == Some(LEAVING_TENANT);
-    let has_unloaded = broker
-        .router
-        .unloaded_sessions()
-        .any(|(_, record)| is_leaving(&record.client_id));
+    let unloaded = broker.router.unloaded_client_ids();
+    let has_unloaded = unloaded.iter().any(|client_id| is_leaving(client_id));
     if has_unloaded
         || sessions
             .iter()
