@@ -10,6 +10,7 @@ pub(crate) mod handle;
 pub(crate) mod leader;
 pub(crate) mod lease;
 pub(crate) mod lost_members;
+pub(crate) mod planned_stop;
 pub(crate) mod proposals;
 pub(crate) mod reachability;
 pub(crate) mod reports;

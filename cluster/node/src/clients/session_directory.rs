@@ -8,8 +8,8 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use dashmap::{DashMap, DashSet};
 use dunlin_meta::{
-    ClientHash, ClusterIdentity, ClusterState, Command, Epoch, Incarnation, Member, MemberStatus,
-    NodeId, PersistentSession, Proposal, SessionTable, StoreId,
+    ClientHash, ClusterIdentity, ClusterState, Epoch, Incarnation, Member, MemberStatus, NodeId,
+    PersistentSession, SessionTable, StoreId,
 };
 use foldhash::fast::RandomState;
 use parking_lot::RwLock;
@@ -17,6 +17,8 @@ use sha2::{Digest, Sha256};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::Instant;
+
+use crate::metadata::planned_stop::PlannedStop;
 
 /// Time within which a session store is expected to be served again. It starts when the owner stops on purpose, when
 /// the owner of a store with a replica fails, or when the store begins to move or to start.
@@ -224,29 +226,12 @@ impl SessionDirectory {
         }
     }
 
-    /// Records that a node's session store will be served again soon if the node marks itself as down in this log
-    /// entry, as it does when it stops on purpose. `state` is the cluster state before the entry.
-    pub fn note_planned_stop(&self, proposal: &Proposal, state: &ClusterState) {
-        let Proposal::Batch {
-            node: proposer,
-            commands,
-            ..
-        } = proposal
-        else {
-            return;
-        };
-        let is_own_down =
-            |it: &Command| matches!(it, Command::Down { node, .. } if node == proposer);
-        if commands.iter().any(is_own_down)
-            && let Ok(member) = state.member(*proposer)
-            && let Some(store) = state.store(member.store)
-        {
-            let until = Instant::now() + EXPECTED_STORE_DOWNTIME;
-            self.expected
-                .insert(member.store, (store.incarnation, until));
-            self.stopped
-                .insert(member.store, (store.incarnation, member.epoch));
-        }
+    /// Records that a node has stopped on purpose, so that its session store will be served again soon.
+    pub fn note_planned_stop(&self, stop: PlannedStop) {
+        let until = Instant::now() + EXPECTED_STORE_DOWNTIME;
+        self.expected.insert(stop.store, (stop.incarnation, until));
+        self.stopped
+            .insert(stop.store, (stop.incarnation, stop.epoch));
     }
 
     /// Records that a session store is expected to be served again soon. Repeated calls for the same incarnation

@@ -31,6 +31,7 @@ use crate::metadata::deleted_stores::{DeletedStore, DeletedStores, UnreplicatedS
 use crate::metadata::error::{MetadataError, Unreadable};
 use crate::metadata::lease::LeaseEnd;
 use crate::metadata::lost_members::LostMemberRemovals;
+use crate::metadata::planned_stop::PlannedStop;
 use crate::metadata::proposals::{Proposals, Reply};
 use crate::metadata::reports::AppliedReports;
 use crate::metadata::snapshots::SnapshotTransfers;
@@ -464,8 +465,9 @@ impl ConsensusHandler for LocalMember {
         // from them.
         let proposal = Proposal::decode(&bytes)
             .map_err(|cause| self.unreadable(format!("entry {index}"), cause))?;
-        let directory = &self.effects.directory;
-        directory.note_planned_stop(&proposal, self.state_machine.state());
+        if let Some(stop) = PlannedStop::from_proposal(&proposal, self.state_machine.state()) {
+            self.effects.directory.note_planned_stop(stop);
+        }
         let sole_copies = UnreplicatedStores::of(self.state_machine.state());
         let removal_reply = self.lost_members.take_reply(&proposal);
         let Some(applied) = self.state_machine.apply(index, proposal) else {

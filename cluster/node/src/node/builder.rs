@@ -163,6 +163,9 @@ impl NodeBuilder {
         let mut proposals = Proposals::new(self.info.clone(), self.process);
         proposals.checks_store = self.checks_store;
         let mut member = LocalMember::new(proposals, effects, router.clone(), transport.clone());
+        for stop in &restored.planned_stops {
+            directory.note_planned_stop(*stop);
+        }
         member.replace_state(std::mem::take(&mut restored.state));
         if member.state_machine.state().cluster().is_none() && roster.get().is_none() {
             for other in members {

@@ -22,6 +22,7 @@ use super::message::{
     put_entries, put_hard_state, put_metadata, read_entries, read_hard_state, read_metadata,
 };
 use super::missed_failover::MissedFailoverMark;
+use crate::metadata::planned_stop::PlannedStop;
 
 /// End of the names of segments that were set aside.
 const DAMAGED_SUFFIX: &str = ".damaged";
@@ -54,6 +55,8 @@ const REMOVED_SEGMENTS_PER_STEP: u64 = 4;
 pub(crate) struct RestoredRaftLog {
     pub entries: Entries,
     pub state: ClusterState,
+    /// Stops in the entries that were applied to `state` in advance, of nodes that have not come up since.
+    pub planned_stops: Vec<PlannedStop>,
     /// Size of the chunks of the last complete snapshot.
     pub snapshot_bytes: usize,
     /// Snapshot whose end is not read yet, with the size of its chunks so far.
@@ -85,12 +88,15 @@ impl RestoredRaftLog {
         for entry in self.entries.unapplied() {
             let is_proposal = entry.get_entry_type() == EntryType::EntryNormal;
             if missing.contains(&entry.index) && is_proposal && !entry.data.is_empty() {
+                let proposal = Proposal::decode(&entry.data)?;
+                let stop = PlannedStop::from_proposal(&proposal, &self.state);
+                self.planned_stops.extend(stop);
                 // A refused proposal changes nothing, as on a running node.
-                let _ = self
-                    .state
-                    .apply(entry.index, Proposal::decode(&entry.data)?);
+                let _ = self.state.apply(entry.index, proposal);
             }
         }
+        self.planned_stops
+            .retain(|stop| stop.is_current(&self.state));
         Ok(())
     }
 

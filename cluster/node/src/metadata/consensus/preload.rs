@@ -96,6 +96,49 @@ mod tests {
     }
 
     #[test]
+    fn a_planned_stop_is_remembered_until_its_node_is_up_again() {
+        let state = cluster_of_version(6);
+        let first = state.last_applied() + 1;
+        let member = state.member(id(2)).expect("a member").clone();
+        let stop = Proposal::Batch {
+            node: id(2),
+            epoch: member.epoch,
+            sequence: member.sequence + 1,
+            commands: vec![Command::Down {
+                node: id(2),
+                epoch: member.epoch,
+            }],
+        };
+        let up = Proposal::Up {
+            node: member.node.clone(),
+            previous_epoch: member.epoch,
+            process: 9,
+        };
+        let mut restored = RestoredRaftLog::bootstrap(id(1));
+        restored.state = state;
+        let mut commit = |index: u64, data: Vec<u8>| {
+            restored.entries.append(&[Entry {
+                index,
+                term: 1,
+                data: data.into(),
+                ..Entry::default()
+            }]);
+            restored.entries.set_hard_state(HardState {
+                term: 1,
+                commit: index,
+                ..HardState::default()
+            });
+            restored.apply_committed().expect("valid entries");
+            Vec::from_iter(restored.planned_stops.iter().map(|stop| stop.store))
+        };
+        for index in 2..first {
+            commit(index, Vec::new());
+        }
+        assert_eq!(commit(first, stop.encode()), [member.store]);
+        assert!(commit(first + 1, up.encode()).is_empty());
+    }
+
+    #[test]
     fn only_committed_entries_are_applied_and_opening_reads_the_rest() {
         let state = cluster_of_version(6);
         let index = state.last_applied();
