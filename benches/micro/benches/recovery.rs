@@ -135,7 +135,9 @@ fn read(path: &PathBuf) {
         disk.clone(),
         metrics.clone(),
     );
-    let restored = disk.restore(&router, router.now(), &metrics.register_thread());
+    let restored = disk
+        .restore(&router, router.now(), &metrics.register_thread())
+        .expect("threads can be started");
     let ready = begun.elapsed().as_secs_f64();
     let (bytes, _) = disk.bytes();
     println!(

@@ -48,6 +48,8 @@ pub enum OpenError {
     },
     /// [`Options::segment_bytes`](crate::Options) exceeds [`MAX_SEGMENT_BYTES`](crate::MAX_SEGMENT_BYTES).
     SegmentBytes(u64),
+    /// The caller cannot start a thread that it needs to read the log.
+    Thread(io::Error),
 }
 
 impl OpenError {
@@ -105,6 +107,11 @@ impl fmt::Display for OpenError {
                 "segments of {bytes} bytes are too large: choose at most {}",
                 crate::MAX_SEGMENT_BYTES
             ),
+            OpenError::Thread(error) => write!(
+                f,
+                "cannot start a thread to read the log: {error}: check the limits for threads and memory, then start \
+                 again"
+            ),
         }
     }
 }
@@ -112,7 +119,7 @@ impl fmt::Display for OpenError {
 impl std::error::Error for OpenError {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
-            OpenError::Disk { error, .. } => Some(error),
+            OpenError::Disk { error, .. } | OpenError::Thread(error) => Some(error),
             _ => None,
         }
     }

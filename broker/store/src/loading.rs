@@ -8,8 +8,8 @@
 
 use std::error::Error;
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::thread::{self, Scope, ScopedJoinHandle};
-use std::{mem, panic};
+use std::thread::{self, Builder, Scope, ScopedJoinHandle};
+use std::{io, mem, panic};
 
 use dunlin_journal::{DecodedRecords, RecordError, StoreState};
 use dunlin_log::ReplayFn;
@@ -18,6 +18,13 @@ use dunlin_log::ReplayFn;
 const MAX_DIRECT_BYTES: usize = 1 << 20;
 /// Maximum number of [`DecodedRecords`] that wait for the second thread.
 const MAX_PENDING: usize = 32;
+
+/// Reason why a state is incomplete.
+pub(crate) enum LoadError {
+    /// The second thread cannot be started.
+    Thread(io::Error),
+    Contradiction(Contradiction),
+}
 
 /// A record that the second thread has refused, because it contradicts the earlier ones.
 pub(crate) struct Contradiction {
@@ -28,11 +35,11 @@ pub(crate) struct Contradiction {
 /// Calls `read` with a function that adds records to `state`. Returns its result when all records are applied.
 ///
 /// # Errors
-/// `state` lacks records that `read` has passed on successfully, so it must be discarded.
+/// `state` may lack records that `read` has passed on successfully, so it must be discarded.
 pub(crate) fn load<T>(
     state: &mut StoreState,
     read: impl FnOnce(ReplayFn<'_>) -> T,
-) -> Result<T, Contradiction> {
+) -> Result<T, LoadError> {
     thread::scope(move |scope| {
         let mut direct = Some(state);
         let mut direct_bytes = 0;
@@ -45,13 +52,17 @@ pub(crate) fn load<T>(
             if let Some(state) = &mut direct {
                 direct_bytes += record.len();
                 state.read(record, segment, &mut scratch)?;
-            } else if let Some(applier) = &mut applier {
+            } else if let Some(Ok(applier)) = &mut applier {
                 applier.push(segment, record, &mut scratch)?;
+            } else {
+                // This error only stops the reading. The cause is returned below.
+                return Err("the second thread is missing".into());
             }
             Ok(())
         });
         if let Some(applier) = applier {
-            applier.finish()?;
+            let applier = applier.map_err(LoadError::Thread)?;
+            applier.finish().map_err(LoadError::Contradiction)?;
         }
         Ok(result)
     })
@@ -69,9 +80,9 @@ impl<'scope> Applier<'scope> {
         scope: &'scope Scope<'scope, '_>,
         state: &'scope mut StoreState,
         segment: u64,
-    ) -> Self {
+    ) -> io::Result<Self> {
         let (sender, receiver) = sync_channel::<DecodedRecords>(MAX_PENDING);
-        let thread = scope.spawn(move || {
+        let thread = Builder::new().spawn_scoped(scope, move || {
             for records in receiver {
                 let segment = records.segment();
                 if let Err(reason) = records.apply_to(state) {
@@ -79,12 +90,12 @@ impl<'scope> Applier<'scope> {
                 }
             }
             Ok(())
-        });
-        Applier {
+        })?;
+        Ok(Applier {
             unsent: DecodedRecords::new(segment),
             sender,
             thread,
-        }
+        })
     }
 
     fn push(

@@ -3,7 +3,7 @@
 use dunlin_journal::StoreState;
 use dunlin_log::{Disk, LogCursor, OpenError, Recovered, RecoveryProgress, segment_name};
 
-use crate::loading::{Contradiction, load};
+use crate::loading::{LoadError, load};
 
 /// The part of a store that was read before the store is opened with
 /// [`DiskStore::open_preloaded`](crate::DiskStore::open_preloaded).
@@ -29,7 +29,7 @@ impl Preload {
     pub fn advance(&mut self, disk: &dyn Disk) -> Result<(), OpenError> {
         match load(&mut self.state, |replay| self.cursor.advance(disk, replay)) {
             Ok(result) => result,
-            Err(contradiction) => Err(self.discard(disk, contradiction)),
+            Err(error) => Err(self.discard(disk, error)),
         }
     }
 
@@ -51,13 +51,17 @@ impl Preload {
         });
         match loaded {
             Ok(result) => result,
-            Err(contradiction) => Err(self.discard(disk, contradiction)),
+            Err(error) => Err(self.discard(disk, error)),
         }
     }
 
     /// Discards a state that lacks records which the cursor has passed, and returns the error to report.
-    fn discard(&mut self, disk: &dyn Disk, contradiction: Contradiction) -> OpenError {
+    fn discard(&mut self, disk: &dyn Disk, error: LoadError) -> OpenError {
         *self = Preload::default();
+        let contradiction = match error {
+            LoadError::Thread(error) => return OpenError::Thread(error),
+            LoadError::Contradiction(contradiction) => contradiction,
+        };
         // Only a read with one thread tells the offset of the record.
         match crate::inspect(disk, &mut |_| ()) {
             Err(error @ OpenError::Refused { .. }) => error,

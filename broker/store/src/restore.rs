@@ -5,9 +5,11 @@ mod partly_tests;
 #[cfg(test)]
 mod tests;
 
+use std::io;
 use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
+use std::thread::{self, Builder};
 
 use dunlin_journal::{
     Arrivals, Change, DeliveryState, ProgressChange, QueueEntry, SessionRecord, StoreState,
@@ -42,22 +44,34 @@ impl DiskStore {
 
     /// Loads all live data into the router. Call it before the first client connects. Sessions whose clients were
     /// connected when the last process ended are restored as disconnected.
-    pub fn restore(&self, router: &Router, now: Now, cells: &WorkerCounters) -> RestoreSummary {
-        self.restore_immediate(router, usize::MAX, now, cells).0
+    ///
+    /// # Errors
+    /// A thread cannot be started. The router is then incomplete, and must not be used.
+    pub fn restore(
+        &self,
+        router: &Router,
+        now: Now,
+        cells: &WorkerCounters,
+    ) -> io::Result<RestoreSummary> {
+        let (restored, _) = self.restore_immediate(router, usize::MAX, now, cells)?;
+        Ok(restored)
     }
 
     /// Like [`DiskStore::restore`], but with more than `max_immediate` sessions, the router loads most offline clients
     /// [later](Router::postpone_sessions). The router must use this store.
+    ///
+    /// # Errors
+    /// A thread cannot be started. The router is then incomplete, and must not be used.
     pub fn restore_partly(
         &self,
         router: &Arc<Router>,
         max_immediate: usize,
         now: Now,
         cells: &WorkerCounters,
-    ) -> RestoreSummary {
-        let (restored, plan) = self.restore_immediate(router, max_immediate, now, cells);
+    ) -> io::Result<RestoreSummary> {
+        let (restored, plan) = self.restore_immediate(router, max_immediate, now, cells)?;
         router.postpone_sessions(plan, cells);
-        restored
+        Ok(restored)
     }
 
     /// Loads the retained messages, and the sessions that the returned plan doesn't postpone.
@@ -67,7 +81,7 @@ impl DiskStore {
         max_immediate: usize,
         now: Now,
         cells: &WorkerCounters,
-    ) -> (RestoreSummary, RestorePlan) {
+    ) -> io::Result<(RestoreSummary, RestorePlan)> {
         let mut restored = RestoreSummary {
             damaged: self.damaged_at_start.values().sum(),
             ..RestoreSummary::default()
@@ -75,12 +89,13 @@ impl DiskStore {
         let (plan, expired) = {
             let journal = self.journal.lock();
             let state = &journal.state;
-            std::thread::scope(|scope| {
-                let planning = scope.spawn(move || plan_sessions(state, max_immediate));
+            thread::scope(|scope| {
+                let planning = Builder::new()
+                    .spawn_scoped(scope, move || plan_sessions(state, max_immediate))?;
                 let expired = restore_retained(state, router, now.wall, &mut restored);
                 let plan = planning.join().unwrap_or_else(|panic| resume_unwind(panic));
-                (plan, expired)
-            })
+                io::Result::Ok((plan, expired))
+            })?
         };
         for &session in &plan.replaced {
             self.record(&[Change::SessionEnded { session }], Urgency::Later);
@@ -92,17 +107,18 @@ impl DiskStore {
         router.reserve_session_ids_up_to(state.last_session);
         restored.sessions = state.sessions.len();
         let immediate = plan.immediate.as_slice();
-        restored.queued = std::thread::scope(|scope| {
+        restored.queued = thread::scope(|scope| {
             let (sender, receiver) = sync_channel(MAX_PENDING_CHUNKS);
             // Looking up the messages in the sessions' queues takes much of the time, so it has its own thread.
-            scope.spawn(move || send_sessions(state, immediate, now, &sender));
+            Builder::new()
+                .spawn_scoped(scope, move || send_sessions(state, immediate, now, &sender))?;
             let mut queued = 0;
             for session in receiver.iter().flatten() {
                 queued += session.queue.len() + session.state.outbound.inflight_len();
                 router.restore(session, now, cells);
             }
-            queued
-        });
+            io::Result::Ok(queued)
+        })?;
         for id in immediate {
             let record = &state.sessions[id];
             if let Some(backlog) = &record.backlog
@@ -123,7 +139,7 @@ impl DiskStore {
             self.record(&[Change::RetainedCleared { topic }], Urgency::Later);
         }
         self.disconnect_all(now.wall);
-        (restored, plan)
+        Ok((restored, plan))
     }
 
     /// Assigns arrival times to the messages of queues and streams that were stored in an older format.

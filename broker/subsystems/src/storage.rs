@@ -167,10 +167,13 @@ impl Storage {
 
     /// Loads the stored sessions and messages into the router. Call this before the first client connects. Of
     /// many sessions, most are left for [`restore::load_remaining_sessions`].
-    pub fn restore(&self, router: &Arc<Router>, counters: &WorkerCounters) {
+    ///
+    /// # Errors
+    /// A thread cannot be started.
+    pub fn restore(&self, router: &Arc<Router>, counters: &WorkerCounters) -> std::io::Result<()> {
         if let Storage::Disk(disk) = self {
             let restored =
-                disk.restore_partly(router, MAX_IMMEDIATE_SESSIONS, router.now(), counters);
+                disk.restore_partly(router, MAX_IMMEDIATE_SESSIONS, router.now(), counters)?;
             router.finish_restore();
             tracing::info!(
                 sessions = restored.sessions,
@@ -197,6 +200,7 @@ impl Storage {
                 );
             }
         }
+        Ok(())
     }
 
     /// Starts the threads that write and maintain the store. Call this after replication has started, because the replica

@@ -77,7 +77,9 @@ impl Broker {
             store.clone(),
             metrics.clone(),
         );
-        store.restore(&router, clock.now(), &metrics.register_thread());
+        store
+            .restore(&router, clock.now(), &metrics.register_thread())
+            .expect("threads can be started");
         let worker = Worker::new(WorkerSettings {
             feeds: dunlin_connection::Feeds::default(),
             number: 0,

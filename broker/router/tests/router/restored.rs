@@ -47,7 +47,9 @@ impl Broker {
         let store = Arc::new(DiskStore::open(files, Options::default(), &mut |_| ()).unwrap());
         let clock = Clock::start();
         let router = Router::new(Settings::default(), clock, store.clone(), metrics.clone());
-        store.restore(&router, clock.now(), &metrics.register_thread());
+        store
+            .restore(&router, clock.now(), &metrics.register_thread())
+            .expect("threads can be started");
         let dispatch = RefCell::new(router.dispatch(Some(0), metrics.register_thread()));
         Broker {
             router,

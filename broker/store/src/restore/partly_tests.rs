@@ -40,7 +40,8 @@ fn start(sessions: &[(&str, &str)]) -> Arc<Router> {
     let clock = Clock::start();
     let metrics = Arc::new(Registry::default());
     let router = Router::new(Settings::default(), clock, disk.clone(), metrics.clone());
-    disk.restore_partly(&router, 0, clock.now(), &metrics.register_thread());
+    disk.restore_partly(&router, 0, clock.now(), &metrics.register_thread())
+        .expect("threads can be started");
     router
 }
 

@@ -22,7 +22,8 @@ fn start(files: &MemoryDisk, manual: &'static ManualClock, after: Duration) -> u
     let (clock, metrics) = (Clock::manual(manual), Arc::new(Registry::default()));
     let router = Router::new(Settings::default(), clock, disk.clone(), metrics.clone());
     manual.advance(after);
-    disk.restore(&router, clock.now(), &metrics.register_thread());
+    disk.restore(&router, clock.now(), &metrics.register_thread())
+        .expect("threads can be started");
     disk.commit().unwrap();
     manual.advance(Duration::from_secs(1));
     router.run_due_timers(
@@ -77,7 +78,9 @@ fn restore(disk: &DiskStore, messages: usize) -> (Arc<Router>, RestoreSummary) {
     let (clock, metrics) = (Clock::start(), Arc::new(Registry::default()));
     let store = Arc::new(dunlin_router::ports::NoStore);
     let router = Router::new(settings, clock, store, metrics.clone());
-    let restored = disk.restore(&router, clock.now(), &metrics.register_thread());
+    let restored = disk
+        .restore(&router, clock.now(), &metrics.register_thread())
+        .expect("threads can be started");
     (router, restored)
 }
 

@@ -107,7 +107,9 @@ fn read(
     );
     wiring::configure_tenants(&router, config);
     router.await_limits_of_remote_systems();
-    storage.restore(&router, &counters);
+    storage
+        .restore(&router, &counters)
+        .map_err(StorageError::Thread)?;
     Ok(Restored {
         storage,
         clock,

@@ -202,7 +202,7 @@ impl Broker {
                 max_immediate,
                 clock.now(),
                 &metrics.register_thread(),
-            );
+            )?;
         }
 
         // Half of the processes page their queues into backlogs on disk. The other processes only get backlogs through

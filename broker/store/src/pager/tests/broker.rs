@@ -58,7 +58,9 @@ impl Broker {
             store.clone(),
             metrics.clone(),
         );
-        store.restore(&router, router.now(), &metrics.register_thread());
+        store
+            .restore(&router, router.now(), &metrics.register_thread())
+            .expect("threads can be started");
         Ok(Broker {
             pager: Pager::new(store.clone(), router.clone(), options).into(),
             dispatch: router.dispatch(Some(0), metrics.register_thread()).into(),
