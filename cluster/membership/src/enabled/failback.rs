@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dunlin_failover::FailoverCoordinator;
 use dunlin_node::Node;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::instances::Instances;
 use super::removal::restart_process;
@@ -15,8 +15,10 @@ use super::removal::restart_process;
 /// Interval at which a node checks whether another node has taken over its sessions, for example during a network
 /// partition.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// Interval of the checks until this process has been up for the first time. After a crash, a failover is likely.
+/// Shortest interval of the checks until this process has been up for the first time. After a crash, a failover is likely.
 const START_CHECK_INTERVAL: Duration = Duration::from_millis(25);
+/// Ratio of the time that a start has taken so far to the interval of its checks, because it may wait without end.
+const START_BACKOFF_DIVISOR: u32 = 100;
 
 /// Restarts this process if other nodes have taken over its sessions, so that it copies them back. Returns when the
 /// node stops.
@@ -25,10 +27,11 @@ pub async fn restart_on_failover(
     coordinator: Rc<FailoverCoordinator<Instances>>,
     directory: PathBuf,
 ) {
-    let mut interval = START_CHECK_INTERVAL;
+    let started = Instant::now();
+    let mut is_starting = true;
     while let Some(view) = node.view().await {
         if view.is_up || view.failover.is_some() {
-            interval = CHECK_INTERVAL;
+            is_starting = false;
         }
         if let Some(record) = view.failover.filter(|_| !coordinator.is_stopping()) {
             tracing::warn!(
@@ -46,6 +49,11 @@ pub async fn restart_on_failover(
             }
         }
         drop(view);
+        let interval = if is_starting {
+            (started.elapsed() / START_BACKOFF_DIVISOR).clamp(START_CHECK_INTERVAL, CHECK_INTERVAL)
+        } else {
+            CHECK_INTERVAL
+        };
         sleep(interval).await;
     }
 }
