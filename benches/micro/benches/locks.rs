@@ -20,7 +20,7 @@ use dunlin_store::DiskStore;
 use dunlin_time::Clock;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: dunlin_allocator::Allocator = dunlin_allocator::Allocator;
 
 /// Number of messages per round. The store doesn't apply so few changes until its state is read.
 const MESSAGES: usize = 496;

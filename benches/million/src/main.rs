@@ -24,7 +24,7 @@ use serde::Serialize;
 use crate::fleet::{Fleet, PAIR};
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: dunlin_allocator::Allocator = dunlin_allocator::Allocator;
 
 /// Measures one broker with many in-memory connections.
 #[derive(Parser)]

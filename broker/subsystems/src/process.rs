@@ -1,7 +1,6 @@
 //! The broker's process: its worker threads, memory, open files and signals, and the supervisor that runs it.
 
 pub mod accept_thread;
-pub mod allocator;
 pub mod blocking;
 pub mod instance_channel;
 pub mod machine;
@@ -12,3 +11,5 @@ pub mod static_resolver;
 pub mod supervisor;
 pub mod usage;
 pub mod workers;
+
+pub use dunlin_allocator as allocator;

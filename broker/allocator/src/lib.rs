@@ -1,4 +1,6 @@
 //! Allocates memory with mimalloc, controls the use of huge pages, and returns unused memory to the system.
+//!
+//! The broker and its benchmarks share this crate. It doesn't decide when memory is returned. Start reading at [`Allocator`].
 #![allow(
     unsafe_code,
     reason = "the allocator's crate has no safe function for this"
@@ -103,7 +105,7 @@ fn purge_delay_ms(limit: u64, partitions: u64) -> Option<u8> {
 ///
 /// The allocator normally keeps unused memory for later allocations. When the process exceeds its memory budget, the
 /// memory freed by dropping queues must not count any more.
-pub(crate) fn release_unused() {
+pub fn release_unused() {
     // SAFETY: `mi_collect` takes no pointer, can be called by any thread at any time, and only affects unused memory of
     // the calling thread's heap.
     unsafe { libmimalloc_sys::mi_collect(true) };
@@ -111,7 +113,7 @@ pub(crate) fn release_unused() {
 
 /// Returns memory to the system that has been unused for a while. Without this call, the allocator only does so during
 /// larger allocations, so an idle broker would keep the memory of its largest messages.
-pub(crate) fn release_expired() {
+pub fn release_expired() {
     // SAFETY: `mi_collect` takes no pointer, and can be called by any thread at any time.
     unsafe { libmimalloc_sys::mi_collect(false) };
 }
