@@ -1,5 +1,8 @@
 //! Target of a move: copies sessions from the source, assigns them to its store, and continues their connections.
 
+mod preconditions;
+mod record;
+
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashSet};
 use std::future::pending;
@@ -9,12 +12,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dunlin_connection::{ConnectionState, OpenRelay, PausedRelay};
-use dunlin_journal::{Change, RecordReader, SessionRecord};
-use dunlin_meta::{ClientHash, Command, DecodeError, NodeId, SessionStore, StoreId};
+use dunlin_journal::SessionRecord;
+use dunlin_meta::{ClientHash, Command, NodeId, StoreId};
 use dunlin_router::{
-    ArrivingSession, BacklogTransfer, Dispatch, MemoryPressure, Router, Session, is_feed_client_id,
+    ArrivingSession, BacklogTransfer, Dispatch, Router, Session, is_feed_client_id,
 };
-use dunlin_time::WallTime;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -25,10 +27,9 @@ use super::settling::{assign_sessions_to_store, unregister_deleted_session_copie
 use super::stream::{MoveError, MoveStream, STEP_TIMEOUT};
 use crate::clients::moves::MoveGuard;
 use crate::clients::requests::ConflictPolicy;
-use crate::frames::moves::{
-    FreezeSessionsRequest, FrozenSessionState, MoveFrame, RelayPosition, read_entries,
-};
+use crate::frames::moves::{FreezeSessionsRequest, MoveFrame, RelayPosition, read_entries};
 use crate::node::Node;
+use record::read_record;
 
 /// Maximum time for a relay to reach the end of its client's current packet.
 const RELAY_PAUSE_TIMEOUT: Duration = Duration::from_millis(200);
@@ -93,15 +94,6 @@ struct Copy {
 }
 
 impl Target {
-    /// Returns whether this node can take more sessions.
-    pub fn has_room(&self) -> bool {
-        let router = &self.router;
-        let is_stopping =
-            self.node.is_draining() || router.is_shutting_down() || router.is_moving();
-        let is_short = router.is_storage_low() || router.memory_pressure() > MemoryPressure::Normal;
-        router.is_durable() && !is_stopping && !is_short && self.node.not_ready_reason().is_none()
-    }
-
     /// Moves sessions from another node to this one. Returns their number. Never returns if this node stops or is
     /// removed before it knows the outcome.
     pub async fn take_sessions(
@@ -165,52 +157,6 @@ impl Target {
         }
         tracing::info!(node = %from, sessions = assigned.len(), "moved persistent sessions from another node to this one");
         Ok(assigned.len())
-    }
-
-    /// Reserves the spread sessions of `wanted` on the source.
-    async fn reserve(
-        &self,
-        wanted: &SessionsToMoveHere,
-        owners: &[NodeId],
-        source: &mut MoveStream,
-    ) -> Result<(), MoveError> {
-        // A node that can't flush must not keep reserving sessions, because that blocks the moves to other nodes.
-        if wanted.follows_failure {
-            let mut flusher = Flusher::open(&self.node, owners).await?;
-            flusher.flush(&self.node, &self.router).await?;
-        }
-        let free_bytes = if wanted.may_exceed_budget {
-            u64::MAX
-        } else {
-            self.router.remaining_backlog_budget_bytes()
-        };
-        precopy::reserve(&wanted.spread, free_bytes, source).await
-    }
-
-    /// Fails if the cluster replicates stores, but this node's store has no up-to-date replica. Moved sessions would
-    /// then exist only on this node. They are safer on the source, where even an outdated replica has the sessions and
-    /// their older messages.
-    async fn check_replica(&self, store: StoreId, from: NodeId) -> Result<(), MoveError> {
-        let view = self.node.view().await;
-        let state = view.ok_or(MoveError::Unavailable)?.state;
-        // The last node of a cluster can't get a replica.
-        if state.nodes().count() < 2 {
-            return Ok(());
-        }
-        let source = state.member(from).ok();
-        let (source, own) = (
-            source.and_then(|it| state.store(it.store)),
-            state.store(store),
-        );
-        // With `cluster.copies = 1`, stores have no followers, and their placement is empty.
-        let is_replicated =
-            |it: &SessionStore| !it.followers.is_empty() || !it.placement.is_empty();
-        if own.is_none_or(|it| it.followers.is_empty())
-            && source.into_iter().chain(own).any(is_replicated)
-        {
-            return Err(MoveError::NoReplica);
-        }
-        Ok(())
     }
 
     /// Activates a session that has moved here. This node takes over the client's relayed connection if the source has
@@ -592,30 +538,4 @@ impl Batch<'_> {
         };
         let _ = timeout(STEP_TIMEOUT, flush_source).await;
     }
-}
-
-/// Decodes the state of a session, and converts its times to the clock of this node.
-fn read_record(session: &FrozenSessionState, now: WallTime) -> Result<SessionRecord, DecodeError> {
-    let (mut reader, mut record) = (RecordReader(&session.record), None);
-    while !reader.0.is_empty() {
-        match (Change::read(&mut reader, &mut Vec::new()), &mut record) {
-            (Ok(Change::SessionSnapshot { record: it, .. }), None) => {
-                record = Some(it.into_owned())
-            }
-            (Ok(Change::Identified { identity, .. }), Some(record)) => {
-                record.identity = Some(identity.into())
-            }
-            (Ok(Change::PacketIdsLost { .. }), Some(record)) => record.has_lost_packet_ids = true,
-            (Ok(Change::Progressed { change, .. }), Some(record)) => drop(record.advance(change)),
-            _ => return Err(DecodeError("invalid session")),
-        }
-    }
-    let mut record = record.ok_or(DecodeError("invalid session"))?;
-    let convert =
-        |at: WallTime| WallTime(now.0.saturating_sub(session.now_ms.saturating_sub(at.0)));
-    record.disconnected_at = record.disconnected_at.map(convert);
-    if let Some(arrivals) = record.arrivals_mut() {
-        arrivals.move_to(now, now.ms_since(WallTime(session.now_ms)));
-    }
-    Ok(record)
 }
