@@ -1,5 +1,6 @@
-//! Reads the stored messages of a process without affecting the course of the simulation.
+//! Reads the sessions and stored messages of a process without affecting the course of the simulation.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dunlin_journal::QueuePart;
@@ -17,6 +18,25 @@ impl Process {
         (0..)
             .map_while(|shard| self.router.sessions_in_shard(shard))
             .flatten()
+    }
+
+    /// Returns whether the node has the persistent session of a client.
+    pub fn has_persistent_session(&self, client_id: &str) -> bool {
+        let session = self.router.session_if_loaded(client_id);
+        session.is_some_and(|session| session.is_stored()) || self.has_unloaded_session(client_id)
+    }
+
+    /// Returns whether the node has a session of a client, persistent or not.
+    pub fn has_session(&self, client_id: &str) -> bool {
+        self.router.session_if_loaded(client_id).is_some() || self.has_unloaded_session(client_id)
+    }
+
+    /// Returns the client IDs of the persistent sessions on the node.
+    pub fn stored_client_ids(&self) -> BTreeSet<Arc<str>> {
+        let sessions = self.router.list_sessions(usize::MAX).into_iter();
+        let stored = sessions.filter(|session| session.is_stored());
+        let loaded = stored.map(|session| session.client_id.clone());
+        loaded.chain(self.unloaded_client_ids()).collect()
     }
 
     /// Returns the client IDs of the stored sessions that aren't loaded yet.
