@@ -5,6 +5,9 @@
 //!
 //! Passes leave out the stored sessions that aren't loaded yet. Each of these gets all changes so far when it is loaded.
 
+#[cfg(test)]
+mod tests;
+
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};

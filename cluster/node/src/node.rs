@@ -352,6 +352,11 @@ impl Node {
         &self.claims
     }
 
+    #[cfg(test)]
+    pub(crate) fn interests(&self) -> &InterestTable {
+        &self.interests
+    }
+
     pub(crate) fn wills(&self) -> &Wills {
         &self.wills
     }

@@ -1,5 +1,6 @@
 //! Helpers for the unit tests of several modules.
 
+mod broker;
 mod states;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,6 +10,7 @@ use dunlin_meta::NodeId;
 use dunlin_peer::{BoxFuture, Channel, LinkStream, PeerStatus, SendError, Transport};
 use parking_lot::Mutex;
 
+pub(crate) use broker::Broker;
 pub(crate) use states::{apply_command, cluster_of_version, id};
 
 /// Transport that collects frames instead of sending them.

@@ -17,7 +17,7 @@ const DELAY: Duration = Duration::from_secs(1);
 const IDS_PER_STEP: usize = 256;
 
 /// Action for the ID of a client that has disconnected.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Action {
     Release,
     Keep,
@@ -71,5 +71,96 @@ fn choose_action(node: &Node, router: &Router, client_id: &str) -> Action {
         Action::Release
     } else {
         Action::CheckAgain
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_codec::Qos;
+    use dunlin_meta::{ClusterIdentity, Generation, PersistentSession, StoreId};
+    use dunlin_router::Session;
+    use dunlin_session::Will;
+
+    use super::*;
+    use crate::testing::Broker;
+
+    const OWN_STORE: u16 = 1;
+    const OTHER_STORE: u16 = 2;
+    const GENERATION: u64 = 7;
+
+    /// Returns a broker with a connected client whose persistent session all nodes know.
+    async fn start() -> (Broker, Arc<Session>) {
+        let broker = Broker::start();
+        let session = broker.connect(&"client".into()).await;
+        let directory = broker.node.directory();
+        directory.set_cluster(ClusterIdentity {
+            id: 1,
+            client_id_key: [1; 16],
+        });
+        directory.set_own_store(StoreId::new(OWN_STORE).unwrap());
+        log_session(&broker, OWN_STORE);
+        broker.node.claims().offline.set_applied_by_all(GENERATION);
+        (broker, session)
+    }
+
+    fn log_session(broker: &Broker, store: u16) {
+        let directory = broker.node.directory();
+        let session = PersistentSession {
+            store: StoreId::new(store).unwrap(),
+            generation: Generation(GENERATION),
+        };
+        directory.insert(directory.client_hash("client").unwrap(), session);
+    }
+
+    fn action(broker: &Broker) -> Action {
+        choose_action(&broker.node, &broker.router, "client")
+    }
+
+    #[tokio::test]
+    async fn an_id_is_released_once_its_client_is_offline_and_all_nodes_know_the_session() {
+        assert_eq!(action(&Broker::start()), Action::Keep);
+        let (broker, session) = start().await;
+        assert_eq!(action(&broker), Action::Keep);
+        broker.disconnect(&session);
+        assert_eq!(action(&broker), Action::Release);
+        let offline = &broker.node.claims().offline;
+        offline.set_applied_by_all(GENERATION - 1);
+        assert_eq!(action(&broker), Action::CheckAgain);
+    }
+
+    #[tokio::test]
+    async fn an_id_is_kept_for_a_delayed_will() {
+        let (broker, session) = start().await;
+        let will = Will {
+            delay: Duration::from_secs(30),
+            expiry: None,
+            qos: Qos::AtLeastOnce,
+            retain: false,
+            topic: "status".into(),
+            forwarded: Box::default(),
+            payload: Box::default(),
+        };
+        broker.disconnect_with_will(&session, Some(will));
+        assert_eq!(action(&broker), Action::Keep);
+    }
+
+    #[tokio::test]
+    async fn an_id_is_kept_while_its_messages_are_queued_for_another_node() {
+        let (broker, session) = start().await;
+        broker.disconnect(&session);
+        let queued = &broker.node.claims().queued;
+        queued.message_queued(OTHER_STORE, session.id);
+        assert_eq!(action(&broker), Action::Keep);
+    }
+
+    #[tokio::test]
+    async fn an_id_is_kept_unless_the_log_has_its_session_in_this_store() {
+        let (broker, session) = start().await;
+        broker.disconnect(&session);
+        log_session(&broker, OTHER_STORE);
+        assert_eq!(action(&broker), Action::Keep);
+        let other = StoreId::new(OTHER_STORE).unwrap();
+        broker.node.directory().remove_store(other);
+        assert_eq!(action(&broker), Action::Keep);
     }
 }

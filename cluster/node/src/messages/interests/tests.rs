@@ -1,5 +1,9 @@
+use dunlin_journal::{Change, SubscriptionFlags, SubscriptionState};
+use dunlin_session::SessionId;
+
 use super::*;
 use crate::messages::delayed_removals::DELAY;
+use crate::testing::Broker;
 
 fn clean(qos: Qos) -> LocalSubscriptionAnnouncement {
     LocalSubscriptionAnnouncement {
@@ -175,6 +179,39 @@ fn a_subscription_that_ends_before_the_comparison_with_the_log_loses_its_route()
     assert!(interests.remove("a", true));
     interests.announce_missing(|_| Interest::default());
     expect_removal(&interests);
+}
+
+#[tokio::test]
+async fn a_route_stays_for_a_subscriber_that_is_not_loaded_yet() {
+    let mut stored = Vec::new();
+    for (number, client_id) in [(1, "leaving"), (2, "staying")] {
+        let session = SessionId::new(0, number);
+        stored.push(Change::SessionCreated {
+            session,
+            client_id: client_id.into(),
+            expiry: 3600,
+            will: None,
+        });
+        stored.push(Change::Subscribed {
+            session,
+            filter: "a".into(),
+            subscription: SubscriptionState {
+                flags: SubscriptionFlags::from_byte(1),
+                identifier: None,
+            },
+        });
+    }
+    let broker = Broker::with_stored(&stored);
+    let interests = broker.node.interests();
+    interests.start_announcing();
+    assert!(broker.router.session("leaving").is_some());
+    assert!(interests.remove("a", true));
+    assert!(broker.router.session_if_loaded("staying").is_none());
+    let interest = Interest {
+        clean: None,
+        persistent: Some(1),
+    };
+    assert_eq!(interests.take_changes(10).1, [("a".into(), interest)]);
 }
 
 #[test]

@@ -1,0 +1,141 @@
+//! Tests of changes that arrive before the affected sessions are loaded.
+
+use std::path::Path;
+
+use dunlin_auth::{
+    AccessPolicy, AclFile, AllowAnonymous, PasswordAuthenticator, PasswordFile, UserGeneration,
+};
+use dunlin_codec::Qos;
+use dunlin_connection::{ConnectionLimits, ListenerContext};
+use dunlin_journal::{Change, ClientIdentity, SubscriptionFlags, SubscriptionState};
+use dunlin_log::{MemoryDisk, Options};
+use dunlin_net::Transport;
+use dunlin_router::ports::{Store, Urgency};
+use dunlin_router::{AttachRequest, Publication, Settings};
+use dunlin_session::{ServerOptions, SessionId};
+use dunlin_store::DiskStore;
+use dunlin_time::Clock;
+use dunlin_topic::TopicName;
+
+use super::*;
+
+const LISTENER: &str = "plant";
+const TOPIC: &str = "commands";
+/// Hash of the password "correct horse".
+const HASH: &str = "$6$MpbEIEOufzknae+h$Kl3J5VgtJ/LPX3AJn+T5/+pABtLuhPYueQ/IfhMbTQqQn+nNUQsb7vSq5W+5FdVm3lsvoD28cGUEq66BofYiwQ==";
+
+/// Returns a router in which the users `ada` and `bob` have unloaded sessions that subscribe to [`TOPIC`].
+fn start() -> Arc<Router> {
+    let files = Arc::new(MemoryDisk::default());
+    let disk = Arc::new(DiskStore::open(files, Options::default(), &mut |_| ()).unwrap());
+    for (number, user) in [(1, "ada"), (2, "bob")] {
+        let session = SessionId::new(0, number);
+        let created = Change::SessionCreated {
+            session,
+            client_id: user.into(),
+            expiry: 3600,
+            will: None,
+        };
+        let identity = ClientIdentity {
+            listener: LISTENER.into(),
+            listener_key: LISTENER.into(),
+            user: Some(user.into()),
+            login: Login::PasswordFile(UserGeneration::default()).encode(),
+            ..ClientIdentity::default()
+        };
+        let identified = Change::Identified {
+            session,
+            identity: identity.encode().into(),
+        };
+        let subscribed = Change::Subscribed {
+            session,
+            filter: TOPIC.into(),
+            subscription: SubscriptionState {
+                flags: SubscriptionFlags::from_byte(1),
+                identifier: None,
+            },
+        };
+        disk.record(&[created, identified, subscribed], Urgency::Now);
+    }
+    let router = Router::new(
+        Settings::default(),
+        Clock::start(),
+        disk.clone(),
+        Arc::default(),
+    );
+    let counters = router.metrics().register_thread();
+    disk.restore_partly(&router, 0, router.now(), &counters)
+        .unwrap();
+    router
+}
+
+/// Publishes a message, which loads both sessions.
+fn publish(router: &Arc<Router>) {
+    assert_eq!(router.unloaded_client_ids().len(), 2);
+    let topic = TopicName::new(TOPIC).unwrap();
+    let publication = Publication::from_server(topic, Qos::AtLeastOnce, false, b"on");
+    let mut dispatch = router.dispatch(None, router.metrics().register_thread());
+    assert!(dispatch.publish(publication).is_ok());
+    dispatch.flush();
+}
+
+/// Connects a client. Returns whether its session is present, and the number of messages that wait for it.
+async fn resume(router: &Arc<Router>, client_id: &str) -> (bool, usize) {
+    let client_id = Arc::<str>::from(client_id);
+    let request = AttachRequest {
+        client_id: &client_id,
+        clean_start: false,
+        session_expiry: 3600,
+        will: None,
+        worker: 0,
+        connection_number: 1,
+        mount_points: None,
+    };
+    let dispatch = RefCell::new(router.dispatch(None, router.metrics().register_thread()));
+    let attached = router.attach(request, &dispatch).await.unwrap();
+    (
+        attached.state.is_some(),
+        attached.session.queued_and_reserved(),
+    )
+}
+
+#[tokio::test]
+async fn an_unloaded_session_of_a_deleted_user_delivers_no_message() {
+    let router = start();
+    let file = PasswordFile::parse(Path::new("users"), &format!("ada:{HASH}\n"));
+    let users = PasswordAuthenticator::new(file, Arc::default()).unwrap();
+    let policy = AccessPolicy::new(AllowAnonymous::No).with_password_file("users".into(), users);
+    let review = SessionReview::new(router.clone());
+    review.apply_to_all_sessions(SessionTerms {
+        policies: vec![(LISTENER.into(), Arc::new(policy))],
+        ..SessionTerms::default()
+    });
+    publish(&router);
+    assert_eq!(resume(&router, "ada").await, (true, 1));
+    assert_eq!(resume(&router, "bob").await, (false, 0));
+}
+
+#[tokio::test]
+async fn an_unloaded_session_gets_no_message_after_it_has_lost_the_read_permission() {
+    let router = start();
+    let rules = format!("user ada\ntopic read {TOPIC}\n");
+    let rules = AclFile::parse(Path::new("acl"), &rules).unwrap();
+    let listener = ListenerContext {
+        name: LISTENER.into(),
+        key: LISTENER.into(),
+        transport: Transport::plain(),
+        options: Arc::new(ServerOptions::default()).into(),
+        access: Arc::new(AccessPolicy::allow_all().with_acl_file(rules)).into(),
+        limits: Arc::new(ConnectionLimits::default()).into(),
+    };
+    let review = SessionReview::new(router.clone());
+    review.apply_to_all_sessions(SessionTerms {
+        listeners: Some(vec![Arc::new(listener)]),
+        ..SessionTerms::default()
+    });
+    // A later change that doesn't affect the rules must not displace them.
+    review.apply_added_users(SessionTerms::default());
+    publish(&router);
+    assert_eq!(resume(&router, "ada").await, (true, 1));
+    assert_eq!(resume(&router, "bob").await, (true, 0));
+}
