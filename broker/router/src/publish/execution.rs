@@ -11,7 +11,7 @@ use super::plan::{LocalDelivery, Plan, RetainedPlan};
 use super::shared::GroupOutcome;
 use crate::ports::{RemotePlan, Urgency};
 use crate::publication::{Origin, Published};
-use crate::retained::limits::report_not_retained;
+use crate::retained::limits::{RetainedLimit, report_not_retained};
 use crate::router::Router;
 
 impl FanOut {
@@ -210,14 +210,14 @@ impl FanOut {
         if let RetainedPlan::Refused(limit) = plan.retained {
             report_not_retained(plan.message.topic, limit, &self.outbox.counters);
             router.count_refusal_for_tenant(plan.message.topic, limit);
-            // Other nodes may have a message that this node lacks. A tombstone clears it, if there is room for one.
+            // Other nodes may have a message that this node lacks. They would refuse to replace it only because of the size.
             let tombstone = MessageParts {
                 payload: &[],
                 ..*plan.message
             };
             if router.retained_message(plan.topic).is_some()
-                || router.may_lack_retained()
-                    && !plan.message.topic.starts_with('$')
+                || limit == RetainedLimit::Bytes
+                    && router.retained.fetches.may_lack(plan.message.topic)
                     && router.check_retained(&tombstone).is_ok()
             {
                 self.clear_retained(router, plan.message.topic);

@@ -103,6 +103,11 @@ impl Fetches {
         self.is_needed.load(Ordering::Acquire)
     }
 
+    /// Returns whether other nodes may have a message for a topic that a client publishes to, although this node has none.
+    pub fn may_lack(&self, topic: &str) -> bool {
+        self.is_needed() && !topic.starts_with('$')
+    }
+
     pub fn period(&self) -> u32 {
         self.period.load(Ordering::Acquire)
     }

@@ -85,8 +85,13 @@ impl Retained {
         message: &MessageParts<'_>,
         pressure: MemoryPressure,
     ) -> Result<(), RetainedLimit> {
-        let accepts_new_topics = pressure < MemoryPressure::High;
-        self.lock().check(message, accepts_new_topics)
+        // The message may replace one that only other nodes have, so it gets the rest of the memory.
+        let may_replace = self.fetches.may_lack(message.topic) && pressure < MemoryPressure::Over;
+        let retained = self.lock();
+        if may_replace && message.payload.is_empty() && retained.has_room_to_clear_all_topics() {
+            return Ok(());
+        }
+        retained.check(message, may_replace || pressure < MemoryPressure::High)
     }
 
     /// Removes some expired retained messages. Pass the result to the next call to continue.

@@ -53,11 +53,12 @@ impl Router {
     /// is exempt, because it frees space, and can do so only once.
     #[inline]
     pub fn is_storage_low_for(&self, topic: &str, retain: bool, payload: &[u8]) -> bool {
-        let has_value = || {
+        let may_clear = || {
+            let may_lack = self.retained.fetches.may_lack(topic);
             let topic = TopicName::new_bounded(topic, usize::MAX);
-            topic.is_ok_and(|topic| self.retained_message(topic).is_some())
+            topic.is_ok_and(|topic| self.retained.lock().may_clear_on_low_disk(topic, may_lack))
         };
-        self.is_storage_low() && !(retain && payload.is_empty() && has_value())
+        self.is_storage_low() && !(retain && payload.is_empty() && may_clear())
     }
 
     /// Checks the limits for a message that should be retained, or that clears its topic.

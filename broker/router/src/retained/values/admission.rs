@@ -11,6 +11,8 @@ use crate::tenants::TenantAccount;
 
 /// Number of tombstones for which there is room even if `limits.retained_messages` is lower.
 const MIN_TOMBSTONES: usize = 100_000;
+/// Size of the tombstones up to which a node with a low disk clears topics that only other nodes may have.
+const MAX_TOMBSTONE_BYTES_ON_LOW_DISK: usize = 1 << 20;
 
 impl RetainedMessages {
     /// Checks the limits for a retained message published on this node. The retained message of a topic may always be
@@ -90,6 +92,23 @@ impl RetainedMessages {
             return Err(RetainedLimit::Memory);
         }
         Ok(())
+    }
+
+    /// Returns whether the tombstones are below what a node with all messages would reach by clearing each of them.
+    pub fn has_room_to_clear_all_topics(&self) -> bool {
+        let room = self
+            .room_for_tombstones()
+            .saturating_add(self.limits.messages);
+        self.tombstones.len() < room && self.tombstone_bytes < self.limits.bytes
+    }
+
+    /// Returns whether a topic may be cleared although the disk is low. `may_lack` says whether other nodes may have a
+    /// message for it that this node lacks.
+    pub fn may_clear_on_low_disk(&self, topic: TopicName<'_>, may_lack: bool) -> bool {
+        match self.find(topic) {
+            Some(message) => !message.payload().is_empty(),
+            None => may_lack && self.tombstone_bytes < MAX_TOMBSTONE_BYTES_ON_LOW_DISK,
+        }
     }
 
     /// Checks the limits for a message that clears its topic. In a cluster, it stays as a tombstone even if the topic had

@@ -389,3 +389,18 @@ fn a_message_of_a_lost_store_is_recorded_once_and_stays_here() {
         None
     );
 }
+
+#[test]
+fn a_topic_that_the_node_may_lack_is_cleared_once_on_a_low_disk() {
+    let mut retained = retained();
+    let topic = TopicName::new("a").unwrap();
+    assert!(!retained.may_clear_on_low_disk(topic, false));
+    assert!(retained.may_clear_on_low_disk(topic, true));
+    set(&mut retained, &message("a", "", 2));
+    assert!(!retained.may_clear_on_low_disk(topic, true));
+
+    for number in 0..6000 {
+        set(&mut retained, &message(&format!("{number:0200}"), "", 3));
+    }
+    assert!(!retained.may_clear_on_low_disk(TopicName::new("b").unwrap(), true));
+}

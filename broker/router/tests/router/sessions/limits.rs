@@ -1,6 +1,6 @@
 //! Limits of queues, sessions and retained messages, and behaviour under memory pressure.
 
-use dunlin_router::{MemoryPressure, RetainedLimit, RetainedLimits};
+use dunlin_router::{MemoryPressure, OnDemand, RetainedLimit, RetainedLimits};
 use dunlin_session::MessageParts;
 
 use super::*;
@@ -101,6 +101,38 @@ async fn messages_accepted_by_other_nodes_or_the_store_are_always_retained() {
     // Even above the limits, a retained message may be replaced by one that isn't larger.
     assert_eq!(broker.check("3", b"y"), Ok(()));
     assert_eq!(broker.check("3", b"yy"), Err(RetainedLimit::Bytes));
+}
+
+/// Makes the broker keep tombstones like a node of a cluster, and lack retained messages.
+fn make_partial(broker: &Broker) {
+    broker.router.purge_retained_tombstones(0);
+    OnDemand(&broker.router).begin();
+}
+
+#[tokio::test]
+async fn memory_pressure_does_not_clear_a_topic_that_the_node_lacks() {
+    let broker = Broker::new(Settings::default());
+    make_partial(&broker);
+    broker.router.set_memory_pressure(MemoryPressure::High);
+    broker.retain("a", b"x");
+    assert_eq!(broker.retained("a").unwrap(), b"x");
+    assert_eq!(broker.check("$a", b"x"), Err(RetainedLimit::Memory));
+
+    broker.router.set_memory_pressure(MemoryPressure::Over);
+    assert_eq!(broker.check("b", b"x"), Err(RetainedLimit::Memory));
+    broker.retain("b", b"x");
+    assert!(broker.router.retained_after("a", usize::MAX).is_empty());
+}
+
+#[tokio::test]
+async fn topics_that_the_node_lacks_are_cleared_beyond_the_room_for_tombstones() {
+    let broker = with_retained(1000, 10_000);
+    make_partial(&broker);
+    for number in 0..1000 {
+        broker.retain(&format!("t/{number}"), b"");
+    }
+    let (_, bytes) = broker.router.retained_count_and_bytes();
+    assert!((10_000..11_000).contains(&bytes), "{bytes}");
 }
 
 #[tokio::test]
