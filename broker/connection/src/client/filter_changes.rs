@@ -37,6 +37,8 @@ pub(crate) struct PendingSubscribe {
     pub first_limit: Option<&'static str>,
     /// Running or completed fetch of the retained messages for the first of `filters`.
     pub fetch: Option<RetainedFetch>,
+    /// Whether the subscriptions are made without waiting for fetches, because the connection is closing.
+    pub defers_fetches: bool,
 }
 
 /// Topic filter of a SUBSCRIBE.
@@ -68,6 +70,14 @@ impl FilterChanges {
         };
         let fetch = subscribe.fetch.as_mut();
         fetch.is_some_and(|fetch| Pin::new(fetch).poll(context).is_pending())
+    }
+
+    /// Stops waiting for retained messages from other nodes. They are fetched when the session is about to get them.
+    pub fn defer_fetches(&mut self) {
+        if let RemainingFilters::Subscribe(subscribe) = &mut self.remaining {
+            subscribe.fetch = None;
+            subscribe.defers_fetches = true;
+        }
     }
 
     /// Returns whether all topic filters are handled.

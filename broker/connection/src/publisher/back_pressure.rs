@@ -67,6 +67,11 @@ impl BackPressure {
         self.has_dropped_message
     }
 
+    /// Returns whether the connection is closing.
+    pub fn is_disabled(&self) -> bool {
+        self.is_disabled
+    }
+
     /// Returns whether reading from the socket should pause, because too many received bytes are waiting.
     pub fn is_full(&self) -> bool {
         self.blocked
@@ -523,6 +528,9 @@ impl BackPressure {
         self.cancel_wait_for_consumer(turn.context);
         self.timeouts = MAX_SLOW_SUBSCRIBER_TIMEOUT_COUNT;
         self.is_disabled = true;
+        if let Some(changes) = self.pending_subscription_changes() {
+            changes.defer_fetches();
+        }
         if let Some(blocked) = &mut self.blocked
             && !matches!(
                 blocked.reason,

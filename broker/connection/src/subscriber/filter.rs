@@ -195,7 +195,7 @@ fn subscribe_to(
     let gets_retained = share.is_none()
         && options.retain_handling != RetainHandling::DoNotSend
         && topic_filter_coverage != Coverage::None;
-    if gets_retained && subscribe.fetch.is_none() {
+    if gets_retained && subscribe.fetch.is_none() && !subscribe.defers_fetches {
         subscribe.fetch = turn.worker.router.fetch_retained(filter);
         if subscribe.fetch.is_some() {
             return Ok(None);
@@ -209,7 +209,12 @@ fn subscribe_to(
         unchecked: topic_filter_coverage != Coverage::All,
     };
     let router = &turn.worker.router;
-    match router.subscribe(&client.session, request, counters) {
+    let outcome = if gets_retained && subscribe.defers_fetches {
+        router.subscribe_before_fetch(&client.session, request, counters)
+    } else {
+        router.subscribe(&client.session, request, counters)
+    };
+    match outcome {
         SubscribeOutcome::LimitReached => {
             counters.add(Counter::SubscriptionsOverLimit, 1);
             return Ok(Some(ReasonCode::QuotaExceeded));

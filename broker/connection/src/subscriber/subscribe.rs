@@ -47,6 +47,7 @@ impl Subscriber {
             barrier: Barrier::default(),
             first_limit: None,
             fetch: None,
+            defers_fetches: back_pressure.is_disabled(),
         });
         let changes = FilterChanges::new(subscribe.packet_id, remaining);
         self.start_filter_changes(client, back_pressure, turn, changes)

@@ -1,6 +1,7 @@
-//! Many connections that end at once don't keep a worker from its other clients.
+//! Connections that end delay neither their wills nor the other clients of their worker.
 
 use dunlin_metrics::Counter;
+use dunlin_router::OnDemand;
 use tokio::io::{AsyncWriteExt, DuplexStream};
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::task::spawn_local;
@@ -43,5 +44,21 @@ fn broken_connections_publish_their_wills_at_once_but_are_closed_in_batches() {
         let open = broker.admissions.connections();
         assert!(open > 200, "{open}");
         yield_until(|| broker.admissions.connections() == 0).await;
+    });
+}
+
+#[test]
+fn a_closed_connection_does_not_wait_for_retained_messages_of_other_nodes() {
+    run_like_worker(async {
+        let broker = Broker::start();
+        let on_demand = OnDemand(&broker.router);
+        on_demand.begin();
+        let mut client = client_with_will(&broker).await;
+        let subscribes = b"\x82\x06\0\x01\0\x01a\0\x82\x06\0\x02\0\x01b\0";
+        client.write_all(subscribes).await.unwrap();
+        yield_until(|| !on_demand.take_orders().is_empty()).await;
+        drop(client);
+        yield_until(|| broker.metrics.total(Counter::WillsPublished) == 1).await;
+        assert_eq!(broker.metrics.total(Counter::SubscriptionsAdded), 2);
     });
 }

@@ -46,7 +46,7 @@ pub enum ScanOutcome {
     NoRoom,
     /// More retained messages may follow: continue when the store has committed its backlog of changes.
     StoreBusy,
-    /// This node may have missed retained messages since the subscription: continue after
+    /// This node may lack retained messages for the subscription: continue after
     /// [`Router::wake_when_scan_is_fetched`](crate::Router::wake_when_scan_is_fetched).
     Fetching,
 }

@@ -21,6 +21,29 @@ impl Router {
         request: SubscribeRequest,
         counters: &WorkerCounters,
     ) -> SubscribeOutcome {
+        let period = self.retained.fetches.period();
+        self.subscribe_in_period(session, request, period, counters)
+    }
+
+    /// Like [`subscribe`](Self::subscribe), for a caller that hasn't [fetched](Self::fetch_retained) the retained
+    /// messages. They are fetched before they are queued.
+    pub fn subscribe_before_fetch(
+        &self,
+        session: &Arc<Session>,
+        request: SubscribeRequest,
+        counters: &WorkerCounters,
+    ) -> SubscribeOutcome {
+        let past_period = self.retained.fetches.period().wrapping_sub(1);
+        self.subscribe_in_period(session, request, past_period, counters)
+    }
+
+    fn subscribe_in_period(
+        &self,
+        session: &Arc<Session>,
+        request: SubscribeRequest,
+        fetch_period: u32,
+        counters: &WorkerCounters,
+    ) -> SubscribeOutcome {
         let own_limits = || self.queues.capacity.own_limits.get(&session.client_id);
         // QoS 0 messages for a bridge, webhook or connector may be upgraded, because only deliveries above QoS 0 stay
         // in the queue until the destination has accepted them.
@@ -28,7 +51,6 @@ impl Router {
             || session.owner().is_feed()
             || session.owner() == QueueOwner::Bridge
                 && own_limits().is_some_and(|limits| limits.upgrades_qos_0);
-        let fetch_period = self.retained.fetches.period();
         self.subscriptions
             .subscribe(session, request, upgrades_qos, fetch_period, counters)
     }

@@ -230,7 +230,7 @@ pub(crate) struct RetainedScan {
     pub from: Option<Cursor>,
     /// [Period](crate::retained::fetches::Fetches::period) in which the matching messages were last fetched.
     pub fetch_period: u32,
-    /// Fetch for a scan that has outlasted the period of its subscription.
+    /// Fetch for a scan whose messages weren't fetched in the current period.
     pub fetch: Option<RetainedFetch>,
 }
 

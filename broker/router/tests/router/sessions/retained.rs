@@ -1,5 +1,7 @@
 //! Retained messages for new subscriptions.
 
+use dunlin_router::OnDemand;
+
 use super::*;
 
 #[tokio::test]
@@ -213,4 +215,33 @@ async fn a_shortage_of_memory_drops_only_retained_messages_that_were_replaced() 
         .router
         .shed_largest_queues(broker.dispatch.borrow().counters());
     assert_eq!(queued(&session), [b"r/2"]);
+}
+
+#[tokio::test]
+async fn a_scan_makes_up_for_the_fetch_that_its_subscription_has_skipped() {
+    let broker = Broker::new(Settings::default());
+    let router = &broker.router;
+    OnDemand(router).begin();
+    let session = broker.attach("a", false).await.unwrap().session;
+    let request = SubscribeRequest {
+        subscription: SubscriptionBuf::new("r/+").unwrap(),
+        options: SubscriptionOptions {
+            qos: Qos::AtLeastOnce,
+            no_local: false,
+            retain_as_published: false,
+            retain_handling: RetainHandling::SendAtSubscribe,
+        },
+        identifier: None,
+        unchecked: false,
+    };
+    let mut dispatch = broker.dispatch.borrow_mut();
+    router.subscribe_before_fetch(&session, request, dispatch.counters());
+    let wall = router.now().wall;
+    assert_eq!(
+        dispatch.queue_retained(&session, wall),
+        ScanOutcome::Fetching
+    );
+    router.wake_when_scan_is_fetched(&session, &mut Context::from_waker(Waker::noop()));
+    OnDemand(router).take_orders().remove(0).complete();
+    assert_eq!(dispatch.queue_retained(&session, wall), ScanOutcome::Done);
 }
