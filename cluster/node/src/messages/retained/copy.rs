@@ -9,7 +9,7 @@ use dunlin_router::{MergedRetained, OnDemand};
 
 use super::comparison::{Comparison, Differences, keep_for_instance};
 use super::pages::PAGE_TIMEOUT;
-use super::requests::{CopySource, DIGESTS_VERSION};
+use super::requests::{BEFORE_SYSTEM_TOPICS, CopySource, DIGESTS_VERSION};
 use super::{RetainedSync, SystemPass};
 use crate::frames::control::RetainedDifferences;
 
@@ -214,7 +214,9 @@ impl RetainedSync {
             self.offers.add(*node, &merged.newer);
         }
         let is_system_pass = source.is_system_pass;
-        let continues = |last: &String| !is_system_pass || is_complete && last.starts_with('$');
+        let continues = |last: &String| {
+            !is_system_pass || is_complete && last.starts_with([BEFORE_SYSTEM_TOPICS, '$'])
+        };
         match last.filter(continues) {
             None if is_system_pass => {
                 self.system_pass = if is_complete {

@@ -11,6 +11,9 @@ use crate::frames::control::{BulkFrame, RetainedDifferences, RetainedDigests};
 
 /// Cluster version from which nodes compare digests instead of copying all messages, and fetch messages on demand.
 pub(super) const DIGESTS_VERSION: u16 = 6;
+/// Topic after which the pass over the topics that start with `$` begins, so that it includes `$` itself. No topic starts
+/// with `#`, the only character in between.
+pub(super) const BEFORE_SYSTEM_TOPICS: char = '"';
 
 /// Node that retained messages are copied from.
 pub(super) struct CopySource {
@@ -47,7 +50,7 @@ impl CopySource {
     /// Returns a source of the topics that start with `$`.
     pub fn for_system_topics(node: NodeId) -> Self {
         CopySource {
-            after: "$".into(),
+            after: BEFORE_SYSTEM_TOPICS.into(),
             is_system_pass: true,
             ..CopySource::new(node)
         }

@@ -302,6 +302,21 @@ fn a_node_serves_once_it_has_the_system_topics() {
 }
 
 #[test]
+fn the_system_topics_include_the_topic_of_a_single_dollar_sign() {
+    // Each large message has a page of its own.
+    let large = vec![1; 200_000];
+    let messages = ["\"a", "$", "$a"].map(|topic| copy_of(topic, &large));
+    let mut cluster = Cluster::new(&messages);
+    for _ in 0..3 {
+        assert!(!cluster.sync(1).may_serve);
+        cluster.step(&[1, 2]);
+    }
+    cluster.step(&[1]);
+    assert!(cluster.sync(1).may_serve);
+    assert_eq!(cluster.topics(1), cluster.topics(2));
+}
+
+#[test]
 fn readers_keep_fetching_while_the_copy_is_stalled() {
     let mut cluster = Cluster::new(&[copy_of("a", b"1")]);
     cluster.step(&[1, 2, 1]);
