@@ -13,6 +13,7 @@
 
 mod comparison;
 mod copy;
+mod corrections;
 mod coverage;
 mod fetcher;
 mod offers;
@@ -33,6 +34,7 @@ use dunlin_router::ports::Commit;
 use dunlin_router::{OnDemand, Presence, Router};
 use dunlin_session::Message;
 
+use self::corrections::Corrections;
 pub use self::coverage::AwaitedReplica;
 use self::coverage::Coverage;
 use self::fetcher::{Fetcher, IncomingFetches};
@@ -86,6 +88,7 @@ pub(crate) struct RetainedSync {
     repeats: BTreeSet<NodeId>,
     /// Retained messages that other nodes may be missing.
     offers: Offers,
+    corrections: Corrections,
     adoption: Adoption,
     handover: Handover,
     coverage: Coverage,
@@ -125,6 +128,7 @@ impl RetainedSync {
             missed: BTreeSet::new(),
             repeats: BTreeSet::new(),
             offers: Offers::default(),
+            corrections: Corrections::default(),
             adoption: Adoption::default(),
             handover: Handover::default(),
             coverage: Coverage::default(),
@@ -191,6 +195,7 @@ impl RetainedSync {
             is_disk_full,
             &mut self.offers,
         );
+        self.corrections.offer(&self.router, &mut self.offers);
         self.offers
             .poll(&self.channel, |node| state.is_up(*node), now);
         self.begin_due_repeats();
@@ -210,6 +215,7 @@ impl RetainedSync {
                 self.is_complete = true;
                 self.source = None;
                 self.copied_nodes.clear();
+                self.corrections = Corrections::default();
                 self.follow_other_stores(state, now);
                 true
             }
@@ -391,8 +397,12 @@ impl RetainedSync {
                 if !self.copied_nodes.contains(&from) {
                     let source = self.source.as_ref().map(|source| source.node);
                     let earlier = self.copied_nodes.iter().copied().chain(source);
-                    for node in earlier.filter(|node| *node != from) {
-                        self.offers.add(node, &newer);
+                    let earlier = Vec::from_iter(earlier.filter(|node| *node != from));
+                    for node in &earlier {
+                        self.offers.add(*node, &newer);
+                    }
+                    if !earlier.is_empty() {
+                        self.corrections.add(&newer);
                     }
                 }
             }

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use dunlin_meta::wire::DecodeError;
 use dunlin_meta::{ClusterState, MemberStatus, NodeId, RetainedState, StoreId};
-use dunlin_router::{MergedRetained, OnDemand};
+use dunlin_router::{MergedRetained, OnDemand, RetainedCopy};
+use foldhash::HashSet;
 
 use super::comparison::{Comparison, Differences, keep_for_instance};
 use super::pages::PAGE_TIMEOUT;
@@ -174,7 +175,9 @@ impl RetainedSync {
                 newer: self.router.apply_retained(&differences.copies),
                 missing: comparison.into_missing(&differences),
             };
+            self.note_corrections(&merged, &differences.copies);
             if let Some(store) = response.partial_store {
+                self.corrections.add_instance(from);
                 let topics = differences.copies.iter().map(|copy| copy.message.topic());
                 keep_for_instance(&mut merged.missing, store, topics);
             }
@@ -191,6 +194,20 @@ impl RetainedSync {
             self.finish_page(&merged, differences.last, is_sufficient, now);
         }
         Ok(())
+    }
+
+    /// Records the topics of a page in which the source or an earlier one was outdated. The source has sent `remote`.
+    fn note_corrections(&mut self, merged: &MergedRetained, remote: &[RetainedCopy]) {
+        // A source that is still copying lacks many topics, but no instance can get an old message for those from it.
+        if !merged.missing.is_empty() {
+            let topics: HashSet<&str> = remote.iter().map(|copy| copy.message.topic()).collect();
+            let missing = merged.missing.iter();
+            self.corrections
+                .add(missing.filter(|copy| topics.contains(copy.message.topic())));
+        }
+        if !self.copied_nodes.is_empty() {
+            self.corrections.add(&merged.newer);
+        }
     }
 
     /// Offers the differences of a page to the nodes that lack them. The copy continues after the topic `last`, or ends.

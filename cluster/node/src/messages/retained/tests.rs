@@ -356,6 +356,23 @@ fn an_instance_updates_and_offers_its_messages_and_fetches_the_others() {
 }
 
 #[test]
+fn an_instance_gets_a_tombstone_that_its_source_lacked() {
+    let mut cluster = Cluster::new(&["cleared", "other"].map(|topic| copy_of(topic, b"1")));
+    for node in [1, 2, 4] {
+        // From now on, the routers compare stamps.
+        cluster.sync(node).router.purge_retained_tombstones(0);
+    }
+    let tombstone = copy_of("cleared", b"");
+    tombstone.message.set_stamp(8);
+    cluster.sync(1).router.apply_retained(&[tombstone]);
+    cluster.settle();
+    assert_eq!(cluster.topics(4), ["cleared"]);
+    let late_response = [copy_of("cleared", b"1")];
+    let instance = &cluster.sync(4).router;
+    assert!(instance.apply_retained(&late_response).is_empty());
+}
+
+#[test]
 fn messages_fetched_from_a_compared_node_are_not_offered() {
     let mut cluster = Cluster::new(&[copy_of("a", b"1")]);
     // Node 1 doesn't answer, so the instance keeps comparing with it.
