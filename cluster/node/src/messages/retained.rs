@@ -41,7 +41,7 @@ use self::fetcher::{Fetcher, IncomingFetches};
 use self::offers::Offers;
 use self::pages::PageChannel;
 use self::requests::{CopySource, DIGESTS_VERSION, Request};
-use self::stores::{Adoption, Handover, reliable_own_store};
+use self::stores::{Adoption, Handover, offer_adopted, reliable_own_store};
 use crate::frames::control::BulkFrame;
 
 /// Time without a new page of retained messages after which this node accepts clients although
@@ -181,7 +181,18 @@ impl RetainedSync {
             .filter(|proposed_state| *proposed_state != known);
         self.channel.own_store = reliable_own_store(state, me, &self.router);
         self.answer_requests();
-        self.adoption.poll(state, member.store, &self.router, now);
+        let adopted = self.adoption.poll(state, member.store, &self.router, now);
+        if !adopted.is_empty() && state.version() >= DIGESTS_VERSION {
+            let own_store = self.channel.own_store;
+            offer_adopted(
+                &adopted,
+                state,
+                me,
+                own_store,
+                &is_disk_full,
+                &mut self.offers,
+            );
+        }
         if self.coverage.merge_step(&self.channel, state, me) {
             self.last_progress = Some(now);
         }

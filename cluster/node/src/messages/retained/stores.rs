@@ -48,7 +48,14 @@ pub(super) struct Adoption {
 }
 
 impl Adoption {
-    pub fn poll(&mut self, state: &ClusterState, own: StoreId, router: &Router, now: Instant) {
+    /// Records the next messages, and returns them.
+    pub fn poll(
+        &mut self,
+        state: &ClusterState,
+        own: StoreId,
+        router: &Router,
+        now: Instant,
+    ) -> Vec<RetainedCopy> {
         let since = |id| (id, self.unserved_since.get(&id).copied().unwrap_or(now));
         let ids = state.stores().map(|(id, _)| id);
         self.unserved_since = ids
@@ -75,15 +82,48 @@ impl Adoption {
         }
         // The messages wait in memory, because a node stops when the reserve of its disk is used up.
         if router.is_storage_low() {
-            return;
+            return Vec::new();
         }
+        let mut adopted = Vec::new();
         self.scan.step(router, |mut page| {
             page.retain(|copy| {
                 copy.stored_in
                     .is_some_and(|store| !self.reliable.contains(&store))
             });
             router.apply_retained(&page);
+            adopted.append(&mut page);
         });
+        adopted
+    }
+}
+
+/// Offers adopted messages to the other nodes. The last messages of a failed node may have reached only this one, and the
+/// failover instance only spreads those that still name its store.
+pub(super) fn offer_adopted(
+    adopted: &[RetainedCopy],
+    state: &ClusterState,
+    me: NodeId,
+    own_store: Option<NonZeroU16>,
+    is_disk_full: impl Fn(NodeId) -> bool,
+    offers: &mut Offers,
+) {
+    let nodes = state.members().map(|member| member.node.id);
+    for node in nodes.filter(|node| *node != me && state.is_up(*node)) {
+        let mut copies = adopted.to_vec();
+        if state.failover_parent(node).is_some() {
+            // A fetch replaces an outdated message of an instance, unless its tombstone is purged.
+            copies.retain(|copy| copy.message.payload().is_empty());
+        }
+        if is_disk_full(node) {
+            // That node would have to record a message that names the lost store.
+            if own_store.is_none() {
+                continue;
+            }
+            for copy in &mut copies {
+                copy.stored_in = own_store;
+            }
+        }
+        offers.add(node, &copies);
     }
 }
 

@@ -414,3 +414,28 @@ fn the_replica_of_a_missing_store_ends_the_wait_of_all_nodes() {
         assert_eq!(cluster.topics(node), ["a"]);
     }
 }
+
+#[test]
+fn a_message_that_reached_only_one_node_is_spread_when_it_is_adopted() {
+    let mut state = cluster_of_version(6);
+    let lost = lose_third_node(&mut state);
+    for node in [1, 2] {
+        let ready = Command::Retained {
+            store: state.member(id(node)).unwrap().store,
+            state: RetainedState::Ready,
+        };
+        apply_command(&mut state, node, ready);
+    }
+    let mut cluster = Cluster::with_state(state);
+    cluster.settle();
+    let last = RetainedCopy {
+        stored_in: Some(lost.into()),
+        ..copy_of("a", b"1")
+    };
+    cluster.sync(2).router.apply_retained(&[last]);
+    cluster.settle();
+    assert!(cluster.topics(1).is_empty());
+    cluster.now += Duration::from_secs(60);
+    cluster.settle();
+    assert_eq!(cluster.topics(1), ["a"]);
+}
