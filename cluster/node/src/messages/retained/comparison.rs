@@ -15,6 +15,7 @@ use std::num::NonZeroU16;
 use dunlin_meta::StoreId;
 use dunlin_router::RetainedCopy;
 use dunlin_session::Message;
+use dunlin_topic::compare_names;
 use foldhash::{HashMap, HashSet};
 use sha2::{Digest, Sha256};
 
@@ -282,6 +283,5 @@ fn is_within(copy: &RetainedCopy, last: Option<&str>) -> bool {
 
 /// Returns whether the topic `first` precedes `second` in the router's order, which compares level by level.
 fn precedes(first: &[u8], second: &[u8]) -> bool {
-    let rank = |byte: &u8| if *byte == b'/' { 0 } else { *byte };
-    first.iter().map(rank).lt(second.iter().map(rank))
+    compare_names(first, second).is_lt()
 }
