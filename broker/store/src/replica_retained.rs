@@ -4,15 +4,19 @@ use std::collections::BTreeMap;
 use std::io;
 
 use dunlin_journal::{Change, RecordReader, RetainedChange};
-use dunlin_log::{Disk, LogCursor};
+use dunlin_log::{Disk, EndState, LogCursor, LogEnd};
 use dunlin_session::Message;
 
 /// Returns the retained messages and tombstones in the log of a store. Changes no file, and keeps neither sessions nor
 /// queued messages in memory. Blocks the thread.
 ///
 /// # Errors
-/// The log is unreadable, damaged or empty, or may have lost its end.
+/// The log is unreadable, damaged or empty, or may have lost its end, for example because its files are copies.
 pub fn read_retained(disk: &dyn Disk) -> io::Result<Vec<Message>> {
+    // This precedes the reading, because a takeover may repair the log meanwhile.
+    if LogEnd::examine(disk)?.state != EndState::Complete {
+        return Err(io::Error::other("the log may lack its latest changes"));
+    }
     let mut retained = BTreeMap::new();
     let mut scratch = Vec::new();
     let mut cursor = LogCursor::default();
@@ -61,9 +65,11 @@ fn apply(change: Change<'_>, retained: &mut BTreeMap<Box<str>, Message>) {
 #[cfg(test)]
 mod tests {
     use std::borrow::Cow;
+    use std::sync::Arc;
 
     use dunlin_codec::Qos;
-    use dunlin_log::MemoryDisk;
+    use dunlin_journal::FormatVersion;
+    use dunlin_log::{END_MARK, FaultyDisk, Log, MemoryDisk, Options, Urgency};
     use dunlin_session::{MessageParts, SessionId};
 
     use super::*;
@@ -103,6 +109,30 @@ mod tests {
         }
         assert_eq!(retained.len(), 1);
         assert_eq!(retained["a"].payload(), b"new");
+    }
+
+    #[test]
+    fn a_replica_is_read_after_a_crash_but_not_if_it_may_be_rolled_back() {
+        let disk = FaultyDisk::new(0);
+        let options = Options {
+            segment_bytes: 4096,
+            low_space_bytes: 0,
+            ..Options::default()
+        };
+        let shared = Arc::new(disk.clone());
+        let log = Log::open(shared, options, &mut |_, _| Ok(()), &mut |_| ()).unwrap();
+        let mut record = Vec::new();
+        let change = Change::RetainedCleared { topic: "a".into() };
+        change.write(FormatVersion::NEWEST, &mut record);
+        log.append(&record, Urgency::Now);
+        log.commit_all().unwrap();
+        assert!(read_retained(&disk.snapshot()).is_ok());
+        assert!(read_retained(&disk.rebooted(0)).is_ok());
+
+        assert!(read_retained(&disk.copy(0)).is_err());
+        let unmarked = disk.snapshot();
+        unmarked.remove(END_MARK).unwrap();
+        assert!(read_retained(&unmarked).is_err());
     }
 
     #[test]
