@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use dunlin_router::Router;
-use dunlin_topic::TopicName;
+use dunlin_topic::{TopicFilter, TopicName};
 
 use super::*;
 use crate::frames::decode;
+use crate::messages::retained::incoming_fetches::IncomingFetches;
 use crate::messages::retained::tests::{copy_of, empty_router};
 use crate::testing::{MockTransport, cluster_of_version, id};
 
