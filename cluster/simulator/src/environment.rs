@@ -137,6 +137,8 @@ pub struct Environment {
     pub acknowledged_version: Cell<u64>,
     /// Number of times that a node could not start with the managed settings. Only used for statistics.
     pub failed_starts: Cell<u64>,
+    /// Number of times that a node has read the retained messages of a missing store. Only used for statistics.
+    pub covered_stores: Cell<u64>,
     /// The metrics of all processes, including those that have ended.
     pub metrics: RefCell<Vec<Arc<Registry>>>,
 }
@@ -160,6 +162,7 @@ impl Environment {
             recalls: Cell::new(0),
             acknowledged_version: Cell::new(0),
             failed_starts: Cell::new(0),
+            covered_stores: Cell::new(0),
             metrics: RefCell::default(),
         }
     }

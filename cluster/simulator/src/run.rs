@@ -113,6 +113,9 @@ impl Plan {
             .checker
             .counts
             .add_many("failed starts", failed_starts);
+        let covered_stores = world.cluster.environment.covered_stores.get();
+        let counts = &mut world.checker.counts;
+        counts.add_many("stores covered from replicas", covered_stores);
         Outcome {
             counts: world.checker.counts,
             violations: world.violations.into_vec(),

@@ -108,7 +108,10 @@ impl FailoverHost for SimulatedHost {
         // Read a snapshot, because operations on the disk itself would count towards a scheduled crash.
         let disk = self.replica(store)?.snapshot();
         sleep(self.machine.environment.settings.load_time(&disk)).await;
-        read_retained(&disk)
+        let messages = read_retained(&disk)?;
+        let covered_stores = &self.machine.environment.covered_stores;
+        covered_stores.update(|count| count + 1);
+        Ok(messages)
     }
 
     fn start_standby(&self, store: StoreId, options: &InstanceOptions) -> io::Result<()> {
