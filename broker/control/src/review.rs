@@ -127,7 +127,12 @@ impl SessionReview {
 impl ReviewCompletion {
     /// Returns whether the changes have reached all sessions.
     pub fn is_complete(&self) -> bool {
-        self.router.are_all_sessions_loaded() && self.progress.borrow().completed >= self.change
+        self.router.are_all_sessions_loaded() && self.is_complete_for_loaded_sessions()
+    }
+
+    /// Returns whether no client and no message can reach a session that lacks the changes.
+    pub fn is_complete_for_loaded_sessions(&self) -> bool {
+        self.progress.borrow().completed >= self.change
     }
 
     /// Waits until the changes have reached all sessions.

@@ -1,6 +1,5 @@
 //! Parts of a running broker.
 
-use std::cell::Cell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
@@ -33,8 +32,8 @@ pub struct Broker {
     pub clock: Clock,
     pub supervisor: Rc<Supervisor>,
     pub store_threads: StoreThreads,
-    /// Resident memory in bytes after the store was loaded, or `None` while sessions are still being loaded.
-    pub restored_memory: Cell<Option<u64>>,
+    /// Resident memory in bytes before the first client connected, plus an estimate for the sessions that are loaded later.
+    pub restored_memory: u64,
     pub system_topics: SystemTopics,
     /// Reload requests from the API.
     pub reloads: mpsc::Receiver<ReloadRequest>,

@@ -136,8 +136,7 @@ async fn next_event(
         catalog,
         ..
     } = &*broker.admin;
-    let config = &broker.loaded.config;
-    let restored = &broker.restored_memory;
+    let (config, restored) = (&broker.loaded.config, broker.restored_memory);
     // A failover instance gets the managed settings from its parent.
     let applies_settings = !broker.loaded.is_failover;
     let has_failed_reload = broker.admin.config.rejection().is_some();

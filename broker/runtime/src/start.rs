@@ -7,11 +7,11 @@ mod parts;
 mod prepared;
 mod settings;
 
-use std::cell::Cell;
 use std::rc::Rc;
 
 use dunlin_admin::{ActiveConfig, Admin, AdminTokens, Startup, StartupStage};
 use dunlin_config::{Config, ConfigRequest};
+use dunlin_control::sessions::load_before_expiry;
 use dunlin_membership::prepare_data_dir;
 use dunlin_store::Preload;
 use dunlin_subsystems::housekeeping::system_topics::SystemTopics;
@@ -97,9 +97,13 @@ pub async fn start(
     tracing::info!("ready for clients");
     supervisor.notify_ready(READY_STATUS);
     spawn_local(supervisor.clone().run_watchdog(heartbeats));
-    spawn_local(load_remaining_sessions(admin.router.clone()));
-    let is_loaded = admin.router.are_all_sessions_loaded();
-    let restored_memory = is_loaded.then(|| resident_memory_bytes().unwrap_or(0));
+    let router = admin.router.clone();
+    let restored_memory = resident_memory_bytes().unwrap_or(0) + router.unloaded_memory_bytes();
+    if loaded.is_failover {
+        spawn_local(load_before_expiry(router));
+    } else {
+        spawn_local(load_remaining_sessions(router));
+    }
     Ok(Broker {
         admin,
         loaded,
@@ -109,7 +113,7 @@ pub async fn start(
         clock,
         supervisor,
         store_threads,
-        restored_memory: Cell::new(restored_memory),
+        restored_memory,
         system_topics: SystemTopics::default(),
         reloads,
         _pid_file: pid_file,

@@ -101,7 +101,7 @@ fn of_this_node(admin: &Admin, version: u64) -> NodeSettings {
         .listeners
         .borrow()
         .access_change_completion()
-        .is_complete();
+        .is_complete_for_loaded_sessions();
     let state = if error.is_some() {
         "failed"
     } else if has_version && !progress.is_pending() && has_reached_sessions {

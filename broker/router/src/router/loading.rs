@@ -1,10 +1,12 @@
 //! Loading of stored sessions while the broker already serves clients. Decision 098 explains the design.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dunlin_journal::SessionRecord;
 use dunlin_metrics::{Counter, WorkerCounters};
 use dunlin_session::SessionId;
+use dunlin_time::WallTime;
 
 use super::Router;
 use crate::restore::RestoredSession;
@@ -14,6 +16,9 @@ use crate::sessions::unloaded::{LoadHook, Loader};
 
 /// Number of sessions that a task loads before it lets other tasks run.
 const SESSIONS_PER_STEP: usize = 128;
+/// Approximate memory that loading adds for a session, and for each of its subscriptions.
+const BYTES_PER_SESSION: u64 = 400;
+const BYTES_PER_SUBSCRIPTION: u64 = 160;
 
 impl Router {
     /// Takes on the sessions that `plan` postpones. They count towards all limits at once. Each is loaded from the store
@@ -33,14 +38,38 @@ impl Router {
         }
         let router = Arc::downgrade(self);
         let loader: Loader = Box::new(move |id| router.upgrade()?.load_postponed(id));
+        let memory_bytes = usage.sessions as u64 * BYTES_PER_SESSION
+            + usage.subscriptions as u64 * BYTES_PER_SUBSCRIPTION;
         directory
             .unloaded
-            .set(plan.ids, &plan.is_postponed, plan.index, loader);
+            .set(plan.ids, &plan.is_postponed, plan.index, memory_bytes, loader);
     }
 
     /// Returns whether all stored sessions are known to be loaded.
     pub fn are_all_sessions_loaded(&self) -> bool {
         self.sessions.directory.unloaded.is_empty()
+    }
+
+    /// Returns an estimate of the memory that loading all postponed sessions adds, or 0 once they are loaded.
+    pub fn unloaded_memory_bytes(&self) -> u64 {
+        self.sessions.directory.unloaded.memory_bytes()
+    }
+
+    /// Loads the stored sessions that expire before `deadline`. Yields to other tasks in between.
+    pub async fn load_sessions_expiring_before(&self, deadline: WallTime) {
+        for ids in self.sessions.directory.unloaded.ids().chunks(SESSIONS_PER_STEP) {
+            let mut expiring = Vec::new();
+            self.store.visit_sessions(ids, &mut |_, record| {
+                let expiry = Duration::from_secs(record.expiry.into());
+                if record.disconnected_at.is_none_or(|at| at + expiry < deadline) {
+                    expiring.push(record.client_id.clone());
+                }
+            });
+            for client_id in expiring {
+                self.sessions.directory.unloaded.load_client(&client_id);
+            }
+            tokio::task::yield_now().await;
+        }
     }
 
     /// Loads the remaining stored sessions. Yields to other tasks in between.

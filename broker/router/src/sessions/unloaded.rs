@@ -36,6 +36,8 @@ struct Pending {
     /// State of each session in `ids`. Changed only while `hook` is locked.
     states: Vec<AtomicU8>,
     index: StoredIndex,
+    /// Estimated memory that loading all sessions adds.
+    memory_bytes: u64,
     /// Position in `ids` before which all sessions are loaded.
     next: AtomicUsize,
     loader: Loader,
@@ -50,6 +52,7 @@ impl UnloadedSessions {
         ids: Vec<SessionId>,
         is_unloaded: &[bool],
         index: StoredIndex,
+        memory_bytes: u64,
         loader: Loader,
     ) {
         debug_assert!(self.is_empty(), "a router is restored once");
@@ -59,6 +62,7 @@ impl UnloadedSessions {
             ids,
             states: is_unloaded.iter().map(state).collect(),
             index,
+            memory_bytes,
             next: AtomicUsize::new(0),
             loader,
             hook: ReentrantMutex::new(RefCell::new(None)),
@@ -71,6 +75,12 @@ impl UnloadedSessions {
     #[inline(always)]
     pub fn is_empty(&self) -> bool {
         !self.is_pending.load(Ordering::Acquire)
+    }
+
+    /// Returns the estimate that [`UnloadedSessions::set`] has got, or 0 once all sessions are loaded.
+    pub fn memory_bytes(&self) -> u64 {
+        let pending = self.pending.load();
+        pending.as_ref().map_or(0, |pending| pending.memory_bytes)
     }
 
     /// Replaces the hook. When this returns, each session that the new hook won't get is in the directory.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use dunlin_codec::{Qos, ReasonCode};
 use dunlin_journal::{Change, SubscriptionFlags, SubscriptionState};
@@ -89,6 +90,17 @@ fn a_message_loads_its_subscribers_and_is_queued_for_them() {
     assert_eq!(loaded(&router), ["a", "c"]);
     let queued = |client_id: &str| router.session(client_id).unwrap().queued_and_reserved();
     assert_eq!(["a", "b", "c"].map(queued), [1, 0, 1]);
+}
+
+#[tokio::test]
+async fn a_session_is_loaded_before_it_expires() {
+    let router = start(&[("a", "devices/a")]);
+    let now = router.now().wall;
+    for (seconds, is_loaded) in [(3500, false), (3700, true)] {
+        let deadline = now + Duration::from_secs(seconds);
+        router.load_sessions_expiring_before(deadline).await;
+        assert_eq!(router.session_if_loaded("a").is_some(), is_loaded);
+    }
 }
 
 #[test]

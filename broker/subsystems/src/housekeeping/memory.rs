@@ -1,6 +1,6 @@
 //! Watches the memory use of the process.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -40,20 +40,19 @@ pub async fn enable_large_pages(limit: Option<u64>) {
 
 /// Compares the memory use of the node and its failover instances with the node's limit. Above the limit, drops
 /// messages that are queued only in memory. Never returns. `restored` is the memory use in bytes after the store was
-/// loaded. If it is `None`, this function sets it when the last session is loaded.
+/// loaded.
 pub async fn watch_memory(
     router: &Router,
     config: &Config,
-    restored: &Cell<Option<u64>>,
+    restored: u64,
     dispatch: &RefCell<Dispatch>,
 ) -> Infallible {
-    let limit = wiring::effective_limits(config).memory_bytes;
+    let budget = MemoryBudget {
+        limit: wiring::effective_limits(config).memory_bytes,
+        restored,
+    };
     let mut returned: Option<Instant> = None;
     loop {
-        let budget = MemoryBudget {
-            limit,
-            restored: restored_memory_bytes(router, restored),
-        };
         if router.large_packets().has_waiting() {
             // A large packet waits for memory. Release the memory of earlier packets, so that it doesn't count as used.
             allocator::release_unused();
@@ -81,17 +80,6 @@ pub async fn watch_memory(
         // A late measurement delays the next one, so that each stage has a whole interval to take effect.
         sleep(MEMORY_INTERVAL).await;
     }
-}
-
-/// Returns the memory use after the store was loaded. Until then, all memory in use counts as restored.
-fn restored_memory_bytes(router: &Router, restored: &Cell<Option<u64>>) -> u64 {
-    if let Some(bytes) = restored.get() {
-        return bytes;
-    }
-    let is_loaded = router.are_all_sessions_loaded();
-    let bytes = resident_memory_bytes().unwrap_or(0);
-    restored.set(is_loaded.then_some(bytes));
-    bytes
 }
 
 /// Returns the memory use in bytes, if the system measures it.

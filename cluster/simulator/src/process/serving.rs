@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_connection::serve;
+use dunlin_control::sessions::load_before_expiry;
 use dunlin_failover::{Failback, replicate};
 use dunlin_node::{exchange_queues, run_evictions, serve_moves, serve_peers};
 use dunlin_replication::Replication;
@@ -95,7 +96,9 @@ async fn serve_until_stopped(broker: &Rc<Broker>) -> io::Result<Exit> {
         started = start(broker) => if let Err(exit) = started { return exit },
     }
     broker.has_started.set(true);
-    if !router.are_all_sessions_loaded() {
+    if matches!(broker.role, Role::Instance(_)) {
+        spawn_local(load_before_expiry(router.clone()));
+    } else if !router.are_all_sessions_loaded() {
         spawn_local(load_sessions_slowly(router.clone()));
     }
     serve_other_nodes(broker);
