@@ -87,13 +87,45 @@ fn original_properties(message: &Message) -> PropertiesBuf {
 }
 
 fn copy(message: &Message, properties: Properties<'_>, provenance: &[u8]) -> Message {
+    // The old provenance may stand for the source properties, which the copy must keep.
+    let changed = MessageParts {
+        forwarded: properties.as_bytes(),
+        ..message.parts()
+    };
+    let (forwarded, _) = changed.expanded();
     let parts = MessageParts {
         // Use at least QoS 1, because a full store drops messages with QoS 0.
         qos: message.qos().max(Qos::AtLeastOnce),
         expires: None,
-        forwarded: properties.as_bytes(),
+        forwarded: &forwarded,
         provenance,
-        ..message.parts()
+        ..changed
     };
     Message::new(parts, &mut Vec::new())
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_session::SessionId;
+
+    use super::*;
+
+    #[test]
+    fn a_dead_letter_keeps_its_source() {
+        let source = Message::encode_source("pump", Some("ann"), false);
+        let provenance = [&[0; 17][..], &b"\x04pumpann"[..]].concat();
+        let parts = MessageParts {
+            publisher: SessionId::SERVER,
+            qos: Qos::AtLeastOnce,
+            retain: true,
+            expires: None,
+            topic: "t",
+            forwarded: &source,
+            provenance: &provenance,
+            payload: b"on",
+        };
+        let letter = wrap(&Message::new(parts, &mut Vec::new()), "rejected", "c", 1, 2);
+        assert!(letter.expanded_properties().starts_with(&source));
+        assert_eq!(for_retry(&letter, 3).expanded_properties()[..], source[..]);
+    }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, TryGetError};
 use dunlin_codec::Qos;
 use dunlin_journal::Cursor;
-use dunlin_session::{Message, MessageParts, SessionId};
+use dunlin_session::{Message, MessageParts, Provenance, SessionId};
 use dunlin_time::WallTime;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -288,10 +288,11 @@ fn put_item(item: &Item, now: WallTime, out: &mut Vec<u8>) {
             .expires
             .map_or(u64::MAX, |at| at.0.saturating_sub(now.0)),
     );
+    let (properties, provenance) = parts.expanded();
     for bytes in [
         parts.topic.as_bytes(),
-        parts.forwarded,
-        parts.provenance,
+        &properties[..],
+        provenance,
         parts.payload,
     ] {
         put_bytes(out, bytes);
@@ -316,7 +317,7 @@ fn get_item(now: WallTime, input: &mut &[u8], scratch: &mut Vec<u8>) -> Result<I
         provenance: get_bytes(input)?,
         payload: get_bytes(input)?,
     };
-    if parts.topic.len() > u16::MAX.into() {
+    if parts.topic.len() > u16::MAX.into() || Provenance::has_source_mark(parts.provenance) {
         return Err(InvalidFrame);
     }
     Ok(Item {

@@ -19,14 +19,14 @@ pub const PURGE_REASON_STRING: &str = "an operator is purging the session's queu
 /// 1. The client ID.
 /// 2. The user name, or an empty string.
 /// 3. [`NO_ACCESS_RULES_MARK`] if no access rules applied to the publisher, or an empty string. Absent in Dunlin 0.2.
-const SOURCE_PROPERTY: &str = "dunlin-source";
+pub(crate) const SOURCE_PROPERTY: &str = "dunlin-source";
 /// Marks a retained message whose publisher could publish to all topics, because its listener had no access rules.
 /// Stored in the third [`SOURCE_PROPERTY`], after those with the client ID and the user name.
-const NO_ACCESS_RULES_MARK: &str = "*";
+pub(crate) const NO_ACCESS_RULES_MARK: &str = "*";
 
 /// First bytes of the encoded User Property [`BRIDGE_PROPERTY`]: identifier 0x26 and name. The value follows them.
 const ENCODED_BRIDGE_PREFIX: &[u8] = b"\x26\x00\x0ddunlin-bridge";
-const ENCODED_SOURCE_PREFIX: &[u8] = b"\x26\x00\x0ddunlin-source";
+pub(crate) const ENCODED_SOURCE_PREFIX: &[u8] = b"\x26\x00\x0ddunlin-source";
 
 /// Returns the encoded properties that the peer may see, which depends on whether it is a `bridge`.
 #[inline]
@@ -68,6 +68,9 @@ impl Message {
 
     /// Returns the client ID and user name of the message's publisher, if the message contains them.
     pub fn publisher_client_id_and_user(&self) -> Option<(&str, Option<&str>)> {
+        if let Some([client_id, username, _]) = self.packed_source_values() {
+            return Some((client_id, Some(username).filter(|name| !name.is_empty())));
+        }
         let properties = self.properties().user_properties();
         let mut names = properties.take_while(|(name, _)| *name == SOURCE_PROPERTY);
         let ((_, client_id), (_, username)) = (names.next()?, names.next()?);
@@ -84,6 +87,9 @@ impl Message {
     /// Returns whether the broker has marked the message, in a `dunlin-source` User Property, as published on a
     /// listener without access rules, so that the publisher's permission for the topic was never checked.
     pub fn was_published_without_access_rules(&self) -> bool {
+        if let Some([_, _, mark]) = self.packed_source_values() {
+            return mark == NO_ACCESS_RULES_MARK;
+        }
         let properties = self.properties().user_properties();
         let mut values = properties.take_while(|(name, _)| *name == SOURCE_PROPERTY);
         values

@@ -35,6 +35,7 @@ mod incoming;
 mod message;
 mod message_limits;
 mod outbound;
+mod packed_source;
 mod packed_state;
 mod provenance;
 mod send_context;

@@ -4,6 +4,7 @@ mod burst;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::fmt;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
@@ -13,7 +14,7 @@ use dunlin_codec::{PacketType, Properties, PropertyContext, Qos};
 use dunlin_time::WallTime;
 use triomphe::ThinArc;
 
-use crate::{MessageId, SessionId};
+use crate::{MessageId, Provenance, SessionId, packed_source};
 
 /// Application message with topic, forwarded properties and payload, in one allocation unless the payload is
 /// large. All queues share it: cloning only increments a reference count.
@@ -40,8 +41,8 @@ struct Header {
     payload_start: u32,
     topic_length: u16,
     qos: Qos,
-    /// Bit set of the flags [`RETAIN`], [`HELD_UNTIL_DURABLE`], [`BURST`], [`BURST_HAS_PROPERTIES`], [`EXPIRES`] and
-    /// [`HAS_PROPERTIES`].
+    /// Bit set of the flags [`RETAIN`], [`HELD_UNTIL_DURABLE`], [`BURST`], [`BURST_HAS_PROPERTIES`], [`EXPIRES`],
+    /// [`HAS_PROPERTIES`] and [`HAS_SOURCE_MARK`].
     flags: AtomicU8,
 }
 
@@ -63,6 +64,8 @@ const BURST_HAS_PROPERTIES: u8 = 8;
 const EXPIRES: u8 = 16;
 /// Flag for a message whose properties follow its topic, preceded by their length in four bytes.
 const HAS_PROPERTIES: u8 = 32;
+/// Flag for a message whose provenance is followed by the mark of a [`packed_source`].
+const HAS_SOURCE_MARK: u8 = 64;
 
 /// Time and source of a message's arrival in this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,7 +91,9 @@ pub struct MessageParts<'a> {
     pub topic: &'a str,
     /// Encoded properties that are forwarded to subscribers unchanged (`Properties::copy_forwarded`).
     pub forwarded: &'a [u8],
-    /// Result of [`Provenance::encode`](crate::Provenance::encode), or empty if the provenance is unknown.
+    /// Result of [`Provenance::encode`], or empty if the provenance is unknown. In the result of [`Message::parts`], it
+    /// may also stand for the source properties, which `forwarded` then lacks. Use [`MessageParts::expanded`] to encode
+    /// these two fields, or to replace only one of them.
     pub provenance: &'a [u8],
     /// Application payload.
     pub payload: &'a [u8],
@@ -101,12 +106,12 @@ impl MessageParts<'_> {
         now + Duration::from_secs(interval.max(1).into())
     }
 
-    /// Returns the memory use of a [`Message`] with these parts, in bytes.
+    /// Returns the memory use of a [`Message`] with these parts, in bytes, like [`Message::memory_bytes`].
     pub fn memory_bytes(&self) -> usize {
         HEADER_BYTES
             + self.topic.len()
             + self.forwarded.len()
-            + self.provenance.len()
+            + packed_source::expanded_bytes(self.provenance)
             + self.payload.len()
     }
 
@@ -116,10 +121,16 @@ impl MessageParts<'_> {
         content.clear();
         content.extend_from_slice(self.topic.as_bytes());
         let mut flags = if self.retain { RETAIN } else { 0 };
+        let mut mark = None;
         if !self.forwarded.is_empty() {
-            content.extend_from_slice(&(self.forwarded.len() as u32).to_le_bytes());
-            content.extend_from_slice(self.forwarded);
-            flags |= HAS_PROPERTIES;
+            let packed = packed_source::pack(self.forwarded, self.provenance);
+            let properties = packed.map_or(self.forwarded, |(others, _)| others);
+            mark = packed.map(|(_, mark)| mark);
+            if !properties.is_empty() {
+                content.extend_from_slice(&(properties.len() as u32).to_le_bytes());
+                content.extend_from_slice(properties);
+                flags |= HAS_PROPERTIES;
+            }
         }
         if let Some(WallTime(at)) = self.expires.filter(|at| at.0 != u64::MAX) {
             content.extend_from_slice(&at.to_le_bytes());
@@ -127,6 +138,10 @@ impl MessageParts<'_> {
         }
         if !self.provenance.is_empty() {
             content.extend_from_slice(self.provenance);
+            if mark.is_some() || Provenance::has_source_mark(self.provenance) {
+                content.extend(mark);
+                flags |= HAS_SOURCE_MARK;
+            }
         }
         flags
     }
@@ -193,7 +208,7 @@ impl Message {
             expires: self.expires(),
             topic: self.topic(),
             forwarded: self.encoded_forwarded_properties(),
-            provenance: self.provenance(),
+            provenance: self.provenance_and_mark(),
             payload: self.payload(),
         }
     }
@@ -297,7 +312,8 @@ impl Message {
         &self.0.slice[..self.topic_length()]
     }
 
-    /// Returns the encoded properties that are forwarded to subscribers unchanged.
+    /// Returns the encoded properties that are forwarded to subscribers unchanged. The source properties may be
+    /// missing: see [`Message::expanded_properties`].
     pub fn encoded_forwarded_properties(&self) -> &[u8] {
         if !self.has_any_flag(HAS_PROPERTIES) {
             return &[];
@@ -308,8 +324,28 @@ impl Message {
         })
     }
 
-    /// Returns the encoded [`Provenance`](crate::Provenance), which is empty if it is unknown.
+    /// Returns all encoded properties, as they are stored and sent to other nodes. Allocates only if the message keeps
+    /// its source properties in their short form.
+    #[inline]
+    pub fn expanded_properties(&self) -> Cow<'_, [u8]> {
+        let properties = self.encoded_forwarded_properties();
+        if !self.has_any_flag(HAS_SOURCE_MARK) {
+            return Cow::Borrowed(properties);
+        }
+        packed_source::expand(properties, self.provenance_and_mark())
+    }
+
+    /// Returns the values of the source properties, if the message keeps them in their short form.
+    pub(crate) fn packed_source_values(&self) -> Option<[&str; 3]> {
+        packed_source::values(self.provenance_and_mark())
+    }
+
+    /// Returns the encoded [`Provenance`], which is empty if it is unknown. It never has a source mark.
     pub fn provenance(&self) -> &[u8] {
+        packed_source::split_mark(self.provenance_and_mark()).0
+    }
+
+    fn provenance_and_mark(&self) -> &[u8] {
         &self.0.slice[self.properties_end_offset() + self.expiry_length()..self.payload_start()]
     }
 
@@ -354,9 +390,12 @@ impl Message {
     }
 
     /// Returns the memory use of the message, in bytes. A burst counts like its separate messages.
+    ///
+    /// Source properties count in full even in their short form, because the result is stored in references to pages,
+    /// and estimates the size of records and frames.
     #[inline(always)]
     pub fn memory_bytes(&self) -> usize {
-        if self.has_any_flag(HAS_PROPERTIES | EXPIRES | BURST)
+        if self.has_any_flag(HAS_PROPERTIES | HAS_SOURCE_MARK | EXPIRES | BURST)
             || self.0.header.header.shared_payload.is_some()
         {
             return self.memory_bytes_slow_path();
@@ -368,8 +407,11 @@ impl Message {
     /// allocated payload, or a burst (several PUBLISH packets packed into one `Message`).
     #[inline(never)]
     fn memory_bytes_slow_path(&self) -> usize {
-        self.memory_bytes_of_burst()
-            .unwrap_or_else(|| HEADER_BYTES + self.content_bytes() + self.provenance().len())
+        self.memory_bytes_of_burst().unwrap_or_else(|| {
+            HEADER_BYTES
+                + self.content_bytes()
+                + packed_source::expanded_bytes(self.provenance_and_mark())
+        })
     }
 
     fn topic_length(&self) -> usize {

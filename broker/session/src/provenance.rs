@@ -2,6 +2,8 @@
 
 use dunlin_codec::{Properties, PropertiesBuf, Property, Qos};
 
+use crate::packed_source::split_mark;
+
 /// User Property with which another node or one of this broker's bridges, webhooks or connectors asks for the
 /// provenance of messages in CONNECT. The server repeats it in CONNACK if it agrees. Each PUBLISH then starts with
 /// three of these properties. The first has the QoS of the publication as a digit, followed by the message's ID. The
@@ -11,7 +13,7 @@ pub const PROVENANCE_PROPERTY: &str = "dunlin-provenance";
 /// Maximum bytes of a client ID or user name in a provenance. Longer ones are omitted, because each message has a copy.
 const MAX_NAME_BYTES: usize = 512;
 /// Bytes that precede the names in an encoded provenance.
-const HEADER_BYTES: usize = 18;
+pub(crate) const HEADER_BYTES: usize = 18;
 /// Upper bound of the bytes that the properties of a provenance add to a PUBLISH.
 pub(crate) const MAX_PROPERTIES_BYTES: usize = 128 + 2 * MAX_NAME_BYTES;
 
@@ -54,9 +56,10 @@ impl<'a> Provenance<'a> {
         out.extend_from_slice(user_name.as_bytes());
     }
 
-    /// Decodes the result of [`Provenance::encode`]. Returns `None` if the bytes are empty or invalid.
+    /// Decodes the result of [`Provenance::encode`]. Returns `None` if the bytes are empty or invalid. Ignores a
+    /// [source mark](Provenance::has_source_mark).
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
-        let (accepted_ms, rest) = bytes.split_first_chunk()?;
+        let (accepted_ms, rest) = split_mark(bytes).0.split_first_chunk()?;
         let (serial, rest) = rest.split_first_chunk()?;
         let (length, names) = rest.split_first_chunk()?;
         let names = std::str::from_utf8(names).ok()?;

@@ -280,6 +280,7 @@ pub(super) fn target_store_of_node_queue(client_id: &str) -> Option<u16> {
 fn strip_content(message: &Message) -> Message {
     let parts = MessageParts {
         forwarded: &[],
+        provenance: message.provenance(),
         payload: message.payload().get(..1).unwrap_or_default(),
         ..message.parts()
     };

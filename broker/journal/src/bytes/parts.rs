@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 
 use dunlin_codec::{PacketId, Qos};
-use dunlin_session::{Delivery, Message, MessageId, MessageParts, SessionId, Will};
+use dunlin_session::{Delivery, Message, MessageId, MessageParts, Provenance, SessionId, Will};
 use dunlin_time::WallTime;
 
 use super::groups::put_groups;
@@ -109,7 +109,7 @@ pub(super) fn put_message(out: &mut Vec<u8>, message: &Message) {
         message.expires().map_or(0, |at| at.0.saturating_add(1)),
     );
     put_bytes(out, message.topic_bytes());
-    put_bytes(out, message.encoded_forwarded_properties());
+    put_bytes(out, &message.expanded_properties());
     put_bytes(out, message.payload());
 }
 
@@ -137,6 +137,9 @@ pub(super) fn read_content(
     let topic = reader.text()?;
     if topic.len() > usize::from(u16::MAX) {
         return Err(RecordError("topic is too long"));
+    }
+    if Provenance::has_source_mark(provenance) {
+        return Err(RecordError("provenance is invalid"));
     }
     let parts = MessageParts {
         publisher,

@@ -423,3 +423,31 @@ proptest::proptest! {
         let _ = StoreState::default().read(&bytes, 1, &mut Vec::new());
     }
 }
+
+#[test]
+fn source_properties_are_stored_in_full() {
+    let provenance = [&[0; 17][..], &b"\x04pumpann"[..]].concat();
+    let source = Message::encode_source("pump", Some("ann"), false);
+    let template = message(1);
+    let encode = |provenance: &[u8]| {
+        let parts = MessageParts {
+            forwarded: &source,
+            provenance,
+            ..template.parts()
+        };
+        let mut bytes = Vec::new();
+        super::parts::put_message(&mut bytes, &Message::new(parts, &mut Vec::new()));
+        bytes
+    };
+    // Without a provenance, a message has no short form.
+    let bytes = encode(&[]);
+    assert_eq!(encode(&provenance), bytes);
+    let read = |provenance: &[u8]| {
+        super::parts::read_content(&mut RecordReader(&bytes), provenance, &mut Vec::new())
+    };
+    let packed = read(&provenance).unwrap();
+    assert!(packed.encoded_forwarded_properties().is_empty());
+    assert_eq!(packed.provenance(), provenance);
+    assert!(packed.was_published_without_access_rules());
+    assert!(read(packed.parts().provenance).is_err());
+}

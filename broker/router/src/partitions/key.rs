@@ -5,7 +5,6 @@ use std::hash::BuildHasher;
 use std::num::NonZeroU16;
 use std::str::FromStr;
 
-use dunlin_codec::{PacketType, Properties, PropertyContext};
 use dunlin_session::{Message, MessageParts, Provenance};
 use dunlin_topic::tenant;
 use foldhash::quality::FixedState;
@@ -37,13 +36,7 @@ impl Key {
             Key::Topic => Some(message.topic),
             Key::Level(level) => message.topic.split('/').nth(usize::from(level.get()) - 1),
             Key::ClientId => Some(Provenance::decode(message.provenance)?.client_id),
-            Key::Property(name) => {
-                let context = PropertyContext::Packet(PacketType::Publish);
-                let mut properties = Properties::parse(message.forwarded, context)
-                    .ok()?
-                    .user_properties();
-                properties.find_map(|(other, value)| (other == &**name).then_some(value))
-            }
+            Key::Property(name) => message.user_property(name),
         }
     }
 

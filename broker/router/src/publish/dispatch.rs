@@ -340,6 +340,7 @@ impl Dispatch {
         let provenance = self.acceptor.encode_next_provenance(client_id, user_name);
         Message::new(
             MessageParts {
+                forwarded: &message.expanded().0,
                 provenance,
                 ..message
             },

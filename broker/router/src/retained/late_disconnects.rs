@@ -130,6 +130,7 @@ fn late_disconnect(
         publisher: SessionId::SERVER,
         expires: Some(now.wall + LIFETIME),
         topic: &topics::late_disconnect_topic(&record.client_id(), record.seq),
+        forwarded: &earlier.expanded_properties(),
         provenance: &[],
         payload: &record.encode(),
         ..earlier.parts()

@@ -23,7 +23,7 @@ pub struct MergedRetained {
 
 impl RetainedCopy {
     /// Returns the stamp, payload and properties by which messages of a topic are compared. The greatest key wins.
-    pub fn order_key(&self) -> (u64, &[u8], &[u8]) {
+    pub fn order_key(&self) -> (u64, &[u8], Cow<'_, [u8]>) {
         order_key(&self.message)
     }
 

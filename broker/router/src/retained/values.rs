@@ -505,12 +505,12 @@ fn tombstone_entry(message: &Message) -> (u64, Box<str>) {
 
 /// Returns the key by which retained messages of a topic are compared: the greatest one is the newest. Payload and
 /// properties decide between equal stamps of two nodes, so that all nodes choose the same message.
-pub(crate) fn order_key(message: &Message) -> (u64, &[u8], &[u8]) {
+pub(crate) fn order_key(message: &Message) -> (u64, &[u8], Cow<'_, [u8]>) {
     // The tombstones of release 0.4.0 still have their properties.
     let properties = if message.payload().is_empty() {
-        &[]
+        Cow::default()
     } else {
-        message.encoded_forwarded_properties()
+        message.expanded_properties()
     };
     (message.stamp(), message.payload(), properties)
 }

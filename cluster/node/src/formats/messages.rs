@@ -4,7 +4,7 @@ use dunlin_codec::Qos;
 use dunlin_meta::wire::Reader;
 use dunlin_meta::{Epoch, StoreId};
 use dunlin_router::{QueueFillLevel, Recipients};
-use dunlin_session::{MessageParts, SessionId};
+use dunlin_session::{Message, MessageParts, SessionId};
 use dunlin_time::WallTime;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 
@@ -92,6 +92,32 @@ fn messages() -> [(MessageParts<'static>, Envelope<'static>, &'static str); 7] {
             "12 03 02 '$share/g/t' 't/1' 00 'on'",
         ),
     ]
+}
+
+#[test]
+fn source_properties_are_sent_in_full() {
+    let encode = |parts: MessageParts<'_>| {
+        let mut bytes = Vec::new();
+        put_message(&parts, Envelope::default(), NOW, &mut bytes);
+        bytes
+    };
+    let provenance = [&[0; 17][..], &b"\x04pumpann"[..]].concat();
+    let source = Message::encode_source("pump", Some("ann"), false);
+    let parts = MessageParts {
+        forwarded: &source,
+        provenance: &provenance,
+        ..messages()[0].0
+    };
+    let packed = Message::new(parts, &mut Vec::new());
+    assert!(packed.encoded_forwarded_properties().is_empty());
+    let mut bytes = encode(packed.parts());
+    assert_eq!(bytes, encode(parts));
+    let (read, _) = read_message(&mut Reader(&bytes), NOW).expect("a message");
+    assert_eq!(read.forwarded, source);
+    assert_eq!(read.provenance, provenance);
+    // Flags, publisher and length precede the provenance. Its last byte becomes the mark of the short form.
+    bytes[2 + provenance.len()] = 0xff;
+    assert!(read_message(&mut Reader(&bytes), NOW).is_err());
 }
 
 #[test]

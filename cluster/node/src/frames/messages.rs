@@ -282,11 +282,12 @@ pub(crate) fn put_message(
         put_bytes(subscription.as_bytes(), out);
     }
     expiry.iter().for_each(|left| left.put(out));
-    if !message.provenance.is_empty() {
-        put_bytes(message.provenance, out);
+    let (properties, provenance) = message.expanded();
+    if !provenance.is_empty() {
+        put_bytes(provenance, out);
     }
     put_bytes(message.topic.as_bytes(), out);
-    put_bytes(message.forwarded, out);
+    put_bytes(&properties, out);
     put_bytes(message.payload, out);
 }
 
@@ -323,6 +324,9 @@ pub(crate) fn read_message<'f>(
     };
     if provenance.len() > Provenance::MAX_BYTES {
         return Err(DecodeError("provenance is too long"));
+    }
+    if Provenance::has_source_mark(provenance) {
+        return Err(DecodeError("provenance is invalid"));
     }
     let message = MessageParts {
         publisher,

@@ -263,7 +263,7 @@ fn digest_of(store: u16, copies: &[RetainedCopy]) -> BucketDigest {
     for copy in copies {
         let (stamp, payload, properties) = copy.order_key();
         hash.update(stamp.to_le_bytes());
-        for part in [copy.message.topic_bytes(), payload, properties] {
+        for part in [copy.message.topic_bytes(), payload, &properties[..]] {
             hash.update((part.len() as u32).to_le_bytes());
             hash.update(part);
         }

@@ -1,0 +1,133 @@
+//! Short form in which a [`Message`](crate::Message) keeps its `dunlin-source` properties in memory.
+//!
+//! These properties usually repeat the names in the message's [`Provenance`]. The message then omits them, and one byte
+//! after the provenance marks their absence. The mark never leaves the process: encoders write the result of
+//! [`MessageParts::expanded`], and decoders refuse a provenance [with a mark](Provenance::has_source_mark).
+
+#[cfg(test)]
+mod tests;
+
+use std::borrow::Cow;
+
+use dunlin_codec::{PacketType, Properties, PropertyContext};
+
+use crate::broker_properties::{ENCODED_SOURCE_PREFIX, NO_ACCESS_RULES_MARK, SOURCE_PROPERTY};
+use crate::provenance::HEADER_BYTES;
+use crate::{MessageParts, Provenance};
+
+/// Mark for a publisher that access rules have allowed. Neither mark occurs in UTF-8, so no name ends with one.
+const CHECKED: u8 = 0xfe;
+/// Mark for a publisher to which no access rules applied.
+const UNCHECKED: u8 = 0xff;
+
+/// Splits an encoded provenance from the mark that may follow it.
+#[inline(always)]
+pub(crate) fn split_mark(provenance: &[u8]) -> (&[u8], Option<u8>) {
+    match provenance {
+        [rest @ .., mark @ (CHECKED | UNCHECKED)] if rest.len() >= HEADER_BYTES => {
+            (rest, Some(*mark))
+        }
+        _ => (provenance, None),
+    }
+}
+
+/// Returns the other properties and the mark, if `properties` start with exactly three source properties that can be
+/// restored from the provenance.
+#[inline]
+pub(crate) fn pack<'p>(properties: &'p [u8], provenance: &[u8]) -> Option<(&'p [u8], u8)> {
+    let (client_id, rest) = split_source_property(properties)?;
+    let (user_name, rest) = split_source_property(rest)?;
+    let (rules, rest) = split_source_property(rest)?;
+    let mark = [CHECKED, UNCHECKED]
+        .into_iter()
+        .find(|mark| third_value(*mark).as_bytes() == rules)?;
+    let known = Provenance::decode(provenance)?;
+    let can_restore = client_id == known.client_id.as_bytes()
+        && user_name == known.user_name.as_bytes()
+        && !rest.starts_with(ENCODED_SOURCE_PREFIX)
+        && !Provenance::has_source_mark(provenance);
+    can_restore.then_some((rest, mark))
+}
+
+/// Returns the value of the source property at the start of `properties`, and the bytes after it.
+fn split_source_property(properties: &[u8]) -> Option<(&[u8], &[u8])> {
+    let rest = properties.strip_prefix(ENCODED_SOURCE_PREFIX)?;
+    let (length, rest) = rest.split_first_chunk()?;
+    rest.split_at_checked(u16::from_be_bytes(*length).into())
+}
+
+fn third_value(mark: u8) -> &'static str {
+    if mark == UNCHECKED {
+        NO_ACCESS_RULES_MARK
+    } else {
+        ""
+    }
+}
+
+/// Returns the values of the three source properties that a provenance stands for, or `None` if it has no mark.
+#[inline]
+pub(crate) fn values(provenance: &[u8]) -> Option<[&str; 3]> {
+    let mark = split_mark(provenance).1?;
+    let known = Provenance::decode(provenance)?;
+    Some([known.client_id, known.user_name, third_value(mark)])
+}
+
+/// Returns the bytes of a provenance without its mark, plus those of the source properties that it stands for.
+#[inline]
+pub(crate) fn expanded_bytes(provenance: &[u8]) -> usize {
+    let (provenance, mark) = split_mark(provenance);
+    let omitted = mark.map_or(0, |mark| {
+        let names = provenance.len() - HEADER_BYTES;
+        3 * (ENCODED_SOURCE_PREFIX.len() + size_of::<u16>()) + names + third_value(mark).len()
+    });
+    provenance.len() + omitted
+}
+
+/// Returns `properties`, preceded by the source properties that the provenance stands for.
+#[inline]
+pub(crate) fn expand<'p>(properties: &'p [u8], provenance: &[u8]) -> Cow<'p, [u8]> {
+    let Some(values) = values(provenance) else {
+        return Cow::Borrowed(properties);
+    };
+    let mut all = Vec::with_capacity(expanded_bytes(provenance) + properties.len());
+    for value in values {
+        all.extend_from_slice(ENCODED_SOURCE_PREFIX);
+        all.extend_from_slice(&(value.len() as u16).to_be_bytes());
+        all.extend_from_slice(value.as_bytes());
+    }
+    all.extend_from_slice(properties);
+    Cow::Owned(all)
+}
+
+impl Provenance<'_> {
+    /// Returns whether an encoded provenance ends with the mark that stands for a message's source properties in
+    /// memory. Bytes from a disk or another node that do are invalid.
+    #[inline]
+    pub fn has_source_mark(bytes: &[u8]) -> bool {
+        split_mark(bytes).1.is_some()
+    }
+}
+
+impl<'a> MessageParts<'a> {
+    /// Returns all encoded properties, and the provenance without a mark, as they are stored and sent to other nodes.
+    /// Allocates only if the provenance stands for source properties.
+    #[inline]
+    pub fn expanded(&self) -> (Cow<'a, [u8]>, &'a [u8]) {
+        let properties = expand(self.forwarded, self.provenance);
+        (properties, split_mark(self.provenance).0)
+    }
+
+    /// Returns the value of the first User Property with this name among the [expanded](Self::expanded) properties.
+    pub fn user_property(&self, name: &str) -> Option<&'a str> {
+        if name == SOURCE_PROPERTY
+            && let Some([client_id, ..]) = values(self.provenance)
+        {
+            return Some(client_id);
+        }
+        let context = PropertyContext::Packet(PacketType::Publish);
+        let mut properties = Properties::parse(self.forwarded, context)
+            .ok()?
+            .user_properties();
+        properties.find_map(|(other, value)| (other == name).then_some(value))
+    }
+}
