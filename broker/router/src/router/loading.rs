@@ -40,9 +40,13 @@ impl Router {
         let loader: Loader = Box::new(move |id| router.upgrade()?.load_postponed(id));
         let memory_bytes = usage.sessions as u64 * BYTES_PER_SESSION
             + usage.subscriptions as u64 * BYTES_PER_SUBSCRIPTION;
-        directory
-            .unloaded
-            .set(plan.ids, &plan.is_postponed, plan.index, memory_bytes, loader);
+        directory.unloaded.set(
+            plan.ids,
+            &plan.is_postponed,
+            plan.index,
+            memory_bytes,
+            loader,
+        );
     }
 
     /// Returns whether all stored sessions are known to be loaded.
@@ -57,11 +61,20 @@ impl Router {
 
     /// Loads the stored sessions that expire before `deadline`. Yields to other tasks in between.
     pub async fn load_sessions_expiring_before(&self, deadline: WallTime) {
-        for ids in self.sessions.directory.unloaded.ids().chunks(SESSIONS_PER_STEP) {
+        for ids in self
+            .sessions
+            .directory
+            .unloaded
+            .ids()
+            .chunks(SESSIONS_PER_STEP)
+        {
             let mut expiring = Vec::new();
             self.store.visit_sessions(ids, &mut |_, record| {
                 let expiry = Duration::from_secs(record.expiry.into());
-                if record.disconnected_at.is_none_or(|at| at + expiry < deadline) {
+                if record
+                    .disconnected_at
+                    .is_none_or(|at| at + expiry < deadline)
+                {
                     expiring.push(record.client_id.clone());
                 }
             });
