@@ -268,8 +268,8 @@ impl Source<'_> {
                 && self.admit(session).is_some()
         };
         if count > 0 {
-            // Shortly after a start, there may be too few loaded sessions to choose from.
-            self.router.load_some_sessions();
+            // A failover instance loads sessions only when they are needed, so it may have too few to choose from.
+            self.router.load_sessions(MAX_SESSIONS);
         }
         let shards = (0..)
             .map_while(|shard| self.router.sessions_in_shard(shard))
