@@ -10,7 +10,7 @@ use tokio::time::sleep;
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
 /// Calls `visit` for each session of a client or bridge, in no particular order. Yields to other tasks in between.
-/// Shortly after a start, first loads the remaining stored sessions.
+/// First loads the remaining stored sessions, which a failover instance otherwise avoids.
 pub async fn for_each(router: &Router, visit: impl FnMut(Arc<Session>)) {
     router.load_all_sessions().await;
     for_each_loaded(router, visit).await;
