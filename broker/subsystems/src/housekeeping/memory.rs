@@ -47,12 +47,20 @@ pub async fn watch_memory(
     restored: u64,
     dispatch: &RefCell<Dispatch>,
 ) -> Infallible {
-    let budget = MemoryBudget {
+    let mut budget = MemoryBudget {
         limit: wiring::effective_limits(config).memory_bytes,
         restored,
     };
+    let retained_bytes = || router.retained_count_and_bytes().1 as u64;
+    let retained_at_start = retained_bytes();
+    let mut is_copying = router.may_lack_retained();
     let mut returned: Option<Instant> = None;
     loop {
+        if is_copying {
+            // The retained messages of other stores belong to the restored data, although they arrive later.
+            is_copying = router.may_lack_retained();
+            budget.restored = restored + retained_bytes().saturating_sub(retained_at_start);
+        }
         if router.large_packets().has_waiting() {
             // A large packet waits for memory. Release the memory of earlier packets, so that it doesn't count as used.
             allocator::release_unused();
