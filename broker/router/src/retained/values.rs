@@ -23,7 +23,7 @@ use dunlin_topic::{Cursor, NameTree, ScanPage, TopicFilter, TopicName};
 
 use super::client_states::ClientStates;
 use super::storage::Storage;
-use super::withholding::{RetainedEntry, RetainedVisibilityFilter, WithholdCheck};
+use super::withholding::{RetainedEntry, RetainedVisibilityFilter, Verdict, WithholdCheck};
 use crate::presence::topics;
 use crate::settings::RetainedLimits;
 use crate::tenants::Tenants;
@@ -166,6 +166,16 @@ impl RetainedMessages {
         message: &Message,
         stored_in: Option<NonZeroU16>,
     ) -> Option<RetainedChange> {
+        self.set_with_verdict(topic, message, stored_in, self.withholding.visible())
+    }
+
+    fn set_with_verdict(
+        &mut self,
+        topic: TopicName<'_>,
+        message: &Message,
+        stored_in: Option<NonZeroU16>,
+        verdict: Verdict,
+    ) -> Option<RetainedChange> {
         let is_clustered = self.synchronized_until.is_some();
         if is_clustered && message.stamp() == 0 {
             message.set_stamp(self.next_stamp());
@@ -185,7 +195,11 @@ impl RetainedMessages {
                 self.round,
             );
             storage = Some(next);
-            Some(self.withholding.new_visible_entry(message.clone(), next))
+            Some(RetainedEntry {
+                message: message.clone(),
+                storage: next,
+                verdict: verdict.into(),
+            })
         });
         let storage = storage?;
         if let Some(earlier) = earlier {
@@ -234,7 +248,9 @@ impl RetainedMessages {
     ) -> Option<RetainedChange> {
         let was_online =
             topics::is_state(topic.as_str()) && self.subscribers_saw_client_online(topic);
-        let change = self.set(topic, message, stored_in);
+        // The message may be older than the current access rules.
+        let verdict = self.withholding.unchecked();
+        let change = self.set_with_verdict(topic, message, stored_in, verdict);
         if was_online
             && change == Some(RetainedChange::Set)
             && message.expires().is_some()

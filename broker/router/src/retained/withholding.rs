@@ -67,15 +67,14 @@ impl RetainedVisibilityFilter {
         std::mem::replace(&mut self.check, check)
     }
 
-    /// Wraps a newly retained message in an entry. New subscribers get the message without a call of the current
-    /// [`WithholdCheck`]; only a callback that is set later can hide it.
-    pub fn new_visible_entry(&self, message: Message, storage: Storage) -> RetainedEntry {
-        let verdict = Cell::new(Verdict::new(self.generation, false));
-        RetainedEntry {
-            message,
-            storage,
-            verdict,
-        }
+    /// Returns the verdict for a message that was just allowed to be published. Only a later check can hide it.
+    pub fn visible(&self) -> Verdict {
+        Verdict::new(self.generation, false)
+    }
+
+    /// Returns the verdict for a message that the current check has yet to see.
+    pub fn unchecked(&self) -> Verdict {
+        Verdict::new(self.generation.wrapping_sub(2), false)
     }
 
     /// Returns whether a retained message must be hidden from new subscribers, according to the current

@@ -127,6 +127,24 @@ async fn mqtt_3_8_3_3_a_client_gets_no_retained_message_of_its_earlier_session()
 }
 
 #[tokio::test]
+async fn a_copy_from_another_node_is_withheld_like_a_stored_message() {
+    let broker = Broker::new(Settings::default());
+    let check = |message: &Message| message.topic() == "r/denied";
+    broker.router.withhold_retained(Some(Box::new(check)));
+    for topic in ["r/allowed", "r/denied"] {
+        let publication = Publication {
+            retain: true,
+            ..publication(topic, b"1")
+        };
+        let copy = Message::new(publication.parts(), &mut Vec::new());
+        broker.router.apply_retained(&[copy.into()]);
+    }
+    let session = broker.attach("a", false).await.unwrap().session;
+    let options = SubscriptionOptions::default();
+    assert_eq!(retained_for(&broker, &session, options).await, 1);
+}
+
+#[tokio::test]
 async fn mqtt_3_3_1_13_a_message_that_is_not_retained_keeps_its_flag() {
     let mut settings = Settings::default();
     settings.retained.messages = 1;
