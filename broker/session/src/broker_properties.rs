@@ -4,6 +4,7 @@
 use dunlin_codec::{PropertiesBuf, Property};
 
 use crate::Message;
+use crate::packed_source::{ENCODED_SOURCE_PREFIX, NO_ACCESS_RULES_MARK, SOURCE_PROPERTY};
 
 /// User Property that identifies bridges; only bridges see it. In CONNECT it declares that the client is a bridge. In
 /// PUBLISH it names a bridge that the message has passed, once per bridge.
@@ -13,20 +14,8 @@ pub const BRIDGE_PROPERTY: &str = "dunlin-bridge";
 /// they have taken from their queue.
 pub const PURGE_REASON_STRING: &str = "an operator is purging the session's queue";
 
-/// Name of the User Properties that identify the publisher of a retained message. A message has three properties with
-/// this name, whose values are, in order:
-///
-/// 1. The client ID.
-/// 2. The user name, or an empty string.
-/// 3. [`NO_ACCESS_RULES_MARK`] if no access rules applied to the publisher, or an empty string. Absent in Dunlin 0.2.
-pub(crate) const SOURCE_PROPERTY: &str = "dunlin-source";
-/// Marks a retained message whose publisher could publish to all topics, because its listener had no access rules.
-/// Stored in the third [`SOURCE_PROPERTY`], after those with the client ID and the user name.
-pub(crate) const NO_ACCESS_RULES_MARK: &str = "*";
-
 /// First bytes of the encoded User Property [`BRIDGE_PROPERTY`]: identifier 0x26 and name. The value follows them.
 const ENCODED_BRIDGE_PREFIX: &[u8] = b"\x26\x00\x0ddunlin-bridge";
-pub(crate) const ENCODED_SOURCE_PREFIX: &[u8] = b"\x26\x00\x0ddunlin-source";
 
 /// Returns the encoded properties that the peer may see, which depends on whether it is a `bridge`.
 #[inline]

@@ -1,6 +1,7 @@
 //! Application messages, shared by all their deliveries.
 
 mod burst;
+mod expanded;
 #[cfg(test)]
 mod tests;
 
@@ -14,6 +15,7 @@ use dunlin_codec::{PacketType, Properties, PropertyContext, Qos};
 use dunlin_time::WallTime;
 use triomphe::ThinArc;
 
+use crate::provenance::split_mark;
 use crate::{MessageId, Provenance, SessionId, packed_source};
 
 /// Application message with topic, forwarded properties and payload, in one allocation unless the payload is
@@ -342,7 +344,7 @@ impl Message {
 
     /// Returns the encoded [`Provenance`], which is empty if it is unknown. It never has a source mark.
     pub fn provenance(&self) -> &[u8] {
-        packed_source::split_mark(self.provenance_and_mark()).0
+        split_mark(self.provenance_and_mark()).0
     }
 
     fn provenance_and_mark(&self) -> &[u8] {

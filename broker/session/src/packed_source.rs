@@ -2,34 +2,27 @@
 //!
 //! These properties usually repeat the names in the message's [`Provenance`]. The message then omits them, and one byte
 //! after the provenance marks their absence. The mark never leaves the process: encoders write the result of
-//! [`MessageParts::expanded`], and decoders refuse a provenance [with a mark](Provenance::has_source_mark).
+//! [`expand`], and decoders refuse a provenance [with a mark](Provenance::has_source_mark).
 
 #[cfg(test)]
 mod tests;
 
 use std::borrow::Cow;
 
-use dunlin_codec::{PacketType, Properties, PropertyContext};
+use crate::provenance::{CHECKED, HEADER_BYTES, Provenance, UNCHECKED, split_mark};
 
-use crate::broker_properties::{ENCODED_SOURCE_PREFIX, NO_ACCESS_RULES_MARK, SOURCE_PROPERTY};
-use crate::provenance::HEADER_BYTES;
-use crate::{MessageParts, Provenance};
-
-/// Mark for a publisher that access rules have allowed. Neither mark occurs in UTF-8, so no name ends with one.
-const CHECKED: u8 = 0xfe;
-/// Mark for a publisher to which no access rules applied.
-const UNCHECKED: u8 = 0xff;
-
-/// Splits an encoded provenance from the mark that may follow it.
-#[inline(always)]
-pub(crate) fn split_mark(provenance: &[u8]) -> (&[u8], Option<u8>) {
-    match provenance {
-        [rest @ .., mark @ (CHECKED | UNCHECKED)] if rest.len() >= HEADER_BYTES => {
-            (rest, Some(*mark))
-        }
-        _ => (provenance, None),
-    }
-}
+/// Name of the User Properties that identify the publisher of a retained message. A message has three properties with
+/// this name, whose values are, in order:
+///
+/// 1. The client ID.
+/// 2. The user name, or an empty string.
+/// 3. [`NO_ACCESS_RULES_MARK`] if no access rules applied to the publisher, or an empty string. Absent in Dunlin 0.2.
+pub(crate) const SOURCE_PROPERTY: &str = "dunlin-source";
+/// Marks a retained message whose publisher could publish to all topics, because its listener had no access rules.
+/// Stored in the third [`SOURCE_PROPERTY`], after those with the client ID and the user name.
+pub(crate) const NO_ACCESS_RULES_MARK: &str = "*";
+/// First bytes of the encoded User Property [`SOURCE_PROPERTY`]: identifier 0x26 and name.
+pub(crate) const ENCODED_SOURCE_PREFIX: &[u8] = b"\x26\x00\x0ddunlin-source";
 
 /// Returns the other properties and the mark, if `properties` start with exactly three source properties that can be
 /// restored from the provenance.
@@ -97,37 +90,4 @@ pub(crate) fn expand<'p>(properties: &'p [u8], provenance: &[u8]) -> Cow<'p, [u8
     }
     all.extend_from_slice(properties);
     Cow::Owned(all)
-}
-
-impl Provenance<'_> {
-    /// Returns whether an encoded provenance ends with the mark that stands for a message's source properties in
-    /// memory. Bytes from a disk or another node that do are invalid.
-    #[inline]
-    pub fn has_source_mark(bytes: &[u8]) -> bool {
-        split_mark(bytes).1.is_some()
-    }
-}
-
-impl<'a> MessageParts<'a> {
-    /// Returns all encoded properties, and the provenance without a mark, as they are stored and sent to other nodes.
-    /// Allocates only if the provenance stands for source properties.
-    #[inline]
-    pub fn expanded(&self) -> (Cow<'a, [u8]>, &'a [u8]) {
-        let properties = expand(self.forwarded, self.provenance);
-        (properties, split_mark(self.provenance).0)
-    }
-
-    /// Returns the value of the first User Property with this name among the [expanded](Self::expanded) properties.
-    pub fn user_property(&self, name: &str) -> Option<&'a str> {
-        if name == SOURCE_PROPERTY
-            && let Some([client_id, ..]) = values(self.provenance)
-        {
-            return Some(client_id);
-        }
-        let context = PropertyContext::Packet(PacketType::Publish);
-        let mut properties = Properties::parse(self.forwarded, context)
-            .ok()?
-            .user_properties();
-        properties.find_map(|(other, value)| (other == name).then_some(value))
-    }
 }

@@ -2,8 +2,6 @@
 
 use dunlin_codec::{Properties, PropertiesBuf, Property, Qos};
 
-use crate::packed_source::split_mark;
-
 /// User Property with which another node or one of this broker's bridges, webhooks or connectors asks for the
 /// provenance of messages in CONNECT. The server repeats it in CONNACK if it agrees. Each PUBLISH then starts with
 /// three of these properties. The first has the QoS of the publication as a digit, followed by the message's ID. The
@@ -16,6 +14,12 @@ const MAX_NAME_BYTES: usize = 512;
 pub(crate) const HEADER_BYTES: usize = 18;
 /// Upper bound of the bytes that the properties of a provenance add to a PUBLISH.
 pub(crate) const MAX_PROPERTIES_BYTES: usize = 128 + 2 * MAX_NAME_BYTES;
+
+/// Last byte of a provenance that [stands for source properties](crate::packed_source), if access rules have allowed
+/// the publisher. Neither mark occurs in UTF-8, so no name ends with one.
+pub(crate) const CHECKED: u8 = 0xfe;
+/// Like [`CHECKED`], for a publisher to which no access rules applied.
+pub(crate) const UNCHECKED: u8 = 0xff;
 
 /// Time, ID and publisher with which a message was accepted. They stay the same in all queues, on all nodes and after
 /// restarts.
@@ -72,9 +76,27 @@ impl<'a> Provenance<'a> {
         })
     }
 
+    /// Returns whether an encoded provenance ends with the mark that stands for a message's source properties in
+    /// memory. Bytes from a disk or another node that do are invalid.
+    #[inline]
+    pub fn has_source_mark(bytes: &[u8]) -> bool {
+        split_mark(bytes).1.is_some()
+    }
+
     /// Returns the ID of the message: 32 hexadecimal digits, which sort by time.
     pub fn id(&self) -> String {
         format!("{:016x}{:016x}", self.accepted_ms, self.serial)
+    }
+}
+
+/// Splits an encoded provenance from the mark that may follow it.
+#[inline(always)]
+pub(crate) fn split_mark(provenance: &[u8]) -> (&[u8], Option<u8>) {
+    match provenance {
+        [rest @ .., mark @ (CHECKED | UNCHECKED)] if rest.len() >= HEADER_BYTES => {
+            (rest, Some(*mark))
+        }
+        _ => (provenance, None),
     }
 }
 

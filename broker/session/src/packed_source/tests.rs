@@ -2,7 +2,7 @@ use dunlin_codec::Qos;
 use dunlin_time::WallTime;
 
 use super::*;
-use crate::{Message, SessionId};
+use crate::{Message, MessageParts, SessionId};
 
 fn provenance_of(client_id: &str, user_name: &str) -> Vec<u8> {
     let mut bytes = Vec::new();
