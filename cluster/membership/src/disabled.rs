@@ -29,6 +29,7 @@ use dunlin_time::Clock;
 use prometheus::proto::MetricFamily;
 
 use crate::error::{ClusterError, CommandError, NOT_BUILT};
+use crate::metadata_preload::MetadataPreload;
 use crate::view::{
     ClusterCommand, ClusterNodes, LocalNodeHealth, OtherNodesCapacity, PreparedStore, Recovery,
     StartupWaitReason,
@@ -37,9 +38,6 @@ use crate::wait_requests::CopierRequests;
 
 /// Maximum number of nodes that one join token admits.
 pub const MAX_TOKEN_NODES: u16 = 100;
-
-/// Placeholder for a preloaded metadata log, which this build never has.
-pub enum MetadataPreload {}
 
 /// Placeholder for cluster membership.
 #[derive(Clone)]

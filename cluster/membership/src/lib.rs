@@ -20,6 +20,7 @@ mod disabled;
 #[cfg(all(feature = "cluster", target_os = "linux"))]
 mod enabled;
 mod error;
+mod metadata_preload;
 mod uploads;
 mod view;
 mod wait_requests;
@@ -29,6 +30,7 @@ pub use disabled::*;
 #[cfg(all(feature = "cluster", target_os = "linux"))]
 pub use enabled::*;
 pub use error::{ClusterError, CommandError};
+pub use metadata_preload::MetadataPreload;
 pub use view::{
     ClusterCommand, LocalNodeHealth, OtherNodesCapacity, Recovery, StartupWaitReason, leader_metric,
 };

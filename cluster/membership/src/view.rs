@@ -7,13 +7,15 @@ use dunlin_text::prometheus::{labelled_metric, metric_family};
 use prometheus::proto::{MetricFamily, MetricType};
 use serde::{Deserialize, Serialize};
 
+use crate::metadata_preload::MetadataPreload;
+
 /// State of the store in a data directory that is ready to be opened.
 #[derive(Default)]
 pub struct PreparedStore {
     /// The part of the store that was already read.
     pub preload: Option<dunlin_store::Preload>,
     /// The part of the metadata log that was already read.
-    pub metadata: Option<crate::MetadataPreload>,
+    pub metadata: Option<MetadataPreload>,
     /// Whether the store still has to be compared with its copies on other nodes.
     pub is_unchecked: bool,
 }
