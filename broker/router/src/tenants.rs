@@ -24,6 +24,10 @@ pub struct Tenants {
     accounts: Mutex<BTreeMap<Box<str>, Arc<TenantAccount>>>,
     /// Accounts of the configured tenants. No other lock is taken while it is held.
     configured: Mutex<Vec<Arc<TenantAccount>>>,
+    /// Other session stores that have reported the usage of all their tenants to this process.
+    reported_stores: Mutex<BTreeSet<u16>>,
+    /// Whether this process has just started in a cluster, and still waits for the first report of a session store.
+    awaits_reports: AtomicBool,
 }
 
 /// Usage counters and quota of one tenant on this node.
@@ -156,6 +160,25 @@ impl Tenants {
                 }
             });
         }
+    }
+
+    /// Records that another session store has reported the usage of all its tenants.
+    pub fn record_complete_report(&self, store: u16) {
+        self.reported_stores.lock().insert(store);
+    }
+
+    /// Returns whether another session store has ever reported the usage of all its tenants to this process.
+    pub fn has_complete_report(&self, store: u16) -> bool {
+        self.reported_stores.lock().contains(&store)
+    }
+
+    /// Returns whether the usage on other nodes may be too low, because this process still waits for a first report.
+    pub fn awaits_reports(&self) -> bool {
+        self.awaits_reports.load(Ordering::Acquire)
+    }
+
+    pub fn set_awaits_reports(&self, awaits_reports: bool) {
+        self.awaits_reports.store(awaits_reports, Ordering::Release);
     }
 
     /// Returns all accounts, sorted by name.

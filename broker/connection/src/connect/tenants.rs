@@ -18,6 +18,9 @@ use crate::worker::Worker;
 /// still count for a moment, on this node or another one.
 const SLOT_ATTEMPTS: u32 = 10;
 const SLOT_INTERVAL: Duration = Duration::from_millis(50);
+/// Number of [`SLOT_INTERVAL`]s for which a new session waits for the first usage reports. Nodes that serve clients
+/// send one each second.
+const REPORT_ATTEMPTS: u32 = 40;
 
 /// Lets the user `NAME@TENANT` log in as `NAME` on the listener of its tenant.
 pub(super) fn append_listener_tenant_to_user_name(
@@ -96,14 +99,19 @@ pub(super) async fn admit(
         .copied()
         .unwrap_or_default();
     let account = worker.router.tenants().account(name);
+    let adds_session = || {
+        let session = worker.router.session(&client.client_id);
+        client.session_expiry > 0 && !session.is_some_and(|it| it.is_persistent())
+    };
+    if quotas.sessions.is_some() && adds_session() {
+        wait_for_usage_reports(worker).await?;
+    }
     let mut cause = "";
     for _ in 0..SLOT_ATTEMPTS {
         let session = worker.router.session(&client.client_id);
-        let adds_session =
-            client.session_expiry > 0 && !session.as_ref().is_some_and(|it| it.is_persistent());
         let sessions = account.sessions.get() + account.remote().sessions;
         let is_takeover = session.is_some_and(|it| it.is_connected());
-        if adds_session && quotas.sessions.is_some_and(|limit| sessions >= limit) {
+        if quotas.sessions.is_some_and(|limit| sessions >= limit) && adds_session() {
             cause = "the tenant has reached its max_sessions";
         } else if let Some(slot) = TenantSlot::try_reserve_tenant_connection(
             &account,
@@ -118,4 +126,17 @@ pub(super) async fn admit(
     }
     account.refused_connections.add(1);
     Err(Failure::new(ReasonCode::QuotaExceeded, cause))
+}
+
+/// Waits briefly until this node knows how many sessions the tenants have on other nodes.
+async fn wait_for_usage_reports(worker: &Worker) -> Result<(), Failure> {
+    for _ in 0..REPORT_ATTEMPTS {
+        if !worker.router.tenants().awaits_reports() {
+            return Ok(());
+        }
+        sleep(SLOT_INTERVAL).await;
+    }
+    let cause =
+        "cannot check the tenant's max_sessions while the sessions of a node are unavailable";
+    Err(Failure::new(ReasonCode::ServerUnavailable, cause))
 }

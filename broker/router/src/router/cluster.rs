@@ -20,6 +20,7 @@ impl Router {
     pub fn join_cluster(&self, cluster: Arc<dyn Cluster>) {
         if self.subscriptions.join_cluster(cluster) {
             self.retained.lock().join_cluster();
+            self.tenants().set_awaits_reports(true);
         }
     }
 

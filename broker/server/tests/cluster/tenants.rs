@@ -3,8 +3,9 @@
 use dunlin_codec::{Packet, Publish, Qos, ReasonCode};
 use dunlin_testkit::fleet::{Device, offer};
 use dunlin_testkit::managed::{get, log_in, log_in_with, password_of, succeed, user};
-use dunlin_testkit::{Wait, id};
+use dunlin_testkit::{Daemon, Wait, id};
 
+use crate::failover::expect_even_replicas;
 use crate::nodes::{NO_FAILOVER, three_nodes_with};
 
 #[test]
@@ -47,6 +48,27 @@ fn quotas_count_all_nodes_and_sessions_stay_separate_in_a_failover() {
         sink.expect_message("t", user.repeat(1000).as_bytes());
         sink.ping();
     }
+}
+
+#[test]
+fn a_store_that_is_missing_after_a_restart_frees_no_session_quota() {
+    let tenants = "tenants = [{ name = 'a', max_sessions = 1 }, { name = 'b' }]\n";
+    let names = "cluster.name = \"n{node}\"\n";
+    let mut nodes = three_nodes_with(&format!("{names}cluster.min_copies = 2\n{tenants}"));
+    expect_even_replicas(&nodes);
+    let ask = |node: &Daemon, client_id: &'static str, user: &'static str| {
+        Wait::seconds(60).some("a decision", || {
+            let (_, reason) = Device::new(client_id, user).persistent().ask(node);
+            (reason != ReasonCode::ServerUnavailable).then_some(reason)
+        })
+    };
+    assert_eq!(ask(&nodes[2], "first", "ada@a"), ReasonCode::Success);
+
+    nodes.iter_mut().for_each(Daemon::crash);
+    nodes[..2].iter_mut().for_each(Daemon::launch_again);
+    nodes[..2].iter_mut().for_each(Daemon::expect_start);
+    assert_eq!(ask(&nodes[0], "second", "ada@b"), ReasonCode::Success);
+    assert_eq!(ask(&nodes[0], "second", "ada@a"), ReasonCode::QuotaExceeded);
 }
 
 #[test]

@@ -90,7 +90,8 @@ pub(crate) enum MessageFrame<'f> {
     Claim(ClaimFrame),
     /// Frame about the wills of clients.
     Will(WillFrame),
-    /// Usage of tenants in the sender's session store.
+    /// Usage of tenants in the sender's session store. From cluster version 6, a frame without tenants ends a report of
+    /// all tenants.
     Usage {
         store: u16,
         tenants: Vec<(&'f str, TenantUsage)>,

@@ -140,6 +140,9 @@ impl MessageHandler {
             MessageFrame::Usage { store, tenants } => {
                 let router = self.incoming.router();
                 let now = router.now().monotonic;
+                if tenants.is_empty() {
+                    router.tenants().record_complete_report(store);
+                }
                 for (name, usage) in tenants {
                     router.tenants().account(name).report(store, usage, now);
                 }

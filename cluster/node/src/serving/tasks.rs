@@ -14,7 +14,7 @@ use crate::serving::orphans::{end_orphans, end_orphans_with_unused_ids};
 use crate::serving::queued_clients::release_client_ids_after_queue_delivery;
 use crate::serving::refusals::announce_refusals;
 use crate::serving::revocations::serve_revocations;
-use crate::serving::tenants::report_usage;
+use crate::serving::tenants::{report_usage, wait_for_first_reports};
 use crate::serving::wills::publish_wills;
 
 /// Starts tasks on this thread that serve other nodes while the node is running.
@@ -32,6 +32,7 @@ pub fn serve_peers(node: &Arc<Node>, router: &Arc<Router>, dispatch: &Rc<RefCell
     spawn_local(release_ids_of_offline_clients(node.clone(), router.clone()));
     spawn_local(announce_refusals(node.clone(), router.clone()));
     spawn_local(report_usage(node.clone(), router.clone()));
+    spawn_local(wait_for_first_reports(node.clone(), router.clone()));
     spawn_local(end_orphans(node.clone(), router.clone(), dispatch.clone()));
     spawn_local(end_orphans_with_unused_ids(
         node.clone(),

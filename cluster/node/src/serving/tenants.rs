@@ -18,6 +18,11 @@ const INTERVALS_PER_FULL_REPORT: u32 = 10;
 /// nodes that are down.
 const INTERVALS_PER_DOWN_NODE_USAGE_REFRESH: u32 = 5;
 const MAX_TENANTS_PER_FRAME: usize = 256;
+/// First cluster version in which a frame without tenants ends each full report.
+const COMPLETE_REPORTS_VERSION: u16 = 6;
+/// Maximum time for which a process waits for the first report of each store. It is long enough for a takeover after a
+/// restart of the whole cluster.
+const FIRST_REPORTS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Periodically reports the tenants' usage on this node to the other nodes. Never returns.
 pub(super) async fn report_usage(node: Arc<Node>, router: Arc<Router>) {
@@ -44,8 +49,39 @@ pub(super) async fn report_usage(node: Arc<Node>, router: Arc<Router>) {
         for part in due.chunks(MAX_TENANTS_PER_FRAME) {
             node.broadcast(&encode_usage(store.get(), part));
         }
+        if round == 0
+            && router.tenants().configured_count() > 0
+            && node.cluster_version() >= COMPLETE_REPORTS_VERSION
+        {
+            node.broadcast(&encode_usage(store.get(), &[]));
+        }
         reported = current;
     }
+}
+
+/// Lets tenants with a session quota create sessions once the usage in all other stores is known, or after
+/// [`FIRST_REPORTS_TIMEOUT`]. Reports are only kept in memory, so the sessions of a store that has been missing since the
+/// start of this process don't count.
+pub(super) async fn wait_for_first_reports(node: Arc<Node>, router: Arc<Router>) {
+    let deadline = router.now().monotonic + FIRST_REPORTS_TIMEOUT;
+    while router.now().monotonic < deadline && !has_all_reports(&node, &router).await {
+        router.next_tick(REPORT_INTERVAL).await;
+    }
+    router.tenants().set_awaits_reports(false);
+}
+
+async fn has_all_reports(node: &Node, router: &Router) -> bool {
+    let tenants = router.tenants();
+    // Before that version, a store that no tenant uses reports nothing. All clients then wait for a missing store.
+    if tenants.configured_count() == 0 || node.cluster_version() < COMPLETE_REPORTS_VERSION {
+        return true;
+    }
+    let Some(view) = node.view().await else {
+        return false;
+    };
+    let own = node.store_id();
+    let mut stores = view.state.stores();
+    stores.all(|(store, _)| Some(store) == own || tenants.has_complete_report(store.get()))
 }
 
 /// Keeps the last usage reports of stores whose node is down. Otherwise, the data in these stores would not count
