@@ -6,8 +6,8 @@ use dunlin_api::messages::{RetainedMessage, RetainedMessages, RetainedSummary};
 use dunlin_codec::Qos;
 use dunlin_router::{Publication, Router};
 use dunlin_session::Message;
-use dunlin_time::ClockReading;
-use dunlin_topic::{Cursor, TopicFilter, TopicName};
+use dunlin_time::{ClockReading, WallTime};
+use dunlin_topic::{Cursor, ScanPage, TopicFilter, TopicName};
 use hyper::StatusCode;
 use tokio::task::yield_now;
 use tokio::time::timeout;
@@ -64,6 +64,30 @@ pub async fn fetch(router: &Router, filter: &str) -> Answer<()> {
     })
 }
 
+/// Like [`Router::scan_retained`], but without expired messages. The router removes them gradually, and in a cluster only
+/// after all nodes have had them for a minute.
+pub fn scan_unexpired(
+    router: &Router,
+    filter: TopicFilter<'_>,
+    from: Option<&Cursor>,
+) -> ScanPage<Message> {
+    let now = router.now().wall;
+    let mut page = router.scan_retained(filter, from);
+    page.matches
+        .retain(|(_, message)| is_unexpired(message, now));
+    page
+}
+
+/// Returns the retained message of a topic, unless it has expired.
+pub fn get_unexpired(router: &Router, topic: TopicName<'_>) -> Option<Message> {
+    let message = router.retained_message(topic)?;
+    is_unexpired(&message, router.now().wall).then_some(message)
+}
+
+fn is_unexpired(message: &Message, now: WallTime) -> bool {
+    message.expires().is_none_or(|at| at > now)
+}
+
 async fn list(call: &Call) -> Answer<RetainedMessages> {
     let (limit, router) = (call.limit(), &call.admin.router);
     let filter = tenant_scope::filter(&call.caller, call.text("filter").unwrap_or("#"))?;
@@ -78,7 +102,7 @@ async fn list(call: &Call) -> Answer<RetainedMessages> {
     let mut from = after.map(Cursor::after);
     let mut page = Vec::new();
     loop {
-        let step = router.scan_retained(filter, from.as_ref());
+        let step = scan_unexpired(router, filter, from.as_ref());
         page.extend(step.matches);
         from = step.next;
         if from.is_none() || page.len() > limit {
@@ -112,7 +136,7 @@ async fn find(call: &Call) -> Answer<Message> {
     let topic = TopicName::new_bounded(topic, usize::MAX);
     let topic = topic.map_err(|error| reply::bad_request(&format!("topic: {error}")))?;
     fetch(&call.admin.router, topic.as_str()).await?;
-    let message = call.admin.router.retained_message(topic);
+    let message = get_unexpired(&call.admin.router, topic);
     message.ok_or_else(|| reply::not_found("this topic has no retained message"))
 }
 

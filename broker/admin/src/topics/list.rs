@@ -17,7 +17,7 @@ use crate::call::Call;
 use crate::context::Admin;
 use crate::http::parameter::{FILTER, LIMIT, Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
-use crate::messages::retained::fetch;
+use crate::messages::retained::{fetch, get_unexpired, scan_unexpired};
 use crate::messages::sparkplug::Decoder;
 use crate::peers::replies::NodeReplies;
 use crate::peers::request::NodeRequest;
@@ -204,7 +204,7 @@ async fn add_retained(admin: &Admin, filter: TopicFilter<'_>, rows: &mut Rows<'_
     rows.start_scan();
     let mut from = None;
     loop {
-        let step = admin.router.scan_retained(filter, from.as_ref());
+        let step = scan_unexpired(&admin.router, filter, from.as_ref());
         for (topic, _) in &step.matches {
             rows.add_retained(topic);
         }
@@ -226,7 +226,7 @@ fn latest_values(nodes: &[NodeActivity]) -> HashMap<&str, &TopicValue> {
 
 fn describe(admin: &Admin, name: &str, row: &Row, recent: Option<&TopicValue>) -> Topic {
     let topic = TopicName::new_bounded(name, usize::MAX).ok();
-    let retained = topic.and_then(|topic| admin.router.retained_message(topic));
+    let retained = topic.and_then(|topic| get_unexpired(&admin.router, topic));
     Topic {
         topic: name.into(),
         is_topic: row.is_topic,

@@ -9,7 +9,7 @@ use super::value::{self, rounded};
 use crate::call::Call;
 use crate::http::parameter::{LIMIT, Parameter, ParameterType};
 use crate::http::reply::Answer;
-use crate::messages::retained::fetch;
+use crate::messages::retained::{fetch, get_unexpired};
 use crate::messages::sparkplug::Decoder;
 use crate::peers::replies::NodeReplies;
 use crate::route::Route;
@@ -43,7 +43,7 @@ async fn values(call: &Call) -> Answer<TopicValues> {
     // Leave out the retained message in replies to other nodes, because the asking node adds it.
     let topic = TopicName::new_bounded(name, usize::MAX).ok();
     let topic = topic.filter(|_| !call.caller.is_node);
-    let retained = topic.and_then(|topic| admin.router.retained_message(topic));
+    let retained = topic.and_then(|topic| get_unexpired(&admin.router, topic));
     let mut retained = retained.map(|message| value::retained(&message, RETAINED_PAYLOAD_BYTES));
     let mut values: Vec<_> = values.take(call.limit()).collect();
     let mut decoder = Decoder::new(&admin.router);

@@ -1,8 +1,10 @@
 //! Retained messages are in one store each, and still reach subscribers on all nodes after failures and removals.
 
 use dunlin_codec::Qos;
-use dunlin_testkit::Daemon;
+use dunlin_testkit::managed::{get, succeed};
+use dunlin_testkit::{Daemon, Wait};
 use rustix::process::Signal;
+use serde_json::json;
 
 use crate::failover::{WAIT, create_session, expect_even_replicas, instances, resume};
 use crate::moves::expect_no_instances;
@@ -155,4 +157,16 @@ fn a_session_in_a_failover_instance_gets_the_messages_of_all_stores() {
     for topic in (0..3).flat_map(topics) {
         device.expect_message(&topic, &PAYLOAD);
     }
+}
+
+#[test]
+fn the_api_hides_expired_messages_before_they_are_removed() {
+    let nodes = three_nodes_with(NAMES);
+    let message =
+        json!({ "topic": "t", "payload": "x", "qos": 1, "retain": true, "expiry_seconds": 3 });
+    succeed(&nodes[0], "POST", "publish", &message);
+    let status = || nodes[0].http("GET", "/api/v1/retained/t", "").0;
+    assert_eq!(status(), 200);
+    Wait::seconds(20).until("the message is hidden", || status() == 404);
+    assert_eq!(get(&nodes[0], "retained?filter=t")["retained"], json!([]));
 }
