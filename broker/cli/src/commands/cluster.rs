@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use dunlin_api::cluster::{Cluster, Member, Token};
 use dunlin_config::{Config, ConfigSource};
 use dunlin_membership::{Recovery, init, recover};
-use dunlin_text::display::node_label;
+use dunlin_text::display::{node_label, split_instance_name};
 use dunlin_text::percent::encode;
 use dunlin_text::timestamps::unix_seconds;
 
@@ -177,11 +177,12 @@ fn describe(status: Cluster) -> String {
     }
     for node in status.nodes.iter().filter(|node| node.replicas.is_empty()) {
         if let Some(replica) = node.outdated_replicas.first() {
-            let (name, holder, lacks) = (
-                node_label(&node.name),
-                &replica.node,
-                promote::describe_changes_replica_may_lack(replica),
-            );
+            let name = match split_instance_name(&node.name) {
+                Some((failed, parent)) => format!("the store of {failed} on {parent}"),
+                None => node.name.clone(),
+            };
+            let holder = &replica.node;
+            let lacks = promote::describe_changes_replica_may_lack(replica);
             output += &format!(
                 "Replication of {name} is degraded: the replica on {holder} may lack {lacks}\n"
             );

@@ -114,7 +114,7 @@ fn a_store_without_a_replica_is_a_problem() {
     let mut second = Daemon::start(&node(0, &join));
     expect_replicas(&first, 2);
     second.crash();
-    expect_in_status(&first, "Problem: store 1 on n0 has no current replica");
+    expect_in_status(&first, "Problem: the store of n0 has no current replica");
     second.start_again();
     WAIT.until("all stores have replicas", || {
         first.metric("cluster_troubles{kind=\"replica\"}") == 0

@@ -144,7 +144,12 @@ fn missing_replicas(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
         if !needs_replica || !is_present(&machine) || store.followers.iter().any(is_present) {
             return None;
         }
-        let subject = format!("store {id} on {}", state.member(machine).ok()?.node.name);
+        let host = &state.member(machine).ok()?.node.name;
+        let subject = match state.preferred_owner(id) {
+            Some(owner) if owner.node.id == machine => format!("the store of {host}"),
+            Some(owner) => format!("the store of {} on {host}", owner.node.name),
+            None => format!("store {id} on {host}"),
+        };
         let text = format!(
             "{subject} has no current replica, so the loss of one disk can lose data. If this lasts longer than a copy \
              of the store takes, check that another node is up and has free disk space"
