@@ -23,8 +23,9 @@ section! {
         /// Access control list in Mosquitto's format. Without it, every client may publish and
         /// subscribe to all topics.
         pub acl_file: Option<PathBuf> = None,
-        /// Whether to withhold a retained message from new subscribers if the ACL file no longer
-        /// allows its publisher to write to the topic. Disable it if such messages remain valid.
+        /// Whether to withhold a retained message from new subscribers if the ACL file or the
+        /// managed rules no longer allow its publisher to write to the topic. Disable it if such
+        /// messages remain valid.
         pub check_retain_source: bool = true,
         /// Whether to accept clients without a client ID and assign one.
         pub allow_zero_length_clientid: bool = true,
