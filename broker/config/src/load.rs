@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -266,7 +265,7 @@ pub(super) fn parse(
 /// but bound to the loopback address.
 fn for_failover_instance(mut config: Config) -> Config {
     for listener in &mut config.listeners {
-        listener.address = ListenAddress::Socket((Ipv4Addr::LOCALHOST, 0).into());
+        listener.address = ListenAddress::OfParent(Box::new(listener.address.clone()));
         listener.proxy_protocol = false;
     }
     config.pid_file = None;

@@ -114,7 +114,7 @@ fn check_quic(config: &Config, listener: &ListenerConfig, path: &str, checker: &
 fn may_overlap(address: &ListenAddress, other: SocketAddr) -> bool {
     let is_same_host = match address {
         ListenAddress::Socket(own) => own.ip().is_unspecified() || own.ip() == other.ip(),
-        ListenAddress::Name { .. } | ListenAddress::Unix(_) => false,
+        ListenAddress::Name { .. } | ListenAddress::Unix(_) | ListenAddress::OfParent(_) => false,
     };
     other.port() != 0
         && address.port() == Some(other.port())

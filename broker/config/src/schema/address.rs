@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
 use dunlin_net::AddressRange;
@@ -25,6 +25,9 @@ pub enum ListenAddress {
     },
     /// Path of a unix socket, written as `unix:/run/dunlin.sock` or as an absolute path.
     Unix(PathBuf),
+    /// Address that the node of a failover instance listens on. It still identifies the listener, but the instance
+    /// binds a free loopback port.
+    OfParent(Box<ListenAddress>),
 }
 
 impl ListenAddress {
@@ -46,6 +49,7 @@ impl ListenAddress {
                 Ok(found)
             }
             ListenAddress::Unix(_) => Ok(Vec::new()),
+            ListenAddress::OfParent(_) => Ok(vec![(Ipv4Addr::LOCALHOST, 0).into()]),
         }
     }
 
@@ -55,6 +59,7 @@ impl ListenAddress {
             ListenAddress::Socket(address) => Some(address.port()),
             ListenAddress::Name { port, .. } => Some(*port),
             ListenAddress::Unix(_) => None,
+            ListenAddress::OfParent(address) => address.port(),
         }
     }
 }
@@ -65,6 +70,7 @@ impl fmt::Display for ListenAddress {
             ListenAddress::Socket(address) => write!(out, "{address}"),
             ListenAddress::Name { host, port } => write!(out, "{host}:{port}"),
             ListenAddress::Unix(path) => write!(out, "unix:{}", path.display()),
+            ListenAddress::OfParent(address) => address.fmt(out),
         }
     }
 }

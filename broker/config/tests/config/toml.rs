@@ -134,6 +134,28 @@ fn values_of_all_types_are_parsed() {
 }
 
 #[test]
+fn listeners_keep_their_labels_in_a_failover_instance() {
+    let request = ConfigRequest {
+        variables: variables(&[
+            ("DUNLIN__LISTENERS__0__ADDRESS", "0.0.0.0:1884"),
+            ("DUNLIN__LISTENERS__1__ADDRESS", "unix:/run/a.sock"),
+        ]),
+        ..ConfigRequest::default()
+    };
+    let loaded = load(&request).expect("valid configuration");
+    let snapshot = dunlin_config::ConfigSnapshot::capture(&loaded);
+    let instance = dunlin_config::FileCopies::default().load(&snapshot, "name", "data".as_ref());
+    let listeners = instance.expect("a copy").config.listeners;
+    // Plugins and rate limits select listeners by these labels.
+    let labels = Vec::from_iter(listeners.iter().map(|listener| listener.label()));
+    assert_eq!(labels, ["0.0.0.0:1884", "unix:/run/a.sock"]);
+    for listener in listeners {
+        let bound = listener.address.resolve().expect("an address");
+        assert_eq!(bound, [([127, 0, 0, 1], 0).into()]);
+    }
+}
+
+#[test]
 fn failover_instances_always_store_on_disk() {
     let request = ConfigRequest {
         variables: variables(&[("DUNLIN__STORE", "memory")]),
