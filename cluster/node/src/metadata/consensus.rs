@@ -486,6 +486,9 @@ impl Consensus {
                     self.raw
                         .mut_store()
                         .set_conf(conf.map_err(io::Error::other)?);
+                    // A restarted node only applies the entries that it knows to be committed. If new voters took
+                    // themselves for learners, they could elect no leader without the earlier voters.
+                    self.disk.write(self.raw.store().hard_state(), &[], true)?;
                     Committed::Other
                 }
             };

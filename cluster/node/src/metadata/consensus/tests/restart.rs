@@ -7,12 +7,18 @@ const SNAPSHOT_BYTES: usize = 60 << 20;
 
 /// Starts one of three voters, with the log on `disk` if there is one.
 fn start(node: NodeId, disk: &MemoryDisk) -> (NodeId, Consensus) {
+    start_with_voters(node, disk, &[1, 2, 3])
+}
+
+/// Starts one of three nodes. A new log has these `voters`, and the other nodes as learners.
+fn start_with_voters(node: NodeId, disk: &MemoryDisk, voters: &[u64]) -> (NodeId, Consensus) {
     let (log, mut restored) = open(disk);
     let is_new = restored.is_empty();
     if is_new {
         restored = RestoredRaftLog::bootstrap(node);
         let mut conf = restored.entries.conf().clone();
-        conf.set_voters(vec![1, 2, 3]);
+        conf.set_voters(voters.to_vec());
+        conf.set_learners((1..=3).filter(|number| !voters.contains(number)).collect());
         restored.entries.set_conf(conf);
     }
     let mut consensus = Consensus::new(node, node.0.get(), restored, log).expect("a whole log");
@@ -67,4 +73,23 @@ fn a_restarted_node_keeps_its_log_and_catches_up_without_a_snapshot() {
     let restarted = &voters.nodes[follower].1;
     assert_eq!(restarted.applied_index(), saved + 20_000);
     assert!(restarted.has_caught_up_since_start());
+}
+
+#[test]
+fn new_voters_elect_a_leader_after_a_crash_without_the_first_one() {
+    let disks = [(); 3].map(|()| MemoryDisk::default());
+    let nodes = (1..)
+        .zip(&disks)
+        .map(|(number, disk)| start_with_voters(id(number), disk, &[1]));
+    let mut voters = Voters {
+        nodes: nodes.collect(),
+        handler: Outbox::default(),
+    };
+    voters.ticks_until_elected();
+    voters.nodes[0].1.change_members(&[id(2), id(3)], &[], &[]);
+    voters.deliver(None);
+
+    let survivors = [2, 3].map(|number| start(id(number), &disks[number as usize - 1].copy()));
+    voters.nodes = survivors.into();
+    voters.ticks_until_elected();
 }
