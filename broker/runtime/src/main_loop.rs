@@ -55,6 +55,8 @@ pub async fn run(
         let changed = config_changed(request, &mut watch, is_invalid, parent.as_deref_mut());
         match next_event(&mut broker, changed, signals, failback_after).await {
             Event::Reload(trigger) => {
+                // New listeners only accept once this thread has yielded, and a hung disk can block the reading.
+                tokio::task::yield_now().await;
                 // Record the modification times before reading the files, so that a change during the read causes
                 // another reload.
                 let mut before = FileWatch::new(&broker.loaded);
