@@ -54,7 +54,7 @@ impl Scenario {
         };
         scenario.mix = faults.to_vec();
         scenario.machines = 3;
-        scenario.may_overlap = matches!(bug, Bug::StandbyNotFollowing | Bug::WillBackupNotAwaited);
+        scenario.may_overlap = bug == Bug::StandbyNotFollowing;
         let settings = &mut scenario.settings;
         settings.replication.copies = 2;
         settings.replication.min_copies = match bug {
@@ -116,8 +116,6 @@ fn faults_revealing(bug: Bug) -> Option<&'static [Fault]> {
         | Bug::ReadinessNotChecked
         | Bug::CasesRunAtEachStart
         | Bug::FailbackKeepsOldLog => &[Fault::Crash],
-        // A node that is cut off accepts a client, and crashes before it can publish the will itself.
-        Bug::WillBackupNotAwaited => &[Fault::Partition, Fault::Crash],
         Bug::FailoverNotNoticed => &[Fault::Suspension],
         Bug::StopNotAnnounced | Bug::ConnectNotHeld => &[Fault::PlannedStop],
         Bug::ShorterLogTrusted => &[Fault::Damage(DamageKind::TruncatedFile)],
