@@ -7,7 +7,7 @@
 //!  socket  listener  unix_socket  inherited                          network
 //!  machine  process  clock                                           resources
 //!  signal  supervisor  service  terminal                             control of the process
-//!  linux  macos  windows                                             calls that only one system has
+//!  linux  shared_memory  macos  windows                              calls that only one system has
 //! ```
 //!
 //! Each function has the variants for all systems side by side. Decision 092 says which guarantees of each system they
@@ -31,6 +31,8 @@ pub mod process;
 pub mod runtime_directory;
 #[cfg(windows)]
 pub mod service;
+#[cfg(target_os = "linux")]
+pub mod shared_memory;
 pub mod signal;
 pub mod socket;
 pub mod supervisor;

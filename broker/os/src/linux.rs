@@ -9,10 +9,13 @@ use std::sync::LazyLock;
 use rustix::process::{Gid, Uid};
 use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
 
-/// Returns the resident memory of a process in bytes, without mapped files such as the program.
+/// Returns the resident memory of a process in bytes, without mapped files on disk, such as the program.
 pub fn private_memory_bytes(process: u32) -> Option<u64> {
-    let status = format!("/proc/{process}/status");
-    proc_bytes(&status, "RssAnon:").or_else(|| proc_bytes(&status, "VmRSS:"))
+    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+    match bytes_of(&status, "RssAnon:") {
+        Some(anonymous) => Some(anonymous + bytes_of(&status, "RssShmem:").unwrap_or(0)),
+        None => bytes_of(&status, "VmRSS:"),
+    }
 }
 
 pub(crate) fn boot_id() -> Option<String> {
@@ -51,7 +54,7 @@ pub(crate) fn switch_user(user: u32, group: u32) -> io::Result<()> {
 }
 
 pub(crate) fn memory_bytes() -> Option<u64> {
-    let machine = proc_bytes("/proc/meminfo", "MemTotal:")?;
+    let machine = bytes_of(&fs::read_to_string("/proc/meminfo").ok()?, "MemTotal:")?;
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let limits = cgroup_memory_limit_files(&groups)
         .into_iter()
@@ -87,9 +90,8 @@ fn cgroup_memory_limit_files(groups: &str) -> Vec<PathBuf> {
     files
 }
 
-/// Reads the size in bytes that a file in `/proc` states for `key`.
-fn proc_bytes(file: &str, key: &str) -> Option<u64> {
-    let text = fs::read_to_string(file).ok()?;
+/// Returns the size in bytes that the text of a file in `/proc` states for `key`.
+fn bytes_of(text: &str, key: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(key))?;
     let number: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     Some(number * 1024)

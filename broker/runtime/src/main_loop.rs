@@ -46,6 +46,11 @@ pub async fn run(
     mut parent: Option<&mut Parent>,
 ) -> Result<(), Error> {
     spawn_housekeeping(&broker);
+    if let Some(failover) = &broker.failover
+        && let Some(tables) = parent.as_mut().and_then(|parent| parent.tables.take())
+    {
+        failover.use_tables_of_parent(tables);
+    }
     let mut watch = FileWatch::new(&broker.loaded).with_baseline(read);
     let mut is_invalid = broker.admin.config.is_fallback();
     let failback_after = parent

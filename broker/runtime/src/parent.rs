@@ -6,6 +6,7 @@ use std::sync::mpsc;
 use std::thread::Builder;
 
 use dunlin_config::{ConfigRequest, ConfigSnapshot, FileCopies, LoadedConfig};
+use dunlin_membership::{ParentSocket, ParentTables};
 use dunlin_os::signal::request_stop;
 use dunlin_os::socket::LocalStream;
 use dunlin_os::supervisor::attach_to_parent;
@@ -22,6 +23,8 @@ use crate::error::Error;
 /// The node that has started this failover instance.
 pub struct Parent {
     pub start: InstanceStart,
+    /// Taken when this instance has started.
+    pub tables: Option<ParentTables>,
     data_dir: PathBuf,
     socket: LocalStream,
     snapshot: watch::Receiver<ConfigSnapshot>,
@@ -31,7 +34,7 @@ pub struct Parent {
 
 /// Receives the messages of the parent node after the first configuration.
 pub struct ParentReader {
-    input: BufReader<LocalStream>,
+    input: BufReader<ParentSocket>,
     snapshot: watch::Sender<ConfigSnapshot>,
     take_over: mpsc::Sender<PathBuf>,
 }
@@ -44,7 +47,8 @@ impl Parent {
     pub fn connect(request: &ConfigRequest) -> io::Result<(Self, ParentReader)> {
         // If the node dies, this instance ends too. Another node then takes over the sessions that it serves.
         let socket = attach_to_parent()?;
-        let mut input = BufReader::new(socket.try_clone()?);
+        let (input, tables) = ParentSocket::new(socket.try_clone()?);
+        let mut input = BufReader::new(input);
         let start = read_message(&mut input)?;
         let ToInstance::Config { bytes } = read_message(&mut input)? else {
             return Err(io::ErrorKind::InvalidData.into());
@@ -55,6 +59,7 @@ impl Parent {
         let (moved, take_over) = mpsc::channel();
         let parent = Parent {
             start,
+            tables: Some(tables),
             data_dir: data_dir.map(|(.., path)| path.into()).unwrap_or_default(),
             socket,
             snapshot,

@@ -254,6 +254,24 @@ impl ClusterStores for Cluster {
     }
 }
 
+/// Socket from which a failover instance reads the messages of its parent node.
+pub struct ParentSocket(dunlin_os::socket::LocalStream);
+
+/// Tables of a parent node, which has none in this build.
+pub struct ParentTables(());
+
+impl ParentSocket {
+    pub fn new(socket: dunlin_os::socket::LocalStream) -> (Self, ParentTables) {
+        (ParentSocket(socket), ParentTables(()))
+    }
+}
+
+impl std::io::Read for ParentSocket {
+    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+        self.0.read(buffer)
+    }
+}
+
 /// Moves sessions between the machines of a cluster. Never constructed in this build.
 pub struct Failover(());
 
@@ -265,6 +283,8 @@ impl Failover {
     pub fn stage_config(&self, _: &LoadedConfig) -> impl FnOnce() + use<> {
         || ()
     }
+
+    pub fn use_tables_of_parent(&self, _: ParentTables) {}
 
     pub fn takeover_obstacle(&self) -> Option<String> {
         None

@@ -16,6 +16,7 @@
 //!    status   nodes   metrics      describe the cluster to operators
 //!  failover                        `Failover`, the interface for moving sessions between machines
 //!    instances   instance          child processes that serve the sessions of other nodes
+//!    shared_tables                 one copy of the filters and locations for all these processes
 //!  recover   remains               new cluster from the stores and replicas on a surviving node
 //!  returning   copier              take the sessions of this node back before it starts
 //!    loader                        reads the store and the metadata log meanwhile
@@ -54,6 +55,7 @@ mod replication;
 mod restored;
 mod returning;
 mod scrub;
+mod shared_tables;
 mod start;
 mod status;
 mod stores;
@@ -68,3 +70,4 @@ pub use failover::Failover;
 pub use members::Member;
 pub use membership::Cluster;
 pub use recover::recover;
+pub use shared_tables::{ParentSocket, ParentTables};

@@ -107,6 +107,7 @@
 //!
 //! ```text
 //!  apply.rs  snapshot.rs  difference.rs  operations on the whole state
+//!  image.rs                              shares its large tables between processes
 //!  proposal.rs  layout.rs  changes.rs    entries of the log, their encoding and their effects
 //!  state.rs                              ClusterState, with its parts in state/
 //!  refusal.rs  wire.rs  ids.rs  join.rs  parts that the other modules share
@@ -122,6 +123,7 @@ mod changes;
 mod difference;
 pub mod hash;
 mod ids;
+mod image;
 mod join;
 mod layout;
 mod proposal;
@@ -136,6 +138,7 @@ pub use ids::{
     ClientHash, ClusterIdentity, Epoch, Generation, Incarnation, NodeId, StoreId, TokenHash,
     UnixTime,
 };
+pub use image::RebasedTables;
 pub use proposal::{Command, MAX_BATCH_BYTES, Proposal, next_batch};
 pub use refusal::Refusal;
 pub use route_name::RouteName;
@@ -143,7 +146,7 @@ pub use snapshot::SnapshotDecoder;
 pub use state::access::max_catalog_entries;
 pub use state::members::{Member, MemberStatus, NodeInfo, RaftRole, Versions};
 pub use state::routes::{Interest, Routes};
-pub use state::sessions::{PersistentSession, SessionTable};
+pub use state::session_table::{PersistentSession, SessionTable};
 pub use state::stores::{OutdatedReplica, RetainedState, SessionStore};
 pub use state::{ClusterState, DEFAULT_MEMBER_LEASE_DURATION, DURABLE_FILTERS_VERSION};
 pub use wire::{DecodeError, wire_enum, wire_struct};

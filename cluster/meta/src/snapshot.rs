@@ -12,7 +12,7 @@ use crate::state::access::StagedEdit;
 use crate::state::invariants;
 use crate::state::members::{Member, MemberStatus};
 use crate::state::routes::Interest;
-use crate::state::sessions::PersistentSession;
+use crate::state::session_table::PersistentSession;
 use crate::state::stores::{OutdatedReplica, RetainedState, SessionStore};
 use crate::wire::{DecodeError, Reader, wire_enum, wire_struct};
 

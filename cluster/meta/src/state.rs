@@ -2,10 +2,12 @@
 
 pub(crate) mod access;
 mod filter_table;
+pub(crate) mod frozen;
 pub(crate) mod invariants;
 mod leaving;
 pub(crate) mod members;
 pub(crate) mod routes;
+pub(crate) mod session_table;
 pub(crate) mod sessions;
 pub(crate) mod stores;
 mod table;
@@ -21,7 +23,8 @@ use crate::ids::{ClientHash, ClusterIdentity, Epoch, NodeId, StoreId, TokenHash,
 use crate::refusal::Refusal;
 use crate::state::access::Access;
 use crate::state::members::{Member, MemberStatus, Members};
-use crate::state::sessions::{PersistentSession, SessionTable, Sessions};
+use crate::state::session_table::{PersistentSession, SessionTable};
+use crate::state::sessions::Sessions;
 use crate::state::stores::{SessionStore, Stores};
 use crate::state::tokens::Tokens;
 

@@ -21,7 +21,7 @@ use std::time::{Duration, SystemTime};
 use dunlin_connection::SessionRequest;
 use dunlin_entries::Versioned;
 use dunlin_log::DiskState;
-use dunlin_meta::{Command, Incarnation, NodeId, StoreId, UnixTime};
+use dunlin_meta::{Command, Incarnation, NodeId, RebasedTables, StoreId, UnixTime};
 use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_peer::{JoinToken, LinkStream, PeerStatus, Transport};
 use dunlin_replication::ReplicaStreams;
@@ -29,7 +29,7 @@ use dunlin_router::{NODE_ISOLATED, Router};
 use dunlin_service::Dispatcher;
 use dunlin_time::Monotonic;
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::clients::attaching::Eviction;
@@ -146,6 +146,15 @@ impl Node {
     /// Returns the state of the cluster as seen by this node, or `None` during shutdown.
     pub async fn view(&self) -> Option<ClusterView> {
         self.metadata.view().await
+    }
+
+    /// Makes the cluster state use tables that were rebased from the state in a [view](Node::view). Returns the
+    /// argument, which has the previous tables, or `None` during shutdown.
+    pub async fn adopt_tables(&self, tables: RebasedTables) -> Option<Box<RebasedTables>> {
+        let (reply, returned) = oneshot::channel();
+        let event = MetadataEvent::AdoptTables(Box::new(tables), reply);
+        self.metadata.send(event);
+        returned.await.ok()
     }
 
     /// Describes each cluster member to which this node has no link: the member's name, for how

@@ -1,7 +1,7 @@
 //! Messages between a node and a failover instance, its child process.
 //!
 //! The standard input of the instance is a unix socket, on which each message is a line of JSON. Both processes run
-//! the same program file, so the format has no version.
+//! the same program file, so the format has no version. A space before a line may carry shared memory.
 
 use std::path::PathBuf;
 use std::time::Duration;

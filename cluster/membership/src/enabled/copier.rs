@@ -216,7 +216,7 @@ async fn copy(
         }
     };
     tokio::select! {
-        never = serve_stores_in_deadlock(&coordinator, config.cluster.takeover) => match never {},
+        never = serve_stores_in_deadlock(&node, &coordinator, config.cluster.takeover) => match never {},
         never = waiting::report_changes(&node, activity, None, report) => match never {},
         error = keep_checking(readiness_checks, &*node, &checks) => Err(error.into()),
         returned = wait_for_store(&node, config, record, parent, loads, &readiness, check_for_deadlock) => returned,
@@ -226,6 +226,7 @@ async fn copy(
 
 /// Runs failover instances from the moment when this node is in a deadlock with other returning nodes.
 async fn serve_stores_in_deadlock(
+    node: &Node,
     coordinator: &FailoverCoordinator<Instances>,
     delay: Duration,
 ) -> Infallible {
@@ -234,6 +235,7 @@ async fn serve_stores_in_deadlock(
     let parent = Some(std::os::unix::process::parent_id());
     tokio::join!(
         coordinator.run(delay),
+        coordinator.host().share_tables(node),
         coordinator
             .host()
             .exchange_memory_use_with_child_processes(parent)

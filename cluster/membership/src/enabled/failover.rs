@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use super::failback;
 use super::instances::Instances;
 use super::membership::Cluster;
+use super::shared_tables::ParentTables;
 
 /// Share of `drain_timeout`, in percent, within which another process must be ready to serve the sessions.
 const DRAIN_TIMEOUT_PERCENT_FOR_HANDOVER_PREPARATION: u32 = 80;
@@ -48,9 +49,11 @@ impl Failover {
                 running.clone(),
                 directory(config),
             ));
+            let node = node.clone();
             spawn_local(async move {
                 tokio::join!(
                     running.run(delay),
+                    running.host().share_tables(&node),
                     running
                         .host()
                         .exchange_memory_use_with_child_processes(None)
@@ -72,6 +75,11 @@ impl Failover {
     pub fn stage_config(&self, loaded: &LoadedConfig) -> impl FnOnce() + use<> {
         let (coordinator, snapshot) = (self.coordinator.clone(), snapshot(loaded));
         move || coordinator.host().configure(snapshot)
+    }
+
+    /// Makes this failover instance use the tables that its parent node shares.
+    pub fn use_tables_of_parent(&self, tables: ParentTables) {
+        spawn_local(tables.follow(self.node.clone()));
     }
 
     /// Describes damage that keeps this node from serving the sessions of another one.

@@ -15,11 +15,13 @@ use dunlin_subsystems::process::instance_channel::{
 };
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Serialize;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::UnixStream;
 use tokio::net::unix::OwnedWriteHalf;
 use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_local;
+
+use super::shared_tables::{Image, log_failure};
 
 /// Maximum number of small messages that wait for an instance.
 const MAX_QUEUED_MESSAGES: usize = 16;
@@ -34,7 +36,8 @@ pub struct Instance {
 }
 
 impl Instance {
-    /// Starts an instance with this data directory. It gets the current value of `config`, and each later one.
+    /// Starts an instance with this data directory. It gets the current value of `config`, and all later values of
+    /// `config` and `image`.
     ///
     /// # Errors
     /// The system refused to start a process.
@@ -42,6 +45,7 @@ impl Instance {
         directory: &Path,
         start: InstanceStart,
         config: watch::Receiver<Rc<ConfigSnapshot>>,
+        image: watch::Receiver<Option<Image>>,
     ) -> io::Result<Self> {
         let (near, far) = std::os::unix::net::UnixStream::pair()?;
         near.set_nonblocking(true)?;
@@ -59,7 +63,7 @@ impl Instance {
             is_loaded: Rc::default(),
         };
         // The task fails when the process has exited, which `is_running` reports.
-        spawn_local(send_messages(output, start, config, queued));
+        spawn_local(send_messages(output, start, config, image, queued));
         let is_loaded = instance.is_loaded.clone();
         spawn_local(async move { is_loaded.set(matches!(input.read_u8().await, Ok(LOADED))) });
         Ok(instance)
@@ -121,6 +125,7 @@ async fn send_messages(
     mut output: OwnedWriteHalf,
     start: InstanceStart,
     mut config: watch::Receiver<Rc<ConfigSnapshot>>,
+    mut image: watch::Receiver<Option<Image>>,
     mut queued: mpsc::Receiver<ToInstance>,
 ) -> io::Result<()> {
     write_line(&mut output, &start).await?;
@@ -138,8 +143,24 @@ async fn send_messages(
                 Some(message) => write_line(&mut output, &message).await?,
                 None => return Ok(()),
             },
+            Ok(()) = image.changed() => {
+                let image = image.borrow_and_update().clone();
+                // The other messages are still needed. If the socket is broken, the next one fails too.
+                if let Some(image) = image
+                    && let Err(error) = send_image(output.as_ref(), &image).await
+                    && error.kind() != io::ErrorKind::BrokenPipe
+                {
+                    log_failure(&error);
+                }
+            }
         }
     }
+}
+
+async fn send_image(socket: &UnixStream, image: &Image) -> io::Result<()> {
+    // The memory must accompany a byte. JSON ignores a space before the next message.
+    let send = || image.0.send(socket, b' ');
+    socket.async_io(Interest::WRITABLE, send).await
 }
 
 async fn write_line(output: &mut OwnedWriteHalf, message: &impl Serialize) -> io::Result<()> {

@@ -1,5 +1,5 @@
-//! All failover instances of this node: starts them, ends them, and shares the configuration and the memory budget with
-//! them.
+//! All failover instances of this node: starts them, ends them, and shares the configuration, the large tables and
+//! the memory budget with them.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -21,15 +21,19 @@ use dunlin_subsystems::process::instance_channel::{InstanceStart, ToInstance};
 use dunlin_subsystems::process::usage;
 use dunlin_subsystems::storage::damaged;
 use dunlin_subsystems::storage::restore::wait_until_unlocked;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::instance::Instance;
 use super::repair;
+use super::shared_tables::{self, Image};
 
 /// Interval at which the memory use of the failover instances is measured.
 const MEMORY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Interval at which a node that shares its tables checks whether an instance still runs.
+const SHARING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The failover instances of this node.
 pub struct Instances {
@@ -38,6 +42,8 @@ pub struct Instances {
     /// Processes by their data directory. For a standby, this is the directory of the replica.
     by_directory: RefCell<BTreeMap<PathBuf, Instance>>,
     config: watch::Sender<Rc<ConfigSnapshot>>,
+    image: watch::Sender<Option<Image>>,
+    process_started: Notify,
 }
 
 impl FailoverHost for Instances {
@@ -165,6 +171,8 @@ impl Instances {
             router,
             by_directory: RefCell::default(),
             config: watch::Sender::new(Rc::new(config)),
+            image: watch::Sender::new(None),
+            process_started: Notify::new(),
         }
     }
 
@@ -199,11 +207,46 @@ impl Instances {
             is_standby,
             min_run_time: options.min_run_time,
         };
-        all.insert(
-            directory.to_owned(),
-            Instance::start(directory, start, self.config.subscribe())?,
-        );
+        let config = self.config.subscribe();
+        let instance = Instance::start(directory, start, config, self.image.subscribe())?;
+        all.insert(directory.to_owned(), instance);
+        self.process_started.notify_one();
         Ok(())
+    }
+
+    /// Shares the node's tables with its instances while any of them runs. Never returns.
+    pub async fn share_tables(&self, node: &Node) {
+        loop {
+            let started = self.process_started.notified();
+            let is_sharing = self.image.borrow().is_some();
+            let image = if !is_sharing {
+                started.await;
+                Image::of(node).await
+            } else if timeout(SHARING_INTERVAL, started).await.is_ok() {
+                Image::of(node).await
+            } else if self.is_any_running() {
+                continue;
+            } else {
+                // Otherwise, the image would keep rows long after they have changed.
+                Ok(None)
+            };
+            let shared = match image {
+                Ok(None) if !is_sharing => Ok(()),
+                Ok(image) => {
+                    self.image.send_replace(image.clone());
+                    shared_tables::rebase(node, image).await
+                }
+                Err(error) => Err(error),
+            };
+            if let Err(error) = shared {
+                shared_tables::log_failure(&error);
+            }
+        }
+    }
+
+    fn is_any_running(&self) -> bool {
+        let mut all = self.by_directory.borrow_mut();
+        all.values_mut().any(Instance::is_running)
     }
 
     /// Kills all instances.

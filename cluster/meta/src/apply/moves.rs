@@ -4,7 +4,7 @@ use crate::apply::transition::Transition;
 use crate::changes::Change;
 use crate::ids::{ClientHash, Generation, NodeId, StoreId};
 use crate::refusal::Refusal;
-use crate::state::sessions::PersistentSession;
+use crate::state::session_table::PersistentSession;
 
 impl Transition<'_> {
     pub fn set_copies(

@@ -6,7 +6,7 @@ use crate::ids::{ClientHash, Generation, Incarnation, NodeId, StoreId, UnixTime}
 use crate::refusal::Refusal;
 use crate::state::members::{MemberStatus, NodeInfo, RaftRole};
 use crate::state::routes::Interest;
-use crate::state::sessions::PersistentSession;
+use crate::state::session_table::PersistentSession;
 use crate::state::stores::{RetainedState, SessionStore};
 
 impl Transition<'_> {

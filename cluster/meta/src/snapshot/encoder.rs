@@ -199,7 +199,7 @@ mod tests {
 
     use super::*;
     use crate::ids::{ClientHash, Generation, NodeId};
-    use crate::state::sessions::PersistentSession;
+    use crate::state::session_table::PersistentSession;
 
     const STORE: StoreId = StoreId::new(1).expect("a valid ID");
 

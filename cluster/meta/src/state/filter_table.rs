@@ -1,7 +1,7 @@
 //! Ordered map from topic filters to a QoS, without an allocation for each filter.
 
 use std::cmp::Ordering;
-use std::fmt;
+use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -15,6 +15,9 @@ const PAGE_TEXT_BYTES: usize = 16 * 1024;
 const SPARE_ROWS: usize = 8;
 /// Room for further filters that a page reserves when its text grows.
 const SPARE_TEXT_BYTES: usize = 128;
+
+/// QoS of a filter, or `None` for the removal of a filter that the [base](super::routes::Routes) has.
+type Qos = Option<u8>;
 
 /// Map from topic filters to a QoS, ordered by [`Key`]. It has copy-on-write pages like a
 /// [`Table`](super::table::Table), but each page keeps the text of all its filters in one string.
@@ -30,6 +33,9 @@ pub(crate) struct Key<'a> {
     pub hash: u64,
     pub filter: &'a str,
 }
+
+/// Hash and filter of a [`Key`], with the same order.
+pub(crate) type OwnedKey = (u64, Box<str>);
 
 #[derive(Clone)]
 struct Page {
@@ -51,7 +57,7 @@ struct Entry {
     hash: u64,
     /// Position in [`Rows::text`] at which the filter ends and the next one starts.
     end: u32,
-    qos: u8,
+    qos: Qos,
 }
 
 impl<'a> Key<'a> {
@@ -61,40 +67,42 @@ impl<'a> Key<'a> {
             filter,
         }
     }
+
+    pub fn into_owned(self) -> OwnedKey {
+        (self.hash, self.filter.into())
+    }
 }
 
 impl FilterTable {
-    pub fn len(&self) -> usize {
-        self.pages.iter().map(|page| page.rows.len()).sum()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.pages.is_empty()
-    }
-
-    pub fn iter(&self) -> impl Iterator<Item = (Key<'_>, u8)> {
+    pub fn iter(&self) -> impl Iterator<Item = (Key<'_>, Qos)> {
         self.pages.iter().flat_map(|page| page.rows.iter())
     }
 
+    /// Returns the rows like [`FilterTable::iter`], but skips the pages that this table shares with a clone.
+    pub fn rows_not_shared_with(&self, clone: &Self) -> impl Iterator<Item = (Key<'_>, Qos)> {
+        let address = |page: &Page| Arc::as_ptr(&page.rows);
+        let shared: HashSet<_> = clone.pages.iter().map(address).collect();
+        let pages = self.pages.iter();
+        let pages = pages.filter(move |page| !shared.contains(&address(page)));
+        pages.flat_map(|page| page.rows.iter())
+    }
+
     /// Returns the filters in the order of [`FilterTable::iter`]. Each page is released when it is reached.
-    pub fn into_rows(self) -> impl Iterator<Item = (Box<str>, u8)> {
+    pub fn into_rows(self) -> impl Iterator<Item = (OwnedKey, Qos)> {
         let pages = Arc::unwrap_or_clone(self.pages).into_iter();
         pages.flat_map(|page| {
-            let mut rows = Vec::<(Box<str>, u8)>::with_capacity(page.rows.len());
-            for (key, qos) in page.rows.iter() {
-                rows.push((key.filter.into(), qos));
-            }
-            rows
+            let rows = page.rows.iter();
+            Vec::from_iter(rows.map(|(key, qos)| (key.into_owned(), qos)))
         })
     }
 
-    pub fn get(&self, key: Key<'_>) -> Option<u8> {
+    pub fn get(&self, key: Key<'_>) -> Option<Qos> {
         let (page, row) = self.find(key);
         row.ok().map(|row| self.pages[page].rows.entries[row].qos)
     }
 
     /// Inserts a filter and returns its previous QoS.
-    pub fn insert(&mut self, key: Key<'_>, qos: u8) -> Option<u8> {
+    pub fn insert(&mut self, key: Key<'_>, qos: Qos) -> Option<Qos> {
         let (page, row) = self.find(key);
         match row {
             Ok(row) => {
@@ -109,7 +117,7 @@ impl FilterTable {
     }
 
     /// Inserts a filter like [`FilterTable::insert`], but much faster if filters are added in ascending order.
-    pub fn append(&mut self, key: Key<'_>, qos: u8) -> Option<u8> {
+    pub fn append(&mut self, key: Key<'_>, qos: Qos) -> Option<Qos> {
         if let Some(Page { rows, .. }) = self.pages_mut().last_mut()
             && !rows.is_full()
             && rows.entries.last().is_some_and(|last| last.hash < key.hash)
@@ -121,7 +129,7 @@ impl FilterTable {
     }
 
     /// Removes a filter and returns its QoS.
-    pub fn remove(&mut self, key: Key<'_>) -> Option<u8> {
+    pub fn remove(&mut self, key: Key<'_>) -> Option<Qos> {
         let (page, Ok(row)) = self.find(key) else {
             return None;
         };
@@ -155,7 +163,7 @@ impl FilterTable {
         }
     }
 
-    fn insert_at(&mut self, page: usize, row: usize, key: Key<'_>, qos: u8) {
+    fn insert_at(&mut self, page: usize, row: usize, key: Key<'_>, qos: Qos) {
         let pages = self.pages_mut();
         // A filter after all others starts a new page, so that insertions in ascending order create full pages.
         let follows_full_page = |last: &Page| last.rows.is_full() && row == last.rows.len();
@@ -215,7 +223,7 @@ impl Rows {
         self.len() >= PAGE_ROWS || self.text.len() >= PAGE_TEXT_BYTES
     }
 
-    fn iter(&self) -> impl Iterator<Item = (Key<'_>, u8)> {
+    fn iter(&self) -> impl Iterator<Item = (Key<'_>, Qos)> {
         (0..self.len()).map(move |row| (self.key(row), self.entries[row].qos))
     }
 
@@ -247,7 +255,7 @@ impl Rows {
         Err(self.len())
     }
 
-    fn insert(&mut self, row: usize, key: Key<'_>, qos: u8) {
+    fn insert(&mut self, row: usize, key: Key<'_>, qos: Qos) {
         let Key { hash, filter } = key;
         if self.len() == self.entries.capacity() {
             self.entries.reserve_exact(SPARE_ROWS);
@@ -270,7 +278,7 @@ impl Rows {
     }
 
     /// Adds a row after all others, and expects further ones. Spare capacity is released when the page is full.
-    fn push(&mut self, key: Key<'_>, qos: u8) {
+    fn push(&mut self, key: Key<'_>, qos: Qos) {
         let Key { hash, filter } = key;
         self.entries.reserve_exact(PAGE_ROWS - self.len());
         self.text.push_str(filter);
@@ -282,7 +290,7 @@ impl Rows {
     }
 
     /// Removes a row and returns its QoS.
-    fn remove(&mut self, row: usize) -> u8 {
+    fn remove(&mut self, row: usize) -> Qos {
         let filter = self.start(row)..self.start(row + 1);
         let removed = self.entries.remove(row);
         for entry in &mut self.entries[row..] {
@@ -304,21 +312,6 @@ impl Rows {
             entry.end -= start as u32;
         }
         Rows { entries, text }
-    }
-}
-
-/// Tables are equal if their rows are, regardless of page boundaries.
-impl PartialEq for FilterTable {
-    fn eq(&self, other: &Self) -> bool {
-        self.iter().eq(other.iter())
-    }
-}
-
-impl fmt::Debug for FilterTable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_map()
-            .entries(self.iter().map(|(key, qos)| (key.filter, qos)))
-            .finish()
     }
 }
 
@@ -366,8 +359,8 @@ mod tests {
                 let key = keys[number];
                 match action {
                     0 => prop_assert_eq!(table.remove(key), twin.remove(&key)),
-                    1 => prop_assert_eq!(table.append(key, action), twin.insert(key, action)),
-                    _ => prop_assert_eq!(table.insert(key, action), twin.insert(key, action)),
+                    1 => prop_assert_eq!(table.append(key, Some(action)), twin.insert(key, Some(action))),
+                    _ => prop_assert_eq!(table.insert(key, Some(action)), twin.insert(key, Some(action))),
                 }
                 prop_assert_eq!(table.get(key), twin.get(&key).copied());
             }
@@ -379,7 +372,6 @@ mod tests {
                 copies.push((table.clone(), twin.clone()));
             }
             for (table, twin) in copies {
-                prop_assert_eq!((table.len(), table.is_empty()), (twin.len(), twin.is_empty()));
                 prop_assert_eq!(Vec::from_iter(table.iter()), Vec::from_iter(twin));
                 for page in table.pages.iter() {
                     prop_assert_eq!(page.first_hash, page.rows.key(0).hash);
@@ -394,7 +386,7 @@ mod tests {
         let filters = device_filters();
         let mut table = FilterTable::default();
         for filter in &filters {
-            table.insert(Key::new(filter), 1);
+            table.insert(Key::new(filter), Some(1));
         }
         let pages = table.pages.iter().map(|Page { rows, .. }| {
             rows.entries.capacity() * size_of::<Entry>() + rows.text.capacity()
@@ -410,14 +402,14 @@ mod tests {
         keys.sort_unstable();
         let mut table = FilterTable::default();
         for key in &keys {
-            table.insert(*key, 1);
+            table.insert(*key, Some(1));
         }
         assert_eq!(table.pages.len(), 100);
         let mut appended = FilterTable::default();
         for key in &keys {
-            appended.append(*key, 1);
+            appended.append(*key, Some(1));
         }
-        assert!(appended == table && appended.pages.len() == 100);
+        assert!(appended.iter().eq(table.iter()) && appended.pages.len() == 100);
         for Page { rows, .. } in appended.pages.iter() {
             assert_eq!(rows.text.capacity(), rows.text.len());
         }
@@ -432,7 +424,7 @@ mod tests {
         let mut table = FilterTable::default();
         for number in 0..20 {
             let filter = "x".repeat(PAGE_TEXT_BYTES + number);
-            table.insert(Key::new(&filter), 1);
+            table.insert(Key::new(&filter), Some(1));
         }
         assert!(table.pages.iter().all(|page| page.rows.len() <= 2));
     }

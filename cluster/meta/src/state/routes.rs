@@ -1,7 +1,11 @@
 //! Topic filters that the sessions of one session store subscribe to.
 
+use std::fmt;
+
 use crate::hash::hash_with;
+use crate::join::{difference, overlay};
 use crate::state::filter_table::{FilterTable, Key};
+use crate::state::frozen::FrozenFilters;
 
 /// Highest QoS (0 to 2) that the subscribers of one session store requested for a filter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -18,9 +22,14 @@ pub struct Interest {
 /// The filter of a partition is listed under its [`RouteName`](crate::RouteName).
 ///
 /// Clones share their data, so cloning is much faster than building the same map again.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Default)]
 pub struct Routes {
-    table: FilterTable,
+    /// Filters in an image that other processes share. Empty unless [`ClusterState::rebase`](crate::ClusterState::rebase)
+    /// was used.
+    base: FrozenFilters,
+    /// Filters that differ from `base`.
+    changes: FilterTable,
+    len: usize,
     /// Sum of the hashes of all filters with their QoS.
     hash: u64,
 }
@@ -32,27 +41,27 @@ impl Routes {
         if self.is_empty() {
             return None;
         }
-        self.table.get(Key::new(filter))
+        self.get_by_key(Key::new(filter))
     }
 
     /// Returns each filter with the highest subscribed QoS.
     pub fn iter(&self) -> impl Iterator<Item = (&str, u8)> {
-        self.table.iter().map(|(key, qos)| (key.filter, qos))
+        self.rows().map(|(key, qos)| (key.filter, qos))
     }
 
     /// Returns the number of filters.
     pub fn len(&self) -> usize {
-        self.table.len()
+        self.len
     }
 
     /// Returns whether there are no filters.
     pub fn is_empty(&self) -> bool {
-        self.table.is_empty()
+        self.len == 0
     }
 
     /// Returns each filter with the highest subscribed QoS, in ascending order of the keys.
     pub(crate) fn rows(&self) -> impl Iterator<Item = (Key<'_>, u8)> {
-        self.table.iter()
+        overlay(self.base.iter(), self.changes.iter())
     }
 
     /// Returns the number of filters that are in at least one of the two tables.
@@ -60,10 +69,8 @@ impl Routes {
         if self.len() > other.len() {
             return other.union_len(self);
         }
-        let only_here = self
-            .table
-            .iter()
-            .filter(|(key, _)| other.table.get(*key).is_none());
+        let rows = self.rows();
+        let only_here = rows.filter(|(key, _)| other.get_by_key(*key).is_none());
         other.len() + only_here.count()
     }
 
@@ -76,34 +83,94 @@ impl Routes {
     /// Sets the QoS of a filter, or removes the filter if `qos` is `None`. Returns whether this changed anything.
     pub(crate) fn set(&mut self, filter: &str, qos: Option<u8>) -> bool {
         let key = Key::new(filter);
-        let before = match qos {
-            Some(qos) => self.table.insert(key, qos),
-            None => self.table.remove(key),
+        let in_base = self.base.get(key);
+        let change = if qos == in_base {
+            self.changes.remove(key)
+        } else {
+            self.changes.insert(key, qos)
         };
-        self.update_hash(key, before, qos);
+        let before = change.unwrap_or(in_base);
+        self.record_change(key, before, qos);
         before != qos
     }
 
     /// Sets the QoS of a filter like [`Routes::set`], but much faster if filters are added in the order of the table.
     pub(crate) fn append(&mut self, filter: &str, qos: u8) {
         let key = Key::new(filter);
-        let before = self.table.append(key, qos);
-        self.update_hash(key, before, Some(qos));
-    }
-
-    fn update_hash(&mut self, key: Key<'_>, before: Option<u8>, after: Option<u8>) {
-        let [added, removed] =
-            [after, before].map(|qos| qos.map_or(0, |qos| hash_with(key.hash, &[qos])));
-        self.hash = self.hash.wrapping_add(added).wrapping_sub(removed);
-        debug_assert!(
-            !self.table.is_empty() || self.hash == 0,
-            "the hash has filters that the table lacks"
-        );
+        let change = self.changes.append(key, Some(qos));
+        let before = change.unwrap_or_else(|| self.base.get(key));
+        self.record_change(key, before, Some(qos));
     }
 
     /// Returns each filter with the highest subscribed QoS, in the order of [`Routes::iter`].
     pub(crate) fn into_filters(self) -> impl Iterator<Item = (Box<str>, u8)> {
-        self.table.into_rows()
+        let rows = overlay(self.base.into_rows(), self.changes.into_rows());
+        rows.map(|((_, filter), qos)| (filter, qos))
+    }
+
+    /// Returns equal routes that only store their differences from `base`. Visits all filters.
+    pub(crate) fn rebased(&self, base: FrozenFilters) -> Routes {
+        let mut changes = FilterTable::default();
+        for (key, qos) in difference(base.iter(), self.rows()) {
+            changes.append(key, qos);
+        }
+        Routes {
+            base,
+            changes,
+            ..*self
+        }
+    }
+
+    /// Continues with the memory of `rebased`, which is equal to `earlier`, an earlier clone of these routes. Visits only
+    /// the pages that have changed since.
+    pub(crate) fn adopt(&mut self, earlier: &Routes, rebased: &Routes) {
+        if self.is_empty() {
+            *self = Routes::default();
+        } else if self.base.is_same(&earlier.base) {
+            let before = earlier.changes.rows_not_shared_with(&self.changes);
+            let now = self.changes.rows_not_shared_with(&earlier.changes);
+            let mut next = rebased.clone();
+            for (key, _) in difference(before, now) {
+                next.set(key.filter, self.get_by_key(key));
+            }
+            debug_assert_eq!((next.len, next.hash), (self.len, self.hash));
+            *self = next;
+        }
+    }
+
+    /// Returns the number of rows that aren't in the base.
+    #[cfg(test)]
+    pub(crate) fn private_rows(&self) -> usize {
+        self.changes.iter().count()
+    }
+
+    fn get_by_key(&self, key: Key<'_>) -> Option<u8> {
+        self.changes.get(key).unwrap_or_else(|| self.base.get(key))
+    }
+
+    fn record_change(&mut self, key: Key<'_>, before: Option<u8>, after: Option<u8>) {
+        self.len += usize::from(after.is_some());
+        self.len -= usize::from(before.is_some());
+        let [added, removed] =
+            [after, before].map(|qos| qos.map_or(0, |qos| hash_with(key.hash, &[qos])));
+        self.hash = self.hash.wrapping_add(added).wrapping_sub(removed);
+        debug_assert!(
+            !self.is_empty() || self.hash == 0,
+            "the hash has filters that the table lacks"
+        );
+    }
+}
+
+/// Routes are equal if their filters are, wherever they are stored.
+impl PartialEq for Routes {
+    fn eq(&self, other: &Self) -> bool {
+        (self.len, self.hash) == (other.len, other.hash) && self.rows().eq(other.rows())
+    }
+}
+
+impl fmt::Debug for Routes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.iter()).finish()
     }
 }
 

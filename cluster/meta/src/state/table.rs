@@ -1,5 +1,6 @@
 //! Ordered map with cheap clones.
 
+use std::collections::HashSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -31,6 +32,15 @@ struct Page<K, V> {
 impl<K: Ord + Clone, V: Clone> Table<K, V> {
     pub fn iter(&self) -> impl Iterator<Item = &(K, V)> {
         self.pages.iter().flat_map(|page| page.rows.iter())
+    }
+
+    /// Returns the rows like [`Table::iter`], but skips the pages that this table shares with a clone.
+    pub fn rows_not_shared_with(&self, clone: &Self) -> impl Iterator<Item = &(K, V)> {
+        let address = |page: &Page<K, V>| Arc::as_ptr(&page.rows);
+        let shared: HashSet<_> = clone.pages.iter().map(address).collect();
+        let pages = self.pages.iter();
+        let pages = pages.filter(move |page| !shared.contains(&address(page)));
+        pages.flat_map(|page| page.rows.iter())
     }
 
     pub fn get(&self, key: &K) -> Option<&V> {

@@ -373,6 +373,11 @@ impl Metadata {
                 // The caller may have stopped waiting, so errors are ignored.
                 let _ = reply.send(self.view(now));
             }
+            MetadataEvent::AdoptTables(tables, reply) => {
+                self.member.adopt_tables(&tables);
+                // The caller may have stopped waiting, so errors are ignored.
+                let _ = reply.send(tables);
+            }
             MetadataEvent::TransferLeadership => self.transfer_leadership(),
             MetadataEvent::AuthorityReplaced => {
                 let state = self.member.state_machine.state();

@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 use dunlin_codec::ReasonCode;
 use dunlin_entries::Versioned;
 use dunlin_meta::{
-    Change, ClusterState, Command, DecodeError, MemberStatus, NodeId, Proposal, RouteName, StoreId,
+    Change, ClusterState, Command, DecodeError, MemberStatus, NodeId, Proposal, RebasedTables,
+    RouteName, StoreId,
 };
 use dunlin_peer::{REMOVED_MESSAGE, Transport};
 use dunlin_router::{NODE_ISOLATED, Router};
@@ -141,6 +142,13 @@ impl LocalMember {
                 .handle_own_node_up(member.epoch, member.process);
             self.proposals.handle_own_node_down();
         }
+    }
+
+    /// Makes the cluster state and the session directory use the memory of these tables.
+    pub fn adopt_tables(&mut self, tables: &RebasedTables) {
+        self.state_machine.adopt_tables(tables);
+        let sessions = self.state_machine.state().session_table();
+        self.effects.directory.share_sessions(sessions);
     }
 
     /// Records for operators that a store was deleted, if it had sessions. Call it before `perform`, which removes the

@@ -5,7 +5,7 @@ use std::sync::mpsc::Sender;
 
 use bytes::Bytes;
 use dunlin_log::DiskState;
-use dunlin_meta::{Command, Epoch, NodeId, Refusal};
+use dunlin_meta::{Command, Epoch, NodeId, RebasedTables, Refusal};
 use dunlin_peer::Channel;
 use dunlin_session::Message;
 use tokio::sync::oneshot;
@@ -46,6 +46,8 @@ pub(crate) enum MetadataEvent {
     WaitUntilLogged(oneshot::Sender<()>),
     /// Requests the current state of the cluster.
     GetView(oneshot::Sender<ClusterView>),
+    /// Makes the cluster state use these tables. The reply returns them, so that another thread frees the previous ones.
+    AdoptTables(Box<RebasedTables>, oneshot::Sender<Box<RebasedTables>>),
     /// Makes another voter the leader of the metadata log.
     TransferLeadership,
     /// This node has replaced the certificate authority.

@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
-use dunlin_meta::{Change, ClusterState, Incarnation, Member, NodeId, Proposal, Refusal};
+use dunlin_meta::{
+    Change, ClusterState, Incarnation, Member, NodeId, Proposal, RebasedTables, Refusal,
+};
 
 use crate::metadata::failover_record::FailoverRecord;
 
@@ -56,6 +58,11 @@ impl StateMachine {
     /// Returns the current state for another thread. Later entries don't change the result.
     pub fn share_state(&self) -> Arc<ClusterState> {
         self.state.clone()
+    }
+
+    /// Calls [`ClusterState::adopt`], which leaves the content of the state unchanged.
+    pub fn adopt_tables(&mut self, tables: &RebasedTables) {
+        Arc::make_mut(&mut self.state).adopt(tables);
     }
 
     /// Set if another node serves this node's session store, or has served it unnoticed, so that this process cannot

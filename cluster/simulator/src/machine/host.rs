@@ -144,6 +144,11 @@ impl FailoverHost for SimulatedHost {
     async fn create_instance(&self, node: &Node, store: StoreId, name: &str) -> io::Result<()> {
         let environment = &self.machine.environment;
         let view = node.view().await.ok_or(io::ErrorKind::NotConnected)?;
+        // Like a real node with many sessions, this one continues from an image of its tables.
+        let mut image = Vec::new();
+        view.state.write_image(&mut image)?;
+        let tables = view.state.rebase(Some(image.into()));
+        node.adopt_tables(tables.map_err(io::Error::other)?).await;
         let info = environment.new_node(name.into());
         self.machine.begin_step("failovers proposed", store);
         let start = Command::StartFailover {

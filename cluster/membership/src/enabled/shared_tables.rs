@@ -1,0 +1,108 @@
+//! Lets a node and its failover instances use one copy of the cluster's filters and session locations. Decision 100
+//! describes it.
+
+use std::io::{self, Read};
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dunlin_node::Node;
+use dunlin_os::shared_memory::{self, SharedMemory};
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+
+/// Number of sessions and filters below which sharing them would save less than a megabyte.
+const MIN_ROWS: usize = 20_000;
+
+/// Image of a node's tables, as [`ClusterState::write_image`](dunlin_node::ClusterState::write_image) writes it.
+#[derive(Clone)]
+pub struct Image(pub Arc<SharedMemory>);
+
+/// Socket from which a failover instance reads the messages of its parent node.
+pub struct ParentSocket {
+    socket: UnixStream,
+    images: watch::Sender<Option<Image>>,
+}
+
+/// The images that a [`ParentSocket`] receives.
+pub struct ParentTables(watch::Receiver<Option<Image>>);
+
+impl Image {
+    /// Writes an image of the node's tables. Returns `None` if they are small, or during shutdown.
+    pub async fn of(node: &Node) -> io::Result<Option<Self>> {
+        let view = node.view().await;
+        let Some(view) = view.filter(|view| view.state.image_rows() >= MIN_ROWS) else {
+            return Ok(None);
+        };
+        let write = move || SharedMemory::new(|out| view.state.write_image(out));
+        Ok(Some(Image(Arc::new(spawn_blocking(write).await??))))
+    }
+}
+
+impl AsRef<[u8]> for Image {
+    fn as_ref(&self) -> &[u8] {
+        (*self.0).as_ref()
+    }
+}
+
+impl ParentSocket {
+    pub fn new(socket: UnixStream) -> (Self, ParentTables) {
+        let (images, received) = watch::channel(None);
+        (ParentSocket { socket, images }, ParentTables(received))
+    }
+}
+
+impl Read for ParentSocket {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let (bytes, file) = shared_memory::receive(&self.socket, buffer)?;
+        match file.map(SharedMemory::map) {
+            Some(Ok(memory)) => drop(self.images.send_replace(Some(Image(Arc::new(memory))))),
+            Some(Err(error)) => log_failure(&error),
+            None => {}
+        }
+        Ok(bytes)
+    }
+}
+
+impl ParentTables {
+    /// Makes the failover instance use each image of its parent node. Returns when the parent has exited.
+    pub(super) async fn follow(mut self, node: Arc<Node>) {
+        while self.0.changed().await.is_ok() {
+            let Some(image) = self.0.borrow_and_update().clone() else {
+                continue;
+            };
+            let rebased = rebase(&node, Some(image.clone())).await;
+            // The comparison has read all pages, but they already count towards `limits.memory` in the parent.
+            if let Err(error) = rebased.and_then(|()| image.0.release_pages()) {
+                log_failure(&error);
+            }
+        }
+    }
+}
+
+/// Makes a process keep only the differences between its tables and an image. Without an image, it keeps all rows again.
+pub async fn rebase(node: &Node, image: Option<Image>) -> io::Result<()> {
+    let Some(view) = node.view().await else {
+        return Ok(());
+    };
+    let bytes = image.as_ref().map(|image| image.as_ref().len());
+    let tables = spawn_blocking(move || view.state.rebase(image.map(Bytes::from_owner))).await?;
+    let previous = node.adopt_tables(tables.map_err(io::Error::other)?).await;
+    spawn_blocking(move || drop(previous)).await?;
+    match bytes {
+        Some(bytes) => tracing::info!(
+            bytes,
+            "sharing the cluster's filters and session locations with the other processes of this node"
+        ),
+        None => tracing::debug!("stopped sharing the cluster's filters and session locations"),
+    }
+    Ok(())
+}
+
+pub fn log_failure(error: &io::Error) {
+    tracing::warn!(
+        %error,
+        "cannot share the cluster's filters and session locations between this node and its failover instance; each \
+         keeps its own copy, which needs more memory"
+    );
+}
