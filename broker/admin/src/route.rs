@@ -61,6 +61,8 @@ pub struct Route {
     pub handler: BoxedHandler,
     /// Function that merges the replies of all nodes; `None` if one node handles the request alone.
     pub merge: Option<Box<dyn Fn(NodeReplies) -> Reply + Send + Sync>>,
+    /// Whether a failover instance has all that its failed node would contribute to the merged response.
+    pub is_about_stores: bool,
     /// Whether the audit log includes the `topic` in the request body.
     pub logs_topic: bool,
     /// Whether a GET route hands out messages or credentials, so that the audit trail records its requests.
@@ -90,6 +92,7 @@ impl Route {
             has_error_details: false,
             handler: Box::new(move |call| Box::pin(async move { to_reply(handler(&call).await) })),
             merge: None,
+            is_about_stores: false,
             logs_topic: false,
             is_export: false,
             is_open_to_tenants: false,
@@ -259,6 +262,16 @@ impl Route {
                 let checked = replies.without_refusals();
                 checked.map_or_else(|refusal| refusal, NodeReplies::first_success)
             })),
+            ..self
+        }
+    }
+
+    /// Marks a route for all nodes as one about the contents of session stores, such as sessions and queues. A node then
+    /// isn't reported as missing if its failover instance answers.
+    #[must_use]
+    pub fn about_stores(self) -> Self {
+        Route {
+            is_about_stores: true,
             ..self
         }
     }

@@ -327,6 +327,10 @@ impl Member {
     pub fn matches(&self, text: &str) -> bool {
         self.name == text
     }
+
+    pub fn is_served_by(&self, _: &Member) -> bool {
+        false
+    }
 }
 
 impl Cluster {

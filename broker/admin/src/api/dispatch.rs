@@ -149,8 +149,14 @@ async fn respond(route: &Route, call: Call, node_request: &NodeRequest) -> Reply
         },
         (Some(_), None) => (vec![own.await], Vec::new()),
         (None, None) => {
-            let (own, (mut replies, missing)) =
-                tokio::join!(own, node_request.send_to_all(cluster));
+            let others = async {
+                if route.is_about_stores {
+                    node_request.send_to_all_stores(cluster).await
+                } else {
+                    node_request.send_to_all(cluster).await
+                }
+            };
+            let (own, (mut replies, missing)) = tokio::join!(own, others);
             replies.insert(0, own);
             (replies, missing)
         }

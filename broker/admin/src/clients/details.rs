@@ -41,10 +41,12 @@ pub fn routes() -> Vec<Route> {
         Route::get("clients/{id}", "One client and its session", details_of)
             .with_parameters(&[NODE])
             .on_all_nodes(merge_details)
+            .about_stores()
             .open_to_tenants(),
         Route::delete("clients/{id}", "Disconnect a client (0x98)", disconnect)
             .with_parameters(&[SESSION, NODE])
             .on_all_nodes_with_first_success()
+            .about_stores()
             .open_to_tenants(),
         Route::get(
             "client",
@@ -53,10 +55,12 @@ pub fn routes() -> Vec<Route> {
         )
         .with_parameters(&[ID, NODE])
         .on_all_nodes(merge_details)
+        .about_stores()
         .open_to_tenants(),
         Route::delete("client", about_disconnect, disconnect)
             .with_parameters(&[ID, SESSION, NODE])
             .on_all_nodes_with_first_success()
+            .about_stores()
             .open_to_tenants(),
     ]
 }

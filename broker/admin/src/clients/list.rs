@@ -69,6 +69,7 @@ pub fn routes() -> Vec<Route> {
     vec![
         route
             .on_all_nodes(|answers| Ok(merge_pages(answers)))
+            .about_stores()
             .open_to_tenants(),
     ]
 }

@@ -28,10 +28,12 @@ pub fn routes() -> Vec<Route> {
         Route::post("client/purge", about, purge_client_queue)
             .with_parameters(&[ID, NODE])
             .on_all_nodes_with_first_success()
+            .about_stores()
             .open_to_tenants(),
         Route::post("bridges/{name}/purge", about_bridge, purge_bridge_queue)
             .with_parameters(&[NODE])
-            .on_all_nodes(add_up),
+            .on_all_nodes(add_up)
+            .about_stores(),
     ]
 }
 

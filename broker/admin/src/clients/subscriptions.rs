@@ -35,6 +35,7 @@ pub fn routes() -> Vec<Route> {
         route
             .with_parameters(PARAMETERS)
             .on_all_nodes(merge)
+            .about_stores()
             .open_to_tenants(),
     ]
 }

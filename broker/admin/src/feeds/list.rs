@@ -29,16 +29,20 @@ pub fn routes() -> Vec<Route> {
     vec![
         Route::get("queues", "Declared queues with their state", queues)
             .on_all_nodes(merge_queues)
+            .about_stores()
             .open_to_tenants(),
         Route::get("queues/{name}", "One queue and its workers", queue)
             .on_all_nodes(merge_one::<Queue>)
+            .about_stores()
             .open_to_tenants(),
         Route::get("streams", "Streams with their state", streams)
             .with_parameters(&[TOPIC])
             .on_all_nodes(merge_streams)
+            .about_stores()
             .open_to_tenants(),
         Route::get("streams/{name}", "One stream and its readers", stream)
             .on_all_nodes(merge_one::<Stream>)
+            .about_stores()
             .open_to_tenants(),
     ]
 }

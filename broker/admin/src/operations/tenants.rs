@@ -18,6 +18,7 @@ pub fn routes() -> Vec<Route> {
         route
             .with_parameters(&[NODE])
             .on_all_nodes(merge)
+            .about_stores()
             .open_to_tenants(),
         delete::route(),
     ]

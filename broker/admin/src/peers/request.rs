@@ -44,6 +44,9 @@ pub struct NodeRequest {
 
 pub type BoxError = Box<dyn Error + Send + Sync>;
 
+/// Node that was asked, with its reply or the reason why there is none.
+type Outcome = (Member, Result<NodeReply, BoxError>);
+
 impl NodeRequest {
     /// Copies an API request, to send it to other nodes. The copy leaves out the parameter `node`, and unknown
     /// parameters.
@@ -157,6 +160,24 @@ impl NodeRequest {
         cluster: &Cluster,
         is_selected: impl Fn(&str) -> bool,
     ) -> (Vec<NodeReply>, Vec<String>) {
+        into_replies_and_missing(self.fetch_from_each(cluster, is_selected).await)
+    }
+
+    /// Like [`send_to_all`](Self::send_to_all), for a request about the contents of session stores. Leaves out a node
+    /// that is down or starting if its failover instance has answered.
+    pub async fn send_to_all_stores(&self, cluster: &Cluster) -> (Vec<NodeReply>, Vec<String>) {
+        let outcomes = self.fetch_from_each(cluster, |_| true).await;
+        let (mut kept, mut failed): (Vec<_>, Vec<_>) = outcomes.into_iter().partition(has_answered);
+        failed.retain(|(node, _)| !kept.iter().any(|(other, _)| node.is_served_by(other)));
+        kept.append(&mut failed);
+        into_replies_and_missing(kept)
+    }
+
+    async fn fetch_from_each(
+        &self,
+        cluster: &Cluster,
+        is_selected: impl Fn(&str) -> bool,
+    ) -> Vec<Outcome> {
         let mut tasks = JoinSet::new();
         let members = cluster.other_members().await.into_iter();
         for member in members.filter(|member| is_selected(&member.name)) {
@@ -167,19 +188,7 @@ impl NodeRequest {
                 (member, reply.map_err(BoxError::from).flatten())
             });
         }
-        let mut replies_by_member = tasks.join_all().await;
-        replies_by_member.sort_by(|(one, _), (other, _)| one.name.cmp(&other.name));
-        let (mut replies, mut missing) = (Vec::new(), Vec::new());
-        for (member, reply) in replies_by_member {
-            match reply {
-                Ok(reply) => replies.push(reply),
-                Err(error) => {
-                    tracing::debug!(node = member.name, %error, "admin request to another node got no reply");
-                    missing.push(member.name);
-                }
-            }
-        }
-        (replies, missing)
+        tasks.join_all().await
     }
 
     /// Sends the request to one node, and returns the body of the response while it is still being received.
@@ -233,6 +242,29 @@ impl NodeRequest {
             _ => CHANGE_TIMEOUT,
         }
     }
+}
+
+/// Returns whether a node has handled a request, even if it doesn't have what was asked for.
+fn has_answered((_, reply): &Outcome) -> bool {
+    reply
+        .as_ref()
+        .is_ok_and(|reply| reply.status.is_success() || reply.status == StatusCode::NOT_FOUND)
+}
+
+/// Returns the replies and the names of the nodes that didn't reply, both sorted by name.
+fn into_replies_and_missing(mut outcomes: Vec<Outcome>) -> (Vec<NodeReply>, Vec<String>) {
+    outcomes.sort_by(|(one, _), (other, _)| one.name.cmp(&other.name));
+    let (mut replies, mut missing) = (Vec::new(), Vec::new());
+    for (member, reply) in outcomes {
+        match reply {
+            Ok(reply) => replies.push(reply),
+            Err(error) => {
+                tracing::debug!(node = member.name, %error, "admin request to another node got no reply");
+                missing.push(member.name);
+            }
+        }
+    }
+    (replies, missing)
 }
 
 async fn find(cluster: &Cluster, node: &str) -> Result<Member, Reply> {

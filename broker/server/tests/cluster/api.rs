@@ -5,7 +5,8 @@ use dunlin_testkit::{Daemon, Wait};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::nodes::{cluster_command, three_nodes_with};
+use crate::failover::{create_session, expect_even_replicas, resume};
+use crate::nodes::{NO_FAILOVER, cluster_command, three_nodes_with};
 
 const NAMES: &str = "cluster.name = \"dunlin-{node}\"\n";
 
@@ -57,7 +58,7 @@ fn clients_are_sorted_by_rate_across_nodes() {
 
 #[test]
 fn every_node_lists_and_disconnects_the_clients_of_all_nodes() {
-    let mut nodes = three_nodes_with(NAMES);
+    let mut nodes = three_nodes_with(&format!("{NAMES}{NO_FAILOVER}"));
     let mut clients = [0, 1, 2].map(|at| {
         let mut client = nodes[at].client(&format!("client {at}"));
         client.subscribe(&format!("to/{at}"), Qos::AtLeastOnce);
@@ -129,6 +130,36 @@ fn every_node_lists_and_disconnects_the_clients_of_all_nodes() {
     assert_eq!(seen["missing"], json!(["dunlin-2"]));
     assert_eq!(seen["nodes"][0]["this"], true);
     assert_eq!(seen["nodes"][1]["clients"], 1);
+}
+
+#[test]
+fn a_failed_node_is_only_missing_where_its_failover_instance_cannot_answer() {
+    let mut nodes = three_nodes_with(NAMES);
+    create_session(&nodes[2], "patient");
+    expect_even_replicas(&nodes);
+    nodes[2].crash();
+    resume(&nodes[0], "patient").disconnect();
+    for path in [
+        "clients",
+        "subscriptions",
+        "queues",
+        "streams",
+        "bridges",
+        "tenants",
+    ] {
+        Wait::seconds(30).until(path, || get(&nodes[0], path)["missing"] == json!([]));
+    }
+    let clients = get(&nodes[0], "clients");
+    assert_eq!(list(&clients, "clients", "client_id"), ["patient"]);
+    let (status, text) = nodes[0].http("GET", "/api/v1/clients/nobody", "");
+    assert!(status == 404 && !text.contains("missing"), "{text}");
+    for path in ["nodes", "listeners", "drops"] {
+        assert_eq!(
+            get(&nodes[0], path)["missing"],
+            json!(["dunlin-2"]),
+            "{path}"
+        );
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ use dunlin_testkit::{Daemon, Events, Wait, free_port};
 use serde_json::Value;
 
 use crate::mixed::cluster_of;
-use crate::nodes::expect_voters;
+use crate::nodes::{NO_FAILOVER, expect_voters};
 use crate::reference::{current_binary, reference_binary};
 
 const WAIT: Wait = Wait::seconds(30).every_ms(100);
@@ -74,8 +74,9 @@ fn other_nodes_answer_only_for_the_tenant() {
 #[test]
 fn a_node_of_the_earlier_release_answers_for_the_tenant_or_is_missing() {
     let (earlier, current) = (reference_binary(), current_binary());
+    let settings = format!("{NO_FAILOVER}{TENANTS}");
     let [mut old, new, _third] =
-        cluster_of([&*earlier, &*current, &*current], free_port(), TENANTS);
+        cluster_of([&*earlier, &*current, &*current], free_port(), &settings);
     expect_voters(&new, 3);
     add_token(&new);
     let _clients = ["ada@acme2", "ada@acme"].map(|user| Device::new("pump", user).connect(&old));

@@ -1,17 +1,24 @@
 //! The other nodes of the cluster.
 
-use dunlin_node::{Node, NodeId};
+use dunlin_node::{ClusterState, MemberStatus, Node, NodeId};
 
 /// Another node of the cluster.
 pub struct Member {
     pub name: String,
     pub(super) id: NodeId,
+    /// Failover instance that is ready with this member's session store.
+    failover_instance: Option<NodeId>,
 }
 
 impl Member {
     /// Whether `text` is the name or the ID of this member.
     pub fn matches(&self, text: &str) -> bool {
         self.name == text || self.id.to_string() == text
+    }
+
+    /// Whether `other` is a failover instance that serves the sessions of this member.
+    pub fn is_served_by(&self, other: &Member) -> bool {
+        self.failover_instance == Some(other.id)
     }
 }
 
@@ -25,6 +32,15 @@ pub async fn other_members(node: &Node) -> Vec<Member> {
     let others = others.map(|member| Member {
         name: member.name.clone(),
         id: member.id,
+        failover_instance: ready_failover_instance(&view.state, member.id),
     });
     others.collect()
+}
+
+fn ready_failover_instance(state: &ClusterState, node: NodeId) -> Option<NodeId> {
+    let store = state.member(node).ok()?.store;
+    let owner = state.store(store)?.owner;
+    let is_instance = owner != node && state.failover_parent(owner).is_some();
+    let is_ready = state.member(owner).ok()?.status == MemberStatus::Ready;
+    (is_instance && is_ready).then_some(owner)
 }
