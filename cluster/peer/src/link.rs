@@ -28,7 +28,7 @@ use quinn::{Connection, RecvStream, SendStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 
-use crate::endpoints::close_reason::CloseReason;
+use crate::endpoints::close_reason::{CloseReason, REMOVED_MESSAGE};
 use crate::endpoints::connection::{
     BULK_CONNECTION, CONNECTION_COUNT, CONTROL_CONNECTION, FRAME_CONNECTION_COUNT,
     STREAMS_CONNECTION, channel_of,
@@ -159,12 +159,17 @@ async fn run(
     paths.close(closing).await;
     written.await;
     readers.count().await;
-    tracing::info!(
-        node = %peer.node,
-        %reason,
-        "disconnected from another cluster node, see the field `reason`; reconnecting unless that node was removed or \
-         this node is stopping"
-    );
+    // A removal is the normal end of a failover instance, so the process logs what it means when it exits.
+    if reason == REMOVED_MESSAGE {
+        tracing::debug!(node = %peer.node, "another cluster node has closed its link to this former member");
+    } else {
+        tracing::info!(
+            node = %peer.node,
+            %reason,
+            "disconnected from another cluster node, see the field `reason`; reconnecting unless that node was removed or \
+             this node is stopping"
+        );
+    }
     peer.paths.end();
     peer.link_ended(&reason);
     local.handler.disconnected(peer.node, &reason);

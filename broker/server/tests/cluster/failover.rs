@@ -161,6 +161,25 @@ fn an_instance_exits_after_the_failback_even_if_it_hangs() {
 }
 
 #[test]
+fn a_failback_is_not_logged_as_the_removal_of_a_node() {
+    let mut nodes = three_nodes_with("cluster.name = \"n{node}\"\n");
+    create_session(&nodes[0], "patient");
+    expect_even_replicas(&nodes);
+    let at = follower(&nodes, 0);
+    nodes[0].crash();
+    let _client = resume(&nodes[at], "patient");
+    nodes[0].start_again();
+    WAIT.until("the failback", || instances(&nodes[at]).is_empty());
+    // The instance shares the log of its parent, so all its lines precede this one.
+    nodes[at].signal(Signal::HUP);
+    nodes[at].expect_log("configuration reloaded");
+    assert!(nodes[at].has_logged(" failover_instance=\""));
+    for text in ["this node was removed", "this node is being removed"] {
+        assert!(!nodes[at].has_logged(text), "{text}");
+    }
+}
+
+#[test]
 fn returning_nodes_with_the_only_replicas_of_each_other_get_their_sessions_back() {
     // With this setting, a node that is down stays a follower.
     const ALL_COPIES: &str = "cluster.min_copies = 3\n";

@@ -365,25 +365,32 @@ impl LocalMember {
     /// Disconnects all clients, because the leader is about to remove this node.
     pub fn prepare_removal(&self) {
         self.stop_serving();
-        if self.service.update(false) == Some(ServiceChange::Interrupted) {
+        if self.service.update(false) != Some(ServiceChange::Interrupted) {
+            return;
+        }
+        let message = if self.is_failover_instance() {
+            tracing::info!("this failover instance is ending, disconnecting all clients");
+            "the failover has ended"
+        } else {
             tracing::info!(
                 "this node is being removed from the cluster, disconnecting all clients"
             );
-            self.router
-                .close_connections(ReasonCode::UseAnotherServer, REMOVED_MESSAGE);
-        }
+            REMOVED_MESSAGE
+        };
+        self.router
+            .close_connections(ReasonCode::UseAnotherServer, message);
+    }
+
+    fn is_failover_instance(&self) -> bool {
+        let state = self.state_machine.state();
+        state.failover_parent(self.node_id()).is_some()
     }
 
     /// Stops serving clients if another node refuses a link because this node was removed. The links of a removed node
     /// often end before the node gets the log entry with its removal.
     pub fn stop_serving_if_removed(&self) {
         // A failover instance hands over its clients before it is removed.
-        let is_instance = self
-            .state_machine
-            .state()
-            .failover_parent(self.node_id())
-            .is_some();
-        if is_instance || self.service.is_removed() {
+        if self.is_failover_instance() || self.service.is_removed() {
             return;
         }
         if self.transport.is_refused_as_removed() {

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use quinn::Connection;
 use tokio::sync::{Notify, mpsc, watch};
 
-use crate::endpoints::close_reason::CloseReason;
+use crate::endpoints::close_reason::{CloseReason, REMOVED_MESSAGE};
 use crate::endpoints::connection::{
     CONTROL_CONNECTION, FRAME_CONNECTION_COUNT, channel_of, max_buffered_bytes,
 };
@@ -128,8 +128,10 @@ impl Peer {
         let since = progress.disconnected_since;
         let is_warning = since.is_none_or(|since| since.elapsed() >= WARNING_DELAY);
         let entry = (reason.clone(), is_warning);
-        // A failover instance has no address until it has started.
-        if !progress.addresses.is_empty() && !progress.logged_errors.contains(&entry) {
+        // A failover instance has no address until it has started, and normally ends by being removed. Any removed
+        // process logs why it exits.
+        let is_expected = progress.addresses.is_empty() || reason == REMOVED_MESSAGE;
+        if !is_expected && !progress.logged_errors.contains(&entry) {
             let (node, addresses) = (self.node, &progress.addresses);
             if is_warning {
                 tracing::warn!(%node, ?addresses, error = %reason, "cannot connect to another cluster node, retrying");
