@@ -4,20 +4,23 @@
 //! more pass then covers the sessions that were visited earlier, however many changes have arrived meanwhile.
 //!
 //! Passes leave out the stored sessions that aren't loaded yet. Each of these gets all changes so far when it is loaded.
+//! A separate search loads those of deleted users, which would otherwise keep counting towards limits and quotas.
 
 #[cfg(test)]
 mod tests;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use dunlin_auth::Login;
 use dunlin_connection::is_reserved_client_id;
 use dunlin_router::{Router, Session};
 use tokio::sync::watch;
 use tokio::task::spawn_local;
+use tokio::time::sleep;
 
 use crate::session_terms::SessionTerms;
 use crate::sessions;
@@ -25,6 +28,9 @@ use crate::sessions;
 /// Maximum number of sessions to which changed users and access rules are applied in a single call, which then takes
 /// about a millisecond. With more sessions, a background task applies them in steps.
 const MAX_IMMEDIATE_SESSIONS: usize = 1_000;
+/// Time from a change to the search for unloaded sessions of deleted users. One search then covers a series of changes,
+/// and a regular node has usually loaded all its sessions.
+const SEARCH_DELAY: Duration = Duration::from_secs(5);
 
 /// Reviews all sessions after each change of users or access rules that can affect them.
 pub struct SessionReview(Rc<SessionReviewState>);
@@ -36,6 +42,8 @@ struct SessionReviewState {
     terms: RefCell<Option<SessionTerms>>,
     /// Users and access rules for sessions that are loaded later. The router drops them after the last session.
     load_terms: RefCell<Weak<SessionTerms>>,
+    /// Number of changes that no finished search for unloaded sessions has covered. Its task runs while this isn't 0.
+    unsearched_changes: Cell<u64>,
     progress: watch::Sender<Progress>,
     /// Whether a session has had a user name with [`Login::Unknown`]. A new user of that name ends such a session.
     has_unknown_logins: Arc<AtomicBool>,
@@ -61,6 +69,7 @@ impl SessionReview {
             router,
             terms: RefCell::default(),
             load_terms: RefCell::default(),
+            unsearched_changes: Cell::new(0),
             progress: watch::Sender::default(),
             has_unknown_logins: Arc::default(),
         }))
@@ -71,6 +80,13 @@ impl SessionReview {
     pub fn apply_to_all_sessions(&self, terms: SessionTerms) {
         let shared = &self.0;
         shared.apply_to_unloaded_sessions(&terms);
+        if !terms.policies.is_empty() && !shared.router.are_all_sessions_loaded() {
+            let earlier = shared.unsearched_changes.get();
+            shared.unsearched_changes.set(earlier + 1);
+            if earlier == 0 {
+                spawn_local(shared.clone().load_sessions_of_deleted_users());
+            }
+        }
         let mut pending = shared.terms.borrow_mut();
         match &mut *pending {
             Some(pending) => pending.replace_with_newer(terms),
@@ -172,6 +188,24 @@ impl SessionReviewState {
             }
         };
         self.router.set_load_hook(Box::new(enforce));
+    }
+
+    /// Loads the stored sessions of deleted users, which ends them. Repeats this if users change meanwhile.
+    async fn load_sessions_of_deleted_users(self: Rc<Self>) {
+        while self.unsearched_changes.get() > 0 {
+            sleep(SEARCH_DELAY).await;
+            let covered = self.unsearched_changes.get();
+            let terms = self.load_terms.borrow().upgrade();
+            if let Some(terms) = terms {
+                self.router
+                    .load_sessions_of_clients(|client_id, client| {
+                        terms.is_user_deleted(client_id, client)
+                    })
+                    .await;
+            }
+            let remaining = self.unsearched_changes.get() - covered;
+            self.unsearched_changes.set(remaining);
+        }
     }
 
     /// Applies the changed users and access rules to every session. Starts over if they change again meanwhile.

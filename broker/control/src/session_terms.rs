@@ -76,6 +76,12 @@ impl SessionTerms {
         );
     }
 
+    /// Returns whether the user of an offline client was deleted.
+    pub(crate) fn is_user_deleted(&self, client_id: &str, mut client: ClientInfo) -> bool {
+        let is_connected = false;
+        self.login_status(client_id, &mut client, is_connected) == Some(LoginStatus::Deleted)
+    }
+
     /// Calls [`revoke_certificate`] if the lists of the client's listener revoke its certificate.
     fn enforce_revocation_lists(&self, router: &Router, session: &Arc<Session>) {
         if self.revocation_lists.is_empty() {

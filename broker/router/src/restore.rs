@@ -92,13 +92,7 @@ impl RestoredSession {
         }
         if let Some(identity) = self.identity.as_deref().and_then(ClientIdentity::decode) {
             let listener = sessions.restored_listeners.lock().share(&identity.listener);
-            session.set_client_info(ClientInfo {
-                user: identity.user.as_deref().map(Into::into),
-                listener: Some(listener),
-                login: identity.login,
-                is_local: !identity.is_remote,
-                ..ClientInfo::default()
-            });
+            session.set_client_info(restored_client_info(&identity, listener));
             session
                 .subscriptions
                 .lock()
@@ -152,5 +146,16 @@ impl RestoredSession {
         }
         drop(shard);
         session
+    }
+}
+
+/// Returns what a stored identity tells about a client. `listener` is the name of the identity's listener.
+pub(crate) fn restored_client_info(identity: &ClientIdentity, listener: Arc<str>) -> ClientInfo {
+    ClientInfo {
+        user: identity.user.as_deref().map(Into::into),
+        listener: Some(listener),
+        login: identity.login,
+        is_local: !identity.is_remote,
+        ..ClientInfo::default()
     }
 }

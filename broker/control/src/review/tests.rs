@@ -11,11 +11,12 @@ use dunlin_journal::{Change, ClientIdentity, SubscriptionFlags, SubscriptionStat
 use dunlin_log::{MemoryDisk, Options};
 use dunlin_net::Transport;
 use dunlin_router::ports::{Store, Urgency};
-use dunlin_router::{AttachRequest, Publication, Settings};
+use dunlin_router::{AttachRequest, Publication, Revocation, Settings};
 use dunlin_session::{ServerOptions, SessionId};
 use dunlin_store::DiskStore;
 use dunlin_time::Clock;
 use dunlin_topic::TopicName;
+use tokio::task::LocalSet;
 
 use super::*;
 
@@ -99,20 +100,46 @@ async fn resume(router: &Arc<Router>, client_id: &str) -> (bool, usize) {
     )
 }
 
-#[tokio::test]
-async fn an_unloaded_session_of_a_deleted_user_delivers_no_message() {
-    let router = start();
-    let file = PasswordFile::parse(Path::new("users"), &format!("ada:{HASH}\n"));
+/// Returns terms whose password file has only this user.
+fn terms_with_user(user: &str) -> SessionTerms {
+    let file = PasswordFile::parse(Path::new("users"), &format!("{user}:{HASH}\n"));
     let users = PasswordAuthenticator::new(file, Arc::default()).unwrap();
     let policy = AccessPolicy::new(AllowAnonymous::No).with_password_file("users".into(), users);
-    let review = SessionReview::new(router.clone());
-    review.apply_to_all_sessions(SessionTerms {
+    SessionTerms {
         policies: vec![(LISTENER.into(), Arc::new(policy))],
         ..SessionTerms::default()
-    });
-    publish(&router);
-    assert_eq!(resume(&router, "ada").await, (true, 1));
-    assert_eq!(resume(&router, "bob").await, (false, 0));
+    }
+}
+
+#[tokio::test]
+async fn an_unloaded_session_of_a_deleted_user_delivers_no_message() {
+    let test = async {
+        let router = start();
+        let review = SessionReview::new(router.clone());
+        review.apply_to_all_sessions(terms_with_user("ada"));
+        publish(&router);
+        assert_eq!(resume(&router, "ada").await, (true, 1));
+        assert_eq!(resume(&router, "bob").await, (false, 0));
+    };
+    LocalSet::new().run_until(test).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unloaded_session_of_a_deleted_user_ends_without_being_used() {
+    let test = async {
+        let router = start();
+        let review = SessionReview::new(router.clone());
+        let revocation = |client_id: &str| router.session_if_loaded(client_id)?.revocation();
+        review.apply_to_all_sessions(terms_with_user("ada"));
+        sleep(2 * SEARCH_DELAY).await;
+        assert_eq!(revocation("bob"), Some(Revocation::Session));
+        assert_eq!(router.unloaded_client_ids(), [Arc::<str>::from("ada")]);
+
+        review.apply_to_all_sessions(terms_with_user("eve"));
+        sleep(2 * SEARCH_DELAY).await;
+        assert_eq!(revocation("ada"), Some(Revocation::Session));
+    };
+    LocalSet::new().run_until(test).await;
 }
 
 #[tokio::test]

@@ -3,14 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_journal::SessionRecord;
+use dunlin_journal::{ClientIdentity, SessionRecord};
 use dunlin_metrics::{Counter, WorkerCounters};
 use dunlin_session::SessionId;
 use dunlin_time::WallTime;
 
 use super::Router;
-use crate::restore::RestoredSession;
+use crate::restore::{RestoredSession, restored_client_info};
 use crate::restore_plan::RestorePlan;
+use crate::sessions::client_info::ClientInfo;
 use crate::sessions::session::Session;
 use crate::sessions::unloaded::{LoadHook, Loader};
 
@@ -80,6 +81,29 @@ impl Router {
             });
             for client_id in expiring {
                 self.sessions.directory.unloaded.load_client(&client_id);
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Loads the stored sessions for whose client ID and client `is_wanted` returns `true`. Skips sessions without a
+    /// stored identity. Yields to other tasks in between.
+    pub async fn load_sessions_of_clients(&self, is_wanted: impl Fn(&str, ClientInfo) -> bool) {
+        let unloaded = &self.sessions.directory.unloaded;
+        for ids in unloaded.ids().chunks(SESSIONS_PER_STEP) {
+            // The identities are copied, so that `is_wanted` doesn't run while the store is locked.
+            let mut clients = Vec::with_capacity(ids.len());
+            self.store.visit_sessions(ids, &mut |_, record| {
+                clients.push((record.client_id.clone(), record.identity.clone()));
+            });
+            for (client_id, identity) in clients {
+                let Some(identity) = identity.as_deref().and_then(ClientIdentity::decode) else {
+                    continue;
+                };
+                let client = restored_client_info(&identity, identity.listener.as_str().into());
+                if is_wanted(&client_id, client) {
+                    unloaded.load_client(&client_id);
+                }
             }
             tokio::task::yield_now().await;
         }
