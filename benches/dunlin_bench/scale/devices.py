@@ -23,12 +23,14 @@ import argparse
 import base64
 import contextlib
 import hashlib
+import heapq
 import json
 import os
 import pathlib
 import resource
 import secrets
 import signal
+import statistics
 import subprocess
 import tempfile
 import time
@@ -37,7 +39,7 @@ from collections.abc import Callable, Iterator
 from .. import mqtt
 from ..brokers import Dunlin, cluster, private_file
 from ..command import program
-from ..observers import Observer
+from ..observers import Observer, Samples
 from ..processes import HOST, Failure, output, process_tree
 from ..report import Report, median, number, print_table
 from . import probes
@@ -51,6 +53,8 @@ MIN_DEVICES = 10
 MAX_SETTLE_SECONDS = 10
 # CPU seconds per second below which the nodes together count as idle.
 IDLE_LOAD = 0.2
+# Number of the bystander's longest waits that are printed for each step.
+SHOWN_WAITS = 5
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -104,6 +108,15 @@ def password_hash(password: str) -> str:
     salt = os.urandom(12)
     digest = hashlib.sha512(password.encode() + salt).digest()
     return f"$6${base64.b64encode(salt).decode()}${base64.b64encode(digest).decode()}"
+
+
+def describe_waits(samples: Samples, start: float) -> str:
+    """Lists the longest waits with the second after `start` in which each began, and the usual waits for comparison."""
+    longest = heapq.nlargest(SHOWN_WAITS, samples, key=lambda sample: sample[1])
+    listed = ", ".join(f"{took * 1000:.0f} ms at {max(at - start, 0):.1f} s" for at, took in longest)
+    waits = sorted(took * 1000 for _, took in samples)
+    p99 = waits[len(waits) * 99 // 100]
+    return f"{listed}; median {statistics.median(waits):.0f} ms and p99 {p99:.0f} ms of {len(waits)} messages"
 
 
 class Fleet:
@@ -165,8 +178,10 @@ class Fleet:
             self.record(f"{name}, per second", count / (time.monotonic() - start))
             busiest = max(node.cpu_seconds() - used for node, used in zip(self.nodes, before))
             self.record(f"{name}, CPU us on the busiest node", busiest / count * 1e6)
-            waits.append(max(took for _, took in bystander.finish()))
+            samples = bystander.finish()
+            waits.append(max(took for _, took in samples))
             self.record(f"{name}, longest wait of the bystander, s", waits[-1])
+            print(f"  {name}, waits of the bystander: {describe_waits(samples, start)}", flush=True)
 
         observe("new devices", self.devices, lambda: self.visit("register", range(self.devices)))
         observe("clean sessions", len(self.storm), lambda: self.visit("clean", self.storm))
