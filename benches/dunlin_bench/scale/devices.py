@@ -40,7 +40,7 @@ from .. import mqtt
 from ..brokers import Dunlin, cluster, private_file
 from ..command import program
 from ..observers import Observer, Samples
-from ..processes import HOST, Failure, output, process_tree
+from ..processes import HOST, Failure, output, process_tree, proportional_bytes
 from ..report import Report, median, number, print_table
 from . import probes
 
@@ -198,9 +198,12 @@ class Fleet:
         self.resume(victim, through=self.nodes[0]).close()
         self.record_time("failover: a session of the killed node is served", start)
         self.settle()
-        after, before = max(zip(map(megabytes, survivors), memory_before), key=lambda it: it[0] - it[1])
+        host, before = max(zip(survivors, memory_before), key=lambda it: megabytes(it[0]) - it[1])
+        after = megabytes(host)
         self.record("failover: memory of the node that takes over, MB", after)
         self.record("failover: that memory, relative to before", after / before)
+        proportional = sum(map(proportional_bytes, process_tree(host.child.pid)))
+        self.record("failover: that memory, with shared pages divided, MB", proportional / 1e6)
 
     def fail_back(self) -> None:
         first, victim = self.nodes[0], self.nodes[-1]

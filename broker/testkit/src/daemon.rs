@@ -242,7 +242,13 @@ impl Daemon {
     /// Sends a signal to the process.
     #[cfg(target_os = "linux")]
     pub fn signal(&self, signal: rustix::process::Signal) {
-        crate::send_signal(rustix::process::Pid::from_child(&self.process), signal);
+        crate::send_signal(self.pid(), signal);
+    }
+
+    /// Returns the ID of the process.
+    #[cfg(target_os = "linux")]
+    pub fn pid(&self) -> rustix::process::Pid {
+        rustix::process::Pid::from_child(&self.process)
     }
 
     /// Waits for a log line that contains `text`, and returns it. Lines that were already read are not searched again.

@@ -49,6 +49,7 @@ mod scheduled_backups;
 mod secret;
 mod sessions;
 mod shared;
+mod shared_tables;
 mod sign_in;
 mod slow_disk;
 mod slow_link;
