@@ -2,12 +2,13 @@
 
 mod burst;
 mod expanded;
+mod header;
 #[cfg(test)]
 mod tests;
 
 use std::borrow::Cow;
 use std::fmt;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use dunlin_codec::{PacketType, Properties, PropertyContext, Qos};
 use dunlin_time::WallTime;
 use triomphe::ThinArc;
 
+use self::header::Header;
 use crate::provenance::split_mark;
 use crate::{MessageId, Provenance, SessionId, packed_source};
 
@@ -26,48 +28,29 @@ use crate::{MessageId, Provenance, SessionId, packed_source};
 #[derive(Clone)]
 pub struct Message(ThinArc<Header, u8>);
 
-struct Header {
-    /// The [`MessageId`], or 0 if the message isn't stored.
-    id: AtomicU64,
-    /// Stamp that orders the retained messages of a topic: the greater one is newer. See [`Message::stamp`].
-    stamp: AtomicU64,
-    /// Arrival of the message, see [`Message::arrival`]. The lowest bit is set if another node sent the message; the
-    /// others contain the time. 0 if unknown.
-    arrival: AtomicU64,
-    publisher: SessionId,
-    /// The payload, if it has its own allocation instead of being stored inline. This is the case if it is larger than
-    /// [`MAX_INLINE_PAYLOAD_BYTES`], or if [`Message::from_packet`] shares it with the received packet.
-    shared_payload: Option<Box<Bytes>>,
-    /// Position of the payload. It follows the topic, the properties if there are any, the time of expiry if there is
-    /// one, and the provenance.
-    payload_start: u32,
-    topic_length: u16,
-    qos: Qos,
-    /// Bit set of the flags [`RETAIN`], [`HELD_UNTIL_DURABLE`], [`BURST`], [`BURST_HAS_PROPERTIES`], [`EXPIRES`],
-    /// [`HAS_PROPERTIES`] and [`HAS_SOURCE_MARK`].
-    flags: AtomicU8,
-}
-
-/// Memory use of a message in addition to its topic, properties and payload, in bytes.
-const HEADER_BYTES: usize = size_of::<Header>() + 2 * size_of::<usize>();
+/// Memory use of a message in addition to its topic, properties and payload, in bytes: its header, reference count and
+/// length, and 8 bytes for the allocator's rounding. It must not change, because stored references to pages include it.
+const HEADER_BYTES: usize = 48 + 2 * size_of::<usize>();
 
 /// Size above which a payload gets its own allocation. It would otherwise be copied twice, and leave a scratch buffer
 /// of its size.
 const MAX_INLINE_PAYLOAD_BYTES: usize = 64 * 1024;
 
-const RETAIN: u8 = 1;
-const HELD_UNTIL_DURABLE: u8 = 2;
+/// Bits of the flags that contain the QoS.
+const QOS_MASK: u8 = 3;
+const RETAIN: u8 = 4;
+const HELD_UNTIL_DURABLE: u8 = 8;
 /// Flag for a [`Message`] that contains a burst of several messages. In place of the payload, it has the number of
-/// messages (two bytes), the total length of their payloads (two bytes), and their packets.
-const BURST: u8 = 4;
-const BURST_HAS_PROPERTIES: u8 = 8;
+/// messages (two bytes), the total length of their payloads (two bytes), whether they have properties (one byte), and
+/// their packets.
+const BURST: u8 = 16;
 /// Flag for a message whose time of expiry follows its properties. The time isn't in the header, because most messages
 /// have none.
-const EXPIRES: u8 = 16;
+const EXPIRES: u8 = 32;
 /// Flag for a message whose properties follow its topic, preceded by their length in four bytes.
-const HAS_PROPERTIES: u8 = 32;
+const HAS_PROPERTIES: u8 = 64;
 /// Flag for a message whose provenance is followed by the mark of a [`packed_source`].
-const HAS_SOURCE_MARK: u8 = 64;
+const HAS_SOURCE_MARK: u8 = 128;
 
 /// Time and source of a message's arrival in this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -175,29 +158,24 @@ impl Message {
     #[cold]
     fn with_payload(parts: MessageParts<'_>, payload: Bytes, scratch: &mut Vec<u8>) -> Self {
         let flags = parts.write_without_payload(scratch);
-        let payload = Box::new(payload);
         Message::with_content(parts, flags, scratch, scratch.len(), Some(payload))
     }
 
-    #[inline]
+    #[inline(always)]
     fn with_content(
         parts: MessageParts<'_>,
         flags: u8,
         content: &[u8],
         payload_start: usize,
-        shared_payload: Option<Box<Bytes>>,
+        shared_payload: Option<Bytes>,
     ) -> Self {
-        let head = Header {
-            id: AtomicU64::new(0),
-            stamp: AtomicU64::new(0),
-            arrival: AtomicU64::new(0),
-            publisher: parts.publisher,
+        let head = Header::new(
+            parts.publisher,
+            flags | parts.qos as u8,
+            parts.topic.len() as u16,
+            payload_start as u32,
             shared_payload,
-            payload_start: payload_start as u32,
-            topic_length: parts.topic.len() as u16,
-            qos: parts.qos,
-            flags: AtomicU8::new(flags),
-        };
+        );
         Message(ThinArc::from_header_and_slice(head, content))
     }
 
@@ -263,13 +241,19 @@ impl Message {
     }
 
     /// Returns the session of the publisher; [`SessionId::SERVER`] for messages of the server itself.
+    #[inline]
     pub fn publisher(&self) -> SessionId {
-        self.0.header.header.publisher
+        self.0.header.header.publisher()
     }
 
     /// Returns the QoS of the publication.
+    #[inline]
     pub fn qos(&self) -> Qos {
-        self.0.header.header.qos
+        match self.0.header.header.flags().load(Ordering::Relaxed) & QOS_MASK {
+            0 => Qos::AtMostOnce,
+            1 => Qos::AtLeastOnce,
+            _ => Qos::ExactlyOnce,
+        }
     }
 
     /// Returns the RETAIN flag of the publication.
@@ -284,13 +268,14 @@ impl Message {
 
     /// Withholds the message from subscribers until its publication is committed. Call it before the message is queued.
     pub fn hold_until_durable(&self) {
-        let flags = &self.0.header.header.flags;
+        let flags = self.0.header.header.flags();
         flags.fetch_or(HELD_UNTIL_DURABLE, Ordering::Relaxed);
     }
 
     /// Returns whether any of these flags is set.
+    #[inline]
     fn has_any_flag(&self, flags: u8) -> bool {
-        self.0.header.header.flags.load(Ordering::Relaxed) & flags != 0
+        self.0.header.header.flags().load(Ordering::Relaxed) & flags != 0
     }
 
     /// Returns the time after which the message is no longer delivered, or `None` if it doesn't expire.
@@ -365,7 +350,7 @@ impl Message {
     #[inline]
     pub fn payload(&self) -> &[u8] {
         debug_assert!(!self.has_any_flag(BURST), "a burst has no single payload");
-        match &self.0.header.header.shared_payload {
+        match self.0.header.header.shared_payload() {
             None => &self.0.slice[self.payload_start()..],
             Some(payload) => payload,
         }
@@ -376,7 +361,8 @@ impl Message {
     #[inline(always)]
     pub(crate) fn topic_and_payload_if_no_properties(&self) -> Option<(&[u8], &[u8])> {
         let header = &self.0.header.header;
-        if header.shared_payload.is_some() || self.has_any_flag(HAS_PROPERTIES | EXPIRES | BURST) {
+        if header.shared_payload().is_some() || self.has_any_flag(HAS_PROPERTIES | EXPIRES | BURST)
+        {
             return None;
         }
         let (head, payload) = self.0.slice.split_at_checked(self.payload_start())?;
@@ -386,7 +372,7 @@ impl Message {
     /// Returns the total bytes of topic name, properties and payload.
     #[inline]
     pub fn content_bytes(&self) -> usize {
-        let shared_payload = self.0.header.header.shared_payload.as_deref();
+        let shared_payload = self.0.header.header.shared_payload();
         let payload = shared_payload.map_or(self.0.slice.len() - self.payload_start(), Bytes::len);
         self.topic_length() + self.encoded_forwarded_properties().len() + payload
     }
@@ -398,7 +384,7 @@ impl Message {
     #[inline(always)]
     pub fn memory_bytes(&self) -> usize {
         if self.has_any_flag(HAS_PROPERTIES | HAS_SOURCE_MARK | EXPIRES | BURST)
-            || self.0.header.header.shared_payload.is_some()
+            || self.0.header.header.shared_payload().is_some()
         {
             return self.memory_bytes_slow_path();
         }
@@ -416,8 +402,9 @@ impl Message {
         })
     }
 
+    #[inline]
     fn topic_length(&self) -> usize {
-        self.0.header.header.topic_length.into()
+        self.0.header.header.topic_length()
     }
 
     fn expiry_length(&self) -> usize {
@@ -437,7 +424,7 @@ impl Message {
 
     #[inline]
     fn payload_start(&self) -> usize {
-        self.0.header.header.payload_start as usize
+        self.0.header.header.payload_start()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use dunlin_codec::{Burst, Qos};
 
-use super::{BURST, BURST_HAS_PROPERTIES, HEADER_BYTES, Message, MessageParts};
+use super::{BURST, HEADER_BYTES, Message, MessageParts};
 use crate::SessionId;
 
 impl Message {
@@ -23,6 +23,7 @@ impl Message {
         scratch.extend_from_slice(topic.as_bytes());
         scratch.extend_from_slice(&(burst.count as u16).to_le_bytes());
         scratch.extend_from_slice(&(burst.payload_bytes as u16).to_le_bytes());
+        scratch.push(burst.has_properties.into());
         scratch.extend_from_slice(burst.packets);
         let parts = MessageParts {
             publisher,
@@ -34,12 +35,7 @@ impl Message {
             provenance: &[],
             payload: &[],
         };
-        let format = if burst.has_properties {
-            BURST_HAS_PROPERTIES
-        } else {
-            0
-        };
-        Message::with_content(parts, BURST | format, scratch, topic.len(), None)
+        Message::with_content(parts, BURST, scratch, topic.len(), None)
     }
 
     /// Returns the messages of a value that [`Message::from_burst`] has created, or `None` for a single message.
@@ -48,13 +44,13 @@ impl Message {
         if !self.has_any_flag(BURST) {
             return None;
         }
-        let (sizes, packets) = self.0.slice[self.topic_length()..].split_first_chunk::<4>()?;
+        let (head, packets) = self.0.slice[self.topic_length()..].split_first_chunk::<5>()?;
         Some(Burst {
             packets,
             qos: Qos::AtMostOnce,
-            count: u16::from_le_bytes([sizes[0], sizes[1]]).into(),
-            payload_bytes: u16::from_le_bytes([sizes[2], sizes[3]]).into(),
-            has_properties: self.has_any_flag(BURST_HAS_PROPERTIES),
+            count: u16::from_le_bytes([head[0], head[1]]).into(),
+            payload_bytes: u16::from_le_bytes([head[2], head[3]]).into(),
+            has_properties: head[4] != 0,
         })
     }
 

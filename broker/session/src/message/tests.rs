@@ -77,8 +77,8 @@ fn memory_use_is_content_plus_constant_overhead() {
         };
         Message::new(parts, &mut Vec::new()).memory_bytes()
     };
-    // Besides its contents, a message needs memory for a reference count, the length and the header.
-    let overhead = size_of::<([usize; 2], Header)>();
+    // Besides its contents, a message needs memory for a reference count, the length, the header and rounding.
+    let overhead = size_of::<([usize; 2], Header)>() + 8;
     assert_eq!(of(b""), overhead + 1);
     assert_eq!(of(&[0; 1000]), overhead + 1001);
 }
@@ -101,4 +101,26 @@ fn a_large_payload_leaves_no_large_scratch_buffer() {
     assert!(message.payload() == payload);
     assert_eq!(message.memory_bytes(), parts.memory_bytes());
     assert!(scratch.capacity() < 1024);
+}
+
+#[test]
+fn flags_do_not_change_the_qos() {
+    for qos in [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce] {
+        for retain in [false, true] {
+            let parts = MessageParts {
+                publisher: SessionId::SERVER,
+                qos,
+                retain,
+                expires: None,
+                topic: "t",
+                forwarded: &[],
+                provenance: &[],
+                payload: b"payload",
+            };
+            let message = Message::new(parts, &mut Vec::new());
+            assert!(!message.is_held_until_durable());
+            message.hold_until_durable();
+            assert_eq!((message.qos(), message.retain()), (qos, retain));
+        }
+    }
 }
