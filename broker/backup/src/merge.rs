@@ -202,7 +202,7 @@ impl Merge<'_> {
                 record.has_lost_packet_ids = true;
             }
             let shift_ms = scans[session.source].shift_ms(clock);
-            record.disconnected_at = record.disconnected_at.map(|at| at.shifted(shift_ms));
+            record.set_disconnected_at(record.disconnected_at().map(|at| at.shifted(shift_ms)));
             if let (Some(arrivals), Some(clock)) = (record.arrivals_mut(), clock) {
                 arrivals.move_to(clock.wall, shift_ms);
             }

@@ -25,6 +25,7 @@ mod bytes;
 mod change;
 mod compaction;
 mod decoded;
+mod entry_queue;
 mod feed_index;
 mod gaps;
 mod history;
@@ -55,6 +56,7 @@ pub use bytes::{
 pub use change::{Change, QueuedDelivery, RetainedChange};
 pub use compaction::CompactionItem;
 pub use decoded::DecodedRecords;
+pub use entry_queue::EntryQueue;
 pub use feed_index::{FeedIndex, TenantMeter};
 pub use gaps::{Gaps, offset_after_possibly_lost_messages};
 pub use history::{Excerpt, History, HistoryPart};

@@ -9,6 +9,7 @@ use dunlin_time::WallTime;
 
 use crate::arrivals::Arrivals;
 use crate::backlog::Backlog;
+use crate::entry_queue::EntryQueue;
 use crate::packet_id_set::PacketIdSet;
 use crate::progress::{Offsets, Progress, ProgressChange};
 use crate::queue_entry::{DeliveryState, EntryKey, QueueEntry, identifier_bytes};
@@ -23,8 +24,9 @@ pub struct SessionRecord {
     pub identity: Option<Arc<str>>,
     /// Session Expiry Interval in seconds. `u32::MAX` means that the session never expires.
     pub expiry: u32,
-    /// Time at which the client's last connection ended. `None` while the client is connected.
-    pub disconnected_at: Option<WallTime>,
+    /// Time at which the client's last connection ended, if `is_offline`. An `Option` would take 8 more bytes.
+    offline_since: WallTime,
+    is_offline: bool,
     pub will: Option<Box<Will>>,
     /// Topic filters of the subscriptions with their options, sorted by filter.
     pub subscriptions: SubscriptionList,
@@ -33,7 +35,7 @@ pub struct SessionRecord {
     /// Whether the client may hold packet IDs of outgoing QoS 2 messages that aren't in `queue`.
     pub has_lost_packet_ids: bool,
     /// Messages to deliver to the client, from oldest to newest.
-    pub queue: VecDeque<QueueEntry>,
+    pub queue: EntryQueue,
     /// Number of entries at the front of `queue` that are known to have been sent already. The search for the next
     /// unsent entry starts here. More entries than this may have been sent.
     pub(crate) sent: u16,
@@ -72,18 +74,30 @@ impl SessionRecord {
             client_id,
             identity: None,
             expiry,
-            disconnected_at: None,
+            offline_since: WallTime::default(),
+            is_offline: false,
             will: will.map(Box::new),
             subscriptions: SubscriptionList::default(),
             received: PacketIdSet::default(),
             has_lost_packet_ids: false,
-            queue: VecDeque::new(),
+            queue: EntryQueue::default(),
             sent: 0,
             backlog: None,
             progress: None,
             segment: 0,
             bytes: 0,
         }
+    }
+
+    /// Returns the time at which the client's last connection ended, or `None` while the client is connected.
+    pub fn disconnected_at(&self) -> Option<WallTime> {
+        self.is_offline.then_some(self.offline_since)
+    }
+
+    /// Sets the time at which the client's last connection ended. `None` marks the client as connected.
+    pub fn set_disconnected_at(&mut self, at: Option<WallTime>) {
+        self.offline_since = at.unwrap_or_default();
+        self.is_offline = at.is_some();
     }
 
     /// Returns the protocol state of the session. `inflight` is the argument of [`Outbound::restore`].
@@ -345,7 +359,7 @@ impl SessionRecord {
     /// Frees the memory that an empty queue and an empty set of packet IDs keep for the next messages.
     pub(crate) fn free_empty_buffers(&mut self) {
         if self.queue.is_empty() {
-            self.queue = VecDeque::new();
+            self.queue = EntryQueue::default();
         }
         if self.received.is_empty() {
             self.received.clear();
@@ -403,7 +417,7 @@ impl SessionRecord {
         }
         // An empty queue frees its buffer. Otherwise, each session that once had a long queue would keep that memory.
         if self.queue.is_empty() && self.queue.capacity() > MAX_IDLE_CAPACITY {
-            self.queue = VecDeque::new();
+            *self.queue = VecDeque::new();
         }
         self.bytes -= entry.bytes();
         entry.message

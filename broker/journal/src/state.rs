@@ -405,7 +405,7 @@ impl StoreState {
             if let Some(backlog) = &record.backlog {
                 self.remove_backlog(id, backlog);
             }
-            for message in record.queue.into_iter().filter_map(|entry| entry.message) {
+            for message in record.queue.iter().filter_map(|entry| entry.message) {
                 self.release(message);
             }
         }

@@ -55,7 +55,7 @@ impl RestoredSession {
             id,
             client_id: record.client_id.clone(),
             identity: record.identity.clone(),
-            disconnected_at: record.disconnected_at.unwrap_or(now),
+            disconnected_at: record.disconnected_at().unwrap_or(now),
             expiry: record.expiry,
             will: record.will.as_deref().cloned(),
             // No filter is skipped here, because all filters were validated when the client subscribed.

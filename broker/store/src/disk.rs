@@ -320,7 +320,7 @@ impl Store for DiskStore {
         let will = stored.will.as_deref().cloned();
         let mut record = SessionRecord::new(stored.client_id.clone(), stored.expiry, will);
         record.identity.clone_from(&stored.identity);
-        record.disconnected_at = stored.disconnected_at;
+        record.set_disconnected_at(stored.disconnected_at());
         record.subscriptions.clone_from(&stored.subscriptions);
         record.received.clone_from(&stored.received);
         record.has_lost_packet_ids = stored.has_lost_packet_ids;

@@ -127,5 +127,8 @@ impl StoreContents {
 
 fn is_expired(session: &SessionRecord, now: WallTime) -> bool {
     let expiry = Duration::from_secs(session.expiry.into());
-    session.expiry != u32::MAX && session.disconnected_at.is_some_and(|at| at + expiry <= now)
+    session.expiry != u32::MAX
+        && session
+            .disconnected_at()
+            .is_some_and(|at| at + expiry <= now)
 }

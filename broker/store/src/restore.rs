@@ -168,7 +168,7 @@ impl DiskStore {
         let left: Vec<_> = {
             let journal = self.journal.lock();
             let sessions = journal.state.sessions.iter();
-            let attached = sessions.filter(|(_, session)| session.disconnected_at.is_none());
+            let attached = sessions.filter(|(_, session)| session.disconnected_at().is_none());
             let changes = attached.map(|(id, session)| Change::SessionDisconnected {
                 session: *id,
                 at: now,

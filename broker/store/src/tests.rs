@@ -84,7 +84,7 @@ fn describe(state: &StoreState) -> String {
         message.map(|message| (message.topic().to_owned(), message.payload().to_vec()))
     };
     for (id, session) in &state.sessions {
-        let terms = (session.expiry, session.disconnected_at, &session.will);
+        let terms = (session.expiry, session.disconnected_at(), &session.will);
         let open = (&session.subscriptions, &session.received);
         writeln!(describe, "{id} {} {terms:?} {open:?}", session.client_id).unwrap();
         for entry in &session.queue {

@@ -122,10 +122,10 @@ impl Scan {
             Some((*id, target_store_of_node_queue(&it.client_id)?, it.clone()))
         });
         let (mut node_queues, mut next_id) = (HashMap::new(), FIRST_PAGED_ID);
-        for (id, target, queue) in Vec::from_iter(queues) {
+        for (id, target, mut queue) in Vec::from_iter(queues) {
             node_queues.insert(id, target);
-            let (mut entries, backlog) =
-                (Vec::from(queue.queue), queue.backlog.unwrap_or_default());
+            let mut entries = Vec::from(queue.queue.take());
+            let backlog = queue.backlog.unwrap_or_default();
             for page in backlog.pages.iter() {
                 let first = MessageId::from_u64(next_id).expect("the IDs are above 0");
                 next_id += u64::from(page.messages);

@@ -197,7 +197,7 @@ fn read_record(reader: &mut RecordReader<'_>) -> Result<SessionRecord, RecordErr
     let client_id = reader.text()?.into();
     let (expiry, will) = read_expiry_and_will(reader)?;
     let mut record = SessionRecord::new(client_id, expiry, will);
-    record.disconnected_at = reader.number()?.checked_sub(1).map(WallTime);
+    record.set_disconnected_at(reader.number()?.checked_sub(1).map(WallTime));
     for _ in 0..reader.number()? {
         let (filter, subscription) = read_subscription(reader)?;
         if let Some(identity) = identity::from_pseudo_subscription_filter(filter) {

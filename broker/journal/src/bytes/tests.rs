@@ -83,7 +83,7 @@ fn subscription() -> SubscriptionState {
 
 fn record() -> SessionRecord {
     let mut record = SessionRecord::new("c".into(), 60, Some(will()));
-    record.disconnected_at = Some(WallTime(4));
+    record.set_disconnected_at(Some(WallTime(4)));
     record.subscriptions.push(("a/+".into(), subscription()));
     record.received.insert(ID);
     record.queue.push_back(entry(1, DeliveryState::Pending));

@@ -308,7 +308,7 @@ fn put_record(out: &mut Vec<u8>, record: &SessionRecord, identity: Option<&str>)
     put_number(
         out,
         record
-            .disconnected_at
+            .disconnected_at()
             .map_or(0, |at| at.0.saturating_add(1)),
     );
     let identities = u64::from(identity.is_some());

@@ -13,14 +13,14 @@ pub(super) fn apply(
     match change {
         Change::SessionResumed { expiry, will, .. } => {
             record.expiry = expiry;
-            record.disconnected_at = None;
+            record.set_disconnected_at(None);
             record.set_will(will.map(|will| Box::new(will.into_owned())));
         }
         Change::SessionDisconnected {
             at, expiry, will, ..
         } => {
             record.expiry = expiry;
-            record.disconnected_at = Some(at);
+            record.set_disconnected_at(Some(at));
             record.free_empty_buffers();
             if !will {
                 record.set_will(None);
@@ -85,9 +85,9 @@ mod tests {
         assert_eq!(record.queue.capacity(), 0);
     }
 
-    /// A larger record would take 192 bytes, the next size of the allocator.
+    /// A larger record would take 160 bytes, the next size of the allocator.
     #[test]
-    fn a_record_fits_into_160_bytes() {
-        assert!(size_of::<SessionRecord>() <= 160);
+    fn a_record_fits_into_128_bytes() {
+        assert!(size_of::<SessionRecord>() <= 128);
     }
 }

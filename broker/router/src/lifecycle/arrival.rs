@@ -87,7 +87,7 @@ impl ArrivingSession {
             id,
             client_id: record.client_id.clone(),
             identity: record.identity.clone(),
-            disconnected_at: record.disconnected_at.unwrap_or(now.wall),
+            disconnected_at: record.disconnected_at().unwrap_or(now.wall),
             expiry: u32::MAX,
             will: None,
             subscriptions: filters.clone(),
@@ -103,7 +103,7 @@ impl ArrivingSession {
             .sessions
             .memory
             .set_will(&session, record.will.as_deref());
-        if record.disconnected_at.is_none() {
+        if record.disconnected_at().is_none() {
             session.mark_as_awaiting_client();
         }
         for (filter, state) in &filters {
@@ -261,7 +261,7 @@ impl ArrivingSession {
         let record = &mut self.record;
         let now = self.router.now();
         let state = std::mem::take(&mut self.state);
-        let detached = match record.disconnected_at {
+        let detached = match record.disconnected_at() {
             Some(at) => DetachedSession::new(
                 state,
                 record.expiry,
@@ -280,7 +280,7 @@ impl ArrivingSession {
     pub fn detach_after_client_disconnected(self, dispatch: &mut Dispatch) {
         let router = &self.router;
         let is_own = |session: &Arc<Session>| Arc::ptr_eq(session, &self.session);
-        if self.record.disconnected_at.is_none()
+        if self.record.disconnected_at().is_none()
             && router
                 .session(&self.session.client_id)
                 .is_some_and(|session| is_own(&session))

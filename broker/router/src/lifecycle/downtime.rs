@@ -68,7 +68,7 @@ impl Downtime {
             && Arc::ptr_eq(&entry.session, session)
             && let SessionOwner::Detached(detached) = &mut entry.owner
             && let Some(record) = router.store.session(session.id)
-            && let Some(left) = record.disconnected_at.filter(|at| *at <= self.start.wall)
+            && let Some(left) = record.disconnected_at().filter(|at| *at <= self.start.wall)
         {
             let at = left.before(self.duration);
             let earlier = |due: Monotonic| Monotonic(due.0.saturating_sub(left.0 - at.0));

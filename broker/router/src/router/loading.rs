@@ -73,7 +73,7 @@ impl Router {
             self.store.visit_sessions(ids, &mut |_, record| {
                 let expiry = Duration::from_secs(record.expiry.into());
                 if record
-                    .disconnected_at
+                    .disconnected_at()
                     .is_none_or(|at| at + expiry < deadline)
                 {
                     expiring.push(record.client_id.clone());

@@ -449,7 +449,7 @@ async fn a_connection_that_follows_its_session_keeps_its_stored_will() {
     arriving.allow_connections(&mut broker.dispatch.borrow_mut());
     let attached = broker.attach("a").await;
     let stored = broker.store.session(attached.session.id).unwrap();
-    assert!(stored.will.is_some() && stored.disconnected_at.is_none());
+    assert!(stored.will.is_some() && stored.disconnected_at().is_none());
 }
 
 #[tokio::test]

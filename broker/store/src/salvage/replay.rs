@@ -370,7 +370,7 @@ impl<'a> Replay<'a> {
     ) -> io::Result<()> {
         let record = &mut session.record;
         // The lost records may include a reconnect of the client, so the expiry interval starts again.
-        record.disconnected_at = None;
+        record.set_disconnected_at(None);
         forget_reused_packet_ids(record);
         // Messages whose arrival time was in the lost records count as having just arrived.
         if let (Some(arrivals), Some(clock)) = (record.arrivals_mut(), self.result.state.clock()) {
@@ -393,7 +393,7 @@ impl<'a> Replay<'a> {
         if session.numbering.is_some() || record.client_id.starts_with(STREAM_CLIENT_ID_PREFIX) {
             session.numbering = Some(backlog.numbering.take().unwrap_or_default());
         }
-        session.parts = backlog.into_parts(std::mem::take(&mut record.queue));
+        session.parts = backlog.into_parts(record.queue.take());
         self.remove_paged_entries(&mut session.parts, recorded, source)
     }
 

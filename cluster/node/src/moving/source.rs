@@ -530,10 +530,8 @@ fn has_short_queue(session: &Session) -> bool {
 
 fn describe(held: &FrozenSession, router: &Router) -> Option<FrozenSessionState> {
     let (mut record, now) = (held.departing.record()?, router.now().wall);
-    record.disconnected_at = held
-        .connection
-        .is_none()
-        .then(|| record.disconnected_at.unwrap_or(now));
+    let disconnected_at = record.disconnected_at().unwrap_or(now);
+    record.set_disconnected_at(held.connection.is_none().then_some(disconnected_at));
     let snapshot = Change::SessionSnapshot {
         session: held.departing.session().id,
         record: Cow::Owned(record),

@@ -290,7 +290,7 @@ impl Batch<'_> {
             };
             let record = read_record(&session, router.now().wall)?;
             let mut connection = None;
-            if record.disconnected_at.is_none() {
+            if record.disconnected_at().is_none() {
                 let at = paused.iter().position(|relay| relay.id == session.relay);
                 let relay = paused.swap_remove(at.ok_or(MoveError::UnexpectedFrame)?);
                 let aliases = session

@@ -59,7 +59,7 @@ fn session_to_json(
         "kind": "session",
         "client_id": &*session.client_id,
         "expiry_seconds": expiry,
-        "left_ms": session.disconnected_at.map(|at| clock.date_ms(at)),
+        "left_ms": session.disconnected_at().map(|at| clock.date_ms(at)),
         "will": session.will.as_deref().map(|one| will(one, payloads)),
         "subscriptions": subscriptions.map(subscription).collect::<Vec<_>>(),
         "received": session.received.iter().map(|id| id.get()).collect::<Vec<_>>(),

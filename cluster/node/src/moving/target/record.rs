@@ -28,7 +28,7 @@ pub(super) fn read_record(
     let mut record = record.ok_or(DecodeError("invalid session"))?;
     let convert =
         |at: WallTime| WallTime(now.0.saturating_sub(session.now_ms.saturating_sub(at.0)));
-    record.disconnected_at = record.disconnected_at.map(convert);
+    record.set_disconnected_at(record.disconnected_at().map(convert));
     if let Some(arrivals) = record.arrivals_mut() {
         arrivals.move_to(now, now.ms_since(WallTime(session.now_ms)));
     }
