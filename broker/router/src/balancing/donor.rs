@@ -122,7 +122,7 @@ impl MemberRebalancing<'_> {
             return MoveOutcome::Done;
         };
         let group = Some(self.group.identifier());
-        let moved = detached.state.remove_deliveries(|delivery| {
+        let moved = detached.remove_deliveries(|delivery| {
             if delivery.group != group || delivery.qos != Qos::AtLeastOnce {
                 return false;
             }

@@ -290,7 +290,7 @@ impl ArrivingSession {
         {
             let will = self.record.will.filter(|_| session.revocation().is_none());
             let request = DetachRequest {
-                state: detached.state.unpack(),
+                state: detached.into_state(),
                 session_expiry: self.record.expiry,
                 will: will.map(|will| *will),
             };

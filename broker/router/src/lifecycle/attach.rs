@@ -164,7 +164,7 @@ impl Router {
             || detached.is_expired(self.now().monotonic);
         if !request.clean_start && !is_over {
             drop(shard);
-            return Ok(self.resume(session, detached.state.unpack(), request));
+            return Ok(self.resume(session, detached.into_state(), request));
         }
         let new = self.sessions.new_session(request);
         if let Some(entry) = shard.entry() {

@@ -59,7 +59,7 @@ impl DepartingSession {
         let (session, detached) = router
             .sessions
             .take_ownership_of_offline_session(client_id)?;
-        let inflight = detached.state.clone().unpack().outbound;
+        let inflight = detached.state().outbound;
         let mut departing = Self::begin_for_paused_connection(router, session, inflight, transfer);
         departing.detached = Some(detached);
         Some(departing)

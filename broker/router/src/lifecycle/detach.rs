@@ -201,10 +201,10 @@ impl Router {
             // The client is connected. Its connection decides about the will when the connection ends.
             return;
         };
-        if !Arc::ptr_eq(&entry.session, session) || detached.will.is_none() {
+        if !Arc::ptr_eq(&entry.session, session) || detached.will().is_none() {
             return;
         }
-        detached.will = None;
+        detached.take_will();
         self.sessions
             .directory
             .schedule_will_or_expiry_timer(session, detached);

@@ -75,7 +75,7 @@ impl Downtime {
             if let Some(due) = detached.expires_at() {
                 detached.set_expires_at(earlier(due));
             }
-            if let Some((due, _)) = detached.will.as_deref_mut() {
+            if let Some(due) = detached.will_time_mut() {
                 *due = earlier(*due);
             }
             directory.schedule_will_or_expiry_timer(session, detached);

@@ -137,16 +137,12 @@ impl Dispatch {
 
     /// Ends a session that was removed from the directory or replaced there, and publishes its delayed will
     /// [MQTT-3.1.2-8].
-    pub(crate) fn end_with_will(
-        &mut self,
-        session: &Arc<Session>,
-        DetachedSession { state, will, .. }: DetachedSession,
-    ) {
+    pub(crate) fn end_with_will(&mut self, session: &Arc<Session>, detached: DetachedSession) {
         // The will is published first, because recording the end of the session also deletes the will from the store.
-        if let Some((_, will)) = will.as_deref() {
+        if let Some((_, will)) = detached.will() {
             self.publish_delayed_will(will, session);
         }
-        self.end_session(session, state.unpack(), false);
+        self.end_session(session, detached.into_state(), false);
     }
 
     /// Ends a session that also exists on another node, and doesn't publish its will. The session on the other node has

@@ -74,7 +74,7 @@ async fn take_session_state(
 }
 
 fn drop_inflight(router: &Router, session: &Session, detached: &mut DetachedSession) -> usize {
-    let dropped = detached.state.remove_deliveries(|_| true);
+    let dropped = detached.remove_deliveries(|_| true);
     for (packet_id, delivery) in dropped.iter().filter(|(_, delivery)| delivery.stored) {
         let session = session.id;
         let packet_id = *packet_id;

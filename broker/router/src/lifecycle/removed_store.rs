@@ -145,7 +145,7 @@ impl DrainStep {
 
         let session = queue.id;
         let mut removal = Vec::new();
-        for (packet_id, delivery) in detached.state.remove_deliveries(&mut leaves) {
+        for (packet_id, delivery) in detached.remove_deliveries(&mut leaves) {
             if delivery.stored && delivery.qos == Qos::ExactlyOnce {
                 removal.push(Change::PubrecReceived { session, packet_id });
             } else if delivery.stored {

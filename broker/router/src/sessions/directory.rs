@@ -259,7 +259,7 @@ impl Directory {
         session: &Arc<Session>,
         detached: &mut DetachedSession,
     ) {
-        let will = detached.will.as_deref().map(|(due, _)| *due);
+        let will = detached.will().map(|(due, _)| *due);
         let due = [detached.expires_at(), will].into_iter().flatten().min();
         self.schedule_at(session, detached, due);
     }
@@ -272,14 +272,14 @@ impl Directory {
         due: Option<Monotonic>,
     ) {
         self.unschedule(detached);
-        let wheel = match detached.will {
+        let wheel = match detached.will() {
             Some(_) => 0,
             None => (session.id.number() % u64::from(WHEEL_COUNT)) as u8,
         };
         let timers = &self.timers[usize::from(wheel)];
         if let Some(due) = due {
             let timer = timers.lock().insert(due, session.clone());
-            detached.timer = Some((wheel, timer));
+            detached.set_timer(wheel, timer);
         }
     }
 
@@ -296,7 +296,7 @@ impl Directory {
     }
 
     pub fn unschedule(&self, detached: &mut DetachedSession) {
-        if let Some((wheel, timer)) = detached.timer.take() {
+        if let Some((wheel, timer)) = detached.take_timer() {
             self.timers[usize::from(wheel)].lock().cancel(timer);
         }
     }

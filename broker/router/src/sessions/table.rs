@@ -78,7 +78,7 @@ impl SessionTable {
         let mut shard = self.directory.lock(client_id);
         shard.entry().map_or(0, |entry| {
             let unacknowledged = match &entry.owner {
-                SessionOwner::Detached(detached) => detached.state.inflight_len(),
+                SessionOwner::Detached(detached) => detached.inflight_len(),
                 SessionOwner::Connection => 0,
             };
             unacknowledged + entry.session.queue_len()
