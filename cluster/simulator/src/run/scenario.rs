@@ -56,7 +56,11 @@ impl Scenario {
         scenario.machines = 3;
         scenario.may_overlap = bug == Bug::StandbyNotFollowing;
         let settings = &mut scenario.settings;
-        settings.replication.copies = 2;
+        settings.replication.copies = match bug {
+            // Other nodes hold CONNECTs for a store with a replica after a crash too, because they expect a failover.
+            Bug::StopNotAnnounced => 1,
+            _ => 2,
+        };
         settings.replication.min_copies = match bug {
             Bug::MinCopiesIgnored | Bug::ReplicaNotAwaited => 2,
             _ => 1,
