@@ -149,9 +149,9 @@ pub enum Bug {
 pub enum TamperedFrame {
     /// This frame is sent instead of the original one.
     Frame(Bytes),
-    /// The first frame is sent. The sender receives the second one as a reply, as if the other node had sent it.
+    /// The first frame is sent. The sender receives the second one at once as a reply, as if the other node had sent it.
     WithReply(Bytes, Bytes),
-    /// No frame is sent, but the sender receives this reply, as if the other node had sent it.
+    /// No frame is sent, but the sender receives this reply at once, as if the other node had sent it.
     ReplyOnly(Bytes),
     /// No frame is sent.
     Dropped,

@@ -48,6 +48,9 @@ impl NetworkState {
                     Vec::new()
                 }
             }
+            Event::ForgedReply((from, to), channel, frame) => {
+                vec![(to, Notification::Frame(from, channel, frame))]
+            }
             Event::Bytes {
                 direction,
                 link,

@@ -106,6 +106,9 @@ pub enum Event {
         channel: Channel,
         frame: Bytes,
     },
+    /// The second node receives a frame that an injected bug has made up. The frame doesn't cross the network, so it also
+    /// arrives if the first node is unreachable.
+    ForgedReply(Direction, Channel, Bytes),
     /// Data arrives on a byte stream.
     Bytes {
         direction: Direction,

@@ -3,6 +3,7 @@
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use dunlin_meta::NodeId;
@@ -87,10 +88,11 @@ impl Transport for SimulatedTransport {
             }
             state.send(direction, channel, stream, frame)?;
         }
-        match reply {
-            Some(reply) => state.send((to, self.node), channel, 1, reply),
-            None => Ok(()),
+        if let Some(reply) = reply {
+            let event = Event::ForgedReply((to, self.node), channel, reply);
+            state.schedule(Duration::ZERO, event);
         }
+        Ok(())
     }
 
     fn send_on_path(&self, to: NodeId, path: MessagePath, frame: Bytes) -> Result<(), SendError> {

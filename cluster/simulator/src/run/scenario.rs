@@ -120,6 +120,8 @@ fn faults_revealing(bug: Bug) -> Option<&'static [Fault]> {
         | Bug::ReadinessNotChecked
         | Bug::CasesRunAtEachStart
         | Bug::FailbackKeepsOldLog => &[Fault::Crash],
+        // A node that is cut off accepts a device while its lease lasts, and forgets the will when it is marked as down.
+        Bug::WillBackupNotAwaited => &[Fault::Partition],
         Bug::FailoverNotNoticed => &[Fault::Suspension],
         Bug::StopNotAnnounced | Bug::ConnectNotHeld => &[Fault::PlannedStop],
         Bug::ShorterLogTrusted => &[Fault::Damage(DamageKind::TruncatedFile)],
