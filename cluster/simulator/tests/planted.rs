@@ -6,16 +6,18 @@
 //! ```
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
+use std::ops::Range;
 use std::sync::Mutex;
 
 use dunlin_simulator::{Bug, Plan, Violation, ViolationKind};
 
-/// Number of seeds that are tried to detect an injected bug.
-const SEEDS: u64 = 2_000;
+/// Seeds that are tried to detect an injected bug. All bugs get one range before any gets the next, so that a bug that no
+/// seed detects doesn't delay the results for the others.
+const ROUNDS: [Range<u64>; 5] = [0..10, 10..50, 50..200, 200..600, 600..2_000];
 
 /// Returns the first seed that fails because of the injected bug, and the violated guarantee.
-fn find_failing_seed(bug: Bug) -> Option<(u64, Violation)> {
-    (0..SEEDS).find_map(|seed| {
+fn find_failing_seed(bug: Bug, mut seeds: Range<u64>) -> Option<(u64, Violation)> {
+    seeds.find_map(|seed| {
         let with_bug = Plan::with_bug(seed, bug);
         let plan = Plan {
             bug: None,
@@ -93,13 +95,27 @@ fn is_symptom(bug: Bug, kind: ViolationKind) -> bool {
 }
 
 fn assert_detected(bugs: &[Bug]) {
-    let (remaining, undetected) = (Mutex::new(bugs.to_vec()), Mutex::new(Vec::new()));
+    let mut undetected = bugs.to_vec();
+    for seeds in ROUNDS {
+        undetected = find_undetected(undetected, &seeds);
+        if undetected.is_empty() {
+            return;
+        }
+        println!("not detected by seeds 0..{}: {undetected:?}", seeds.end);
+    }
+    panic!("no seed detects {undetected:?}");
+}
+
+/// Tries the seeds for each bug, on all cores. Returns the bugs that none of them detects.
+fn find_undetected(bugs: Vec<Bug>, seeds: &Range<u64>) -> Vec<Bug> {
+    let remaining = Mutex::new(bugs);
+    let undetected = Mutex::new(Vec::new());
     let search = || {
         loop {
             let Some(bug) = remaining.lock().unwrap().pop() else {
                 return;
             };
-            match find_failing_seed(bug) {
+            match find_failing_seed(bug, seeds.clone()) {
                 Some((seed, violation)) => {
                     let violation = violation.to_string();
                     let violation = violation.lines().next().unwrap_or_default();
@@ -114,7 +130,7 @@ fn assert_detected(bugs: &[Bug]) {
             scope.spawn(search);
         }
     });
-    assert_eq!(undetected.into_inner().unwrap(), []);
+    undetected.into_inner().unwrap()
 }
 
 #[test]
