@@ -263,7 +263,8 @@ impl Bug {
                 TamperedFrame::Frame(with(KIND_RENEWED, &[epoch, at + 60_000], &[]))
             }
             (Bug::NoBarrier, Channel::Control, KIND_APPLIED) => {
-                TamperedFrame::Frame(with(KIND_APPLIED, &[number() + 1_000_000], &[]))
+                let [index, routes] = [(); 2].map(|()| number());
+                TamperedFrame::Frame(with(KIND_APPLIED, &[index + 1_000_000, routes], &[]))
             }
             (Bug::FullDiskNotReported, Channel::Control, KIND_CONDITION) => TamperedFrame::Dropped,
             (Bug::AcknowledgedEarly, Channel::Messages, KIND_BATCH) => {
@@ -281,7 +282,8 @@ impl Bug {
                 TamperedFrame::Frame(with(KIND_CONFIRMED, &[epoch, thread, u64::MAX], &[]))
             }
             (Bug::StaleOwner, Channel::Messages, KIND_CLAIM) => {
-                TamperedFrame::ReplyOnly(with(KIND_GRANTED, &[number()], &[]))
+                let is_takeover = u8::from(false);
+                TamperedFrame::ReplyOnly(with(KIND_GRANTED, &[number()], &[is_takeover]))
             }
             (Bug::RouteLost, Channel::Bulk, KIND_CHUNK) => {
                 let mut chunk = fields.bytes().unwrap_or_default().to_vec();

@@ -75,6 +75,8 @@ fn is_symptom(bug: Bug, kind: ViolationKind) -> bool {
         }
         Bug::DamagedReplicaTakesOver => kind == NodeFailed,
         Bug::NoScrub => kind == NotRepaired,
+        // A cluster that hangs shows only that nodes cannot decode the changed frames.
+        Bug::NoBarrier | Bug::StaleOwner if kind == NotRecovered => false,
         Bug::SystemClockTrusted => matches!(kind, JobLost | StreamGap | DeadLettersWrong),
         _ => matches!(
             kind,
