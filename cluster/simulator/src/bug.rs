@@ -57,8 +57,6 @@ pub enum Bug {
     FastClock,
     /// A restarted process has the same random number as the last one, so other nodes don't notice the restart.
     ProcessNumberReused,
-    /// Nodes believe that their leases are valid for a minute longer than they are.
-    LongLease,
     /// Nodes confirm that they know a new subscription before they do, so the client receives SUBACK too early.
     NoBarrier,
     /// Messages that are forwarded to another node are acknowledged before they arrive there.
@@ -159,7 +157,6 @@ pub enum TamperedFrame {
 
 /// Types of the frames between nodes that injected bugs change. The type is the first byte of a frame.
 const KIND_APPLIED: u8 = 3;
-const KIND_RENEWED: u8 = 5;
 const KIND_CONDITION: u8 = 40;
 const KIND_CHUNK: u8 = 1;
 const KIND_BATCH: u8 = 1;
@@ -176,7 +173,7 @@ const KIND_CLIENT_ID_CLAIM_REPEATED: u8 = 33;
 const KIND_CLIENT_ID_NOT_RELEASED: u8 = 34;
 
 impl Bug {
-    pub const ALL: [Bug; 65] = [
+    pub const ALL: [Bug; 64] = [
         Bug::VotesNotSynced,
         Bug::MessagesNotSynced,
         Bug::DirectoryNotSynced,
@@ -201,7 +198,6 @@ impl Bug {
         Bug::SlowClock,
         Bug::FastClock,
         Bug::ProcessNumberReused,
-        Bug::LongLease,
         Bug::NoBarrier,
         Bug::AcknowledgedEarly,
         Bug::ConfirmedTooFar,
@@ -258,10 +254,6 @@ impl Bug {
             Bytes::from(frame)
         };
         match (self, channel, *kind) {
-            (Bug::LongLease, Channel::Control, KIND_RENEWED) => {
-                let (epoch, at) = (number(), number());
-                TamperedFrame::Frame(with(KIND_RENEWED, &[epoch, at + 60_000], &[]))
-            }
             (Bug::NoBarrier, Channel::Control, KIND_APPLIED) => {
                 let [index, routes] = [(); 2].map(|()| number());
                 TamperedFrame::Frame(with(KIND_APPLIED, &[index + 1_000_000, routes], &[]))
