@@ -32,8 +32,7 @@ pub fn routes() -> Vec<Route> {
             .open_to_tenants(),
         Route::post("bridges/{name}/purge", about_bridge, purge_bridge_queue)
             .with_parameters(&[NODE])
-            .on_all_nodes(add_up)
-            .about_stores(),
+            .on_all_nodes(add_up),
     ]
 }
 

@@ -25,15 +25,11 @@ pub fn routes() -> Vec<Route> {
     let about_reconnect = "Restart a bridge, webhook or connector";
     let about_skip = "Skip the message that blocks a bridge, webhook or connector";
     let routes = [
-        Route::get("bridges", about_list, list)
-            .on_all_nodes(merge)
-            .about_stores(),
+        Route::get("bridges", about_list, list).on_all_nodes(merge),
         Route::post("bridges/{name}/reconnect", about_reconnect, reconnect)
-            .on_all_nodes_with_first_success()
-            .about_stores(),
+            .on_all_nodes_with_first_success(),
         Route::post("bridges/{name}/skip", about_skip, skip_blocking_message)
-            .on_all_nodes_with_first_success()
-            .about_stores(),
+            .on_all_nodes_with_first_success(),
     ];
     routes.map(|route| route.with_parameters(&[NODE])).into()
 }

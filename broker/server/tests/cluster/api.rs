@@ -139,21 +139,14 @@ fn a_failed_node_is_only_missing_where_its_failover_instance_cannot_answer() {
     expect_even_replicas(&nodes);
     nodes[2].crash();
     resume(&nodes[0], "patient").disconnect();
-    for path in [
-        "clients",
-        "subscriptions",
-        "queues",
-        "streams",
-        "bridges",
-        "tenants",
-    ] {
+    for path in ["clients", "subscriptions", "queues", "streams", "tenants"] {
         Wait::seconds(30).until(path, || get(&nodes[0], path)["missing"] == json!([]));
     }
     let clients = get(&nodes[0], "clients");
     assert_eq!(list(&clients, "clients", "client_id"), ["patient"]);
     let (status, text) = nodes[0].http("GET", "/api/v1/clients/nobody", "");
     assert!(status == 404 && !text.contains("missing"), "{text}");
-    for path in ["nodes", "listeners", "drops"] {
+    for path in ["nodes", "bridges", "listeners", "drops"] {
         assert_eq!(
             get(&nodes[0], path)["missing"],
             json!(["dunlin-2"]),
