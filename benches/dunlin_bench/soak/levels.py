@@ -100,7 +100,8 @@ class Monitor:
             # A process or a directory can vanish during a sample.
             with contextlib.suppress(OSError):
                 files = sum(len(os.listdir(f"/proc/{pid}/fd")) for pid in process_tree(node.child.pid))
-                figures = (memory_mb(node, "RssAnon") * MIB_PER_MB, disk_mb(node) * MIB_PER_MB, files)
+                memory = memory_mb(node, "RssAnon") + memory_mb(node, "RssShmem")
+                figures = (memory * MIB_PER_MB, disk_mb(node) * MIB_PER_MB, files)
                 if all(figures):
                     self.samples[node.name].append(Sample(time.monotonic() - self.start, figures))
 

@@ -9,12 +9,27 @@ use std::sync::LazyLock;
 use rustix::process::{Gid, Uid};
 use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
 
-/// Returns the resident memory of a process in bytes, without mapped files on disk, such as the program.
-pub fn private_memory_bytes(process: u32) -> Option<u64> {
-    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
-    match bytes_of(&status, "RssAnon:") {
-        Some(anonymous) => Some(anonymous + bytes_of(&status, "RssShmem:").unwrap_or(0)),
-        None => bytes_of(&status, "VmRSS:"),
+/// Resident memory of a process, without mapped files on disk, such as the program.
+#[derive(Clone, Copy, Default)]
+pub struct ProcessMemory {
+    pub private_bytes: u64,
+    /// Memory that other processes may map too.
+    pub shared_bytes: u64,
+}
+
+impl ProcessMemory {
+    pub fn of(process: u32) -> Option<Self> {
+        let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+        let private_bytes =
+            bytes_of(&status, "RssAnon:").or_else(|| bytes_of(&status, "VmRSS:"))?;
+        Some(ProcessMemory {
+            private_bytes,
+            shared_bytes: bytes_of(&status, "RssShmem:").unwrap_or(0),
+        })
+    }
+
+    pub fn total_bytes(self) -> u64 {
+        self.private_bytes + self.shared_bytes
     }
 }
 

@@ -32,6 +32,13 @@ impl ClusterState {
         self.session_table().len() + filters.sum::<usize>()
     }
 
+    /// Returns the number of sessions and filters that this state stores itself, because no image has them as they are.
+    pub fn private_rows(&self) -> usize {
+        let stores = self.stores().map(|(_, store)| store);
+        let routes = stores.flat_map(|store| [&store.clean_routes, &store.persistent_routes]);
+        self.session_table().private_rows() + routes.map(Routes::private_rows).sum::<usize>()
+    }
+
     /// Writes an image for [`ClusterState::rebase`], in many small writes.
     pub fn write_image(&self, out: &mut impl Write) -> io::Result<()> {
         let sessions = self.sessions();
@@ -152,12 +159,6 @@ mod tests {
         Some(image.into())
     }
 
-    fn private_rows(state: &ClusterState) -> usize {
-        let stores = state.stores().map(|(_, store)| store);
-        let routes = stores.flat_map(|store| [&store.clean_routes, &store.persistent_routes]);
-        state.session_table().private_rows() + routes.map(Routes::private_rows).sum::<usize>()
-    }
-
     #[test]
     fn a_process_keeps_only_the_rows_that_differ_from_the_image() {
         let shared = image(&fleet(1_000));
@@ -165,9 +166,9 @@ mod tests {
         let tables = state.rebase(shared.clone()).unwrap();
         set(&mut state, 7, None);
         state.adopt(&tables);
-        assert_eq!((state.image_rows(), private_rows(&state)), (2_000, 4));
+        assert_eq!((state.image_rows(), state.private_rows()), (2_000, 4));
         set(&mut state, 7, Some(1));
-        assert_eq!(private_rows(&state), 2);
+        assert_eq!(state.private_rows(), 2);
 
         drop(tables);
         let tables = state.rebase(None).unwrap();

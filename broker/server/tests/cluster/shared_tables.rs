@@ -48,7 +48,8 @@ fn filters_are_shared_during_a_failover_and_stay_changeable() {
     failed.crash();
     let mut client = resume(other, "failed");
     for _ in ["the node", "its instance"] {
-        parent.expect_log("sharing the cluster's filters");
+        let line = parent.expect_log("sharing the cluster's filters");
+        assert!(line.contains("rows=21003 unshared_rows=0"), "{line}");
     }
     let image = shared_memory(parent.pid());
     assert_eq!(image.len(), 1);

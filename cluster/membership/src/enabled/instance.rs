@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use dunlin_config::ConfigSnapshot;
 use dunlin_failover::StandbyState;
-use dunlin_os::linux::private_memory_bytes;
+use dunlin_os::linux::ProcessMemory;
 use dunlin_subsystems::process::instance_channel::{
     COPIER_VARIABLE, InstanceStart, LOADED, ToInstance,
 };
@@ -83,10 +83,10 @@ impl Instance {
         matches!(self.process.try_wait(), Ok(None))
     }
 
-    /// Returns the memory use of the process in bytes, without the program file, which all processes share.
-    pub fn memory_bytes(&mut self) -> u64 {
+    /// Returns the memory use of the process.
+    pub fn memory(&mut self) -> ProcessMemory {
         let id = self.is_running().then(|| self.process.id());
-        id.and_then(private_memory_bytes).unwrap_or(0)
+        id.and_then(ProcessMemory::of).unwrap_or_default()
     }
 
     /// Sends a message to the instance. Drops the message if the queue is full because the instance is not reading.

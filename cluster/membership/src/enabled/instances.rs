@@ -13,7 +13,7 @@ use dunlin_config::ConfigSnapshot;
 use dunlin_failover::{CheckDepth, FailoverHost, InstanceOptions, InstanceState, StandbyState};
 use dunlin_log::{Directory, trim_replica};
 use dunlin_node::{FailoverDirectories, Node, NodeId, StoreId, enrol_instance, replica_directory};
-use dunlin_os::linux::private_memory_bytes;
+use dunlin_os::linux::ProcessMemory;
 use dunlin_router::{MemoryPressure, Router};
 use dunlin_session::Message;
 use dunlin_store::read_retained;
@@ -27,13 +27,10 @@ use tokio::time::{sleep, timeout};
 
 use super::instance::Instance;
 use super::repair;
-use super::shared_tables::{self, Image};
+use super::shared_tables::{self, CHECK_INTERVAL, Image};
 
 /// Interval at which the memory use of the failover instances is measured.
 const MEMORY_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Interval at which a node that shares its tables checks whether an instance still runs.
-const SHARING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The failover instances of this node.
 pub struct Instances {
@@ -219,16 +216,19 @@ impl Instances {
         loop {
             let started = self.process_started.notified();
             let is_sharing = self.image.borrow().is_some();
-            let image = if !is_sharing {
-                started.await;
-                Image::of(node).await
-            } else if timeout(SHARING_INTERVAL, started).await.is_ok() {
-                Image::of(node).await
-            } else if self.is_any_running() {
-                continue;
+            let has_started = if is_sharing {
+                timeout(CHECK_INTERVAL, started).await.is_ok()
             } else {
+                started.await;
+                true
+            };
+            let image = if !self.is_any_running() {
                 // Otherwise, the image would keep rows long after they have changed.
                 Ok(None)
+            } else if has_started || shared_tables::has_left_image(node).await {
+                Image::of(node).await
+            } else {
+                continue;
             };
             let shared = match image {
                 Ok(None) if !is_sharing => Ok(()),
@@ -265,17 +265,19 @@ impl Instances {
 
     fn measure_memory(&self, parent: Option<u32>) {
         let mut all = self.by_directory.borrow_mut();
-        let used: Vec<_> = all.values_mut().map(Instance::memory_bytes).collect();
-        let sum: u64 = used.iter().sum();
+        let used: Vec<_> = all.values_mut().map(Instance::memory).collect();
+        // The shared tables count only in this process, which has read all of them.
+        let sum: u64 = used.iter().map(|memory| memory.private_bytes).sum();
         usage::set_memory_bytes_of_other_processes(sum);
         if all.is_empty() {
             return;
         }
-        let own_bytes = private_memory_bytes(std::process::id()).unwrap_or(0);
-        let parent_bytes = parent.and_then(private_memory_bytes).unwrap_or(0);
-        let total = sum + own_bytes + parent_bytes;
+        let processes = [Some(std::process::id()), parent].into_iter().flatten();
+        let hosts = processes.filter_map(ProcessMemory::of);
+        let total = sum + hosts.map(ProcessMemory::total_bytes).sum::<u64>();
         for (instance, own) in all.values().zip(used) {
-            instance.notify(ToInstance::OtherMemory { bytes: total - own });
+            let bytes = total.saturating_sub(own.total_bytes());
+            instance.notify(ToInstance::OtherMemory { bytes });
         }
     }
 }

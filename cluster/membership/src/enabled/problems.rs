@@ -9,6 +9,7 @@ use dunlin_config::Config;
 use dunlin_node::{
     ClusterProblem, MISSING_FILE_DIGEST, Node, NodeCondition, NodeMemory, SETTING_DIGEST_PREFIX,
 };
+use dunlin_os::linux::ProcessMemory;
 use dunlin_os::machine;
 use dunlin_subsystems::process::usage;
 use dunlin_subsystems::wiring;
@@ -73,7 +74,7 @@ pub fn report_startup_wait(node: &Node, config: &Config, reason: &str) {
 
 /// Reports the memory use of this broker to the other nodes, if the system measures it.
 pub fn report_memory(node: &Node, config: &Config) {
-    let own_bytes = dunlin_os::linux::private_memory_bytes(std::process::id());
+    let own_bytes = ProcessMemory::of(std::process::id()).map(ProcessMemory::total_bytes);
     if let Some((used_bytes, own_bytes)) = usage::budgeted_memory_bytes().zip(own_bytes) {
         let limit = wiring::effective_limits(config).memory_bytes;
         node.set_memory(NodeMemory {

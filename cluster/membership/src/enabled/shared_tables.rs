@@ -4,15 +4,20 @@
 use std::io::{self, Read};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use dunlin_node::Node;
 use dunlin_os::shared_memory::{self, SharedMemory};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 
 /// Number of sessions and filters below which sharing them would save less than a megabyte.
 const MIN_ROWS: usize = 20_000;
+
+/// Interval at which a process with an image checks whether the image is still of use.
+pub const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Image of a node's tables, as [`ClusterState::write_image`](dunlin_node::ClusterState::write_image) writes it.
 #[derive(Clone)]
@@ -67,12 +72,18 @@ impl Read for ParentSocket {
 impl ParentTables {
     /// Makes the failover instance use each image of its parent node. Returns when the parent has exited.
     pub(super) async fn follow(mut self, node: Arc<Node>) {
-        while self.0.changed().await.is_ok() {
+        loop {
+            match timeout(CHECK_INTERVAL, self.0.changed()).await {
+                Ok(Ok(())) => {}
+                Ok(Err(_)) => return,
+                Err(_) if has_left_image(&node).await => {}
+                Err(_) => continue,
+            }
             let Some(image) = self.0.borrow_and_update().clone() else {
                 continue;
             };
             let rebased = rebase(&node, Some(image.clone())).await;
-            // The comparison has read all pages, but they already count towards `limits.memory` in the parent.
+            // The comparison has read all pages. Tools that add up the memory of processes would count them twice.
             if let Err(error) = rebased.and_then(|()| image.0.release_pages()) {
                 log_failure(&error);
             }
@@ -85,18 +96,24 @@ pub async fn rebase(node: &Node, image: Option<Image>) -> io::Result<()> {
     let Some(view) = node.view().await else {
         return Ok(());
     };
-    let bytes = image.as_ref().map(|image| image.as_ref().len());
+    let is_sharing = image.is_some();
     let tables = spawn_blocking(move || view.state.rebase(image.map(Bytes::from_owner))).await?;
     let previous = node.adopt_tables(tables.map_err(io::Error::other)?).await;
     spawn_blocking(move || drop(previous)).await?;
-    match bytes {
-        Some(bytes) => tracing::info!(
-            bytes,
+    if is_sharing && let Some(view) = node.view().await {
+        tracing::info!(
+            rows = view.state.image_rows(),
+            unshared_rows = view.state.private_rows(),
             "sharing the cluster's filters and session locations with the other processes of this node"
-        ),
-        None => tracing::debug!("stopped sharing the cluster's filters and session locations"),
+        );
     }
     Ok(())
+}
+
+/// Returns whether a process stores many rows itself, because they have changed or a snapshot has replaced them.
+pub async fn has_left_image(node: &Node) -> bool {
+    let view = node.view().await;
+    view.is_some_and(|view| 4 * view.state.private_rows() > view.state.image_rows().max(MIN_ROWS))
 }
 
 pub fn log_failure(error: &io::Error) {

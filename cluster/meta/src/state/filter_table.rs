@@ -74,6 +74,10 @@ impl<'a> Key<'a> {
 }
 
 impl FilterTable {
+    pub fn len(&self) -> usize {
+        self.pages.iter().map(|page| page.rows.len()).sum()
+    }
+
     pub fn iter(&self) -> impl Iterator<Item = (Key<'_>, Qos)> {
         self.pages.iter().flat_map(|page| page.rows.iter())
     }

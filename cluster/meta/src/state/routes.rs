@@ -139,9 +139,8 @@ impl Routes {
     }
 
     /// Returns the number of rows that aren't in the base.
-    #[cfg(test)]
     pub(crate) fn private_rows(&self) -> usize {
-        self.changes.iter().count()
+        self.changes.len()
     }
 
     fn get_by_key(&self, key: Key<'_>) -> Option<u8> {

@@ -149,9 +149,8 @@ impl SessionTable {
     }
 
     /// Returns the number of rows that aren't in the base.
-    #[cfg(test)]
     pub(crate) fn private_rows(&self) -> usize {
-        self.changes.iter().count()
+        self.changes.len()
     }
 
     fn get_from_base(&self, client: ClientHash) -> Option<PersistentSession> {

@@ -30,6 +30,10 @@ struct Page<K, V> {
 }
 
 impl<K: Ord + Clone, V: Clone> Table<K, V> {
+    pub fn len(&self) -> usize {
+        self.pages.iter().map(|page| page.rows.len()).sum()
+    }
+
     pub fn iter(&self) -> impl Iterator<Item = &(K, V)> {
         self.pages.iter().flat_map(|page| page.rows.iter())
     }
