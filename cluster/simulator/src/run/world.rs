@@ -138,6 +138,11 @@ impl World {
         event: &ClientEvent,
     ) {
         let cluster = &self.cluster;
+        // A node that has missed the check of new managed settings refuses all clients until it has switched to them.
+        let process = cluster.nodes[node].process.as_ref();
+        if process.is_some_and(|process| process.catalog().settings.is_outdated()) {
+            return;
+        }
         let min_copies = cluster.environment.settings.replication.min_copies;
         let held_at = |node| {
             cluster.copies.last_time_store_had_copies_below(
