@@ -136,12 +136,27 @@ impl Checker {
         }
     }
 
-    /// Records the loss of a machine whose nodes were the only available ones from `since` on. No other node has the
-    /// retained messages of that time, so they are lost if their store is rolled back. Call [`Checker::roll_back`] first.
-    pub fn record_only_available_machine_lost(&mut self, since: SimTime) {
-        for message in &mut self.messages {
-            let is_recent = message.first_acknowledged_at.is_some_and(|at| at >= since);
-            message.is_retained_copy_lost |= is_recent && message.is_rolled_back;
+    /// Returns the messages that were not acknowledged before `since`, and that their publisher's store may have lost.
+    /// Call [`Checker::roll_back`] first.
+    pub fn rolled_back_since(&self, since: SimTime) -> Vec<u64> {
+        let mut numbers = Vec::new();
+        for (message, number) in self.messages.iter().zip(0..) {
+            let is_recent = message.first_acknowledged_at.is_none_or(|at| at >= since);
+            if is_recent && message.is_rolled_back {
+                numbers.push(number);
+            }
+        }
+        numbers
+    }
+
+    /// Records that these messages are neither on a disk nor in the memory of a node, so that no node has to retain them.
+    /// Skips those that were not acknowledged by `lost_at`, when their disk was lost, because they are sent again.
+    pub fn record_retained_copies_lost(&mut self, numbers: &[u64], lost_at: SimTime) {
+        for number in numbers {
+            let message = &mut self.messages[*number as usize];
+            message.is_retained_copy_lost |= message
+                .first_acknowledged_at
+                .is_some_and(|at| at <= lost_at);
         }
     }
 

@@ -15,6 +15,7 @@ mod mix;
 mod recovery;
 mod scenario;
 mod stores;
+mod unrecorded_retained;
 mod watchers;
 mod world;
 
@@ -177,6 +178,7 @@ impl Run {
             accepted_at: BTreeMap::new(),
             session_stores: SessionStores::default(),
             rollbacks: Vec::new(),
+            unrecorded_retained: Vec::new(),
             leaving: None,
         };
         Run {
@@ -418,6 +420,8 @@ impl Run {
     fn run_for(&mut self, duration: Duration) -> Result<(), Violation> {
         let end = self.world.cluster.now + duration;
         loop {
+            // This precedes the step, in which a node that a fault has just ended may already start again.
+            self.world.observe_unrecorded_retained();
             let has_advanced = self.world.cluster.step(end)?;
             self.world.observe_drops();
             self.world.observe_wills();

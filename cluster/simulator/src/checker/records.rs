@@ -41,7 +41,7 @@ pub struct Published {
     pub active_at: SimTime,
     /// Whether an outdated replica of the publisher's store may have lost the message, or the record of its delivery.
     pub is_rolled_back: bool,
-    /// Whether the message was lost with its machine before any other node had to retain it.
+    /// Whether the message was lost with its machine before any other node had to record it.
     pub is_retained_copy_lost: bool,
     /// Whether the publisher had no acknowledgement when an outdated replica of its store was promoted.
     pub may_be_repeated: bool,

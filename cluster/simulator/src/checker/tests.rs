@@ -78,7 +78,8 @@ fn a_retained_message_is_only_lost_with_its_store_and_all_other_nodes() {
             clients: [client.into()].into(),
         });
         if let Some(since) = alone_since {
-            checker.record_only_available_machine_lost(since);
+            let numbers = checker.rolled_back_since(since);
+            checker.record_retained_copies_lost(&numbers, NOW);
         }
         let may_retain = |value| checker.check_retained("a", value).is_ok();
         assert!(may_retain(Some(newest)));
@@ -89,6 +90,24 @@ fn a_retained_message_is_only_lost_with_its_store_and_all_other_nodes() {
         );
         assert!(!may_retain(Some(oldest)));
         assert!(!may_retain(None));
+    }
+}
+
+#[test]
+fn a_retained_message_that_is_acknowledged_after_the_loss_of_its_store_must_stay() {
+    for (acknowledged_at, may_lose) in [(NOW, true), (NOW * 2, false)] {
+        let mut checker = Checker::default();
+        checker.connected("publisher", true);
+        let number = checker.record_publish(PUBLISHER, "a", Qos::AtLeastOnce, Retain::Set, NOW);
+        checker.roll_back(&Rollback {
+            loss: Loss::Changes,
+            since: SimTime::ZERO,
+            clients: ["publisher".into()].into(),
+        });
+        let numbers = checker.rolled_back_since(SimTime::ZERO);
+        checker.acknowledged(number, acknowledged_at);
+        checker.record_retained_copies_lost(&numbers, NOW);
+        assert_eq!(checker.check_retained("a", None).is_ok(), may_lose);
     }
 }
 

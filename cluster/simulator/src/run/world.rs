@@ -19,6 +19,7 @@ use crate::incidents::{IncidentKind, MachineIndex};
 use crate::rng::Rng;
 use crate::run::drops::Drops;
 use crate::run::full_disks::FullDisks;
+use crate::run::unrecorded_retained::{Fate, UnrecordedRetained};
 use crate::session_stores::{ClientIds, Loss, Rollback, SessionStores};
 use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind, Violations};
@@ -50,6 +51,8 @@ pub struct World {
     pub accepted_at: BTreeMap<String, Vec<Range<SimTime>>>,
     pub session_stores: SessionStores,
     pub rollbacks: Vec<Rollback>,
+    /// Retained messages of lost machines that only exist in the memory of other nodes.
+    pub unrecorded_retained: Vec<UnrecordedRetained>,
     /// Machine whose node an operator is removing.
     pub leaving: Option<MachineIndex>,
 }
@@ -194,8 +197,14 @@ impl World {
                     .stores_with_last_copy_on(self.cluster.nodes[machine].id());
                 self.roll_back(Loss::Changes, &stores, since);
                 if let Some(since) = self.only_available_since(machine) {
-                    self.checker.record_only_available_machine_lost(since);
+                    // No other node has received the retained messages of that time.
+                    let numbers = self.checker.rolled_back_since(since);
+                    self.checker
+                        .record_retained_copies_lost(&numbers, self.cluster.now);
                 }
+                let numbers = self.checker.rolled_back_since(degraded_at);
+                let unrecorded = UnrecordedRetained::new(&self.cluster, machine, stores, numbers);
+                self.unrecorded_retained.push(unrecorded);
             }
             MachineLossEffect::None => {}
         }
@@ -283,6 +292,21 @@ impl World {
             self.devices.record_drop(&recipient, WATCHER_COUNT);
             self.feeds.record_drop(&recipient);
         }
+    }
+
+    /// Tells the checks which retained messages of lost machines have ended with the last process that had them.
+    pub fn observe_unrecorded_retained(&mut self) {
+        self.unrecorded_retained.retain_mut(|unrecorded| {
+            let fate = unrecorded.observe(&self.cluster);
+            if fate == Fate::Lost {
+                let numbers = &unrecorded.numbers;
+                self.cluster
+                    .log(|| format!("all nodes that had the messages {numbers:?} have ended"));
+                self.checker
+                    .record_retained_copies_lost(numbers, unrecorded.lost_at);
+            }
+            fate == Fate::InMemory
+        });
     }
 
     /// Tells the checks which nodes have published wills in the latest step of the cluster.
