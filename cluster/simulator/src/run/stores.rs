@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use dunlin_meta::StoreId;
+
 use crate::process::Process;
 use crate::run::world::World;
 use crate::time::SimTime;
@@ -67,32 +69,35 @@ pub fn reason_not_yet_recovered(world: &World) -> Option<String> {
     if processes.clone().any(Process::is_delivering_backlog) {
         return Some("a connected client still has a backlog".into());
     }
-    let wanted = cluster
-        .environment
-        .settings
-        .replication
-        .copies
-        .min(world.max_members);
-    state.stores().find_map(|(id, store)| {
-        let problem = if !cluster.is_served(id) {
-            "is not served"
-        } else if state
-            .preferred_owner(id)
-            .is_some_and(|it| it.node.id != store.owner)
-        {
-            "has not returned to its node"
-        } else if store.followers.len() + 1 < wanted {
-            "has too few replicas"
-        } else if processes
-            .clone()
-            .any(|it| it.router.has_messages_for(id.get()))
-        {
-            "has not received the messages that other nodes have queued for it"
-        } else {
-            return None;
-        };
-        Some(format!("store {id} {problem}"))
+    state.stores().find_map(|(id, _)| {
+        let mut routers = processes.clone().map(|process| &process.router);
+        reason_not_in_place(world, id).or_else(|| {
+            routers.any(|router| router.has_messages_for(id.get())).then(|| {
+                format!("store {id} has not received the messages that other nodes have queued for it")
+            })
+        })
     })
+}
+
+/// Returns why a store is not served by its node with all its replicas, or `None` if it is.
+pub fn reason_not_in_place(world: &World, id: StoreId) -> Option<String> {
+    let cluster = &world.cluster;
+    let state = cluster.state()?;
+    let store = state.store(id)?;
+    let copies = cluster.environment.settings.replication.copies;
+    let problem = if !cluster.is_served(id) {
+        "is not served"
+    } else if state
+        .preferred_owner(id)
+        .is_some_and(|it| it.node.id != store.owner)
+    {
+        "has not returned to its node"
+    } else if store.followers.len() + 1 < copies.min(world.max_members) {
+        "has too few replicas"
+    } else {
+        return None;
+    };
+    Some(format!("store {id} {problem}"))
 }
 
 /// Counts the replicated bytes, and checks that no stream has sent data that was on the receiver's disk.
