@@ -77,9 +77,6 @@ pub struct Worker {
     pub(crate) budget: WorkBudget,
     /// Budget for closing sockets. It is separate, so that closing doesn't wait behind large SUBSCRIBE packets.
     pub(crate) close_budget: WorkBudget,
-    /// Budget for clients whose session the cluster has located. It is separate, so that they wait neither behind large
-    /// SUBSCRIBE packets nor behind closing sockets.
-    pub(crate) connect_budget: WorkBudget,
     /// Budget of each tenant that has had a client on this worker.
     tenant_budgets: RefCell<HashMap<Box<str>, Rc<WorkBudget>>>,
     pub(crate) plugins: PluginScheduler,
@@ -130,7 +127,6 @@ impl Worker {
             timers: Timers::new(clock),
             budget: WorkBudget::default(),
             close_budget: WorkBudget::default(),
-            connect_budget: WorkBudget::default(),
             tenant_budgets: RefCell::default(),
             plugins: PluginScheduler::default(),
             write_batch: WriteBatch::default(),
@@ -152,8 +148,6 @@ impl Worker {
         tokio::task::spawn_local(async move { worker.budget.run().await });
         let worker = self.clone();
         tokio::task::spawn_local(async move { worker.close_budget.run().await });
-        let worker = self.clone();
-        tokio::task::spawn_local(async move { worker.connect_budget.run().await });
         let worker = self.clone();
         tokio::task::spawn_local(async move {
             worker

@@ -57,9 +57,6 @@ const MAX_RETRY_INTERVAL: Duration = Duration::from_millis(400);
 /// A client whose session is still unavailable is refused this long before `limits.connect_timeout` expires, so that it
 /// still gets a CONNACK. The margin is smaller if the timeout is short.
 const REFUSAL_MARGIN: Duration = Duration::from_millis(500);
-/// Units of [work](crate::worker::budget) for a client whose session was located. This lets 43 clients continue per poll
-/// of the sockets. It must exceed the 32 connections that a worker starts per poll, or waiting clients would pile up.
-const CONNECT_BUDGET_COST: usize = 12;
 
 impl ConnectingClient {
     /// Finds the client's session, and forwards CONNECT if another node has it. Waits for a session that is about to
@@ -119,12 +116,6 @@ impl ConnectingClient {
         );
         let reached = Box::pin(self.unless_abandoned(connect_at, reached)).await?;
         let mut reached = reached.unwrap_or_else(|_| Err(sessions.timeout_error()));
-        // One entry of the metadata log, or one packet of another node, can wake hundreds of clients. If they all
-        // continued now, the worker would read neither its sockets nor its mailboxes until the last one is attached.
-        self.worker
-            .connect_budget
-            .acquire(CONNECT_BUDGET_COST)
-            .await;
         if let Ok(ReachedSession::Remote(relay)) = &mut reached {
             relay.forwarding.registration = relay_id.map(|id| MoveRegistration {
                 relays: sessions.relays().clone(),

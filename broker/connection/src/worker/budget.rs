@@ -4,9 +4,8 @@
 //! A limit per connection isn't enough: 500 connections that each work for 2 ms would keep the worker from its sockets for a
 //! second. All connections of a worker therefore share one budget. When it is spent, connections with more such work wait,
 //! first in, first out, until the next poll of the sockets renews it. Ordinary messages don't use the budget and never wait
-//! for it. Two further budgets limit how many sockets are closed between two polls, and how many clients continue after the
-//! cluster has located their sessions. Each tenant also has its own budget for all turns of its connections, so that it gains
-//! no time by opening more connections.
+//! for it. A second budget limits how many sockets are closed between two polls. Each tenant also has its own budget for all
+//! turns of its connections, so that it gains no time by opening more connections.
 //!
 //! One unit of work takes about a microsecond. Only permission checks and turns are measured; other work is estimated.
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use dunlin_auth::AccessPolicy;
 use dunlin_connection::{
     AdmissionLimits, Admissions, ConnectionLimits, ListenerContext, NewConnection,
-    PreAuthenticated, SessionLocator, Worker, WorkerSettings, serve,
+    PreAuthenticated, Worker, WorkerSettings, serve,
 };
 use dunlin_journal::Change;
 use dunlin_metrics::Registry;
@@ -143,21 +143,6 @@ impl Broker {
     }
 
     pub fn with_settings(access: AccessPolicy, clock: Clock, settings: Settings) -> Self {
-        Self::build(access, clock, settings, None)
-    }
-
-    /// Starts a broker that asks `locator` for the session of each client, like a node of a cluster.
-    pub fn with_locator(locator: Arc<dyn SessionLocator>) -> Self {
-        let access = AccessPolicy::allow_all();
-        Self::build(access, Clock::start(), Settings::default(), Some(locator))
-    }
-
-    fn build(
-        access: AccessPolicy,
-        clock: Clock,
-        settings: Settings,
-        session_locator: Option<Arc<dyn SessionLocator>>,
-    ) -> Self {
         let metrics = Arc::new(Registry::default());
         let store = Arc::new(ManualStore::default());
         let router = Router::new(settings, clock, store.clone(), metrics.clone());
@@ -167,7 +152,7 @@ impl Broker {
             clock,
             router: router.clone(),
             counters: metrics.register_thread(),
-            session_locator,
+            session_locator: None,
             traces: Arc::default(),
             spans: None,
         });

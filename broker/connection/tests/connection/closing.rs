@@ -12,7 +12,7 @@ use crate::turns::yield_until;
 const CLIENTS: u64 = 500;
 
 /// Runs a test on a runtime that polls its sockets as rarely as a worker.
-pub fn run_like_worker(test: impl Future<Output = ()> + 'static) {
+fn run_like_worker(test: impl Future<Output = ()> + 'static) {
     let runtime = Builder::new_current_thread()
         .enable_all()
         .event_interval(1024)

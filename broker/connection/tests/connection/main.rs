@@ -8,7 +8,6 @@ mod broker;
 mod budget;
 mod bursts;
 mod closing;
-mod connecting;
 mod durable;
 mod large_fan_outs;
 mod lease;
