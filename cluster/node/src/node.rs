@@ -157,6 +157,11 @@ impl Node {
         returned.await.ok()
     }
 
+    /// Returns the memory of dropped tables to the system. Only the thread that has allocated them can do that.
+    pub fn release_dropped_tables(&self) {
+        self.metadata.send(MetadataEvent::ReleaseMemory);
+    }
+
     /// Describes each cluster member to which this node has no link: the member's name, for how
     /// long, and why.
     pub async fn unreachable_members(&self) -> Vec<String> {

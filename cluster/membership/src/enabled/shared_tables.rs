@@ -100,6 +100,7 @@ pub async fn rebase(node: &Node, image: Option<Image>) -> io::Result<()> {
     let tables = spawn_blocking(move || view.state.rebase(image.map(Bytes::from_owner))).await?;
     let previous = node.adopt_tables(tables.map_err(io::Error::other)?).await;
     spawn_blocking(move || drop(previous)).await?;
+    node.release_dropped_tables();
     if is_sharing && let Some(view) = node.view().await {
         tracing::info!(
             rows = view.state.image_rows(),

@@ -378,6 +378,7 @@ impl Metadata {
                 // The caller may have stopped waiting, so errors are ignored.
                 let _ = reply.send(tables);
             }
+            MetadataEvent::ReleaseMemory => dunlin_allocator::release_unused(),
             MetadataEvent::TransferLeadership => self.transfer_leadership(),
             MetadataEvent::AuthorityReplaced => {
                 let state = self.member.state_machine.state();

@@ -48,6 +48,8 @@ pub(crate) enum MetadataEvent {
     GetView(oneshot::Sender<ClusterView>),
     /// Makes the cluster state use these tables. The reply returns them, so that another thread frees the previous ones.
     AdoptTables(Box<RebasedTables>, oneshot::Sender<Box<RebasedTables>>),
+    /// Returns memory to the system that the metadata thread has allocated, and another thread has freed.
+    ReleaseMemory,
     /// Makes another voter the leader of the metadata log.
     TransferLeadership,
     /// This node has replaced the certificate authority.
