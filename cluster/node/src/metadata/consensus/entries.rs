@@ -2,11 +2,15 @@
 
 use std::collections::VecDeque;
 
+use bytes::{Bytes, BytesMut};
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 
 /// Size that each log entry counts for at least, because of the time that replaying it takes.
 pub(super) const MIN_ENTRY_BYTES: usize = 1 << 10;
+
+/// Size of the blocks in which the data of small entries is kept. The allocator returns each such block separately.
+const BLOCK_BYTES: usize = 128 << 10;
 
 /// The most recent log entries, with Raft's persistent state.
 #[derive(Default)]
@@ -15,6 +19,8 @@ pub(crate) struct Entries {
     /// Index and term of the last log entry that is no longer in memory.
     previous: (u64, u64),
     entries: VecDeque<Entry>,
+    /// Unused rest of the newest block.
+    block: BytesMut,
     /// Raft configuration (voters and learners) after the last applied entry.
     conf: ConfState,
     applied: u64,
@@ -109,8 +115,25 @@ impl Entries {
         if let Some(first) = entries.first() {
             let keep = first.index.saturating_sub(self.previous.0 + 1);
             self.entries.truncate(keep as usize);
-            self.entries.extend(entries.iter().cloned());
         }
+        for entry in entries {
+            let mut entry = entry.clone();
+            entry.data = self.pack(entry.data);
+            self.entries.push_back(entry);
+        }
+    }
+
+    /// Moves small data into a block. With allocations of their own, entries would lie between the pages of the cluster
+    /// state's tables, which have similar sizes, and keep the memory of freed pages from returning to the system.
+    fn pack(&mut self, data: Bytes) -> Bytes {
+        if data.len() > BLOCK_BYTES / 8 {
+            return data;
+        }
+        if data.len() > self.block.capacity() {
+            self.block = BytesMut::with_capacity(BLOCK_BYTES);
+        }
+        self.block.extend_from_slice(&data);
+        self.block.split().freeze()
     }
 
     /// Returns the log entries that are not applied yet.
@@ -230,6 +253,19 @@ impl Storage for Entries {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn entries_of_all_sizes_keep_their_data() {
+        let sizes = [0, 1, 5_000, BLOCK_BYTES / 8, BLOCK_BYTES + 1].repeat(20);
+        let appended = Vec::from_iter(sizes.into_iter().zip(2..).map(|(size, index)| Entry {
+            index,
+            data: vec![index as u8; size].into(),
+            ..Entry::default()
+        }));
+        let mut entries = Entries::bootstrap(1);
+        entries.append(&appended);
+        assert!(entries.after(1).eq(&appended));
+    }
 
     #[test]
     fn compaction_limits_the_number_and_size_of_applied_entries() {
