@@ -262,7 +262,7 @@ pub(super) fn parse(
 
 /// Adapts the configuration of a broker for a failover instance on the same machine. Other nodes
 /// pass clients to this instance and need the settings of its listeners. So the listeners are kept,
-/// but bound to the loopback address.
+/// but open no sockets.
 fn for_failover_instance(mut config: Config) -> Config {
     for listener in &mut config.listeners {
         listener.address = ListenAddress::OfParent(Box::new(listener.address.clone()));

@@ -26,7 +26,7 @@ pub enum ListenAddress {
     /// Path of a unix socket, written as `unix:/run/dunlin.sock` or as an absolute path.
     Unix(PathBuf),
     /// Address that the node of a failover instance listens on. It still identifies the listener, but the instance
-    /// binds a free loopback port.
+    /// doesn't bind it. It resolves to a placeholder.
     OfParent(Box<ListenAddress>),
 }
 

@@ -112,6 +112,9 @@ fn an_instance_uses_the_accepted_configuration_and_the_documented_ports() {
     assert!(line.contains(" failover_instance=\""), "{line}");
     let has_port = |step| line.contains(&format!("port={} ", first.port() + step));
     assert!((1..16).any(has_port), "{line}");
+    parent.expect_log("ready for clients failover_instance=");
+    let has_listener = parent.has_logged("tls=false failover_instance=");
+    assert!(!has_listener, "the instance has opened a port for clients");
     let mut client = resume(other, "patient");
     let may_publish = |client: &mut Client, topic| {
         client.send(&Packet::Publish(Publish {

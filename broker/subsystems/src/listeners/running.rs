@@ -44,7 +44,7 @@ struct OpenSocket {
     context: Arc<ArcSwap<ListenerContext>>,
     /// Contexts (shared settings) from earlier configurations that open connections may still use.
     earlier: Vec<Weak<ListenerContext>>,
-    /// Task that accepts connections. `None` while the socket is closed.
+    /// Task that accepts connections. `None` while the socket is closed, and in a failover instance.
     task: Option<JoinHandle<()>>,
     /// UDP socket of a QUIC listener, which stays open as long as it has connections.
     quic_port: Option<QuicPort>,
@@ -54,7 +54,8 @@ struct OpenSocket {
 /// sockets at once.
 pub struct BoundListener {
     listener: ListenerConfig,
-    sockets: Vec<(Socket, Arc<ListenerContext>, ListenerSettings)>,
+    /// The socket is `None` in a failover instance.
+    sockets: Vec<(Option<Socket>, Arc<ListenerContext>, ListenerSettings)>,
 }
 
 impl BoundListener {
@@ -63,7 +64,8 @@ impl BoundListener {
         Some(self.sockets.first()?.1.clone())
     }
 
-    /// Binds the sockets of a listener. If its host name has several addresses, one of them is enough.
+    /// Binds the sockets of a listener. If its host name has several addresses, one of them is enough. A failover
+    /// instance binds none.
     ///
     /// # Errors
     /// No address can be bound.
@@ -75,10 +77,15 @@ impl BoundListener {
         let mut sockets = Vec::new();
         let mut refused = None;
         for (mut settings, context) in plans {
+            // A socket would let local clients avoid the listener's proxy, or the file mode of its unix socket.
+            if is_only_for_forwarded_clients(listener) {
+                sockets.push((None, context, settings));
+                continue;
+            }
             match shared.listen(&settings) {
                 Ok(socket) => {
                     settings.address = socket.local_address().clone();
-                    sockets.push((socket, context, settings));
+                    sockets.push((Some(socket), context, settings));
                 }
                 Err(error) => refused = Some(error),
             }
@@ -104,13 +111,13 @@ impl RunningListener {
         };
         for (socket, context, settings) in sockets {
             let context = Arc::new(ArcSwap::new(context));
-            let quic_port = socket.quic_port();
-            let task = running.accept(socket, context.clone(), shared);
+            let quic_port = socket.as_ref().and_then(Socket::quic_port);
+            let task = socket.map(|socket| running.accept(socket, context.clone(), shared));
             running.sockets.push(OpenSocket {
                 settings,
                 context,
                 earlier: Vec::new(),
-                task: Some(task),
+                task,
                 quic_port,
             });
         }
@@ -280,7 +287,7 @@ impl RunningListener {
         Ok(())
     }
 
-    /// Describes each socket of the listener.
+    /// Describes each socket of the listener. A failover instance has none.
     pub fn describe(&self) -> impl Iterator<Item = OpenListener> {
         let listener = &self.listener;
         let paths = &listener.websocket.paths;
@@ -291,7 +298,9 @@ impl RunningListener {
             None => "/",
         };
         let is_websocket = listener.protocol == Protocol::WebSockets;
-        self.sockets.iter().map(move |socket| OpenListener {
+        let has_sockets = !is_only_for_forwarded_clients(listener);
+        let sockets = self.sockets.iter().filter(move |_| has_sockets);
+        sockets.map(move |socket| OpenListener {
             name: listener.label(),
             address: socket.settings.address.to_string(),
             socket: match socket.settings.address {
@@ -363,4 +372,9 @@ impl Drop for OpenSocket {
             task.abort();
         }
     }
+}
+
+/// Returns whether a listener belongs to a failover instance, which only serves clients that nodes forward to it.
+fn is_only_for_forwarded_clients(listener: &ListenerConfig) -> bool {
+    matches!(listener.address, dunlin_config::ListenAddress::OfParent(_))
 }
