@@ -1,6 +1,7 @@
 //! The other nodes of the cluster.
 
 use dunlin_node::{ClusterState, MemberStatus, Node, NodeId};
+use dunlin_text::display::node_label;
 
 /// Another node of the cluster.
 pub struct Member {
@@ -11,9 +12,9 @@ pub struct Member {
 }
 
 impl Member {
-    /// Whether `text` is the name or the ID of this member.
+    /// Whether `text` is the name, the displayed name or the ID of this member.
     pub fn matches(&self, text: &str) -> bool {
-        self.name == text || self.id.to_string() == text
+        self.name == text || node_label(&self.name) == text || self.id.to_string() == text
     }
 
     /// Whether `other` is a failover instance that serves the sessions of this member.
