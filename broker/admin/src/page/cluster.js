@@ -39,7 +39,7 @@ function summary(nodes, cluster) {
   const lost = nodes.filter((node) => !isRunning(node));
   const running = `${nodes.length - lost.length} of ${some(nodes.length, "node")} running.`;
   const tolerated = Math.floor((cluster.voters - 1) / 2);
-  if (!cluster.leader) return `${running} No leader: a majority of the voters is unreachable.`;
+  if (!cluster.leader) return `${running} No leader: an election is pending, or a majority of the voters is unreachable.`;
   if (lost.length) return `${running} ${list(lost.map(({ name, status }) => `${name} is ${status}`))}.`;
   if (nodes.length === 1) return "One node. Three nodes tolerate one failure.";
   const differences = live.overview.attention.filter(({ kind }) => kind === "cluster_files");

@@ -156,7 +156,7 @@ fn describe(status: Cluster) -> String {
         format_items(COLUMNS, &status.nodes)
     );
     if !status.nodes.iter().any(|node| node.leader) {
-        output += "No leader: clients cannot connect until a majority of the voters is online\n";
+        output += "No leader: clients cannot connect until one is elected, which needs a majority of the voters\n";
     }
     if let Some(end) = status.overlap_ends_at {
         let now = unix_seconds(SystemTime::now()) as u64;
