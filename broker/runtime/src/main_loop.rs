@@ -150,6 +150,7 @@ async fn next_event(
     let topics = &mut broker.system_topics;
     let failback = async {
         cluster.wait_for_failback(router, failback_after?).await;
+        tracing::info!("this failover instance is no longer needed, starting the failback");
         Some(())
     };
     tokio::select! {

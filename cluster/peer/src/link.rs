@@ -130,7 +130,7 @@ async fn run(
             reason = paths.failed() => break (CloseReason::LinkEnded, reason),
             () = &mut exited => break (CloseReason::LinkEnded, "its process has exited".into()),
             Ok(stop) = stop.wait_for(Option::is_some) => break match *stop {
-                Some(StopReason::Removed) => (CloseReason::Removed, "the node was removed from the cluster".into()),
+                Some(StopReason::Removed) => (CloseReason::Removed, "the node was removed from the cluster, or is a failover instance that has ended".into()),
                 _ => (CloseReason::ShuttingDown, "this node is shutting down".into()),
             },
             Some(part) = arrivals.recv() => {

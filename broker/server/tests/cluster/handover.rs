@@ -127,6 +127,7 @@ fn a_returning_node_loads_its_store_before_the_failback() {
     publisher.publish("t", b"loaded", Qos::ExactlyOnce);
     online.expect_end(ReasonCode::UseAnotherServer);
     let line = returning.expect_log("data_dir loaded");
+    assert!(returning.has_logged("failback complete"));
     let (_, records) = line.split_once("records=").expect("a field");
     let records: u32 = records.trim().parse().expect("a number");
     assert!(records < RECORDS / 2, "read after the failback: {line}");

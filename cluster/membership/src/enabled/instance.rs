@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::{Child, Command, ExitStatus};
 use std::rc::Rc;
 
 use dunlin_config::ConfigSnapshot;
@@ -81,6 +81,11 @@ impl Instance {
     /// Returns whether the process is still running.
     pub fn is_running(&mut self) -> bool {
         matches!(self.process.try_wait(), Ok(None))
+    }
+
+    /// Returns how the process has ended, or `None` if it is still running.
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
+        self.process.try_wait().ok().flatten()
     }
 
     /// Returns the memory use of the process.

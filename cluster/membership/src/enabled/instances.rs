@@ -134,7 +134,16 @@ impl FailoverHost for Instances {
     }
 
     fn start_instance(&self, instance: NodeId, options: &InstanceOptions) -> io::Result<()> {
-        self.start(&self.directories.instance(instance), options, false)
+        let directory = self.directories.instance(instance);
+        let previous = self.by_directory.borrow_mut().remove(&directory);
+        if let Some(status) = previous.and_then(|mut previous| previous.exit_status()) {
+            tracing::warn!(
+                node = options.name.as_str(),
+                %status,
+                "a failover instance has exited, restarting it"
+            );
+        }
+        self.start(&directory, options, false)
     }
 
     fn retire_instance(&self, instance: NodeId) -> io::Result<()> {

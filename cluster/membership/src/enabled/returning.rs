@@ -76,6 +76,7 @@ pub async fn take_store_back(
         tracing::error!(%error, "cannot write to data_dir, so this node cannot take its sessions back, retrying");
         sleep(RETRY_INTERVAL).await;
     }
+    tracing::info!("failback complete: this node has its sessions back");
     Ok(preloaded)
 }
 
