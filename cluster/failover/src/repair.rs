@@ -156,7 +156,7 @@ pub async fn own_store(node: &Node) -> io::Result<StoreId> {
 /// handles the damage as a single broker would.
 ///
 /// # Errors
-/// The copy must not be served yet. The error names the nodes that it waits for.
+/// The copy must not be served yet, but checked again. The error names the new damage, or the nodes that it waits for.
 pub async fn check_before_serving(
     node: &Node,
     store: StoreId,
@@ -165,16 +165,24 @@ pub async fn check_before_serving(
 ) -> io::Result<bool> {
     let holders = NodesWithCopy::find(node, store).await?;
     let mut check = CopyCheck::examine(&holders, disk, depth)?;
+    let was_damaged = !check.damaged().is_empty();
     if check.step(Stage::Examined) != Step::Serve {
         check.compare_and_repair().await?;
     }
-    match check.last_step() {
-        Step::Wait => Err(io::Error::other(format!(
-            "the replica on this node {}",
-            check.describe_obstacle()
-        ))),
-        step => Ok(step != Step::ServeImperfect),
+    let step = check.last_step();
+    if step == Step::Wait {
+        let obstacle = check.describe_obstacle();
+        return Err(io::Error::other(format!(
+            "the replica on this node {obstacle}"
+        )));
     }
+    let unrepaired = with_lost_end(check.damaged().to_vec(), check.end());
+    if was_damaged && remaining_damage(disk, &unrepaired)? == RemainingDamage::New {
+        return Err(io::Error::other(
+            "the replica on this node got further damage during its repair",
+        ));
+    }
+    Ok(step != Step::ServeImperfect)
 }
 
 /// Repairs the log of a returning node that has caught up. Returns when the log can be loaded, or when the node owns
