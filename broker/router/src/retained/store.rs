@@ -2,6 +2,7 @@
 
 use std::hash::BuildHasher;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use dunlin_journal::Change;
 use dunlin_session::{Message, MessageParts};
@@ -39,6 +40,8 @@ pub(crate) struct Retained {
     topics: [Mutex<()>; TOPIC_LOCKS],
     // Locked to look up or replace retained messages.
     messages: Mutex<RetainedMessages>,
+    /// Size of the messages above which memory counts as short until it is measured again.
+    short_above_bytes: AtomicUsize,
     pub(super) store: StoreLog,
     pub fetches: Fetches,
 }
@@ -54,6 +57,7 @@ impl Retained {
             all_topics: RwLock::new(()),
             topics: [const { Mutex::new(()) }; TOPIC_LOCKS],
             messages: Mutex::new(RetainedMessages::new(limits, clock, tenants)),
+            short_above_bytes: AtomicUsize::new(usize::MAX),
             store,
             fetches: Fetches::default(),
         }
@@ -91,7 +95,21 @@ impl Retained {
         if may_replace && message.payload.is_empty() && retained.has_room_to_clear_all_topics() {
             return Ok(());
         }
-        retained.check(message, may_replace || pressure < MemoryPressure::High)
+        let has_memory = pressure < MemoryPressure::High
+            && retained.bytes() <= self.short_above_bytes.load(Ordering::Relaxed);
+        retained.check(message, may_replace || has_memory)
+    }
+
+    /// Limits the growth of the messages until the next measurement of memory. A fast publisher could otherwise take the
+    /// process from normal use to above its limit in between, with messages that are never dropped.
+    pub fn note_memory_use(&self, used_bytes: u64, limit_bytes: Option<u64>) {
+        let room = limit_bytes.map_or(u64::MAX, |limit| {
+            let short_from = MemoryPressure::high_pressure_bytes(limit).midpoint(limit);
+            short_from.saturating_sub(used_bytes)
+        });
+        let room = usize::try_from(room).unwrap_or(usize::MAX);
+        let bytes = self.lock().bytes().saturating_add(room);
+        self.short_above_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Removes some expired retained messages. Pass the result to the next call to continue.

@@ -15,9 +15,10 @@ impl Router {
         self.queues.capacity.pressure.set(pressure);
     }
 
-    /// Reports the measured memory use, from which the memory left for large packets is computed. Call it ten times per
-    /// second.
+    /// Reports the measured memory use, from which the memory left for large packets and retained messages is computed.
+    /// Call it ten times per second.
     pub fn note_memory_use(&self, used_bytes: u64, limit_bytes: Option<u64>) {
+        self.retained.note_memory_use(used_bytes, limit_bytes);
         let Some(limit_bytes) = limit_bytes else {
             return self.large_packets.remove_limit();
         };

@@ -266,11 +266,12 @@ fn existing_sessions_resume_while_new_sessions_and_topics_are_refused() {
                 ..Publish::default()
             }));
         }
+        // A refusal can precede the next measurement of memory.
         retain(&mut publisher, &format!("r/{round}")) == ReasonCode::QuotaExceeded
+            && daemon.metric("memory_pressure") >= 2
     });
     assert!(is_refused);
     daemon.expect_log("memory is short");
-    assert!(daemon.metric("memory_pressure") >= 2);
     let (_, reason) = daemon.ask(&persistent("new"));
     assert_eq!(reason, ReasonCode::QuotaExceeded);
     for _ in 0..2 {

@@ -136,6 +136,24 @@ async fn topics_that_the_node_lacks_are_cleared_beyond_the_room_for_tombstones()
 }
 
 #[tokio::test]
+async fn a_burst_of_retained_messages_stays_within_the_memory_limit() {
+    const LIMIT: u64 = 1_000_000;
+    const PAYLOAD: &[u8] = &[0; 10_000];
+    let broker = Broker::new(Settings::default());
+    broker.router.note_memory_use(LIMIT / 2, Some(LIMIT));
+    for number in 0..100 {
+        broker.retain(&format!("t/{number}"), PAYLOAD);
+    }
+    let (_, bytes) = broker.router.retained_count_and_bytes();
+    assert!((350_000..450_000).contains(&bytes), "{bytes}");
+    assert_eq!(broker.check("new", PAYLOAD), Err(RetainedLimit::Memory));
+    assert_eq!(broker.check("t/0", PAYLOAD), Ok(()));
+
+    broker.router.note_memory_use(LIMIT / 2, Some(LIMIT));
+    assert_eq!(broker.check("new", PAYLOAD), Ok(()));
+}
+
+#[tokio::test]
 async fn under_memory_pressure_only_known_clients_and_topics_are_accepted() {
     let broker = Broker::new(Settings::default());
     broker.retain("known", b"x");
