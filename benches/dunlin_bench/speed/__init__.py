@@ -70,9 +70,6 @@ def parse_options() -> argparse.Namespace:
             parser.error(f"unknown table: {table}")
         default, rows = TABLES[table]
         brokers = (options.only or default).split(",")
-        if options.count and not options.only:
-            # The bare router needs the system call epoll_pwait2, which Debian's Valgrind 3.19 lacks.
-            brokers = [it for it in brokers if it != "bare"]
         if unknown := set(brokers) - set(VARIANTS):
             parser.error(f"unknown broker: {', '.join(sorted(unknown))}")
         if options.before and VARIANTS[brokers[0]].program != "dunlin":
@@ -146,6 +143,8 @@ def measure_table(name: str, brokers: list[str], rows: Rows, options: argparse.N
             table.print(row, (FIGURES | counts.FIGURES)[path], *map(number, medians.values()), *ratios)
         for column, report in ((c, r) for c in reports for r in reports[c] if "error" in r):
             print(f"  {column}: {report['error']}")
+        for column in (it for it in reports if "skipped" in reports[it][0]):
+            print(f"  {column}: skipped, because {reports[column][0]['skipped']}")
         yield {"table": name, "row": row, "arguments": arguments, "runs": reports}
 
 

@@ -16,9 +16,21 @@ from ..report import Report
 
 # Fields of the report, and their names in tables.
 FIGURES = {"instructions": "instructions/msg", "system_calls": "syscalls/1000 msg"}
+# Part of the warning of Valgrind 3.19, which Debian 12 has, for the call in which the bare router waits.
+NO_EPOLL_PWAIT2 = b"-linux syscall: 441"
 
 
 def count(broker: Broker, dunlin: str, arguments: list[str], seconds: float) -> Report:
+    """Returns the FIGURES, or the reason why this Valgrind cannot run the broker."""
+    try:
+        return profile_runs(broker, dunlin, arguments, seconds)
+    except Failure:
+        if NO_EPOLL_PWAIT2 not in broker.log.read_bytes():
+            raise
+        return {"skipped": "this Valgrind lacks epoll_pwait2; put a newer one, such as 3.27, first in PATH"}
+
+
+def profile_runs(broker: Broker, dunlin: str, arguments: list[str], seconds: float) -> Report:
     """Starts the broker, and returns the difference between a short and a long run, which leaves out the connects."""
     disable_pr_get_auxv()
     profile = broker.directory / "callgrind"
