@@ -2,11 +2,8 @@
 
 import argparse
 import contextlib
-import json
-import os
 import pathlib
 import re
-import select
 import subprocess
 import tempfile
 from collections.abc import Iterator
@@ -15,6 +12,7 @@ from ..brokers import Broker, Dunlin, Nats, RabbitMq
 from ..command import RELEASE
 from ..processes import HOST, Failure, Process, cpu_nanoseconds, process_tree, proportional_bytes
 from ..report import Report
+from ..samples import Reports
 from .brokers import Setup, Variant
 from .scenarios import CONNECTIONS, PASSWORD_PREFIX, USER_PREFIX, Row
 
@@ -85,25 +83,6 @@ def has_replicas(node: Broker) -> bool:
     if isinstance(node, Dunlin) and (copies := node.settings.get("cluster.copies")):
         return node.metric("cluster_copies") == [copies]
     return True
-
-
-class Reports:
-    """Reads the lines of the load generator as they are printed."""
-
-    def __init__(self, load: Process) -> None:
-        self.load, self.unread = load, b""
-
-    def next(self, seconds: float, event: str) -> Report:
-        assert self.load.child.stdout
-        pipe = self.load.child.stdout.fileno()
-        while b"\n" not in self.unread:
-            if not select.select([pipe], [], [], seconds)[0]:
-                raise Failure(f"{event} took more than {seconds:g} s")
-            if not (data := os.read(pipe, 1 << 16)):
-                raise Failure(f"{event} failed: {self.load.log.read_text().strip()}")
-            self.unread += data
-        line, _, self.unread = self.unread.partition(b"\n")
-        return dict(json.loads(line))
 
 
 def record(run: Report, reports: Reports, nodes: list[Broker], row: Row, options: argparse.Namespace) -> None:

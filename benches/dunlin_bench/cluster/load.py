@@ -1,16 +1,6 @@
-"""Measures the cost of messages within one node and across the nodes of a cluster.
+"""The table `load`: full load and large messages, within one of three nodes and across them."""
 
-Each run starts three nodes on this machine. Publishers connect to the first node, and
-subscribers to the first or the second. CPU time and context switches are summed over all
-nodes, and divided by the number of delivered messages. The binaries are measured in turn.
-The table shows the median of all runs.
-
-    benches/cluster                          target/release/dunlin
-    benches/cluster before/dunlin after/dunlin
-    benches/cluster --rows 2000/s --runs 5
-    benches/cluster --rows large             small messages next to messages of 50 MB
-"""
-
+import argparse
 import contextlib
 import json
 import pathlib
@@ -20,14 +10,16 @@ import tempfile
 import time
 from collections.abc import Iterator
 
-from . import command, mqtt
-from .brokers import Dunlin, cluster, unlimited
-from .report import Table, number
+from .. import mqtt
+from ..brokers import Dunlin, cluster, unlimited
+from ..report import Report, Table, number
 
 # Maximum time in seconds for which the clients with large messages wait.
 CLIENT_TIMEOUT = 60
 # Time in seconds between the start of the load generator and the start of the measurement.
 SETTLE_SECONDS = 1
+# Worker threads per node, unless --workers is given.
+WORKERS = 2
 
 SETTINGS = unlimited("connections_per_address", "handshakes_per_second", "queued_messages", "queued_bytes")
 SETTINGS |= {"limits.packet_size": "64MiB", "logging.level": "warn"}
@@ -35,7 +27,6 @@ SETTINGS |= {"limits.packet_size": "64MiB", "logging.level": "warn"}
 ROWS = {
     "QoS 0, 100 pairs, full load": "--publishers=100",
     "QoS 1, 100 pairs, full load": "--publishers=100 --qos=1",
-    "QoS 1, 1000 pairs, 2000/s": "--publishers=1000 --qos=1 --rate=2000",
     "QoS 1, 10 pairs, and large": "--publishers=10 --qos=1 --rate=500",
 }
 LARGE_BYTES = 50_000_000
@@ -83,7 +74,7 @@ def send_large(first: Dunlin, second: Dunlin, seconds: float) -> None:
             time.sleep(max(0, min(1, end - time.monotonic())))
 
 
-def measure(load: str, first: Dunlin, second: Dunlin, nodes: list[Dunlin], row: str, seconds: int) -> list[float]:
+def measure(load: str, first: Dunlin, second: Dunlin, nodes: list[Dunlin], row: str, seconds: float) -> list[float]:
     """Runs the load generator once, and returns the FIGURES."""
     arguments = ["traffic", *ROWS[row].split(), f"--subscribe-at=127.0.0.1:{second.port}"]
     arguments.append(f"--seconds={seconds + SETTLE_SECONDS}")
@@ -107,23 +98,17 @@ def measure(load: str, first: Dunlin, second: Dunlin, nodes: list[Dunlin], row: 
     return [cpu_us / count, switches / count, *latencies, count / elapsed]
 
 
-def main() -> bool:
-    parser = command.parser(__doc__)
-    parser.add_argument("binaries", nargs="*", default=[str(command.RELEASE / "dunlin")])
-    parser.add_argument("--rows", default="", help="only scenarios whose name contains this text")
-    parser.add_argument("--runs", type=int, default=3, help="runs per scenario and binary")
-    parser.add_argument("--seconds", type=int, default=3, help="duration of each measurement")
-    parser.add_argument("--workers", type=int, default=2, help="worker threads per node")
-    options = parser.parse_args()
+def run(rows: list[str], options: argparse.Namespace) -> Iterator[Report]:
+    """Prints the table, and yields the results of each line."""
     table = Table("<28", "<13", *[">10"] * len(FIGURES), "")
     table.print("", "", *FIGURES, " binary")
-    for row in (row for row in ROWS if options.rows in row):
+    for row in rows:
         results: dict[tuple[str, str], list[list[float]]] = {}
         for binary in options.binaries * options.runs:
-            with running(binary, options.workers) as nodes:
+            with running(binary, options.workers or WORKERS) as nodes:
                 for path, second in (("same node", nodes[0]), ("across nodes", nodes[1])):
-                    figures = measure(options.binaries[0], nodes[0], second, nodes, row, options.seconds)
+                    figures = measure(options.load, nodes[0], second, nodes, row, options.seconds)
                     results.setdefault((path, binary), []).append(figures)
         for (path, binary), runs in sorted(results.items(), key=lambda it: it[0][0], reverse=True):
             table.print(row, path, *(number(statistics.median(values)) for values in zip(*runs)), f" {binary}")
-    return True
+            yield {"row": row, "path": path, "binary": binary, "runs": [dict(zip(FIGURES, run)) for run in runs]}
