@@ -9,6 +9,8 @@ pub struct Target {
     pub connection: u32,
     /// Maximum QoS of the subscription.
     pub qos: u8,
+    /// Whether the subscriber connected without clean start. Only tracked with a peer or a log.
+    pub is_persistent: bool,
 }
 
 /// All subscriptions of the router.
@@ -75,7 +77,7 @@ impl Routes {
     }
 
     /// Calls `deliver` for each subscriber that must receive a message for `topic`.
-    #[inline]
+    #[inline(always)]
     pub fn matching(&mut self, topic: &[u8], mut deliver: impl FnMut(Target)) {
         if let Some(subscribers) = self.exact.get_mut(topic) {
             subscribers.next_receivers(&mut deliver);
@@ -120,6 +122,7 @@ fn split_shared(filter: &[u8]) -> (Option<&[u8]>, &[u8]) {
     shared.unwrap_or((None, filter))
 }
 
+#[inline(always)]
 fn matches(filter: &[u8], topic: &[u8]) -> bool {
     if topic.starts_with(b"$") && matches!(filter.first(), Some(b'+' | b'#')) {
         return false;
@@ -148,7 +151,11 @@ mod tests {
     }
 
     fn target(connection: u32) -> Target {
-        Target { connection, qos: 0 }
+        Target {
+            connection,
+            qos: 0,
+            is_persistent: false,
+        }
     }
 
     #[test]

@@ -45,7 +45,7 @@ pub struct Publish<'a> {
 pub struct Malformed;
 
 /// Decodes the first packet in `bytes` and returns it with its length, or `None` if it is incomplete.
-#[inline]
+#[inline(always)]
 pub fn next_frame(bytes: &[u8]) -> Result<Option<(Frame<'_>, usize)>, Malformed> {
     let Some((body_at, length)) = fixed_header(bytes)? else {
         return Ok(None);
@@ -69,6 +69,22 @@ pub fn next_frame(bytes: &[u8]) -> Result<Option<(Frame<'_>, usize)>, Malformed>
         _ => return Err(Malformed),
     };
     Ok(Some((frame, length)))
+}
+
+/// Returns whether a complete CONNECT packet asks for a persistent session.
+pub fn is_persistent(connect: &[u8]) -> Result<bool, Malformed> {
+    let (body_at, _) = fixed_header(connect)?.ok_or(Malformed)?;
+    let protocol = text(connect, body_at).ok_or(Malformed)?;
+    let [_level, flags] = two_bytes(connect, body_at + 2 + protocol.len())?;
+    Ok(flags & 0x02 == 0)
+}
+
+/// Returns the PUBACK or PUBREC for a message with QoS 1 or 2.
+#[inline]
+pub fn acknowledgement(publish: &Publish<'_>) -> [u8; 4] {
+    let kind = if publish.qos == 1 { 0x40 } else { 0x50 };
+    let id = &publish.bytes[publish.after_topic..];
+    [kind, 2, id[0], id[1]]
 }
 
 /// Returns the topic filters of a SUBSCRIBE with their maximum QoS.
@@ -109,7 +125,7 @@ pub fn without_packet_id(publish: &Publish<'_>, out: &mut Vec<u8>) {
 }
 
 /// Returns the offset of the packet body and the length of the packet, or `None` if the fixed header is incomplete.
-#[inline]
+#[inline(always)]
 fn fixed_header(bytes: &[u8]) -> Result<Option<(usize, usize)>, Malformed> {
     let mut remaining = 0;
     for index in 1..=4 {
@@ -198,6 +214,13 @@ mod tests {
         assert_eq!(list, [Ok((&b"a"[..], 0)), Ok((&b"b/+"[..], 2))]);
         let list: Vec<_> = filters(b"\x00\x01a\x01\x00\x05b").collect();
         assert_eq!(list, [Ok((&b"a"[..], 1)), Err(Malformed)]);
+    }
+
+    #[test]
+    fn connect_without_clean_start_is_persistent() {
+        assert_eq!(is_persistent(b"\x10\x08\x00\x04MQTT\x04\x00"), Ok(true));
+        assert_eq!(is_persistent(b"\x10\x08\x00\x04MQTT\x04\x02"), Ok(false));
+        assert_eq!(is_persistent(b"\x10\x07\x00\x04MQTT\x04"), Err(Malformed));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Tests the load generator with the bare router. Each message must arrive exactly once, in order and with the
 //! requested QoS.
 
-use dunlin_bare::BareRouter;
+use dunlin_bare::{BareRouter, Options};
 use dunlin_codec::{Qos, Version};
 use dunlin_load::error::Error;
 use dunlin_load::fleet::Target;
@@ -12,34 +12,63 @@ use dunlin_load::report::{Report, TrafficReport};
 use dunlin_load::topology::{Pattern, Topology};
 use dunlin_load::{idle, subscribe, traffic, visits};
 use std::{
+    fs,
     io::{self, Read, Write},
-    net::{SocketAddr, TcpListener, TcpStream},
+    net::{SocketAddr, TcpListener, TcpStream, UdpSocket},
+    panic::{self, AssertUnwindSafe},
+    path::Path,
     sync::{
         atomic::{AtomicBool, Ordering},
         mpsc,
     },
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 /// Starts a bare router, calls `load` with its address and returns the result of `load`.
 fn beside_a_router<T>(load: impl FnOnce(Target) -> Result<T, Error>) -> Result<T, Error> {
+    beside_a_node(Options::default(), |address| {
+        Target::new(address(), Version::Mqtt311).and_then(load)
+    })
+}
+
+/// Starts a bare router and returns the result of `test`, whose argument waits for the router's address.
+fn beside_a_node<T>(options: Options, test: impl FnOnce(&dyn Fn() -> SocketAddr) -> T) -> T {
     let (tell, address) = mpsc::channel();
     let done = &AtomicBool::new(false);
     thread::scope(|scope| {
         let router = scope.spawn(move || -> io::Result<()> {
-            let mut router = BareRouter::bind(SocketAddr::from(([127, 0, 0, 1], 0)))?;
+            let mut router = BareRouter::with_options(any_port(), options)?;
             tell.send(router.address()?).map_err(io::Error::other)?;
             while !done.load(Ordering::Relaxed) {
                 router.turn(Some(Duration::from_millis(5)))?;
             }
             Ok(())
         });
-        let address = address.recv().expect("the router listens");
-        let result = Target::new(address, Version::Mqtt311).and_then(load);
+        // The router must also stop after a failed assertion, because the scope waits for it.
+        let result = panic::catch_unwind(AssertUnwindSafe(|| {
+            test(&|| address.recv().expect("the router listens"))
+        }));
         done.store(true, Ordering::Relaxed);
         assert!(router.join().is_ok_and(|outcome| outcome.is_ok()));
-        result
+        result.unwrap_or_else(|payload| panic::resume_unwind(payload))
+    })
+}
+
+fn any_port() -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, 1], 0))
+}
+
+/// Returns the options of two linked nodes. With `logs`, they write to its subdirectories `a` and `b`.
+fn two_nodes(logs: Option<&Path>) -> [Options; 2] {
+    let [a, b] = [(); 2].map(|()| UdpSocket::bind(any_port()).expect("a free port"));
+    for (from, to) in [(&a, &b), (&b, &a)] {
+        let address = to.local_addr().expect("a bound socket");
+        from.connect(address).expect("a loopback address");
+    }
+    [(a, "a"), (b, "b")].map(|(socket, name)| Options {
+        peer: Some(socket),
+        log: logs.map(|logs| logs.join(name)),
     })
 }
 
@@ -228,5 +257,141 @@ fn closed_connection_is_a_broker_error() -> Result<(), Error> {
     let outcome = subscribe::run(target, None, 1);
     assert!(matches!(outcome, Err(Error::Broker(_))));
     assert!(hangs_up.join().is_ok_and(|accepted| accepted.is_ok()));
+    Ok(())
+}
+
+#[test]
+fn messages_cross_two_nodes() -> Result<(), Error> {
+    let directory = tempfile::tempdir().map_err(Error::system("create a directory"))?;
+    let topology = Topology::new(Pattern::Pairs, 20, 20)?;
+    for logs in [None, Some(directory.path())] {
+        for qos in [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce] {
+            let [a, b] = two_nodes(logs);
+            let report = beside_a_node(a, |a| {
+                beside_a_node(b, |b| {
+                    let target = Target::new(a(), Version::Mqtt311)?;
+                    traffic::run(&Plan {
+                        subscribe_at: Some(b()),
+                        ..plan(target, topology, qos, Pace::Window(7))
+                    })
+                })
+            })?;
+            assert_complete(&report, 1);
+        }
+    }
+    Ok(())
+}
+
+const SUBSCRIBE: &[u8] = b"\x82\x06\x00\x01\x00\x01t\x01";
+const SUBACK: &[u8] = b"\x90\x03\x00\x01\x01";
+const PUBLISH: &[u8] = b"\x32\x07\x00\x01t\x00\x01hi";
+const PUBACK: &[u8] = b"\x40\x02\x00\x01";
+
+/// Connects a client, and runs `router` until the CONNACK arrives.
+fn connect(router: &mut BareRouter, to: SocketAddr, is_persistent: bool) -> io::Result<TcpStream> {
+    let mut packet = *b"\x10\x0d\x00\x04MQTT\x04\x02\x00\x00\x00\x01c";
+    if is_persistent {
+        packet[9] = 0;
+    }
+    let mut client = TcpStream::connect(to)?;
+    client.write_all(&packet)?;
+    assert_receives(router, &mut client, b"\x20\x02\x00\x00")?;
+    Ok(client)
+}
+
+/// Runs `router` until `client` has received `expected`.
+fn assert_receives(
+    router: &mut BareRouter,
+    client: &mut TcpStream,
+    expected: &[u8],
+) -> io::Result<()> {
+    let deadline = Instant::now() + Duration::from_secs(10);
+    let mut bytes = vec![0; expected.len()];
+    client.set_nonblocking(true)?;
+    while client.peek(&mut bytes).unwrap_or(0) < expected.len() {
+        assert!(Instant::now() < deadline, "{expected:?} is missing");
+        router.turn(Some(Duration::from_millis(1)))?;
+    }
+    client.set_nonblocking(false)?;
+    client.read_exact(&mut bytes)?;
+    assert_eq!(bytes, expected);
+    Ok(())
+}
+
+fn assert_silent(client: &TcpStream) -> io::Result<()> {
+    client.set_read_timeout(Some(Duration::from_millis(50)))?;
+    let error = client.peek(&mut [0]).expect_err("nothing may arrive yet");
+    assert_eq!(error.kind(), io::ErrorKind::WouldBlock);
+    Ok(())
+}
+
+fn is_logged(directory: &Path) -> io::Result<bool> {
+    Ok(fs::read(directory.join("bare-0.log"))?.starts_with(PUBLISH))
+}
+
+#[test]
+fn puback_waits_for_a_peer_with_a_subscriber() -> io::Result<()> {
+    for is_persistent in [false, true] {
+        let logs = tempfile::tempdir()?;
+        let [a, b] = two_nodes(Some(logs.path()));
+        beside_a_node(a, |a| -> io::Result<()> {
+            // The peer only runs during `connect` and `assert_receives`.
+            let peer = &mut BareRouter::with_options(any_port(), b)?;
+            let address = peer.address()?;
+            let mut subscriber = connect(peer, address, is_persistent)?;
+            let mut publisher = connect(peer, a(), false)?;
+            subscriber.write_all(SUBSCRIBE)?;
+            assert_receives(peer, &mut subscriber, SUBACK)?;
+
+            // The second message has no subscriber, but its PUBACK must not overtake the first.
+            publisher.write_all(PUBLISH)?;
+            publisher.write_all(b"\x32\x05\x00\x01u\x00\x02")?;
+            assert_silent(&publisher)?;
+            assert_receives(peer, &mut publisher, b"\x40\x02\x00\x01\x40\x02\x00\x02")?;
+            assert_eq!(is_logged(&logs.path().join("a"))?, is_persistent);
+            assert_eq!(is_logged(&logs.path().join("b"))?, is_persistent);
+            assert_receives(peer, &mut subscriber, PUBLISH)
+        })?;
+    }
+    Ok(())
+}
+
+#[test]
+fn suback_and_stored_messages_wait_for_the_peer() -> io::Result<()> {
+    let logs = tempfile::tempdir()?;
+    let [a, b] = two_nodes(Some(logs.path()));
+    beside_a_node(a, |a| {
+        let peer = &mut BareRouter::with_options(any_port(), b)?;
+        let mut client = connect(peer, a(), true)?;
+        client.write_all(SUBSCRIBE)?;
+        assert_silent(&client)?;
+        assert_receives(peer, &mut client, SUBACK)?;
+
+        // The delivery doesn't wait for the peer.
+        client.write_all(PUBLISH)?;
+        client.set_read_timeout(Some(Duration::from_secs(10)))?;
+        client.read_exact(&mut [0; PUBLISH.len()])?;
+        assert_silent(&client)?;
+        assert_receives(peer, &mut client, PUBACK)?;
+        assert!(is_logged(&logs.path().join("a"))? && is_logged(&logs.path().join("b"))?);
+        Ok(())
+    })
+}
+
+#[test]
+fn log_works_without_a_peer() -> io::Result<()> {
+    let directory = tempfile::tempdir()?;
+    let options = Options {
+        peer: None,
+        log: Some(directory.path().into()),
+    };
+    let router = &mut BareRouter::with_options(any_port(), options)?;
+    let address = router.address()?;
+    let mut client = connect(router, address, true)?;
+    client.write_all(SUBSCRIBE)?;
+    assert_receives(router, &mut client, SUBACK)?;
+    client.write_all(PUBLISH)?;
+    assert_receives(router, &mut client, &[PUBLISH, PUBACK].concat())?;
+    assert!(is_logged(directory.path())?);
     Ok(())
 }
