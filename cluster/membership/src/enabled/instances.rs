@@ -235,7 +235,7 @@ impl Instances {
                 // Otherwise, the image would keep rows long after they have changed.
                 Ok(None)
             } else if has_started || shared_tables::has_left_image(node).await {
-                Image::of(node).await
+                Image::of(node, is_sharing).await
             } else {
                 continue;
             };

@@ -33,10 +33,12 @@ pub struct ParentSocket {
 pub struct ParentTables(watch::Receiver<Option<Image>>);
 
 impl Image {
-    /// Writes an image of the node's tables. Returns `None` if they are small, or during shutdown.
-    pub async fn of(node: &Node) -> io::Result<Option<Self>> {
+    /// Writes an image of the node's tables. Returns `None` during shutdown, or if they are small and the node
+    /// isn't sharing yet. An earlier image is always replaced, because instances keep theirs until they get another one.
+    pub async fn of(node: &Node, is_sharing: bool) -> io::Result<Option<Self>> {
         let view = node.view().await;
-        let Some(view) = view.filter(|view| view.state.image_rows() >= MIN_ROWS) else {
+        let Some(view) = view.filter(|view| is_sharing || view.state.image_rows() >= MIN_ROWS)
+        else {
             return Ok(None);
         };
         let write = move || SharedMemory::new(|out| view.state.write_image(out));
