@@ -9,12 +9,21 @@ pub enum RetainedLimit {
     Messages,
     /// The maximum total size of retained messages is reached.
     Bytes,
-    /// Memory is short. A message is retained only if it replaces the retained message of its topic.
+    /// Memory is short. A message is retained only if it replaces one, and a larger one only while a reserve lasts.
     Memory,
     /// There is no room for more marks of cleared topics.
     Tombstones,
     /// The marks of the tenant's cleared topics are as large as its quota.
     TenantTombstones,
+}
+
+/// Growth of the retained messages that the memory of the process allows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MemoryRoom {
+    NewTopics,
+    /// Messages may replace smaller ones.
+    KnownTopics,
+    None,
 }
 
 impl RetainedLimit {
@@ -24,7 +33,7 @@ impl RetainedLimit {
             RetainedLimit::Messages => "limits.retained_messages is reached",
             RetainedLimit::Bytes => "limits.retained_bytes is reached",
             RetainedLimit::Memory => {
-                "memory is short (limits.memory): no retained messages on new topics"
+                "memory is short (limits.memory): no retained messages on new topics, or larger than before"
             }
             RetainedLimit::Tombstones => {
                 "too many retained topics were cleared recently (limits.retained_messages, limits.retained_bytes): \

@@ -5,7 +5,7 @@ use dunlin_topic::TopicName;
 
 use super::{RetainedMessages, is_local_sys_message};
 use crate::presence::topics;
-use crate::retained::limits::RetainedLimit;
+use crate::retained::limits::{MemoryRoom, RetainedLimit};
 use crate::settings::RetainedLimits;
 use crate::tenants::TenantAccount;
 
@@ -17,11 +17,7 @@ const MAX_TOMBSTONE_BYTES_ON_LOW_DISK: usize = 1 << 20;
 impl RetainedMessages {
     /// Checks the limits for a retained message published on this node. The retained message of a topic may always be
     /// replaced by one that isn't larger.
-    pub fn check(
-        &self,
-        message: &MessageParts<'_>,
-        accepts_new_topics: bool,
-    ) -> Result<(), RetainedLimit> {
+    pub fn check(&self, message: &MessageParts<'_>, room: MemoryRoom) -> Result<(), RetainedLimit> {
         if is_local_sys_message(message) {
             return Ok(());
         }
@@ -64,7 +60,7 @@ impl RetainedMessages {
         });
         let has_cleared_too_much = self.tombstones_fill_quota(message.topic);
         // Below the limits, the message fits even if it replaces nothing, so the lookup of the old message is skipped.
-        if accepts_new_topics
+        if room == MemoryRoom::NewTopics
             && !has_cleared_too_much
             && count < limits.messages
             && used_bytes + message.memory_bytes() <= limits.bytes
@@ -88,10 +84,11 @@ impl RetainedMessages {
         if bytes > limits.bytes && bytes > used_bytes {
             return Err(RetainedLimit::Bytes);
         }
-        if is_new && !accepts_new_topics {
-            return Err(RetainedLimit::Memory);
+        match room {
+            MemoryRoom::KnownTopics | MemoryRoom::None if is_new => Err(RetainedLimit::Memory),
+            MemoryRoom::None if bytes > used_bytes => Err(RetainedLimit::Memory),
+            _ => Ok(()),
         }
-        Ok(())
     }
 
     /// Returns whether the tombstones are below what a node with all messages would reach by clearing each of them.

@@ -7,6 +7,7 @@ use dunlin_session::{MessageParts, SessionId};
 use dunlin_time::ManualClock;
 
 use super::*;
+use crate::retained::limits::MemoryRoom;
 use crate::retained::stamp_floor;
 use crate::{RetainedCopy, RetainedLimit};
 
@@ -130,7 +131,7 @@ fn publish(
     payload: &str,
 ) -> Result<(), RetainedLimit> {
     let message = message(topic, payload, 0);
-    retained.check(&message.parts(), true)?;
+    retained.check(&message.parts(), MemoryRoom::NewTopics)?;
     set(retained, &message);
     Ok(())
 }
@@ -206,7 +207,7 @@ fn tombstones_leave_room_for_values_and_stay_within_the_quota_of_their_tenant() 
         ..clear.parts()
     };
     let before = retained.bytes();
-    assert_eq!(retained.check(&large, false), Ok(()));
+    assert_eq!(retained.check(&large, MemoryRoom::None), Ok(()));
     set(&mut retained, &Message::new(large, &mut Vec::new()));
     assert!(retained.bytes() < before);
 

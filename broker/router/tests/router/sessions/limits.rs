@@ -154,6 +154,27 @@ async fn a_burst_of_retained_messages_stays_within_the_memory_limit() {
 }
 
 #[tokio::test]
+async fn growing_retained_messages_get_the_reserve_of_memory_only_once() {
+    const LIMIT: u64 = 1_000_000;
+    const PAYLOAD: &[u8] = &[0; 10_000];
+    let broker = Broker::new(Settings::default());
+    for number in 0..100 {
+        broker.retain(&format!("t/{number}"), b"small");
+    }
+    for number in 0..100 {
+        broker.router.note_memory_use(LIMIT - 1, Some(LIMIT));
+        broker.retain(&format!("t/{number}"), PAYLOAD);
+    }
+    let (_, bytes) = broker.router.retained_count_and_bytes();
+    assert!((50_000..100_000).contains(&bytes), "{bytes}");
+    assert_eq!(broker.check("t/99", PAYLOAD), Err(RetainedLimit::Memory));
+    assert_eq!(broker.check("t/99", b"other"), Ok(()));
+
+    broker.router.note_memory_use(LIMIT / 2, Some(LIMIT));
+    assert_eq!(broker.check("t/99", PAYLOAD), Ok(()));
+}
+
+#[tokio::test]
 async fn under_memory_pressure_only_known_clients_and_topics_are_accepted() {
     let broker = Broker::new(Settings::default());
     broker.retain("known", b"x");
