@@ -6,6 +6,7 @@ mod conditions;
 pub(crate) mod effects;
 pub(crate) mod event_loop;
 mod exits;
+mod final_commit;
 pub(crate) mod local_member;
 mod pauses;
 mod peer_info;

@@ -17,6 +17,7 @@ use dunlin_peer::{Channel, Transport};
 use crate::control::channel::ControlChannel;
 use crate::control::conditions::Conditions;
 use crate::control::exits::PendingNodeExits;
+use crate::control::final_commit::FinalCommit;
 use crate::control::local_member::LocalMember;
 use crate::control::peer_info::PeerInfo;
 use crate::frames::control::ControlFrame;
@@ -66,6 +67,7 @@ pub struct Metadata {
     reachability: Reachability,
     slow_disks: SlowDisks,
     lease: Lease,
+    final_commit: FinalCommit,
     events: Receiver<MetadataEvent>,
     /// Raft leader at the last check, to detect changes.
     leader: Option<NodeId>,
@@ -120,6 +122,7 @@ impl Metadata {
             reachability: Reachability::default(),
             slow_disks: SlowDisks::default(),
             lease: Lease::new(lease),
+            final_commit: FinalCommit::default(),
             events,
             leader: None,
             term: 0,

@@ -54,9 +54,9 @@ pub(crate) struct LocalMember {
     pub access: watch::Sender<Versioned>,
     /// Publishes [`LeaseEnd::confirmed_at`] to other threads, in milliseconds.
     pub lease_confirmed_at: Arc<AtomicU64>,
+    pub router: Arc<Router>,
     service: NodeStatePublisher,
     pauses: PauseDetector,
-    router: Arc<Router>,
     transport: Arc<dyn Transport>,
     channel: ControlChannel,
     /// SHA-256 digests, by name, of files that should be the same on all nodes.

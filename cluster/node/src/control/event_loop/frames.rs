@@ -78,7 +78,7 @@ impl Metadata {
                     self.lease.renew(asked_at);
                 }
             }
-            ControlFrame::Revoke { term, number } => self.release_lease(from, term, number),
+            ControlFrame::Revoke { term, number } => self.release_lease(from, term, number, now),
             ControlFrame::Released { term, number } => {
                 self.receive_lease_release(from, term, number, now)
             }

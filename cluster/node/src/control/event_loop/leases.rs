@@ -106,15 +106,25 @@ impl Metadata {
         }
     }
 
-    /// Ends this node's lease at the request of the leader of `term`, and confirms this.
-    pub(super) fn release_lease(&mut self, leader: NodeId, term: u64, number: u64) {
+    /// Ends this node's lease at the request of the leader of `term`, and confirms this once the replicas have all
+    /// changes. The leader repeats its request at each tick.
+    pub(super) fn release_lease(&mut self, leader: NodeId, term: u64, number: u64, now: Instant) {
         if term != self.consensus.term() {
             return;
         }
         self.lease.release();
         self.member.prepare_removal();
-        self.channel
-            .send(leader, &ControlFrame::Released { term, number });
+        let router = &self.member.router;
+        let recorded = router.last_recorded_log_position();
+        router.expedite(recorded);
+        let committed = router.last_committed();
+        if self
+            .final_commit
+            .is_over((term, number), recorded, committed, now)
+        {
+            self.channel
+                .send(leader, &ControlFrame::Released { term, number });
+        }
     }
 
     pub(super) fn receive_lease_release(
