@@ -9,7 +9,7 @@ pub enum RetainedLimit {
     Messages,
     /// The maximum total size of retained messages is reached.
     Bytes,
-    /// Memory is short. A message is retained only if it replaces one, and a larger one only while a reserve lasts.
+    /// Memory is short. A message is retained only if it replaces one, and near the limit only one of a similar size.
     Memory,
     /// There is no room for more marks of cleared topics.
     Tombstones,
@@ -23,6 +23,7 @@ pub(crate) enum MemoryRoom {
     NewTopics,
     /// Messages may replace smaller ones.
     KnownTopics,
+    /// Messages may only replace ones of a similar size.
     None,
 }
 
@@ -33,7 +34,7 @@ impl RetainedLimit {
             RetainedLimit::Messages => "limits.retained_messages is reached",
             RetainedLimit::Bytes => "limits.retained_bytes is reached",
             RetainedLimit::Memory => {
-                "memory is short (limits.memory): no retained messages on new topics, or larger than before"
+                "memory is short (limits.memory): no retained messages on new topics, or much larger than before"
             }
             RetainedLimit::Tombstones => {
                 "too many retained topics were cleared recently (limits.retained_messages, limits.retained_bytes): \

@@ -23,8 +23,6 @@ use crate::tenants::Tenants;
 
 /// Number of locks among which the topics are divided.
 const TOPIC_LOCKS: usize = 1024;
-/// The memory limit divided by this is the reserve by which the messages of known topics may grow while memory is short.
-const RESERVE_DIVISOR: u64 = 20;
 
 /// Exclusive right to publish the retained message of a topic. It is held from the lookup of the subscribers until the
 /// message is recorded and queued. The store and all subscribers thus agree on the latest message, and a new
@@ -44,8 +42,8 @@ pub(crate) struct Retained {
     messages: Mutex<RetainedMessages>,
     /// Size of the messages above which new topics are refused until memory is measured again.
     short_above_bytes: AtomicUsize,
-    /// Size of the messages above which none may grow until memory is measured again.
-    full_above_bytes: AtomicUsize,
+    /// Size of the messages from which they may hardly grow until memory is measured again.
+    full_from_bytes: AtomicUsize,
     pub(super) store: StoreLog,
     pub fetches: Fetches,
 }
@@ -62,7 +60,7 @@ impl Retained {
             topics: [const { Mutex::new(()) }; TOPIC_LOCKS],
             messages: Mutex::new(RetainedMessages::new(limits, clock, tenants)),
             short_above_bytes: AtomicUsize::new(usize::MAX),
-            full_above_bytes: AtomicUsize::new(usize::MAX),
+            full_from_bytes: AtomicUsize::new(usize::MAX),
             store,
             fetches: Fetches::default(),
         }
@@ -94,7 +92,7 @@ impl Retained {
         message: &MessageParts<'_>,
         pressure: MemoryPressure,
     ) -> Result<(), RetainedLimit> {
-        // The message may replace one that only other nodes have, so it may use the reserve.
+        // The message may replace one that only other nodes have, so it gets the rest of the memory.
         let may_replace = self.fetches.may_lack(message.topic) && pressure < MemoryPressure::Over;
         let retained = self.lock();
         if may_replace && message.payload.is_empty() && retained.has_room_to_clear_all_topics() {
@@ -103,7 +101,7 @@ impl Retained {
         let bytes = retained.bytes();
         let is_short = pressure >= MemoryPressure::High
             || bytes > self.short_above_bytes.load(Ordering::Relaxed);
-        let room = if bytes > self.full_above_bytes.load(Ordering::Relaxed) {
+        let room = if bytes >= self.full_from_bytes.load(Ordering::Relaxed) {
             MemoryRoom::None
         } else if is_short && !may_replace {
             MemoryRoom::KnownTopics
@@ -117,17 +115,17 @@ impl Retained {
     /// process from normal use to above its limit in between, with messages that are never dropped.
     pub fn note_memory_use(&self, used_bytes: u64, limit_bytes: Option<u64>) {
         let limit = limit_bytes.unwrap_or(u64::MAX);
-        let to_usize = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
+        let bytes = self.lock().bytes();
+        let size_at = |memory_bytes: u64| {
+            let room = memory_bytes.saturating_sub(used_bytes);
+            bytes.saturating_add(usize::try_from(room).unwrap_or(usize::MAX))
+        };
         let short_from = MemoryPressure::high_pressure_bytes(limit).midpoint(limit);
-        let room = to_usize(short_from.saturating_sub(used_bytes));
-        let mut short_above = self.lock().bytes().saturating_add(room);
-        if room == 0 {
-            // Otherwise, each measurement would grant the reserve again.
-            short_above = short_above.min(self.short_above_bytes.load(Ordering::Relaxed));
-        }
-        let full_above = short_above.saturating_add(to_usize(limit / RESERVE_DIVISOR));
-        self.short_above_bytes.store(short_above, Ordering::Relaxed);
-        self.full_above_bytes.store(full_above, Ordering::Relaxed);
+        let full_from = limit - limit / 40;
+        self.short_above_bytes
+            .store(size_at(short_from), Ordering::Relaxed);
+        self.full_from_bytes
+            .store(size_at(full_from), Ordering::Relaxed);
     }
 
     /// Removes some expired retained messages. Pass the result to the next call to continue.

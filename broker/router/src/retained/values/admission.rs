@@ -86,7 +86,10 @@ impl RetainedMessages {
         }
         match room {
             MemoryRoom::KnownTopics | MemoryRoom::None if is_new => Err(RetainedLimit::Memory),
-            MemoryRoom::None if bytes > used_bytes => Err(RetainedLimit::Memory),
+            // A refusal can clear the topic, which is too harsh for a value that has only gained a digit.
+            MemoryRoom::None if message.memory_bytes() > replaced_bytes + replaced_bytes / 4 => {
+                Err(RetainedLimit::Memory)
+            }
             _ => Ok(()),
         }
     }

@@ -154,24 +154,37 @@ async fn a_burst_of_retained_messages_stays_within_the_memory_limit() {
 }
 
 #[tokio::test]
-async fn growing_retained_messages_get_the_reserve_of_memory_only_once() {
+async fn growing_retained_messages_stay_within_the_memory_limit() {
     const LIMIT: u64 = 1_000_000;
     const PAYLOAD: &[u8] = &[0; 10_000];
     let broker = Broker::new(Settings::default());
     for number in 0..100 {
         broker.retain(&format!("t/{number}"), b"small");
     }
-    for number in 0..100 {
-        broker.router.note_memory_use(LIMIT - 1, Some(LIMIT));
+    broker.router.note_memory_use(LIMIT / 10 * 9, Some(LIMIT));
+    for number in 0..50 {
         broker.retain(&format!("t/{number}"), PAYLOAD);
     }
     let (_, bytes) = broker.router.retained_count_and_bytes();
-    assert!((50_000..100_000).contains(&bytes), "{bytes}");
+    assert!((75_000..110_000).contains(&bytes), "{bytes}");
     assert_eq!(broker.check("t/99", PAYLOAD), Err(RetainedLimit::Memory));
-    assert_eq!(broker.check("t/99", b"other"), Ok(()));
+    assert_eq!(broker.check("t/99", b"larger"), Ok(()));
 
     broker.router.note_memory_use(LIMIT / 2, Some(LIMIT));
     assert_eq!(broker.check("t/99", PAYLOAD), Ok(()));
+}
+
+#[tokio::test]
+async fn topics_that_the_node_lacks_stay_within_the_memory_limit() {
+    const LIMIT: u64 = 1_000_000;
+    let broker = Broker::new(Settings::default());
+    make_partial(&broker);
+    broker.router.note_memory_use(LIMIT / 2, Some(LIMIT));
+    for number in 0..100 {
+        broker.retain(&format!("t/{number}"), &[0; 10_000]);
+    }
+    let (_, bytes) = broker.router.retained_count_and_bytes();
+    assert!((450_000..500_000).contains(&bytes), "{bytes}");
 }
 
 #[tokio::test]
