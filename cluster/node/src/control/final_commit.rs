@@ -36,7 +36,17 @@ impl FinalCommit {
             commit: recorded,
             deadline: now + TIMEOUT,
         });
-        committed >= wait.commit || now >= wait.deadline
+        if committed >= wait.commit {
+            return true;
+        }
+        let has_timed_out = now >= wait.deadline;
+        if has_timed_out {
+            tracing::warn!(
+                "cannot commit the latest changes before the removal of this node, continuing: its clients may get \
+                 messages again that they have acknowledged"
+            );
+        }
+        has_timed_out
     }
 }
 
