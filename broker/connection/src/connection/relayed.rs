@@ -87,9 +87,12 @@ impl RelayEnd {
                         return Poll::Ready(Some(reason));
                     }
                     let received = self.counts.received.load(Ordering::Relaxed);
-                    if received != request.forwarded_bytes
-                        || !running.with(|it| has_no_pending_input_or_output(it))
-                    {
+                    let has_all_input = received == request.forwarded_bytes;
+                    if has_all_input && running.with(|it| awaits_acks_for_feeds(it)) {
+                        // The paused relay holds them back, so waiting would only stall the client.
+                        continue;
+                    }
+                    if !has_all_input || !running.with(|it| has_no_pending_input_or_output(it)) {
                         self.phase = Phase::Parking(request);
                         return Poll::Pending;
                     }
@@ -152,8 +155,13 @@ fn has_no_pending_input_or_output(connection: &Connection) -> bool {
         && !connection.publisher.back_pressure.is_blocked()
         && connection.client.mqtt.deferred_len() == 0
         && !connection.subscriber.may_have_retained
-        && (connection.client.consumers.iter()).all(|it| it.inflight.is_empty())
         && connection.output.is_empty()
+}
+
+/// Returns whether the client has unacknowledged messages from queues or streams, which can't move with its session.
+fn awaits_acks_for_feeds(connection: &Connection) -> bool {
+    let consumers = connection.client.consumers.as_ref();
+    consumers.is_some_and(|consumers| !consumers.inflight.is_empty())
 }
 
 /// Ends a connection that was paused (parked) to move its session, after the session has moved to the node to which the
