@@ -112,6 +112,11 @@ fn a_waiting_node_accepts_the_token_that_it_has_created_earlier() {
 #[test]
 fn a_lost_node_is_removed_while_all_others_wait_for_its_store() {
     let mut nodes = three_nodes_with("cluster.name = \"n{node}\"\ncluster.copies = 1\n");
+    // Until then, the others take the store of a new node for one in memory.
+    WAIT.until("all nodes have announced their stores", || {
+        let has_store = |node| crate::nodes::own_status(node)["wanted_copies"] == 1;
+        nodes.iter().all(has_store)
+    });
     nodes.iter_mut().for_each(Daemon::crash);
     let [mut first, mut second, _lost] = nodes;
     first.begin_again();
