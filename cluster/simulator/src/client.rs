@@ -90,6 +90,7 @@ pub struct Client {
     is_readable: Arc<WakeFlag>,
     input: Vec<u8>,
     output: Vec<u8>,
+    written_bytes: usize,
     /// Unacknowledged PUBLISH packets, with their message numbers.
     unacknowledged: HashMap<PacketId, u64>,
     /// Unacknowledged SUBSCRIBE and UNSUBSCRIBE packets, with their filters.
@@ -204,6 +205,7 @@ impl Client {
             opened_at: now,
             input: Vec::new(),
             output,
+            written_bytes: 0,
             unacknowledged,
             requests: HashMap::new(),
             has_session,
@@ -498,7 +500,13 @@ impl Client {
             }
         }
         self.output.drain(..written);
+        self.written_bytes += written;
         written > 0
+    }
+
+    /// Returns the size of all packets so far, including those that aren't written yet.
+    pub fn sent_bytes(&self) -> usize {
+        self.written_bytes + self.output.len()
     }
 }
 

@@ -4,6 +4,7 @@ mod arriving;
 mod backup;
 mod broker;
 mod catalog;
+mod client_input;
 mod clock;
 mod copier;
 mod disk_watch;
@@ -57,6 +58,7 @@ use crate::wake::WakeFlag;
 pub use backup::PinnedStore;
 use broker::{Broker, BrokerParts};
 pub use broker::{Exit, Role};
+pub use client_input::ClientInput;
 pub use clock::START_TIME;
 use disk_watch::DiskWatch;
 use server::PIPE_BYTES;
@@ -223,6 +225,18 @@ impl Process {
         self.tasks
             .spawn_local(serve(server.worker.clone(), connection));
         far
+    }
+
+    /// Like [`Process::accept`], but also returns how far the node has read.
+    pub fn accept_observed(&self) -> (DuplexStream, ClientInput) {
+        let (near, far) = tokio::io::duplex(PIPE_BYTES);
+        let (reader, writer) = tokio::io::split(near);
+        let (input, reader) = ClientInput::of(reader);
+        let server = &self.broker.server;
+        let connection = server.connection(Box::new(tokio::io::join(reader, writer)), None);
+        self.tasks
+            .spawn_local(serve(server.worker.clone(), connection));
+        (far, input)
     }
 
     /// Returns whether a client with this ID is connected to the node, and the node may currently serve clients.

@@ -10,13 +10,14 @@ use crate::checker::Retain;
 use crate::client::{Client, ClientEvent, SavedSession};
 use crate::features::Features;
 use crate::incidents::MachineIndex;
+use crate::process::ClientInput;
 use crate::run::world::World;
 use crate::time::SimTime;
 use crate::violation::Violation;
 
 /// Number of keys of each publisher.
 const KEYS_PER_PUBLISHER: u64 = 3;
-/// Time between two connections of a client. Without faults, the broker has handled the end of the first one by then.
+/// Time between two connections of a client. Without faults or a move, the broker has handled the end of the first by then.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
 /// Client IDs, roles, and whether the sessions are persistent.
@@ -62,7 +63,8 @@ pub struct FeedClient {
     /// Jobs that a worker has not answered, each with whether it is poison.
     unanswered: VecDeque<(u64, bool, Acknowledgement)>,
     hangs_until: SimTime,
-    /// Stream messages of this connection whose acknowledgements are held back, or may still be on their way.
+    input: ClientInput,
+    /// Stream messages of the latest connection whose acknowledgements are held back, or may still be on their way.
     recent_reads: Vec<Read>,
 }
 
@@ -70,8 +72,18 @@ pub struct FeedClient {
 struct Read {
     partition: u16,
     offset: u64,
-    /// When the reader sent its acknowledgement. `None` while it hangs.
-    acknowledged_at: Option<SimTime>,
+    ack: Ack,
+}
+
+/// Progress of a reader's acknowledgement.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ack {
+    /// The reader hangs.
+    Held,
+    /// It ends at this byte of the connection. A relay doesn't read while it is paused for a move.
+    Sent(usize),
+    /// The reader's node has read it at this time, or has closed the connection.
+    Taken(SimTime),
 }
 
 impl FeedClient {
@@ -85,6 +97,7 @@ impl FeedClient {
             offline_until: SimTime::ZERO,
             unanswered: VecDeque::new(),
             hangs_until: SimTime::ZERO,
+            input: ClientInput::default(),
             recent_reads: Vec::new(),
         };
         let slow = (SLOW_READERS.iter()).filter(|_| features.small_feed_bytes.is_some());
@@ -103,10 +116,18 @@ impl FeedClient {
             (world.cluster).log(|| format!("{client_id} connects to node {node}"));
             let saved = self.saved_session.as_mut().map(std::mem::take);
             let now = process.now();
+            let (stream, input) = process.accept_observed();
+            self.input = input;
+            // The new connection overtakes the acknowledgements that are still on their way.
+            for read in self.recent_reads.drain(..) {
+                world
+                    .feeds
+                    .record_unconfirmed_read((client_id, read.partition), read.offset);
+            }
             let mut client = if self.role == Role::SlowReader {
-                Client::connect_slow(client_id.into(), saved, now, process.accept())
+                Client::connect_slow(client_id.into(), saved, now, stream)
             } else {
-                Client::connect(client_id.into(), saved, None, now, process.accept())
+                Client::connect(client_id.into(), saved, None, now, stream)
             };
             // A job crosses the network many times. With the full padding, the slowest links could not keep up.
             client.padding_bytes = world.cluster.environment.settings.padding_bytes / 8;
@@ -145,6 +166,7 @@ impl FeedClient {
 
     /// Sends and receives packets. Returns whether there were any.
     pub fn poll(&mut self, world: &mut World, has_faults: bool) -> Result<bool, Violation> {
+        self.forget_confirmed_reads(world);
         let Some((node, client)) = &mut self.connection else {
             return Ok(false);
         };
@@ -193,10 +215,15 @@ impl FeedClient {
                             .feeds
                             .record_unconfirmed_read((client_id, partition), offset);
                     }
+                    let ack = if client.is_hanging() {
+                        Ack::Held
+                    } else {
+                        Ack::Sent(client.sent_bytes())
+                    };
                     self.recent_reads.push(Read {
                         partition,
                         offset,
-                        acknowledged_at: (!client.is_hanging()).then_some(now),
+                        ack,
                     });
                 }
                 _ => {}
@@ -208,7 +235,9 @@ impl FeedClient {
         } else if now >= self.hangs_until {
             client.resume();
             for read in &mut self.recent_reads {
-                read.acknowledged_at.get_or_insert(now);
+                if read.ack == Ack::Held {
+                    read.ack = Ack::Sent(client.sent_bytes());
+                }
             }
             for (number, is_poison, ack) in self.unanswered.drain(..) {
                 if is_poison {
@@ -218,9 +247,6 @@ impl FeedClient {
                     client.acknowledge(ack, ReasonCode::Success);
                 }
             }
-        }
-        if has_progress {
-            self.forget_confirmed_reads(world);
         }
         Ok(has_progress)
     }
@@ -235,18 +261,23 @@ impl FeedClient {
     fn forget_confirmed_reads(&mut self, world: &World) {
         let cluster = &world.cluster;
         let since = cluster.now.saturating_sub(cluster.network.max_round_trip());
-        self.recent_reads
-            .retain(|read| read.acknowledged_at.is_none_or(|at| at >= since));
+        self.recent_reads.retain_mut(|read| match read.ack {
+            Ack::Sent(end) if !self.input.is_behind(end) => {
+                read.ack = Ack::Taken(cluster.now);
+                true
+            }
+            Ack::Held | Ack::Sent(_) => true,
+            Ack::Taken(at) => at >= since,
+        });
     }
 
     /// Tells the checks which messages may be repeated, because the broker has closed the connection before it had their
     /// acknowledgements.
     fn record_unconfirmed_reads(&mut self, world: &mut World) {
-        self.forget_confirmed_reads(world);
         // A removed node closes relayed connections too, while acknowledgements are on their way to it.
         let has_removals = world.cluster.environment.settings.features.has_removals;
-        for read in &self.recent_reads {
-            if read.acknowledged_at.is_none() || has_removals {
+        for read in self.recent_reads.drain(..) {
+            if read.ack == Ack::Held || has_removals {
                 let reader = (self.client_id, read.partition);
                 world.feeds.record_unconfirmed_read(reader, read.offset);
             }
@@ -299,7 +330,6 @@ impl FeedClient {
             let (saved, _) = client.disconnect();
             self.saved_session = self.saved_session.take().and(Some(saved));
             self.unanswered.clear();
-            self.recent_reads.clear();
             self.offline_until = world.cluster.now + RECONNECT_DELAY;
         }
     }
