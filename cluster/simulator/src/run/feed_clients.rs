@@ -118,12 +118,6 @@ impl FeedClient {
             let now = process.now();
             let (stream, input) = process.accept_observed();
             self.input = input;
-            // The new connection overtakes the acknowledgements that are still on their way.
-            for read in self.recent_reads.drain(..) {
-                world
-                    .feeds
-                    .record_unconfirmed_read((client_id, read.partition), read.offset);
-            }
             let mut client = if self.role == Role::SlowReader {
                 Client::connect_slow(client_id.into(), saved, now, stream)
             } else {
@@ -132,6 +126,8 @@ impl FeedClient {
             // A job crosses the network many times. With the full padding, the slowest links could not keep up.
             client.padding_bytes = world.cluster.environment.settings.padding_bytes / 8;
             self.connection = Some((node, client));
+            // The new connection overtakes the acknowledgements that are still on their way.
+            self.record_unconfirmed_reads(world, |_| true);
         }
     }
 
@@ -230,8 +226,8 @@ impl FeedClient {
             }
         }
         if events.contains(&ClientEvent::Closed) {
-            self.record_unconfirmed_reads(world);
             self.close(world);
+            self.record_unconfirmed_reads(world, |ack| ack == Ack::Held);
         } else if now >= self.hangs_until {
             client.resume();
             for read in &mut self.recent_reads {
@@ -271,16 +267,12 @@ impl FeedClient {
         });
     }
 
-    /// Tells the checks which messages may be repeated, because the broker has closed the connection before it had their
+    /// Tells the checks which messages may be repeated, because the connection has ended before the broker had their
     /// acknowledgements.
-    fn record_unconfirmed_reads(&mut self, world: &mut World) {
-        // A removed node closes relayed connections too, while acknowledgements are on their way to it.
-        let has_removals = world.cluster.environment.settings.features.has_removals;
-        for read in self.recent_reads.drain(..) {
-            if read.ack == Ack::Held || has_removals {
-                let reader = (self.client_id, read.partition);
-                world.feeds.record_unconfirmed_read(reader, read.offset);
-            }
+    fn record_unconfirmed_reads(&mut self, world: &mut World, is_lost: impl Fn(Ack) -> bool) {
+        for read in self.recent_reads.drain(..).filter(|read| is_lost(read.ack)) {
+            let reader = (self.client_id, read.partition);
+            world.feeds.record_unconfirmed_read(reader, read.offset);
         }
     }
 
@@ -331,6 +323,11 @@ impl FeedClient {
             self.saved_session = self.saved_session.take().and(Some(saved));
             self.unanswered.clear();
             self.offline_until = world.cluster.now + RECONNECT_DELAY;
+            // A removal closes relayed connections while acknowledgements are on their way. The client doesn't see
+            // that if it closes the connection at the same time.
+            if world.cluster.environment.settings.features.has_removals {
+                self.record_unconfirmed_reads(world, |_| true);
+            }
         }
     }
 }
