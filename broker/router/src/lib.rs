@@ -39,6 +39,7 @@
 //! | `queues` | Space in the queues, and deliveries from any thread |
 //! | `sessions` | Sessions with their queues, and the table of all sessions |
 //! | `presence`, `tenants` | Format and state of client events; usage of each tenant |
+//! | `ticks` | Shared wake-ups of periodic tasks, and whether the process is idle |
 //! | `ports`, `settings` | Interfaces to storage, access rules and other nodes; limits |
 //!
 //! Start reading at [`Dispatch::publish`], then `publish/plan.rs` and `publish/execution.rs`.
@@ -73,6 +74,7 @@ mod store_log;
 mod stored_originals;
 mod subscriptions;
 mod tenants;
+mod ticks;
 mod unconfirmed_wills;
 mod will_access;
 
@@ -158,4 +160,5 @@ pub use subscriptions::subscribe::{SubscribeOutcome, SubscribeRequest};
 pub use subscriptions::subscriber::{EnumLayoutNiche, SessionTarget};
 pub use subscriptions::target::{PartitionTarget, Target};
 pub use tenants::{TenantAccount, TenantUsage, Tenants, UsageCounter};
+pub use ticks::Ticks;
 pub use will_access::{WillAccess, WillOwner};

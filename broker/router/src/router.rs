@@ -19,7 +19,6 @@ pub(crate) mod waiting;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU16;
-use std::time::Duration;
 
 use dunlin_metrics::Registry;
 use dunlin_time::{Clock, ClockReading, Now};
@@ -44,6 +43,7 @@ use crate::store_log::StoreLog;
 use crate::stored_originals::SharedMessagesKeptOnDisk;
 use crate::subscriptions::subscribe::Subscriptions;
 use crate::tenants::Tenants;
+use crate::ticks::Ticks;
 use crate::unconfirmed_wills::UnconfirmedWills;
 use crate::will_access::WillAccess;
 
@@ -51,6 +51,7 @@ use crate::will_access::WillAccess;
 pub struct Router {
     settings: Settings,
     clock: Clock,
+    ticks: Arc<Ticks>,
     metrics: Arc<Registry>,
     availability: Availability,
     disconnects: DisconnectRecords,
@@ -83,6 +84,7 @@ impl Router {
         metrics: Arc<Registry>,
     ) -> Arc<Self> {
         let store = StoreLog::new(store);
+        let ticks = Arc::new(Ticks::new(clock));
         let memory = Arc::new(SessionMemory::new(settings.session_bytes));
         let sessions = SessionTable::new(&settings, clock, store.clone(), memory.clone());
         let capacity = Capacity::new(&settings, clock, store.clone(), sessions.tenants.clone());
@@ -111,6 +113,7 @@ impl Router {
             availability: Availability::new(),
             metrics,
             clock,
+            ticks,
             settings,
         })
     }
@@ -135,11 +138,10 @@ impl Router {
         self.clock.now()
     }
 
-    /// Waits until the clock reaches the next multiple of `period`. Periodic tasks that wait in this way share their
-    /// wake-ups, which are most of an idle broker's work.
-    pub async fn next_tick(&self, period: Duration) {
-        let elapsed_ms = self.now().monotonic.0 % period.as_millis().max(1) as u64;
-        tokio::time::sleep(period - Duration::from_millis(elapsed_ms)).await;
+    /// Returns the timer for the periodic tasks of this process.
+    #[inline]
+    pub fn ticks(&self) -> &Arc<Ticks> {
+        &self.ticks
     }
 
     /// Returns the time of the system clock, in milliseconds since 1970.

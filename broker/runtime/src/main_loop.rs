@@ -56,9 +56,14 @@ pub async fn run(
     let failback_after = parent
         .as_ref()
         .map(|parent| Instant::now() + parent.start.min_run_time);
+    let ticks = broker.admin.router.ticks().clone();
     loop {
         let changed = config_changed(request, &mut watch, is_invalid, parent.as_deref_mut());
-        match next_event(&mut broker, changed, signals, failback_after).await {
+        // Periodic tasks must notice both the start and the result of a reload or a shutdown.
+        ticks.note_activity();
+        let event = next_event(&mut broker, changed, signals, failback_after).await;
+        ticks.note_activity();
+        match event {
             Event::Reload(trigger) => {
                 // New listeners only accept once this thread has yielded, and a hung disk can block the reading.
                 tokio::task::yield_now().await;

@@ -65,6 +65,14 @@ impl Clock {
         Clock(Source::Manual(manual))
     }
 
+    /// Returns the instant at which the monotonic time was zero, or `None` for a manual clock.
+    pub fn origin(&self) -> Option<Instant> {
+        match self.0 {
+            Source::System(start, _) => Some(start),
+            Source::Manual(_) => None,
+        }
+    }
+
     /// Returns the current time.
     pub fn now(&self) -> Now {
         self.now_and_uptime_us().0

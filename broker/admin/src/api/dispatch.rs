@@ -28,6 +28,7 @@ static TENANT_CHANGES: Slots = Slots::new("unfinished changes", 64);
 /// Handles a request below `/api/v1/` whose caller is known. Checks whether the caller's role allows it.
 pub async fn handle(admin: Rc<Admin>, caller: Caller, request: Request<Incoming>) -> Reply {
     let is_read = [Method::GET, Method::HEAD].contains(request.method());
+    let ticks = admin.router.ticks().clone();
     let reply = async {
         handle_request(admin, caller, request)
             .await
@@ -38,7 +39,13 @@ pub async fn handle(admin: Rc<Admin>, caller: Caller, request: Request<Incoming>
     }
     // Requests that change something run in a separate task, so that they are completed and logged even if the API
     // client disconnects.
-    let reply = spawn_local(reply).await;
+    let change = async move {
+        ticks.note_activity();
+        let reply = reply.await;
+        ticks.note_activity();
+        reply
+    };
+    let reply = spawn_local(change).await;
     reply
         .unwrap_or_else(|error| reply::error(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()))
 }

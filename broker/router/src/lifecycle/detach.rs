@@ -241,6 +241,7 @@ impl Router {
                 return is_searching || has_leftovers;
             };
             self.handle_due_will_and_expiry(&session, now, dispatch);
+            self.ticks().note_activity();
             if dispatch.should_yield() {
                 break;
             }

@@ -477,6 +477,13 @@ impl Dispatch {
     /// [`Dispatch::poll_mailboxes`], which runs after all ready connections, so that their messages share one batch.
     /// Other threads send and commit immediately.
     pub fn flush(&mut self) {
+        self.router.ticks().note_activity();
+        self.flush_without_activity();
+    }
+
+    /// Like [`Dispatch::flush`], but leaves the process [idle](crate::Ticks). For periodic tasks.
+    #[inline]
+    pub fn flush_without_activity(&mut self) {
         let queues = &self.router.queues;
         self.acceptor.clear_cached_time();
         self.fan_out.scanned = 0;

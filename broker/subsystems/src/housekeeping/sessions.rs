@@ -24,14 +24,14 @@ pub async fn process_due_sessions(router: Arc<Router>, dispatch: Rc<RefCell<Disp
         if more {
             yield_now().await
         } else {
-            router.next_tick(SESSION_INTERVAL).await
+            router.ticks().next(SESSION_INTERVAL).await
         }
     }
 }
 
 fn process_due(router: &Router, dispatch: &mut Dispatch) -> bool {
     let more = router.run_due_timers(router.now(), dispatch);
-    dispatch.flush();
+    dispatch.flush_without_activity();
     more
 }
 
@@ -65,6 +65,6 @@ pub async fn expire_retained(router: Arc<Router>) {
     let mut from = None;
     loop {
         from = router.sweep_retained(router.now(), from);
-        router.next_tick(RETAINED_INTERVAL).await;
+        router.ticks().next(RETAINED_INTERVAL).await;
     }
 }

@@ -24,6 +24,6 @@ pub async fn watch_disk_space(router: Arc<Router>, storage: Storage) {
                 None => tracing::info!("disk space is available again, accepting all messages"),
             }
         }
-        router.next_tick(STORAGE_INTERVAL).await;
+        router.ticks().next(STORAGE_INTERVAL).await;
     }
 }

@@ -99,7 +99,7 @@ impl SystemTopics {
             let plugins = listeners.borrow().plugins().stats();
             let mut dispatch = dispatch.borrow_mut();
             self.publish(router, &plugins, &mut dispatch);
-            dispatch.flush();
+            dispatch.flush_without_activity();
         }
     }
 

@@ -12,7 +12,7 @@ use dunlin_connection::{
 };
 use dunlin_metrics::Registry;
 use dunlin_queues::Feeds;
-use dunlin_router::{MemoryPressure, Router};
+use dunlin_router::{MemoryPressure, Router, Ticks};
 use dunlin_time::Clock;
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::mpsc::error::TrySendError;
@@ -157,12 +157,13 @@ fn run(
     };
     let _ = ready.send(Ok(()));
     let router = settings.router.clone();
+    let ticks = router.ticks().clone();
     let worker = Worker::new(settings);
     samples.collect_from(&worker);
     runtime.block_on(async {
         tokio::task::spawn_local(clean_up(worker.clone(), router, heartbeat, samples));
         let links = links.map(tokio::task::spawn_local);
-        receive(worker.clone(), new_connections).await;
+        receive(worker.clone(), &ticks, new_connections).await;
         // The last messages of the clients may still be on their way to other nodes.
         if let Some(links) = links {
             let _ = links.await;
@@ -201,7 +202,11 @@ async fn clean_up(
     }
 }
 
-async fn receive(worker: Rc<Worker>, mut new_connections: mpsc::Receiver<NewConnection>) {
+async fn receive(
+    worker: Rc<Worker>,
+    ticks: &Ticks,
+    mut new_connections: mpsc::Receiver<NewConnection>,
+) {
     tokio::task::spawn_local(worker.clone().run());
     let mut batch = Vec::new();
     while new_connections
@@ -209,6 +214,7 @@ async fn receive(worker: Rc<Worker>, mut new_connections: mpsc::Receiver<NewConn
         .await
         > 0
     {
+        ticks.note_activity();
         let may_have_more = batch.len() == CONNECTIONS_PER_POLL;
         for connection in batch.drain(..) {
             tokio::task::spawn_local(serve(worker.clone(), connection));

@@ -57,7 +57,7 @@ pub async fn move_sessions_here(
 async fn move_batches(target: &Rc<Target>, relay_time_before_move: impl Fn() -> Option<Duration>) {
     let node = &target.node;
     loop {
-        target.router.next_tick(TICK).await;
+        target.router.ticks().next(TICK).await;
         let mut needs_pause = false;
         let batches = choose_sessions_to_move_here(target, relay_time_before_move())
             .await

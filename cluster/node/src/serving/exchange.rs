@@ -39,7 +39,7 @@ pub async fn exchange_queues<S>(
     let connect = Rc::new(connect);
     let connected: Rc<RefCell<HashSet<NodeId>>> = Rc::default();
     loop {
-        router.next_tick(TICK).await;
+        router.ticks().next(TICK).await;
         let Some(own) = node.store_id() else {
             continue;
         };

@@ -28,7 +28,7 @@ const FIRST_REPORTS_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) async fn report_usage(node: Arc<Node>, router: Arc<Router>) {
     let mut reported = BTreeMap::<Box<str>, TenantUsage>::new();
     for round in (0..INTERVALS_PER_FULL_REPORT).cycle() {
-        router.next_tick(REPORT_INTERVAL).await;
+        router.ticks().next(REPORT_INTERVAL).await;
         let Some(store) = node.store_id() else {
             continue;
         };
@@ -65,7 +65,7 @@ pub(super) async fn report_usage(node: Arc<Node>, router: Arc<Router>) {
 pub(super) async fn wait_for_first_reports(node: Arc<Node>, router: Arc<Router>) {
     let deadline = router.now().monotonic + FIRST_REPORTS_TIMEOUT;
     while router.now().monotonic < deadline && !has_all_reports(&node, &router).await {
-        router.next_tick(REPORT_INTERVAL).await;
+        router.ticks().next(REPORT_INTERVAL).await;
     }
     router.tenants().set_awaits_reports(false);
 }
