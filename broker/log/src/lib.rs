@@ -79,6 +79,7 @@ mod stall;
 mod stats;
 mod stream;
 mod trim;
+mod waker_slot;
 mod watermark;
 mod window;
 mod withheld;

@@ -374,8 +374,18 @@ impl Log {
 
     /// Records whether commits depend on a replica whose disk is full, for [`Log::has_follower_with_full_disk`].
     pub fn set_follower_disk_full(&self, is_full: bool) {
-        self.has_follower_with_full_disk
-            .store(is_full, Ordering::Relaxed);
+        let was_full = self
+            .has_follower_with_full_disk
+            .swap(is_full, Ordering::Relaxed);
+        if is_full != was_full {
+            self.space.watcher.wake();
+        }
+    }
+
+    /// Wakes `waker` once, when [`Log::low_space_reason`] appears or disappears, or
+    /// [`Log::has_follower_with_full_disk`] changes. Replaces an earlier waker. Call it before reading either.
+    pub fn wake_at_space_change(&self, waker: &Waker) {
+        self.space.watcher.register(waker);
     }
 
     /// Sets the replicator, which copies the log to another machine. From now on, records count as committed only after

@@ -4,6 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 
+use crate::waker_slot::WakerSlot;
+
 /// Whether the disk of a log is full or low on space, and why.
 #[derive(Default)]
 pub(crate) struct SpaceStatus {
@@ -12,6 +14,8 @@ pub(crate) struct SpaceStatus {
     // Reasons why the disk counts as full or low on space. Locked for updates, after each written batch and about once
     // a second, and by readers while the log is low on space.
     reasons: Mutex<LowSpaceReasons>,
+    /// Woken when `full` changes.
+    pub watcher: WakerSlot,
 }
 
 #[derive(Default)]
@@ -35,7 +39,11 @@ impl SpaceStatus {
         let mut reasons = self.reasons.lock();
         change(&mut reasons);
         let full = reasons.write.is_some() || reasons.watermark.is_some();
-        self.full.store(full, Ordering::Release);
+        let was_full = self.full.swap(full, Ordering::Release);
+        drop(reasons);
+        if full != was_full {
+            self.watcher.wake();
+        }
     }
 
     pub fn is_full(&self) -> bool {

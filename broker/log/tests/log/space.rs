@@ -1,6 +1,9 @@
 //! Tests with full and failing disks.
 
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Wake, Waker};
 
 use dunlin_log::{FaultyDisk, Options, Position, SyncPoint, Urgency};
 
@@ -38,6 +41,34 @@ fn batches_are_kept_while_the_disk_is_full() {
     let (_, found) = open(disk, options()).unwrap();
     let lengths: Vec<_> = found.iter().map(|(_, record)| record.len()).collect();
     assert_eq!(lengths, [6, 2 * ONE_MIB as usize, 5]);
+}
+
+#[test]
+fn only_changes_of_the_space_wake_the_watcher() {
+    struct Woken(AtomicBool);
+    impl Wake for Woken {
+        fn wake(self: Arc<Self>) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+    let disk = FaultyDisk::new(1);
+    let (log, _) = open(disk.clone(), options()).unwrap();
+    let wakes = |action: &dyn Fn()| {
+        let woken = Arc::new(Woken(AtomicBool::new(false)));
+        log.wake_at_space_change(&Waker::from(woken.clone()));
+        action();
+        woken.0.load(Ordering::Relaxed)
+    };
+    log.append(b"before", Urgency::Now);
+    assert!(!wakes(&|| assert!(log.commit().unwrap())));
+    disk.set_capacity(ONE_MIB);
+    log.append(&vec![7; 2 * ONE_MIB as usize], Urgency::Now);
+    assert!(wakes(&|| assert!(!log.commit().unwrap())));
+    assert!(!wakes(&|| assert!(!log.commit().unwrap())));
+    disk.set_capacity(10 * ONE_MIB);
+    assert!(wakes(&|| assert!(log.commit().unwrap())));
+    assert!(!wakes(&|| log.set_follower_disk_full(false)));
+    assert!(wakes(&|| log.set_follower_disk_full(true)));
 }
 
 /// The disk may become full at any time: when a batch or header is written, or when space is preallocated.
