@@ -86,7 +86,13 @@ impl Router {
         let store = StoreLog::new(store);
         let ticks = Arc::new(Ticks::new(clock));
         let memory = Arc::new(SessionMemory::new(settings.session_bytes));
-        let sessions = SessionTable::new(&settings, clock, store.clone(), memory.clone());
+        let sessions = SessionTable::new(
+            &settings,
+            clock,
+            store.clone(),
+            memory.clone(),
+            ticks.clone(),
+        );
         let capacity = Capacity::new(&settings, clock, store.clone(), sessions.tenants.clone());
         Arc::new(Router {
             subscriptions: Subscriptions::new(&settings, store.clone(), memory).into(),

@@ -181,6 +181,11 @@ impl Tenants {
         self.awaits_reports.store(awaits_reports, Ordering::Release);
     }
 
+    /// Returns whether any tenant is configured or has data.
+    pub fn has_accounts(&self) -> bool {
+        !self.accounts.lock().is_empty()
+    }
+
     /// Returns all accounts, sorted by name.
     pub fn all(&self) -> Vec<(Box<str>, Arc<TenantAccount>)> {
         self.accounts.lock().clone().into_iter().collect()

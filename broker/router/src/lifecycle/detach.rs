@@ -9,6 +9,7 @@ use dunlin_journal::Change;
 use dunlin_metrics::Counter;
 use dunlin_session::{SessionState, Will};
 use dunlin_time::Now;
+use tokio::time::timeout;
 
 use super::ending::clean_up_step;
 use crate::ports::{PendingAcks, Urgency};
@@ -247,6 +248,30 @@ impl Router {
             }
         }
         true
+    }
+
+    /// Waits until [`Router::run_due_timers`] should be called again: after at most `interval` while the process is busy
+    /// or a timer is overdue, and otherwise at the next deadline or whole second.
+    pub async fn wait_for_timers(&self, interval: Duration) {
+        let ticks = self.ticks();
+        let poll = ticks.next_poll(interval);
+        // The usage reports of other nodes expire.
+        let has_reports = self.cluster().is_some() && self.tenants().has_accounts();
+        if has_reports || ticks.is_busy() {
+            return ticks.next(interval).await;
+        }
+        let sessions = self.sessions.directory.next_wake();
+        let search = self.queues.capacity.expiry_search.next_wake();
+        let Some(due) = sessions.into_iter().chain(search).min() else {
+            return poll.await;
+        };
+        let remaining = due - self.now().monotonic;
+        if remaining.is_zero() {
+            // Timers stay overdue while this node has no lease.
+            ticks.next(interval).await;
+        } else {
+            let _ = timeout(remaining, poll).await;
+        }
     }
 
     /// Drops the expired messages of some offline sessions. Returns whether more sessions remain to be searched.

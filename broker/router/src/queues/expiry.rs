@@ -70,6 +70,12 @@ impl ExpirySearch {
         }
     }
 
+    /// Returns the time from which [`ExpirySearch::next_shard`] has work, or `None` if no search is needed.
+    pub fn next_wake(&self) -> Option<Monotonic> {
+        let (next, not_before) = *self.progress.lock();
+        (next > 0 || self.is_needed.load(Ordering::Relaxed)).then_some(not_before)
+    }
+
     /// Returns the shard to search now, if any.
     pub fn next_shard(&self, now: Monotonic) -> Option<usize> {
         let (next, not_before) = &mut *self.progress.lock();

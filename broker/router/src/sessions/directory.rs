@@ -17,6 +17,7 @@ use super::memory_limit::SessionMemory;
 use super::page::Page;
 use super::session::Session;
 use super::unloaded::UnloadedSessions;
+use crate::ticks::Ticks;
 
 /// Number of timer wheels. Sessions that expire at about the same time move through a wheel together, which would lock
 /// a single wheel for too long. The number is prime, because session numbers often advance in even steps.
@@ -57,6 +58,7 @@ pub(crate) struct Directory {
     /// Sessions whose timer has expired, in reverse order.
     // The thread that handles due sessions locks this list before `timers`.
     due: Mutex<Vec<Arc<Session>>>,
+    ticks: Arc<Ticks>,
 }
 
 /// Sessions of one shard.
@@ -116,7 +118,7 @@ impl Directory {
     /// Number of shards. With a million sessions, visiting, sorting or growing one shard takes about a millisecond.
     pub const SHARD_COUNT: usize = 256;
 
-    pub fn new(now: Monotonic, session_memory: Arc<SessionMemory>) -> Self {
+    pub fn new(now: Monotonic, session_memory: Arc<SessionMemory>, ticks: Arc<Ticks>) -> Self {
         Directory {
             shards: (0..Self::SHARD_COUNT).map(|_| Mutex::default()).collect(),
             unloaded: UnloadedSessions::default(),
@@ -129,6 +131,7 @@ impl Directory {
                 .map(|_| Mutex::new(TimerWheel::new(now)))
                 .collect(),
             due: Mutex::default(),
+            ticks,
         }
     }
 
@@ -280,7 +283,20 @@ impl Directory {
         if let Some(due) = due {
             let timer = timers.lock().insert(due, session.clone());
             detached.set_timer(wheel, timer);
+            self.ticks.note_activity();
         }
+    }
+
+    /// Returns when [`Directory::next_due`] must be called next, or `None` without timers.
+    pub fn next_wake(&self) -> Option<Monotonic> {
+        if !self.due.lock().is_empty() {
+            return Some(Monotonic::default());
+        }
+        let wakes = self
+            .timers
+            .iter()
+            .filter_map(|timers| timers.lock().next_wake());
+        wakes.min()
     }
 
     /// Returns the next session whose timer has expired. Its client may have connected again in the meantime.

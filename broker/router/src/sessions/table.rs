@@ -20,6 +20,7 @@ use crate::ports::Urgency;
 use crate::settings::Settings;
 use crate::store_log::StoreLog;
 use crate::tenants::Tenants;
+use crate::ticks::Ticks;
 
 pub(crate) struct SessionTable {
     pub directory: Directory,
@@ -43,9 +44,10 @@ impl SessionTable {
         clock: Clock,
         store: StoreLog,
         memory: Arc<SessionMemory>,
+        ticks: Arc<Ticks>,
     ) -> Self {
         SessionTable {
-            directory: Directory::new(clock.now().monotonic, memory.clone()),
+            directory: Directory::new(clock.now().monotonic, memory.clone(), ticks),
             memory,
             discarded: CleanupQueue::new(),
             restored_listeners: Mutex::default(),

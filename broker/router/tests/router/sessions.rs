@@ -235,6 +235,24 @@ async fn a_session_expires_with_its_subscriptions() {
     assert!(broker.attach("a", true).await.unwrap().state.is_none());
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_idle_router_runs_its_timers_only_when_they_are_needed() {
+    use tokio::time::timeout;
+
+    let interval = Duration::from_millis(100);
+    let broker = Broker::new(Settings::default());
+    let router = &broker.router;
+    let session = broker.attach("a", true).await.unwrap().session;
+    while router.run_due_timers(router.now(), &mut broker.dispatch.borrow_mut()) {}
+    while router.ticks().is_busy() {
+        router.ticks().next(Duration::from_secs(1)).await;
+    }
+    let mut wait = std::pin::pin!(router.wait_for_timers(interval));
+    assert!(timeout(5 * interval, &mut wait).await.is_err());
+    broker.detach(&session, 60);
+    assert!(timeout(2 * interval, &mut wait).await.is_ok());
+}
+
 #[tokio::test]
 async fn due_sessions_are_processed_in_batches() {
     let broker = Broker::new(Settings::default());

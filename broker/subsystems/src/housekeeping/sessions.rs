@@ -8,7 +8,7 @@ use std::time::Duration;
 use dunlin_router::{Dispatch, OnlineScan, Presence, Router};
 use tokio::task::yield_now;
 
-/// Interval at which session expiry and delayed wills are processed.
+/// Interval at which session expiry and delayed wills are processed while the process is busy.
 const SESSION_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval at which a part of the retained messages is checked, and the expired ones are removed.
 const RETAINED_INTERVAL: Duration = Duration::from_secs(1);
@@ -24,7 +24,7 @@ pub async fn process_due_sessions(router: Arc<Router>, dispatch: Rc<RefCell<Disp
         if more {
             yield_now().await
         } else {
-            router.ticks().next(SESSION_INTERVAL).await
+            router.wait_for_timers(SESSION_INTERVAL).await
         }
     }
 }
