@@ -109,7 +109,7 @@ fn run_broker(
     runtime.block_on(async {
         let mut signals = Signals::new().map_err(Error::Signals)?;
         let memory = wiring::effective_limits(&initial.loaded.config).memory_bytes;
-        tokio::task::spawn_local(housekeeping::enable_large_pages(memory));
+        let large_pages = tokio::task::spawn_local(housekeeping::enable_large_pages(memory, None));
         let supervisor = Rc::new(Supervisor::from_env());
         let started = crate::start::start(
             request,
@@ -127,6 +127,12 @@ fn run_broker(
                 return Ok(());
             }
         };
+        if !large_pages.is_finished() {
+            // From now on, the check shares the wake-ups of the other periodic tasks.
+            large_pages.abort();
+            let ticks = broker.admin.router.ticks().clone();
+            tokio::task::spawn_local(housekeeping::enable_large_pages(memory, Some(ticks)));
+        }
         crate::main_loop::run(broker, request, &read, &mut signals, parent.as_mut()).await
     })
 }

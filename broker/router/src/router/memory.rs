@@ -16,7 +16,7 @@ impl Router {
     }
 
     /// Reports the measured memory use, from which the memory left for large packets and retained messages is computed.
-    /// Call it ten times per second.
+    /// Call it ten times per second while the process is busy.
     pub fn note_memory_use(&self, used_bytes: u64, limit_bytes: Option<u64>) {
         self.retained.note_memory_use(used_bytes, limit_bytes);
         let Some(limit_bytes) = limit_bytes else {

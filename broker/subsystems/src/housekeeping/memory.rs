@@ -2,18 +2,21 @@
 
 use std::cell::RefCell;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_config::Config;
-use dunlin_router::{Dispatch, MemoryBudget, MemoryPressure, Router};
+use dunlin_router::{Dispatch, MemoryBudget, MemoryPressure, Router, Ticks};
 use tokio::time::{Instant, sleep};
 
 use crate::process::allocator;
 use crate::process::usage::{budgeted_memory_bytes, resident_memory_bytes};
 use crate::wiring;
 
-/// Interval at which the memory use of the process is measured.
+/// Interval at which the memory use of the process is measured, unless the process is idle and far from its limit.
 const MEMORY_INTERVAL: Duration = Duration::from_millis(100);
+/// Growth in bytes between two measurements that shows that the process is busy, whichever thread has caused it.
+const BUSY_GROWTH_BYTES: u64 = 1 << 20;
 /// Interval at which a small process checks whether it has grown enough for huge pages.
 const LARGE_PAGES_INTERVAL: Duration = Duration::from_millis(500);
 /// Memory use in bytes above which the process uses huge pages.
@@ -27,13 +30,16 @@ const SHED_INTERVAL: Duration = Duration::from_secs(1);
 const RELEASE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Enables huge pages once the memory use of the process is high enough. Does nothing if `limit`, the memory limit of the
-/// process in bytes, is small.
-pub async fn enable_large_pages(limit: Option<u64>) {
+/// process in bytes, is small. `ticks` is `None` while the broker starts.
+pub async fn enable_large_pages(limit: Option<u64>, ticks: Option<Arc<Ticks>>) {
     if limit.is_some_and(|limit| limit < LARGE_PAGES_MIN_LIMIT) {
         return;
     }
     while resident_memory_bytes().is_some_and(|resident| resident < LARGE_PAGES_MIN_BYTES) {
-        sleep(LARGE_PAGES_INTERVAL).await;
+        match &ticks {
+            Some(ticks) => ticks.next_poll(LARGE_PAGES_INTERVAL).await,
+            None => sleep(LARGE_PAGES_INTERVAL).await,
+        }
     }
     allocator::allow_large_pages(true);
 }
@@ -55,6 +61,8 @@ pub async fn watch_memory(
     let retained_at_start = retained_bytes();
     let mut is_copying = router.may_lack_retained();
     let mut returned: Option<Instant> = None;
+    let ticks = router.ticks();
+    let mut last_resident = 0;
     loop {
         if is_copying {
             // The retained messages of other stores belong to the restored data, although they arrive later.
@@ -64,10 +72,11 @@ pub async fn watch_memory(
         if router.large_packets().has_waiting() {
             // A large packet waits for memory. Release the memory of earlier packets, so that it doesn't count as used.
             allocator::release_unused();
+            ticks.note_activity();
         }
         let before = router.memory_pressure();
         let Some(resident) = measure_memory_use_bytes(budget, before) else {
-            sleep(MEMORY_INTERVAL).await;
+            ticks.next_poll(MEMORY_INTERVAL).await;
             continue;
         };
         router.note_memory_use(resident, budget.limit);
@@ -85,8 +94,18 @@ pub async fn watch_memory(
             returned = Some(Instant::now());
             allocator::release_unused();
         }
-        // A late measurement delays the next one, so that each stage has a whole interval to take effect.
-        sleep(MEMORY_INTERVAL).await;
+        if pressure > MemoryPressure::Normal || resident >= last_resident + BUSY_GROWTH_BYTES {
+            ticks.note_activity();
+        }
+        last_resident = resident;
+        // Some threads allocate without noting activity, so only a process with much room may measure rarely.
+        let has_much_room = budget.limit.is_none_or(|limit| resident < limit / 2);
+        if has_much_room && pressure == MemoryPressure::Normal {
+            ticks.next_poll(MEMORY_INTERVAL).await;
+        } else {
+            // A late measurement delays the next one, so that each stage has a whole interval to take effect.
+            sleep(MEMORY_INTERVAL).await;
+        }
     }
 }
 

@@ -23,7 +23,7 @@ use dunlin_subsystems::storage::damaged;
 use dunlin_subsystems::storage::restore::wait_until_unlocked;
 use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::instance::Instance;
 use super::repair;
@@ -217,6 +217,7 @@ impl Instances {
         let instance = Instance::start(directory, start, config, self.image.subscribe())?;
         all.insert(directory.to_owned(), instance);
         self.process_started.notify_one();
+        self.router.ticks().note_activity();
         Ok(())
     }
 
@@ -268,7 +269,7 @@ impl Instances {
     pub async fn exchange_memory_use_with_child_processes(&self, parent: Option<u32>) {
         loop {
             self.measure_memory(parent);
-            sleep(MEMORY_INTERVAL).await;
+            self.router.ticks().next_poll(MEMORY_INTERVAL).await;
         }
     }
 
@@ -281,6 +282,8 @@ impl Instances {
         if all.is_empty() {
             return;
         }
+        // The other processes can grow or end at any time.
+        self.router.ticks().note_activity();
         let processes = [Some(std::process::id()), parent].into_iter().flatten();
         let hosts = processes.filter_map(ProcessMemory::of);
         let total = sum + hosts.map(ProcessMemory::total_bytes).sum::<u64>();
