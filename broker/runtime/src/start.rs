@@ -96,7 +96,11 @@ pub async fn start(
 
     tracing::info!("ready for clients");
     supervisor.notify_ready(READY_STATUS);
-    spawn_local(supervisor.clone().run_watchdog(heartbeats));
+    spawn_local(
+        supervisor
+            .clone()
+            .run_watchdog(heartbeats, admin.router.ticks().clone()),
+    );
     let router = admin.router.clone();
     let restored_memory = resident_memory_bytes().unwrap_or(0) + router.unloaded_memory_bytes();
     if loaded.is_failover {

@@ -4,9 +4,11 @@
 use std::convert::Infallible;
 use std::io;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_os::supervisor::{Notifier, State};
+use dunlin_router::Ticks;
 
 use crate::process::workers::Heartbeat;
 
@@ -68,7 +70,7 @@ impl Supervisor {
 
     /// Notifies the supervisor's watchdog as long as all worker threads make progress. Returns only if the watchdog is
     /// disabled.
-    pub async fn run_watchdog(self: Rc<Self>, workers: Vec<Heartbeat>) {
+    pub async fn run_watchdog(self: Rc<Self>, workers: Vec<Heartbeat>, ticks: Arc<Ticks>) {
         let Some(limit) = self.watchdog else {
             return;
         };
@@ -77,6 +79,8 @@ impl Supervisor {
             if have_all_advanced(&workers, &mut seen) {
                 self.notify(State::Alive);
             }
+            // The workers of an idle process sleep for seconds. This makes them report before the next check.
+            ticks.note_activity();
             tokio::time::sleep(limit / 3).await;
         }
     }

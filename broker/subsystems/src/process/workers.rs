@@ -174,10 +174,11 @@ fn run(
     });
 }
 
-/// Interval at which worker threads clean up their caches.
+/// Interval at which worker threads clean up their caches while the process is busy.
 const CLEANUP_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Number of cache cleanups between two releases of unused memory, while memory use is within its limit.
+/// Number of cleanup intervals between two releases of unused memory, while memory use is within its limit. An idle
+/// worker wakes only for these releases.
 const CLEANUPS_PER_RELEASE: u32 = 20;
 
 /// Periodically cleans up the caches of a worker thread, passes on its samples of published messages, and releases
@@ -188,15 +189,27 @@ async fn clean_up(
     heartbeat: Heartbeat,
     samples: SampleSender,
 ) {
-    for tick in (0..CLEANUPS_PER_RELEASE).cycle() {
-        tokio::time::sleep(CLEANUP_INTERVAL).await;
+    let release_interval = CLEANUP_INTERVAL * CLEANUPS_PER_RELEASE;
+    let intervals_per_release = u64::from(CLEANUPS_PER_RELEASE);
+    let current_interval = || router.now().monotonic.0 / CLEANUP_INTERVAL.as_millis() as u64;
+    let mut interval = current_interval();
+    loop {
+        router
+            .ticks()
+            .next_poll_within(CLEANUP_INTERVAL, release_interval)
+            .await;
+        let before = std::mem::replace(&mut interval, current_interval());
         heartbeat.report_progress();
-        worker.sweep();
+        // Skipped intervals are made up for, so that an idle worker frees outdated cache entries at the same rate.
+        for _ in 0..(interval - before).clamp(1, intervals_per_release) {
+            worker.sweep();
+        }
         samples.collect_from(&worker);
+        let is_release_due = interval / intervals_per_release != before / intervals_per_release;
         let pressure = router.memory_pressure();
-        if pressure >= MemoryPressure::Over || pressure > MemoryPressure::Normal && tick == 0 {
+        if pressure >= MemoryPressure::Over || pressure > MemoryPressure::Normal && is_release_due {
             allocator::release_unused();
-        } else if tick == 0 {
+        } else if is_release_due {
             allocator::release_expired();
         }
     }
