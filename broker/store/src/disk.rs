@@ -136,6 +136,11 @@ impl DiskStore {
         self.pager.wait(timeout);
     }
 
+    /// Makes the current or next call of [`DiskStore::wait_for_pager_work`] return.
+    pub fn wake_pager(&self) {
+        self.pager.wake();
+    }
+
     /// Sets the spill limit: the pager thread is woken to write backlog messages to files when those that are only in
     /// memory reach `limit` bytes. Returns whether they have reached the limit already.
     pub(crate) fn set_spill_limit(&self, limit: u64) -> bool {

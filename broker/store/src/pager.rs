@@ -30,6 +30,7 @@ pub(crate) mod tests;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use dunlin_journal::{Amount, Page, PageEntry, StoreState};
 use dunlin_metrics::{Counter, Incident, Recipient, WorkerCounters};
@@ -96,7 +97,8 @@ impl PagerOptions {
 /// Time at which [`Pager::step`] must be called again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NextStep {
-    /// Run the next step when [`DiskStore::wait_for_pager_work`] returns, or after about 100 ms at the latest.
+    /// Run the next step when [`DiskStore::wait_for_pager_work`] returns, or after about 100 ms at the latest. An idle
+    /// process may wait for [`Pager::idle_time`].
     WhenWoken,
     /// Run the next step in about a millisecond, because a client waits for messages that aren't written to the log
     /// yet.
@@ -190,6 +192,19 @@ impl Pager {
             Some(error) => Err(error),
             None => Ok(next),
         }
+    }
+
+    /// Returns the time until the next step has work if nothing changes, or `None` if work is waiting for something that
+    /// must be polled.
+    pub fn idle_time(&self) -> Option<Duration> {
+        let has_work = self.paging.requests() > 0
+            || self.router.has_orphaned_backlogs()
+            || self.erasure.is_some()
+            || self.budget.before.is_some()
+            || !self.sweep.moved.is_empty()
+            || self.store.log.committed() < self.store.log.appended()
+            || !self.paging.retentions().is_empty();
+        (!has_work).then(|| self.sweep.next_at - self.router.now().monotonic)
     }
 
     fn adapt_memory_limits_to_pressure(&self) {

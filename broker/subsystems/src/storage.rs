@@ -274,7 +274,8 @@ impl StoreThreads {
             let store = disk.clone();
             let data_dir = loaded.config.data_dir.clone();
             let keep_running = self.stop_receiver();
-            let copy = move || session_file::keep_updated(&store, &data_dir, &keep_running);
+            let ticks = router.ticks().clone();
+            let copy = move || session_file::keep_updated(&store, &ticks, &data_dir, &keep_running);
             self.threads
                 .push(Builder::new().name("session-copy".into()).spawn(copy)?);
         }
@@ -287,9 +288,10 @@ impl StoreThreads {
             PagerOptions::for_memory(memory).with_disk(budget.measure(disk))
         };
         let pager = Pager::new(disk.clone(), router.clone(), options(&disk));
-        let compact = Builder::new()
-            .name("compact".into())
-            .spawn(move || maintenance::run(&disk, pager, options, reserve, &keep_running))?;
+        let ticks = router.ticks().clone();
+        let compact = Builder::new().name("compact".into()).spawn(move || {
+            maintenance::run(&disk, &ticks, pager, options, reserve, &keep_running)
+        })?;
         self.threads.push(compact);
         Ok(())
     }
@@ -304,6 +306,9 @@ impl StoreThreads {
     /// Tells the threads of the store to write all pending changes and to stop.
     pub fn close(&mut self) {
         self.running.clear();
+        for thread in &self.threads {
+            thread.thread().unpark();
+        }
         if let Some(disk) = &self.disk {
             disk.close();
         }

@@ -5,11 +5,15 @@
 use std::fs;
 use std::io::{self, BufWriter, ErrorKind, Write};
 use std::path::Path;
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError};
+use std::task::{Wake, Waker};
+use std::thread::{self, Thread};
+use std::time::{Duration, Instant};
 
 use dunlin_backup::SESSIONS_FILE;
 use dunlin_log::{Records, is_unreadable, write_record};
+use dunlin_router::Ticks;
 use dunlin_store::{DiskStore, SessionCopy};
 
 use super::version::last_writer;
@@ -17,6 +21,8 @@ use crate::version;
 
 /// Shortest pause between two comparisons of the sessions with the file. It grows by a second for each megabyte.
 const MIN_PAUSE: Duration = Duration::from_millis(250);
+/// Longest pause of an idle process whose log hasn't changed.
+const IDLE_PAUSE: Duration = Duration::from_secs(5);
 /// Limits for the bytes written to the file, which reduce the wear of SD cards. The budget starts at `BURST_BYTES`, and is
 /// refilled by `WRITE_BUDGET_REFILL_BYTES_PER_SECOND`, and by one byte for every `LOG_BYTES_PER_WRITE_BUDGET_BYTE`
 /// bytes written to the log.
@@ -26,8 +32,13 @@ const LOG_BYTES_PER_WRITE_BUDGET_BYTE: u64 = 16;
 /// Approximate number of bytes that a file system writes to replace a file, besides its content.
 const REPLACEMENT_BYTES: u64 = 16 << 10;
 
-/// Keeps `sessions.copy` up to date, until the sender of `keep_running` is dropped.
-pub fn keep_updated(store: &DiskStore, data_dir: &Path, keep_running: &Receiver<()>) {
+/// Keeps `sessions.copy` up to date, until the sender of `keep_running` is dropped and the thread is unparked.
+pub fn keep_updated(
+    store: &DiskStore,
+    ticks: &Ticks,
+    data_dir: &Path,
+    keep_running: &Receiver<()>,
+) {
     let mut budget = BURST_BYTES;
     let mut pause = MIN_PAUSE;
     let mut log_bytes = 0;
@@ -35,6 +46,7 @@ pub fn keep_updated(store: &DiskStore, data_dir: &Path, keep_running: &Receiver<
     // A store without sessions needs no file.
     let mut written = (0, 0);
     let mut is_stopping = false;
+    let waker = Waker::from(Arc::new(Unpark(thread::current())));
     loop {
         let position = Some(store.log().committed());
         if budget > 0 && position != compared_at && store.low_space_reason().is_none() {
@@ -59,6 +71,12 @@ pub fn keep_updated(store: &DiskStore, data_dir: &Path, keep_running: &Receiver<
         if is_stopping {
             return;
         }
+        let paused_at = Instant::now();
+        let is_current = compared_at == Some(store.log().appended());
+        // `recv_timeout` may have consumed the token of `unpark`, so the channel is checked again.
+        if is_current && keep_running.try_recv() == Err(TryRecvError::Empty) {
+            ticks.block_if_idle(&waker, || thread::park_timeout(IDLE_PAUSE));
+        }
         is_stopping = keep_running.recv_timeout(pause) != Err(RecvTimeoutError::Timeout);
         // Skip the final update if the file is large, because it would delay the shutdown.
         if is_stopping && pause > MIN_PAUSE {
@@ -66,8 +84,16 @@ pub fn keep_updated(store: &DiskStore, data_dir: &Path, keep_running: &Receiver<
         }
         let before = std::mem::replace(&mut log_bytes, store.log().stats().bytes);
         budget += ((log_bytes - before) / LOG_BYTES_PER_WRITE_BUDGET_BYTE) as i64;
-        budget += (pause.as_secs_f64() * WRITE_BUDGET_REFILL_BYTES_PER_SECOND) as i64;
+        budget += (paused_at.elapsed().as_secs_f64() * WRITE_BUDGET_REFILL_BYTES_PER_SECOND) as i64;
         budget = budget.min(BURST_BYTES);
+    }
+}
+
+struct Unpark(Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
     }
 }
 
