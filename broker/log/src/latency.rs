@@ -20,6 +20,11 @@ pub fn slow_file(since: Instant) -> Option<Arc<Path>> {
     OPERATIONS.lock().slow_file(since, Instant::now())
 }
 
+/// Returns the earliest time at which an operation that is running, or hasn't started yet, can be slow.
+pub fn earliest_slow_operation() -> Instant {
+    OPERATIONS.lock().earliest_slow(Instant::now())
+}
+
 /// Runs `call`, which writes or syncs the file at `path`, and measures its duration, so that [`slow_file`] can report
 /// the file if the call is slow.
 pub(crate) fn timed<T>(path: &Arc<Path>, call: impl FnOnce() -> T) -> T {
@@ -54,6 +59,11 @@ impl Operations {
         }
     }
 
+    fn earliest_slow(&self, now: Instant) -> Instant {
+        let starts = self.running.iter().map(|(start, _)| *start);
+        starts.fold(now, Instant::min) + SLOW_OPERATION
+    }
+
     fn slow_file(&self, since: Instant, now: Instant) -> Option<Arc<Path>> {
         let mut running = self.running.iter();
         let running = running.find(|(start, _)| now - *start >= SLOW_OPERATION);
@@ -72,7 +82,9 @@ mod tests {
         let at = |millis| start + Duration::from_millis(millis);
         let [fast, slow] = ["fast", "slow"].map(|name| (start, Arc::from(Path::new(name))));
         let mut operations = Operations::new();
+        assert_eq!(operations.earliest_slow(at(300)), at(1_300));
         operations.running = vec![fast.clone(), slow.clone()];
+        assert_eq!(operations.earliest_slow(at(300)), at(1_000));
         operations.finish(&fast, at(900));
         assert_eq!(operations.slow_file(start, at(950)), None);
         assert_eq!(operations.slow_file(start, at(1_000)), Some(slow.1.clone()));

@@ -100,7 +100,7 @@ pub use faulty::{
 pub use format::{MAX_RECORD_BYTES, file_name as segment_name, is_segment};
 pub use image::{SegmentImage, segment_numbers};
 pub use kept_headers::KeptHeaders;
-pub use latency::{SLOW_OPERATION, slow_file};
+pub use latency::{SLOW_OPERATION, earliest_slow_operation, slow_file};
 pub use log::Log;
 pub use memory::MemoryDisk;
 pub use mirrored_records::{IntactRecords, MirroredRecords};

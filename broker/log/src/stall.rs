@@ -50,7 +50,7 @@ pub struct StallDetector {
 }
 
 impl StallDetector {
-    /// Interval between samples.
+    /// Interval between samples while the detector [needs a probe](Self::needs_probe).
     pub const INTERVAL: Duration = Duration::from_millis(250);
 
     /// Creates a detector that reports a stall when the disk has been

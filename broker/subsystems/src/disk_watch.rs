@@ -9,7 +9,9 @@ use std::thread::{Builder, JoinHandle, sleep};
 use std::time::Instant;
 
 use dunlin_config::Config;
-use dunlin_log::{DiskSample, DiskState, SLOW_OPERATION, StallDetector, slow_file};
+use dunlin_log::{
+    DiskSample, DiskState, SLOW_OPERATION, StallDetector, earliest_slow_operation, slow_file,
+};
 
 /// File in the data directory that exists during a probe.
 const PROBE_FILE: &str = "probe";
@@ -36,6 +38,8 @@ impl DiskWatch {
         };
         let watch = move || {
             while let Some(is_stalled) = shared.upgrade() {
+                // This precedes the sample, which could otherwise miss an operation that becomes slow and ends in between.
+                let earliest_slow = earliest_slow_operation();
                 let state = detector.record(sampler.sample());
                 if detector.needs_probe() {
                     sampler.start_probe();
@@ -44,7 +48,12 @@ impl DiskWatch {
                     log_change(state, &sampler.slow_file);
                 }
                 report(state);
-                sleep(StallDetector::INTERVAL);
+                if detector.needs_probe() {
+                    // The detector measures time by counting samples.
+                    sleep(StallDetector::INTERVAL);
+                } else {
+                    sleep(earliest_slow.saturating_duration_since(Instant::now()));
+                }
             }
         };
         Builder::new().name("disk-watch".into()).spawn(watch)?;
