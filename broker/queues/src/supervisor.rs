@@ -118,6 +118,10 @@ async fn follow_catalog<P: Placement>(context: Rc<HostContext<P>>) {
             notify_consumers(&context.router).await;
         }
         // `context` has the sender, so the channel stays open.
+        if catalog.is_empty() {
+            let _ = declared.changed().await;
+            continue;
+        }
         while timeout(PARTITIONING_CHECK_INTERVAL, declared.changed())
             .await
             .is_err()

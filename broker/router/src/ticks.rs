@@ -65,6 +65,12 @@ impl Ticks {
         sleep_until(self.next_multiple(period)).await;
     }
 
+    /// Waits for the last whole second within `pause`, which must be at least a second.
+    pub async fn sleep_at_most(&self, pause: Duration) {
+        let further_seconds = Duration::from_secs(pause.as_secs().saturating_sub(1));
+        sleep_until(self.next_multiple(Self::IDLE_INTERVAL) + further_seconds).await;
+    }
+
     /// Waits for the next multiple of `interval` at which the process is busy, or else for the next whole second.
     ///
     /// Activity counts from this call on. A task that may be slow to read its input should call this first, and await

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use dunlin_config::{ConfigRequest, LoadedConfig, referenced_files};
+use dunlin_router::Ticks;
 use dunlin_subsystems::uploads::Uploads;
 
 /// Interval at which the configuration files are checked for changes.
@@ -64,9 +65,13 @@ impl FileWatch {
 
     /// Waits until a watched file has changed and then stayed unchanged for one interval, so that no partly written
     /// file is read. Cancel safe.
-    pub async fn changed(&mut self) {
+    pub async fn changed(&mut self, ticks: &Ticks) {
         loop {
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            if self.is_pending {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+            } else {
+                ticks.next(CHECK_INTERVAL).await;
+            }
             let mut changed = false;
             for (file, stamp) in &mut self.files {
                 let now = modified(file);

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use dunlin_admin::{Admin, exchange_conditions};
 use dunlin_config::ConfigRequest;
+use dunlin_router::Ticks;
 use dunlin_subsystems::bridges::Bridges;
 use dunlin_subsystems::housekeeping;
 use dunlin_subsystems::process::signals::{SignalRequest, Signals};
@@ -58,7 +59,13 @@ pub async fn run(
         .map(|parent| Instant::now() + parent.start.min_run_time);
     let ticks = broker.admin.router.ticks().clone();
     loop {
-        let changed = config_changed(request, &mut watch, is_invalid, parent.as_deref_mut());
+        let changed = config_changed(
+            request,
+            &mut watch,
+            &ticks,
+            is_invalid,
+            parent.as_deref_mut(),
+        );
         // Periodic tasks must notice both the start and the result of a reload or a shutdown.
         ticks.note_activity();
         let event = next_event(&mut broker, changed, signals, failback_after).await;
@@ -119,13 +126,14 @@ pub async fn run(
 async fn config_changed(
     request: &ConfigRequest,
     watch: &mut FileWatch,
+    ticks: &Ticks,
     is_invalid: bool,
     parent: Option<&mut Parent>,
 ) {
     match parent {
         Some(parent) => parent.config_changed().await,
         None => tokio::select! {
-            () = watch.changed() => {}
+            () = watch.changed(ticks) => {}
             () = until_valid(request), if is_invalid => {}
         },
     }

@@ -16,7 +16,7 @@ use dunlin_time::ClockReading;
 use hyper::StatusCode;
 use serde_json::json;
 use tokio::task::spawn_local;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use self::disconnect::disconnect;
 use crate::access::change::wait_for_other_nodes;
@@ -78,7 +78,7 @@ pub async fn run(admin: Rc<Admin>) {
             tracing::warn!(%error, "cannot store changed bans, retrying; they apply on this node");
         }
         has_failed = outcome.is_err();
-        sleep(COMMIT_INTERVAL).await;
+        admin.router.ticks().sleep_at_most(COMMIT_INTERVAL).await;
     }
 }
 

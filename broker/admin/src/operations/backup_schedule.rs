@@ -76,7 +76,11 @@ pub async fn run(admin: Rc<Admin>) {
             }
         }
         let overdue = schedule.borrow().overdue(Instant::now());
-        sleep(CHECK_INTERVAL + (overdue / 10).min(MAX_POLL_DELAY)).await;
+        if is_due || !overdue.is_zero() {
+            sleep(CHECK_INTERVAL + (overdue / 10).min(MAX_POLL_DELAY)).await;
+        } else {
+            admin.router.ticks().next(CHECK_INTERVAL).await;
+        }
     }
 }
 

@@ -9,7 +9,6 @@ use dunlin_router::Publication;
 use dunlin_text::timestamps::unix_millis;
 use dunlin_topic::TopicName;
 use serde_json::{Value, json};
-use tokio::time::sleep;
 
 use super::alarms::{MergedAlarm, merged};
 use super::{census, problems};
@@ -40,7 +39,7 @@ async fn check_periodically(admin: &Admin) {
             });
         }
         forecast::sample_disk(admin);
-        sleep(CHECK_INTERVAL).await;
+        admin.router.ticks().sleep_at_most(CHECK_INTERVAL).await;
         let candidates = census::current(admin).busiest_and_nearly_full_sessions();
         let found = problems::current(admin, &candidates).await;
         let found = found.into_iter().map(to_alarm).collect();

@@ -53,7 +53,7 @@ pub async fn run(admin: &Admin) {
     let mut visited = 0;
     for shard in (0..Listing::SHARD_COUNT).cycle() {
         while has_few_sessions(&admin.router) {
-            sleep(IDLE_INTERVAL).await;
+            admin.router.ticks().next(IDLE_INTERVAL).await;
         }
         visited += scan_shard_and_count_sessions(admin, shard);
         if visited >= SESSIONS_PER_STEP {

@@ -4,7 +4,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use dunlin_api::overview::BrokerEvent;
-use tokio::time::{MissedTickBehavior, interval};
 
 use super::summary::collect;
 use crate::context::{Admin, Counts};
@@ -22,13 +21,10 @@ const MAX_INCIDENTS_PER_SAMPLE: usize = 32;
 pub async fn run(admin: Rc<Admin>) {
     let stats = &admin.live_stats;
     let metrics = admin.router.metrics();
-    let mut tick = interval(SAMPLE_INTERVAL);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    tick.tick().await;
     let mut before = Counts::of(metrics);
     let (mut last_incident, mut own_drops) = (0, 0);
     for second in 1_u64.. {
-        tick.tick().await;
+        admin.router.ticks().next(SAMPLE_INTERVAL).await;
         // The sum of dropped messages decreases when a bridge is removed or restarted.
         let earlier = std::mem::replace(&mut own_drops, dropped_by_running_bridges(&admin));
         stats.add_dropped_by_bridges(own_drops.saturating_sub(earlier));
