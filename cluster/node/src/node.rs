@@ -25,7 +25,7 @@ use dunlin_meta::{Command, Incarnation, NodeId, RebasedTables, StoreId, UnixTime
 use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_peer::{JoinToken, LinkStream, PeerStatus, Transport};
 use dunlin_replication::ReplicaStreams;
-use dunlin_router::{NODE_ISOLATED, Router};
+use dunlin_router::{NODE_ISOLATED, Router, Ticks};
 use dunlin_service::Dispatcher;
 use dunlin_time::Monotonic;
 use parking_lot::Mutex;
@@ -56,6 +56,7 @@ pub struct Node {
     id: NodeId,
     /// Weak reference, because the router owns this node.
     router: Weak<Router>,
+    ticks: Arc<Ticks>,
     transport: Arc<dyn Transport>,
     metadata: MetadataHandle,
     node_state: watch::Receiver<NodeState>,
@@ -102,6 +103,12 @@ pub struct Node {
 impl Node {
     pub fn id(&self) -> NodeId {
         self.id
+    }
+
+    /// Returns the timer for periodic tasks. The process is busy while members, links or conditions change, and while a
+    /// member isn't ready.
+    pub fn ticks(&self) -> &Ticks {
+        &self.ticks
     }
 
     /// Returns the ID of this node's session store, or `None` if the node is not in a cluster yet.
@@ -385,6 +392,7 @@ impl Node {
     /// Lets clients move to other nodes even if their messages are still queued here, because this node is stopping.
     pub fn start_draining(&self) {
         self.is_draining.store(true, Ordering::Relaxed);
+        self.ticks.note_activity();
     }
 
     pub fn is_draining(&self) -> bool {

@@ -1,5 +1,6 @@
 //! Event loop of the metadata thread.
 
+mod activity;
 mod frames;
 mod leases;
 mod links;
@@ -75,6 +76,8 @@ pub struct Metadata {
     term: u64,
     leader_contact: LeaderContact,
     next_tick: Option<Instant>,
+    /// Last applied log entry, term and leader at the last call of [`Metadata::note_progress`].
+    noted_progress: (u64, u64, Option<NodeId>),
     /// Time at which this node, if it is still checking its session store for damage after a restart, proposes to mark
     /// its previous process as down.
     epoch_end_due: Option<Instant>,
@@ -128,6 +131,7 @@ impl Metadata {
             term: 0,
             leader_contact: LeaderContact::default(),
             next_tick: None,
+            noted_progress: (0, 0, None),
             epoch_end_due: None,
             old_log_since: None,
             shutdown_deadline: None,
@@ -192,8 +196,10 @@ impl Metadata {
         if self.next_tick.is_none_or(|next| now >= next) {
             self.next_tick = Some(now + TICK);
             self.tick(now);
+            self.note_unsettled_state();
         }
         self.run_due_tasks(now)?;
+        self.note_progress();
         Ok(match self.shutdown_deadline {
             // A removed node gets no more log entries, so it would wait in vain to be marked as down.
             Some(end) => {
@@ -302,6 +308,7 @@ impl Metadata {
     }
 
     fn handle(&mut self, event: MetadataEvent, now: Instant) {
+        self.note_event(&event);
         match event {
             MetadataEvent::Frame(from, Channel::Control, frame) => {
                 if let Err(error) = self.receive_control(from, &frame, now) {
@@ -513,9 +520,36 @@ mod tests {
 
     use super::*;
     use crate::metadata::saved_log::SavedLog;
+    use crate::node::builder::NodeParts;
     use crate::node::builder::tests::node_builder;
     use crate::node::inbox::TransportInbox;
     use crate::testing::MockTransport;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_is_idle_until_its_cluster_changes() {
+        let clock = Clock::start();
+        let transport = Arc::new(MockTransport::default());
+        let router = Router::new(Default::default(), clock, Arc::new(NoStore), Arc::default());
+        let builder = node_builder(&router, clock, &transport);
+        let log = SavedLog::open(Arc::new(MemoryDisk::default()), 1).expect("an empty disk");
+        let parts = builder.build(TransportInbox::new(), log);
+        let NodeParts {
+            node, mut metadata, ..
+        } = parts.expect("a complete node");
+        let mut now = Instant::now();
+        let mut is_busy = true;
+        for _ in 0..100 {
+            now += TICK;
+            assert!(metadata.turn(now).expect("a working disk"));
+            is_busy = node.ticks().is_busy();
+            tokio::time::advance(TICK).await;
+        }
+        assert!(!is_busy);
+
+        node.start_shutdown();
+        metadata.turn(now).expect("a working disk");
+        assert!(node.ticks().is_busy());
+    }
 
     #[tokio::test]
     async fn a_removed_node_stops_without_being_marked_as_down() {

@@ -15,7 +15,7 @@ use dunlin_meta::{
     RouteName, StoreId,
 };
 use dunlin_peer::{REMOVED_MESSAGE, Transport};
-use dunlin_router::{NODE_ISOLATED, Router};
+use dunlin_router::{NODE_ISOLATED, Router, Ticks};
 use dunlin_time::{ClockSample, Monotonic};
 use tokio::sync::watch;
 
@@ -354,6 +354,10 @@ impl LocalMember {
         }
         let state = self.state_machine.state();
         self.retained_sync.awaited_replicas(state, self.node_id())
+    }
+
+    pub fn ticks(&self) -> &Ticks {
+        self.router.ticks()
     }
 
     /// Stops serving clients that are still connected, because other nodes continue without this

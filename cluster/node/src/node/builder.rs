@@ -200,6 +200,7 @@ impl NodeBuilder {
         let node = Arc::new(Node {
             id: me,
             router: Arc::downgrade(&router),
+            ticks: router.ticks().clone(),
             transport: transport.clone(),
             metadata,
             node_state,

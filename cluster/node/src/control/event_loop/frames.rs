@@ -63,6 +63,7 @@ impl Metadata {
                     is_stalled,
                 };
                 self.slow_disks.record(from, disk, now);
+                self.member.ticks().note_activity();
             }
             // No lease may begin after the last recorded contact, and no contact is recorded for an excluded node.
             ControlFrame::Renew { .. } if is_excluded => {}
@@ -87,7 +88,12 @@ impl Metadata {
                 target,
                 links,
             } => self.receive_link_report(origin, target, links, now),
-            ControlFrame::Condition { condition } => self.conditions.record(from, condition),
+            ControlFrame::Condition { condition } => {
+                if self.conditions.by_node.get(&from) != Some(&condition) {
+                    self.member.ticks().note_activity();
+                }
+                self.conditions.record(from, condition);
+            }
             ControlFrame::Memory { memory } => drop(self.conditions.memory.insert(from, memory)),
             ControlFrame::Damage { text } => drop(self.conditions.damage.insert(from, text)),
             ControlFrame::Clock { unix_ms } => {
