@@ -93,6 +93,13 @@ impl Relays {
         }
     }
 
+    /// Returns whether a relay may be waiting for its session to be moved.
+    pub fn has_waiting(&self) -> bool {
+        self.waiting
+            .iter()
+            .any(|waiting| !waiting.lock().relays.is_empty())
+    }
+
     /// Removes and returns up to `limit` relays that have waited for at least `time`.
     pub fn take_waiting(&self, time: Duration, limit: usize) -> Vec<OpenRelay> {
         let mut taken = Vec::new();

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use dunlin_membership::{Failover, LocalNodeHealth};
 use dunlin_os::machine;
-use tokio::time::sleep;
 
 use crate::context::Admin;
 
@@ -40,7 +39,7 @@ pub async fn exchange_conditions(admin: Rc<Admin>, failover: Option<Rc<Failover>
             admin
                 .cluster
                 .report_memory(&admin.config.running().current.config);
-            sleep(PROBLEM_COLLECTION_INTERVAL).await;
+            admin.router.ticks().next(PROBLEM_COLLECTION_INTERVAL).await;
         }
     };
     tokio::join!(report(&admin), collect);
@@ -64,10 +63,17 @@ async fn report(admin: &Admin) {
             is_disk_full: admin.storage.full_reason().is_some(),
             configuration_error: admin.config.rejection(),
         };
+        // Readiness then depends on the capacity of other nodes, or on the progress of a reload.
+        let is_unsettled = condition.unready_reason.is_some() || condition.is_disk_full;
         if reported.as_ref() != Some(&condition) {
             admin.cluster.report_condition(condition.clone());
             reported = Some(condition);
         }
-        sleep(CONDITION_INTERVAL).await;
+        let ticks = admin.router.ticks();
+        if is_unsettled {
+            ticks.next(CONDITION_INTERVAL).await;
+        } else {
+            ticks.next_poll(CONDITION_INTERVAL).await;
+        }
     }
 }

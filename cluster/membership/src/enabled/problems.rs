@@ -14,7 +14,6 @@ use dunlin_os::machine;
 use dunlin_subsystems::process::usage;
 use dunlin_subsystems::wiring;
 use sha2::{Digest, Sha256};
-use tokio::time::sleep;
 
 use crate::view::LocalNodeHealth;
 
@@ -28,7 +27,7 @@ const MIN_CHECKS: usize = 3;
 pub async fn log_problems(node: Arc<Node>) {
     let mut known = Vec::<(ClusterProblem, usize)>::new();
     loop {
-        sleep(CHECK_INTERVAL).await;
+        node.ticks().sleep_at_most(CHECK_INTERVAL).await;
         let troubles = node.problems().await;
         let is = |one: &ClusterProblem, other: &ClusterProblem| {
             one.kind == other.kind && one.subject == other.subject

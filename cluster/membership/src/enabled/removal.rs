@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use dunlin_config::LoadedConfig;
 use dunlin_node::{Node, has_instance_setting_changed, retire};
-use tokio::time::sleep;
 
 use crate::error::ClusterError;
 
@@ -16,7 +15,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Waits until this node has been removed from the cluster.
 pub async fn wait_until_removed(node: &Node) {
     while !node.is_removed() {
-        sleep(CHECK_INTERVAL).await;
+        node.ticks().next(CHECK_INTERVAL).await;
     }
 }
 

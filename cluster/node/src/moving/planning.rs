@@ -57,7 +57,13 @@ pub async fn move_sessions_here(
 async fn move_batches(target: &Rc<Target>, relay_time_before_move: impl Fn() -> Option<Duration>) {
     let node = &target.node;
     loop {
-        target.router.ticks().next(TICK).await;
+        let moves = node.moves();
+        let has_relays = relay_time_before_move().is_some() && moves.relays.has_waiting();
+        if has_relays || moves.is_move_delay_suspended() {
+            node.ticks().next(TICK).await;
+        } else {
+            node.ticks().next_poll(TICK).await;
+        }
         let mut needs_pause = false;
         let batches = choose_sessions_to_move_here(target, relay_time_before_move())
             .await

@@ -55,7 +55,11 @@ pub(super) async fn take_share(target: &Rc<Target>, may_balance: impl Fn() -> bo
     let mut history = History::default();
     let mut pause = CHECK_INTERVAL;
     loop {
-        sleep(pause).await;
+        if pause == CHECK_INTERVAL && history.failures == 0 {
+            node.ticks().next_poll(CHECK_INTERVAL).await;
+        } else {
+            sleep(pause).await;
+        }
         pause = CHECK_INTERVAL;
         if !target.has_room() {
             continue;

@@ -39,7 +39,7 @@ pub async fn exchange_queues<S>(
     let connect = Rc::new(connect);
     let connected: Rc<RefCell<HashSet<NodeId>>> = Rc::default();
     loop {
-        router.ticks().next(TICK).await;
+        router.ticks().next_poll(TICK).await;
         let Some(own) = node.store_id() else {
             continue;
         };
@@ -50,6 +50,8 @@ pub async fn exchange_queues<S>(
             // Without a lease, this node doesn't connect. A failover instance may be serving this node's store, and
             // each attempt would end the instance's connection.
             if !router.may_serve(router.now().monotonic) {
+                // The return of the lease causes no event.
+                router.ticks().note_activity();
                 continue;
             }
             // Of two nodes, only the one with the lower store ID connects, because a newer
@@ -62,6 +64,7 @@ pub async fn exchange_queues<S>(
                     }
                     sleep(RECONNECT_INTERVAL).await;
                     connected.borrow_mut().remove(&other);
+                    node.ticks().note_activity();
                 });
             }
         }

@@ -29,11 +29,25 @@ pub(super) async fn end_orphans(
     dispatch: Rc<RefCell<Dispatch>>,
 ) {
     let mut late_events = None;
+    // Whether the last scan and the pages since then have found nothing to check, while the process was idle.
+    let mut is_quiet = false;
     loop {
         let mut scan = OnlineScan::default();
+        let mut is_scan_quiet = true;
         while let Some(mut clients) = scan.next_page(&router) {
             clients.retain(|it| must_check_online_state_of(&node, it));
-            sleep(PAGE_INTERVAL).await;
+            if !clients.is_empty()
+                || node.ticks().is_busy()
+                || Presence(&router).has_late_disconnects()
+            {
+                is_quiet = false;
+                is_scan_quiet = false;
+            }
+            if is_quiet {
+                node.ticks().next_poll(PAGE_INTERVAL).await;
+            } else {
+                sleep(PAGE_INTERVAL).await;
+            }
             // This has its own task, because it can wait for the disks of other nodes.
             if node.not_ready_reason().is_none()
                 && late_events.as_ref().is_none_or(JoinHandle::is_finished)
@@ -52,6 +66,7 @@ pub(super) async fn end_orphans(
                 end_if_orphaned(&node, &dispatch, client_id).await;
             }
         }
+        is_quiet = is_scan_quiet;
     }
 }
 

@@ -28,7 +28,11 @@ const FIRST_REPORTS_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) async fn report_usage(node: Arc<Node>, router: Arc<Router>) {
     let mut reported = BTreeMap::<Box<str>, TenantUsage>::new();
     for round in (0..INTERVALS_PER_FULL_REPORT).cycle() {
-        router.ticks().next(REPORT_INTERVAL).await;
+        if router.tenants().has_accounts() || !reported.is_empty() {
+            router.ticks().next(REPORT_INTERVAL).await;
+        } else {
+            router.ticks().next_poll(REPORT_INTERVAL).await;
+        }
         let Some(store) = node.store_id() else {
             continue;
         };
