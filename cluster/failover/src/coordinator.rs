@@ -21,7 +21,7 @@ use crate::retained::RetainedReader;
 use crate::takeover::{Takeover, TakeoverContext, TakeoverStep};
 use crate::upkeep::{Upkeep, UpkeepTask};
 
-/// Interval at which the processes and replicas are checked while no member changes.
+/// Interval at which the processes and replicas are checked while no member changes, unless the process is idle.
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval of the checks while clients wait for a store.
 const BUSY_INTERVAL: Duration = Duration::from_millis(25);
@@ -101,6 +101,7 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
         let mut upkeep = Upkeep::default();
         loop {
             let changed = self.node.members_changed();
+            let poll = self.node.ticks().next_poll(IDLE_INTERVAL);
             let Some(view) = self.node.view().await else {
                 return;
             };
@@ -115,13 +116,18 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
                 );
             }
             let is_busy = checked.is_ok() && (takeover.is_busy() || upkeep.is_busy());
-            let interval = if is_busy {
-                BUSY_INTERVAL
-            } else {
-                IDLE_INTERVAL
-            };
             drop(view);
-            let _ = timeout(interval, changed).await;
+            if is_busy {
+                let _ = timeout(BUSY_INTERVAL, changed).await;
+            } else if checked.is_err() {
+                let _ = timeout(IDLE_INTERVAL, changed).await;
+            } else {
+                tokio::select! {
+                    biased;
+                    () = changed => {}
+                    () = poll => {}
+                }
+            }
         }
     }
 

@@ -134,7 +134,11 @@ pub(crate) async fn complete_removals(node: Arc<Node>) {
             }
         }
         drop(view);
-        sleep(CHECK_INTERVAL).await;
+        if removable_since.is_empty() {
+            node.ticks().next(CHECK_INTERVAL).await;
+        } else {
+            sleep(CHECK_INTERVAL).await;
+        }
     }
 }
 

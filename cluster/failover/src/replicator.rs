@@ -91,7 +91,7 @@ async fn place_replicas(node: Arc<Node>, followers: usize) {
             }
         }
         drop(view);
-        sleep(PLACEMENT_INTERVAL).await;
+        node.ticks().next(PLACEMENT_INTERVAL).await;
     }
 }
 

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_node::{Node, exit_notice};
-use tokio::time::timeout;
 
 /// Interval at which the broker checks whether the addresses of the other nodes have changed. The child process then
 /// gets the new ones.
@@ -47,7 +46,11 @@ async fn run_child(node: &Node) -> io::Result<()> {
             known = line;
         }
         drop(view);
-        let _ = timeout(UPDATE_INTERVAL, changed).await;
+        tokio::select! {
+            biased;
+            () = changed => {}
+            () = node.ticks().next_poll(UPDATE_INTERVAL) => {}
+        }
     }
     // The input stays open, because a stopping node still needs its links to hand its sessions over.
     std::future::pending().await

@@ -49,11 +49,11 @@ pub async fn restart_on_failover(
             }
         }
         drop(view);
-        let interval = if is_starting {
-            (started.elapsed() / START_BACKOFF_DIVISOR).clamp(START_CHECK_INTERVAL, CHECK_INTERVAL)
+        if is_starting {
+            let interval = started.elapsed() / START_BACKOFF_DIVISOR;
+            sleep(interval.clamp(START_CHECK_INTERVAL, CHECK_INTERVAL)).await;
         } else {
-            CHECK_INTERVAL
-        };
-        sleep(interval).await;
+            node.ticks().next_poll(CHECK_INTERVAL).await;
+        }
     }
 }
