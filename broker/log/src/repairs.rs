@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Waker;
 
 use parking_lot::Mutex;
 
 use crate::disk::Disk;
 use crate::format::file_name;
 use crate::segments::Segments;
+use crate::waker_slot::WakerSlot;
 
 /// State of the repair of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +32,7 @@ pub struct Repairs {
     // Bounded by the number of segments. Never locked during I/O.
     by_segment: Mutex<BTreeMap<u64, RepairState>>,
     awaited: Mutex<Vec<String>>,
+    repairer: WakerSlot,
 }
 
 impl Repairs {
@@ -40,6 +43,7 @@ impl Repairs {
             is_replicated: AtomicBool::new(false),
             by_segment: Mutex::default(),
             awaited: Mutex::default(),
+            repairer: WakerSlot::default(),
         }
     }
 
@@ -58,7 +62,17 @@ impl Repairs {
         if state == RepairState::Repaired {
             all.remove(&segment);
         }
+        drop(all);
+        if state == RepairState::Pending {
+            self.repairer.wake();
+        }
         state
+    }
+
+    /// Wakes `waker` once, at the next request that has to wait. Replaces an earlier waker. Call it before
+    /// [`Repairs::pending`].
+    pub fn wake_at_request(&self, waker: &Waker) {
+        self.repairer.register(waker);
     }
 
     /// Returns the segments that wait for a repair.

@@ -344,6 +344,15 @@ impl Followers {
         followers
     }
 
+    /// Returns whether a later plan may differ only because time has passed since `planned_at`.
+    pub fn has_timeouts(&self, planned_at: Instant) -> bool {
+        self.peers.values().any(|peer| {
+            peer.absent_since.is_some()
+                || peer.down_since.is_some()
+                || peer.retry_at.is_some_and(|at| at > planned_at)
+        })
+    }
+
     /// Returns the number of followers whose stream has not failed.
     pub fn count_working(&self, followers: &[NodeId]) -> usize {
         let is_working = |node: &&NodeId| self.peers.get(node).is_none_or(|peer| !peer.has_failed);

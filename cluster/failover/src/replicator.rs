@@ -19,7 +19,7 @@ use crate::followers::{Followers, OwnerContext, Plan, ReplicationSettings, Strea
 use crate::repair::serve_repair_requests;
 use crate::{placement, removal};
 
-/// Interval between checks whether this node needs another follower for its log.
+/// Interval between checks whether this node needs another follower for its log, unless the process is idle.
 const TICK: Duration = Duration::from_millis(100);
 /// Interval at which the leader checks the distribution of all replicas.
 const PLACEMENT_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,7 +54,12 @@ pub async fn replicate(
         is_holding: false,
     };
     let mut first = None;
-    while let Some(view) = node.view().await {
+    loop {
+        // Changes count from here on, because the disk can block this thread until the view is outdated.
+        let poll = node.ticks().next_poll(TICK);
+        let Some(view) = node.view().await else {
+            break;
+        };
         // Handles all queued events of the replication streams before `update` decides which streams to end. There is
         // no `await` in between, so no event of an ended stream can be left in the channel.
         if let Some((to, event)) = first.take() {
@@ -63,16 +68,27 @@ pub async fn replicate(
         while let Ok((to, event)) = received.try_recv() {
             replicator.record(to, event);
         }
+        let planned_at = Instant::now();
         // Only one proposal is in flight at a time. Commits stop waiting for a node only after the result of the
         // proposal is known.
-        if let Some(command) = replicator.update(&view) {
+        let command = replicator.update(&view);
+        let is_settled = command.is_none() && replicator.is_settled(planned_at);
+        if let Some(command) = command {
             let proposed = node.propose(command).await;
             if proposed.is_ok() {
                 continue;
             }
         }
         drop(view);
-        first = timeout(TICK, received.recv()).await.ok().flatten();
+        first = if is_settled {
+            tokio::select! {
+                biased;
+                event = received.recv() => event,
+                () = poll => None,
+            }
+        } else {
+            timeout(TICK, received.recv()).await.ok().flatten()
+        };
     }
     // Replication stays enabled, so commits keep waiting for the followers, until this node has closed its connections
     // to all other nodes. Otherwise, it could acknowledge data to another node although that data has no replica.
@@ -107,10 +123,19 @@ struct Replicator {
 
 impl Replicator {
     fn record(&mut self, to: NodeId, event: StreamEvent) {
+        // A plan depends on the previous one, so an event can take several rounds to have its whole effect.
+        self.sources.node.ticks().note_activity();
         self.followers.record(to, event, Instant::now());
         if event == StreamEvent::Failed {
             self.streams.remove(&to);
         }
+    }
+
+    /// Returns whether only activity can change the plan that was made at `planned_at`.
+    fn is_settled(&self, planned_at: Instant) -> bool {
+        !self.is_holding
+            && !self.followers.has_timeouts(planned_at)
+            && self.sources.log.repairs().pending().is_empty()
     }
 
     /// Starts and ends streams. Returns a command if the metadata log should name other followers, should forget an

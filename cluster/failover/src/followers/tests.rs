@@ -244,3 +244,13 @@ fn a_follower_without_room_is_replaced_by_another_full_node() {
     assert_eq!(owner.plan(4), [3]);
     assert_eq!(owner.store.followers, [id(3)]);
 }
+
+#[test]
+fn only_an_owner_with_a_failed_follower_has_timeouts() {
+    let mut owner = Owner::new(1, 0);
+    owner.record(2, &[StreamEvent::Responded, StreamEvent::CaughtUp], 0);
+    owner.plan(0);
+    assert!(!owner.followers.has_timeouts(owner.start));
+    owner.record(2, &[StreamEvent::Failed], 0);
+    assert!(owner.followers.has_timeouts(owner.start));
+}

@@ -1,7 +1,9 @@
 //! Repairs the files of the log that this process serves.
 
+use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use dunlin_log::{Log, LogReplica, RepairState, segment_name};
@@ -11,7 +13,7 @@ use tokio::time::sleep;
 
 use super::holders::{ANSWER_TIMEOUT, NodesWithCopy, absent};
 
-/// Interval at which the log is polled for new repair requests.
+/// Pause before each attempt to serve repair requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Pause after the disk has failed during a repair.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -19,7 +21,15 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Serves the requests in [`Log::repairs`] until the node stops.
 pub(crate) async fn serve_repair_requests(node: Arc<Node>, log: Arc<Log>) {
     while !node.has_ended() {
-        sleep(POLL_INTERVAL).await;
+        tokio::select! {
+            biased;
+            () = wait_for_request(&log) => {
+                // Pending repairs also concern the choice of followers.
+                node.ticks().note_activity();
+                sleep(POLL_INTERVAL).await;
+            }
+            () = node.ticks().next_poll(POLL_INTERVAL) => {}
+        }
         let pending = log.repairs().pending();
         if pending.is_empty() {
             log.repairs().set_nodes_awaited_for_repair(Vec::new());
@@ -30,6 +40,18 @@ pub(crate) async fn serve_repair_requests(node: Arc<Node>, log: Arc<Log>) {
             sleep(RETRY_INTERVAL).await;
         }
     }
+}
+
+async fn wait_for_request(log: &Log) {
+    poll_fn(|context| {
+        log.repairs().wake_at_request(context.waker());
+        if log.repairs().pending().is_empty() {
+            Poll::Pending
+        } else {
+            Poll::Ready(())
+        }
+    })
+    .await;
 }
 
 /// Repairs segments. If that needs a node that is absent, waits until another attempt is worthwhile.
