@@ -503,7 +503,7 @@ impl Process {
                 broker
                     .router
                     .run_due_timers(broker.router.now(), &mut dispatch);
-                dispatch.flush();
+                dispatch.flush_without_activity();
                 // Compaction fails until the followers have received its last step. It is tried again later.
                 while store.is_some_and(|store| store.compact().unwrap_or(false)) {}
             }
