@@ -45,7 +45,10 @@ async fn serve(
             MoveFrame::Flush { index } => {
                 wait_until_published_messages_delivered(node, &router, index).await?
             }
-            MoveFrame::Hurry {} => node.moves().begin_rebalance(),
+            MoveFrame::Hurry {} => {
+                node.moves().begin_rebalance();
+                node.ticks().note_activity();
+            }
             MoveFrame::Reserve {
                 client_ids,
                 free_bytes,
