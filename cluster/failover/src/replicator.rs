@@ -20,6 +20,8 @@ use crate::repair::serve_repair_requests;
 use crate::{placement, removal};
 
 /// Interval between checks whether this node needs another follower for its log, unless the process is idle.
+// It is shorter than the steps of the timeouts in `ReplicaSender`, which runs on the same thread. tokio makes two system
+// calls for a new timer that is the earliest of its thread, and each commit would otherwise have such a timer.
 const TICK: Duration = Duration::from_millis(100);
 /// Interval at which the leader checks the distribution of all replicas.
 const PLACEMENT_INTERVAL: Duration = Duration::from_secs(1);
