@@ -244,9 +244,11 @@ async fn an_idle_router_runs_its_timers_only_when_they_are_needed() {
     let router = &broker.router;
     let session = broker.attach("a", true).await.unwrap().session;
     while router.run_due_timers(router.now(), &mut broker.dispatch.borrow_mut()) {}
-    while router.ticks().is_busy() {
-        router.ticks().next(Duration::from_secs(1)).await;
-    }
+    assert!(router.ticks().is_busy());
+    // The paused time starts before the router's clock, so it only reaches a whole second of that clock after a sleep.
+    tokio::time::sleep(6 * interval).await;
+    router.ticks().next(Duration::from_secs(1)).await;
+    assert!(!router.ticks().is_busy());
     let mut wait = std::pin::pin!(router.wait_for_timers(interval));
     assert!(timeout(5 * interval, &mut wait).await.is_err());
     broker.detach(&session, 60);
