@@ -16,7 +16,7 @@ use dunlin_log::{
     read_zeroing_unreadable_sectors,
 };
 use dunlin_meta::NodeId;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufWriter};
 use tokio::time::{sleep, timeout};
 
 use crate::frame::{
@@ -50,7 +50,8 @@ pub struct ReplicaSender<'a, S> {
     log: &'a Log,
     replication: &'a Replication,
     to: NodeId,
-    stream: S,
+    /// Buffered, so that a small batch and the request for its sync share a packet.
+    stream: BufWriter<S>,
     /// End of the log data that was sent to the follower or that it already had.
     sent: LogOffset,
     /// Numbers of the log segments that the follower may have.
@@ -85,7 +86,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
             log,
             replication,
             to,
-            stream,
+            stream: BufWriter::new(stream),
             sent: LogOffset::default(),
             segments: BTreeSet::new(),
             removed_segment_count: None,
@@ -134,7 +135,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
     /// Asks the follower to confirm its work so far, if there is much of it. Doesn't wait for the response.
     async fn request_progress_if_due(&mut self) -> io::Result<()> {
         if self.unsynced_bytes >= PROGRESS_BYTES {
-            self.send(&ReplicationRequest::Sync {}).await?;
+            self.send(&ReplicationRequest::Sync {}, PROGRESS_TIMEOUT)
+                .await?;
             self.unsynced_bytes = 0;
             self.unanswered_syncs += 1;
         }
@@ -264,7 +266,12 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
             offset,
             bytes: LogBytes(piece),
         };
-        write_frame(&mut self.stream, &request).await
+        write_frame(&mut self.stream, &request).await?;
+        if !is_following {
+            // A pause or a repair may come next.
+            self.stream.flush().await?;
+        }
+        Ok(())
     }
 
     fn open(&mut self, segment: u64) -> io::Result<&dyn DiskFile> {
@@ -297,14 +304,15 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
         // Deleting many large files takes long, so the follower confirms its progress in between.
         for &segment in &removed {
             self.request_progress_if_due().await?;
-            self.send(&ReplicationRequest::Remove { segment }).await?;
+            let request = ReplicationRequest::Remove { segment };
+            self.send(&request, PROGRESS_TIMEOUT).await?;
             self.segments.remove(&segment);
             self.unsynced_bytes += DELETION_BYTES;
         }
         // The replica may also have old files from a repair, which this stream doesn't know.
         if removed.first().is_some_and(|segment| *segment < first) {
             let request = ReplicationRequest::DropBefore { segment: first };
-            self.send(&request).await?;
+            self.send(&request, PROGRESS_TIMEOUT).await?;
         }
         Ok(())
     }
@@ -342,9 +350,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
         request: &ReplicationRequest,
         limit: Duration,
     ) -> io::Result<ReplicationResponse> {
-        let timeout = self.timeout(limit);
-        timeout.run(write_frame(&mut self.stream, request)).await?;
-        timeout.run(self.stream.flush()).await?;
+        self.send(request, limit).await?;
         while self.unanswered_syncs > 0 {
             let ReplicationResponse::Synced {} = self.receive(limit).await? else {
                 return Err(unexpected_response());
@@ -354,9 +360,11 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
         self.receive(limit).await
     }
 
-    async fn send(&mut self, request: &ReplicationRequest) -> io::Result<()> {
-        let timeout = self.timeout(PROGRESS_TIMEOUT);
-        timeout.run(write_frame(&mut self.stream, request)).await
+    /// Sends a request together with all buffered frames.
+    async fn send(&mut self, request: &ReplicationRequest, limit: Duration) -> io::Result<()> {
+        let timeout = self.timeout(limit);
+        timeout.run(write_frame(&mut self.stream, request)).await?;
+        timeout.run(self.stream.flush()).await
     }
 
     async fn receive(&mut self, limit: Duration) -> io::Result<ReplicationResponse> {

@@ -262,6 +262,31 @@ async fn a_follower_writes_deferred_batches_at_once_and_syncs_them_for_a_commit(
 }
 
 #[tokio::test]
+async fn a_small_batch_is_sent_together_with_the_request_for_its_sync() {
+    let (log, _) = open(&MemoryDisk::default());
+    let replication = Replication::default();
+    let (mut sending, _) = align(&log, &replication, &MemoryDisk::default()).await;
+    sending.catch_up().await.expect("the follower responds");
+    sending.is_following = true;
+    let (near, mut far) = tokio::io::duplex(1 << 20);
+    sending.stream = BufWriter::new(near);
+    log.append(&[7; 1000], Urgency::Now);
+    log.commit().expect("it is written");
+    sending.send_until(log.end()).await.expect("it is buffered");
+    assert!(sending.stream.buffer().len() > 1000);
+    let follower = async {
+        let first: ReplicationRequest = read_frame(&mut far).await.expect("a frame");
+        assert!(matches!(first, ReplicationRequest::Write { .. }));
+        let second: ReplicationRequest = read_frame(&mut far).await.expect("a frame");
+        assert!(matches!(second, ReplicationRequest::SyncUntil { .. }));
+        let synced = write_frame(&mut far, &ReplicationResponse::Synced {}).await;
+        synced.expect("an open stream");
+    };
+    let (sent, ()) = tokio::join!(sending.send_written(log.end()), follower);
+    sent.expect("the follower responds");
+}
+
+#[tokio::test]
 async fn a_follower_gets_the_batches_that_follow_the_deletion_of_a_file() {
     let own = Arc::new(FaultyDisk::new(1));
     let options = Options {
@@ -362,7 +387,7 @@ async fn a_follower_gets_time_for_each_segment_of_a_commit() {
         let (mut sending, _) = align(&log, &replication, &MemoryDisk::default()).await;
         sending.catch_up().await.expect("the follower responds");
         let (near, _silent_follower) = tokio::io::duplex(1 << 20);
-        sending.stream = near;
+        sending.stream = BufWriter::new(near);
         for _ in 0..segments {
             log.append_attachment(b"page");
         }
@@ -384,7 +409,7 @@ async fn a_follower_gets_time_for_each_segment_of_a_commit() {
 /// stalls after this number of syncs.
 fn use_slow_follower(sending: &mut ReplicaSender<'_, DuplexStream>, mut syncs: u32) {
     let (near, mut far) = tokio::io::duplex(64 << 20);
-    sending.stream = near;
+    sending.stream = BufWriter::new(near);
     tokio::spawn(async move {
         let mut bytes = 0;
         while let Ok(request) = read_frame::<ReplicationRequest>(&mut far).await {
