@@ -1,6 +1,7 @@
 //! QUIC endpoints of a node. Each endpoint has its own UDP socket, and runs on its own thread or on a worker.
 
 pub(crate) mod addresses;
+mod batching;
 pub(crate) mod close_reason;
 pub(crate) mod connection;
 mod gro;
@@ -13,9 +14,8 @@ pub(crate) mod tls;
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use quinn::crypto::rustls::QuicServerConfig;
@@ -24,6 +24,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{oneshot, watch};
 
 use crate::endpoints::addresses::ConnectError;
+use crate::endpoints::batching::sleep_between_polls_to_batch_packets;
 use crate::endpoints::connection::{
     CONNECTION_COUNT, CONTROL_CONNECTION, LARGE_MESSAGE_CONNECTION, MAX_CONNECTION_NUMBER,
     MAX_PAYLOAD_BYTES, REGISTRATION_CONNECTION, SocketCidGenerator, WORKER_CONNECTION_NUMBER,
@@ -32,9 +33,6 @@ use crate::endpoints::connection::{
 use crate::endpoints::quic_socket::QuicSocket;
 use crate::endpoints::tls::SERVER_NAME;
 use crate::transport::MessagePath;
-
-/// How long a busy thread sleeps to receive several packets at once. The kernel's timer slack adds about 50 µs.
-const BATCH_DELAY: Duration = Duration::from_micros(100);
 
 pub(crate) struct Endpoints {
     all: Vec<Endpoint>,
@@ -209,29 +207,6 @@ impl Endpoints {
         let config = self.server_configs[usize::from(number)].clone();
         with_timeout(limit, incoming.accept_with(config)?).await
     }
-}
-
-/// Makes a busy thread sleep briefly before it polls for more packets, so that it handles several at once. The first
-/// frame after an idle period is not delayed.
-fn sleep_between_polls_to_batch_packets(runtime: &mut Builder) {
-    let start = Instant::now();
-    let waiting_since = Arc::new(AtomicU64::new(0));
-    let busy = Arc::new(AtomicBool::new(false));
-    let (waits, was_busy) = (waiting_since.clone(), busy.clone());
-    runtime
-        .on_thread_park(move || {
-            if was_busy.load(Relaxed) {
-                thread::sleep(BATCH_DELAY);
-            }
-            waits.store(start.elapsed().as_nanos() as u64, Relaxed);
-        })
-        .on_thread_unpark(move || {
-            let since = Duration::from_nanos(waiting_since.load(Relaxed));
-            busy.store(
-                start.elapsed().saturating_sub(since) < 2 * BATCH_DELAY,
-                Relaxed,
-            );
-        });
 }
 
 /// Connects to `address` from an endpoint, and completes the handshake.
