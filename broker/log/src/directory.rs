@@ -5,10 +5,10 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use dunlin_os::directory::{self, OpenDirectory};
-use dunlin_os::file::{self, FileExt};
+use dunlin_os::file::{self, FileExt, FileId};
 use dunlin_os::{lock, machine, private};
 use parking_lot::Mutex;
 
@@ -86,6 +86,7 @@ impl Directory {
         file::skip_access_times(&file);
         Ok(Box::new(OpenFile {
             file,
+            id: OnceLock::new(),
             path: path.into(),
             directory: self.names.clone(),
             tail: Mutex::default(),
@@ -165,6 +166,8 @@ impl Disk for Directory {
 
 struct OpenFile {
     file: File,
+    /// ID of `file`, determined at the first check of its name.
+    id: OnceLock<Option<FileId>>,
     path: Arc<Path>,
     directory: Arc<OpenDirectory>,
     tail: Mutex<MappedTail>,
@@ -176,6 +179,12 @@ impl OpenFile {
         timed(&self.path, || {
             retry_freeing_disk_reserve(&self.path, operation)
         })
+    }
+
+    /// Returns whether the path is known to still lead to this file. Costs one system call on Unix.
+    fn is_at_its_path(&self) -> bool {
+        let own = *self.id.get_or_init(|| file::id_of_open(&self.file).ok());
+        own.is_some() && own == file::id(&self.path).ok()
     }
 }
 
@@ -229,6 +238,9 @@ impl DiskFile for OpenFile {
     }
 
     fn is_deleted(&self) -> io::Result<bool> {
+        if self.is_at_its_path() {
+            return Ok(false);
+        }
         // The name exists if another file has replaced this one.
         let is_unlinked = file::is_unlinked(&self.file);
         if !is_unlinked && !matches!(self.path.try_exists(), Ok(false)) {

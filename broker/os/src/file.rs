@@ -140,6 +140,18 @@ pub fn id(path: &Path) -> io::Result<FileId> {
     })
 }
 
+/// Returns the ID of an open file. No other file gets this ID while the file is open, even if it is deleted.
+pub fn id_of_open(file: &File) -> io::Result<FileId> {
+    let (file_system, number) = cfg_select! {
+        unix => file.metadata().map(|found| (found.dev(), found.ino()))?,
+        windows => crate::windows::files::volume_and_index(file)?,
+    };
+    Ok(FileId {
+        file_system,
+        number,
+    })
+}
+
 /// Returns a number that stays the same when a file is renamed or the machine restarts, but differs for a copy of the file.
 pub fn identity(file: &File) -> io::Result<u64> {
     cfg_select! {
@@ -236,6 +248,8 @@ mod tests {
         assert_eq!(of(&renamed), original);
         assert_ne!(of(&copy), original);
         assert_ne!(id(&copy).unwrap(), id(&renamed).unwrap());
+        let opened = File::open(&copy).unwrap();
+        assert_eq!(id_of_open(&opened).unwrap(), id(&copy).unwrap());
         let file_system = id(directory.path()).unwrap().file_system;
         assert_eq!(id(&copy).unwrap().file_system, file_system);
     }
