@@ -14,7 +14,7 @@ use tokio::sync::{OwnedMutexGuard, oneshot};
 use tokio::time::timeout;
 
 use crate::frame::{Extent, ReplicationRequest, ReplicationResponse, read_frame, write_frame};
-use crate::space::{Allowance, FullDiskSpaceShare, ReserveUse};
+use crate::space::{Allowance, AmpleSpace, FullDiskSpaceShare, ReserveUse};
 
 /// The streams over which other nodes replicate their logs to this process, at most one per session store.
 #[derive(Default)]
@@ -173,20 +173,18 @@ impl ReplicaStreams {
         let extents = extents.collect();
         respond(&mut stream, &ReplicationResponse::Segments { extents }).await;
         let mut allowance: Option<Allowance> = None;
-        // Whether the disk had room for the last write, so that its sync needs no second check.
-        let mut had_room = false;
+        let mut ample_space = AmpleSpace::default();
         while let Ok(request) = read_frame(&mut stream).await {
             let needed_bytes = match &request {
                 ReplicationRequest::Write { bytes, .. } => Some(bytes.0.len() as u64),
-                ReplicationRequest::Sync {} | ReplicationRequest::SyncUntil { .. } if !had_room => {
-                    Some(0)
-                }
+                ReplicationRequest::Sync {} | ReplicationRequest::SyncUntil { .. } => Some(0),
                 _ => None,
             };
-            had_room = false;
-            if let Some(bytes) = needed_bytes {
+            if let Some(bytes) = needed_bytes
+                && !ample_space.try_use(bytes)
+            {
                 let free_bytes = disk.free_bytes()?;
-                had_room = bytes > 0 && free_bytes >= reserve.saturating_add(bytes);
+                ample_space = AmpleSpace::new(free_bytes.saturating_sub(reserve), bytes);
                 let take = |allowance: &Allowance| {
                     self.reserve_use
                         .try_use_reserved_space(store, bytes, free_bytes, allowance)

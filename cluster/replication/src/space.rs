@@ -10,9 +10,12 @@ use tokio::time::Instant;
 /// Free space that replicas never use. The count of bytes that replicas have written to a full disk is lost at a
 /// restart, so without this floor, each restart would let them take half of the remaining space again.
 const MIN_FREE_BYTES: u64 = 1 << 20;
-/// Time after which a replication stream determines its cached disk limits ([`Allowance`]) again.
+/// Time after which a replication stream determines its cached disk limits ([`Allowance`], [`AmpleSpace`]) again.
 const ALLOWANCE_LIFETIME: Duration = Duration::from_secs(1);
 const WRITTEN_BYTES_BETWEEN_DISK_CHECKS: u64 = MIN_FREE_BYTES / 4;
+/// Free space above `limits.disk_reserve` from which a stream doesn't check the disk for each request. It covers the
+/// unchecked writes of 64 streams.
+const AMPLE_BYTES: u64 = 64 * WRITTEN_BYTES_BETWEEN_DISK_CHECKS;
 
 /// Fraction of the remaining space that a replica may still use when its disk has less free space than
 /// `limits.disk_reserve`. It depends on how much the node that owns the replicated store needs this replica. All
@@ -27,6 +30,30 @@ pub enum FullDiskSpaceShare {
     /// The replica may use up to half of the remaining disk space. It is up to date, and the store's owner needs it to
     /// record deliveries, which empty the queues.
     Half,
+}
+
+/// Number of bytes that a replication stream may write without another check of the free space, and the time of the
+/// last check. `None` if the disk is nearly full.
+#[derive(Default)]
+pub(crate) struct AmpleSpace(Option<(u64, Instant)>);
+
+impl AmpleSpace {
+    /// Evaluates a check that has found `spare_bytes` above `limits.disk_reserve`, before a write of `bytes`.
+    pub fn new(spare_bytes: u64, bytes: u64) -> Self {
+        let is_ample = spare_bytes >= bytes + AMPLE_BYTES;
+        AmpleSpace(is_ample.then(|| (WRITTEN_BYTES_BETWEEN_DISK_CHECKS, Instant::now())))
+    }
+
+    /// Counts a write of `bytes`. Returns `false`, and counts nothing, if the disk has to be checked first.
+    pub fn try_use(&mut self, bytes: u64) -> bool {
+        match &mut self.0 {
+            Some((left, since)) if bytes <= *left && since.elapsed() < ALLOWANCE_LIFETIME => {
+                *left -= bytes;
+                true
+            }
+            _ => false,
+        }
+    }
 }
 
 /// Cached disk limits of a replication stream, which are too expensive to determine for each write.
@@ -161,6 +188,15 @@ mod tests {
         assert!(!reserve.try_use_reserved_space(other, 10 << 20, 70 << 20, &allowance));
         reserve.release_deleted(deleted);
         assert!(reserve.try_use_reserved_space(other, 10 << 20, 80 << 20, &allowance));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_ample_space_saves_checks() {
+        assert!(!AmpleSpace::default().try_use(0));
+        assert!(!AmpleSpace::new(AMPLE_BYTES, 1).try_use(0));
+        let mut ample = AmpleSpace::new(AMPLE_BYTES + 1, 1);
+        assert!((0..1000).all(|_| ample.try_use(100)));
+        assert!(!ample.try_use(WRITTEN_BYTES_BETWEEN_DISK_CHECKS));
     }
 
     #[tokio::test(start_paused = true)]

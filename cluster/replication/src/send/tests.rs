@@ -325,6 +325,34 @@ async fn a_follower_keeps_its_reserve() {
     assert!(receiving.await.expect("no panic").is_err());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_follower_stops_soon_after_another_program_has_filled_its_disk() {
+    const RESERVE_BYTES: u64 = 64 << 20;
+    for (pause, expected) in [(Duration::ZERO, 2), (Duration::from_secs(1), 0)] {
+        let (log, _) = open(&MemoryDisk::default());
+        let disk = FaultyDisk::new(1);
+        disk.set_capacity(2 * RESERVE_BYTES);
+        let (near, far) = tokio::io::duplex(1 << 20);
+        let receiving = tokio::spawn(receive(far, RESERVE_BYTES, disk.clone()));
+        let replication = Replication::default();
+        let started = ReplicaSender::begin(&log, &replication, FOLLOWER, near, &BEGIN);
+        let mut sending = started.await.expect("the follower has room");
+        disk.set_capacity(RESERVE_BYTES / 2);
+        sleep(pause).await;
+        let mut stored = 0;
+        for _ in 0..10 {
+            log.append(&vec![7; 100_000], Urgency::Now);
+            log.commit_all().expect("it is written");
+            if sending.catch_up().await.is_err() {
+                break;
+            }
+            stored += 1;
+        }
+        assert_eq!(stored, expected, "after {pause:?}");
+        assert!(receiving.await.expect("no panic").is_err());
+    }
+}
+
 #[tokio::test]
 async fn a_needed_replica_takes_only_its_share_of_a_full_disk() {
     const RECORD_BYTES: usize = 100_000;
