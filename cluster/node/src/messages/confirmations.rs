@@ -64,9 +64,10 @@ pub(super) async fn confirm(
 ) {
     let send = |confirmation: PendingConfirmation| confirmation.send(&*transport);
     let (mut batches, mut durable) = (Vec::new(), DurableBatches::default());
+    let mut placeholder = None;
     loop {
         let receive = pending.recv_many(&mut batches, MAX_CONFIRMED_BATCHES);
-        let received = match durable.deadline() {
+        let received = match durable.deadline().or(placeholder) {
             Some(deadline) => timeout_at(deadline, receive).await.ok(),
             None => Some(receive.await),
         };
@@ -89,7 +90,10 @@ pub(super) async fn confirm(
             }
             durable.add(confirmation);
         }
-        durable.take_due(Instant::now()).for_each(send);
+        let now = Instant::now();
+        // After a timeout, the batches have paused, so a placeholder would probably wake the thread for nothing.
+        placeholder = received.and(durable.placeholder_deadline(now));
+        durable.take_due(now).for_each(send);
     }
 }
 
@@ -112,6 +116,13 @@ impl DurableBatches {
     fn deadline(&self) -> Option<Instant> {
         let oldest = self.0.iter().filter_map(|it| it.delayed_since).min();
         oldest.map(|since| since + MAX_DELAY)
+    }
+
+    /// Returns the deadline of a timer that runs from the sending of the delayed confirmations until the next batch.
+    /// tokio makes two system calls for a new timer that is the earliest of its thread. With this placeholder, the
+    /// timer of the next delayed confirmation isn't the earliest.
+    fn placeholder_deadline(&self, now: Instant) -> Option<Instant> {
+        self.deadline().map(|_| now + MAX_DELAY)
     }
 
     fn take_due(&mut self, now: Instant) -> impl Iterator<Item = PendingConfirmation> {
@@ -160,6 +171,21 @@ mod tests {
         }
         assert_eq!(due(&mut durable, start + MIN_DELAY), [(2, 2)]);
         assert_eq!(durable.deadline(), None);
+    }
+
+    #[test]
+    fn only_a_delayed_confirmation_leaves_a_timer_that_precedes_the_next_one() {
+        let (mut durable, start) = (DurableBatches::default(), Instant::now());
+        durable.add(batch(2, 1, None));
+        assert_eq!(durable.placeholder_deadline(start), None);
+        assert_eq!(due(&mut durable, start), [(2, 1)]);
+        durable.add(batch(2, 2, Some(start)));
+        let now = start + MIN_DELAY;
+        let placeholder = durable.placeholder_deadline(now).expect("a timer");
+        assert_eq!(due(&mut durable, now), [(2, 2)]);
+        assert_eq!(durable.placeholder_deadline(placeholder), None);
+        durable.add(batch(2, 3, Some(now)));
+        assert!(Some(placeholder) <= durable.deadline());
     }
 
     #[test]
