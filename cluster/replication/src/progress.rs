@@ -35,7 +35,19 @@ struct RequiredFollowers {
 
 impl RequiredFollowers {
     fn have_stored(&self, end: LogOffset) -> bool {
-        self.are_enough && self.nodes.values().all(|has| *has >= end)
+        self.are_enough && self.stored_by_all() >= end
+    }
+
+    /// Returns the offset up to which every required follower has stored the log.
+    fn stored_by_all(&self) -> LogOffset {
+        self.nodes.values().copied().min().unwrap_or(LogOffset::MAX)
+    }
+
+    /// Records how far a follower has stored the log. Returns whether this may complete a commit.
+    fn record(&mut self, node: NodeId, end: LogOffset) -> bool {
+        let before = self.stored_by_all();
+        self.nodes.insert(node, end);
+        self.stored_by_all() > before
     }
 }
 
@@ -86,8 +98,10 @@ impl Replication {
 
     /// Makes commits wait for a follower, or updates the offset up to which it has stored the log.
     pub(crate) fn require_follower_for_commits(&self, node: NodeId, end: LogOffset) {
-        self.required.lock().nodes.insert(node, end);
-        self.caught_up.notify_all();
+        let has_advanced = self.required.lock().record(node, end);
+        if has_advanced {
+            self.caught_up.notify_all();
+        }
     }
 
     /// Makes commits no longer wait for any follower. Only for shutdown, when all links are closed
@@ -135,6 +149,19 @@ mod tests {
 
     const fn end(offset: u64) -> LogOffset {
         LogOffset { segment: 1, offset }
+    }
+
+    #[test]
+    fn only_the_last_follower_wakes_a_commit() {
+        let [first, second] = [1, 2].map(|id| NodeId(NonZeroU64::new(id).expect("not 0")));
+        let mut required = RequiredFollowers {
+            are_enough: true,
+            nodes: BTreeMap::from([(first, end(5)), (second, end(5))]),
+        };
+        assert!(!required.record(first, end(10)));
+        assert!(!required.have_stored(end(10)));
+        assert!(required.record(second, end(10)));
+        assert!(required.have_stored(end(10)));
     }
 
     #[test]
