@@ -31,14 +31,16 @@ pub async fn exchange_conditions(admin: Rc<Admin>, failover: Option<Rc<Failover>
             admin
                 .cluster
                 .report_damage(takeover_obstacle.or_else(|| crate::damage::describe(&admin)));
-            let titles = admin.cluster.problem_titles().await;
-            admin.cluster_problems.replace(titles);
-            admin
-                .other_nodes_capacity
-                .set(admin.cluster.other_nodes_capacity().await);
             admin
                 .cluster
                 .report_memory(&admin.config.running().current.config);
+            // The reports and both requests share one wake-up of the metadata thread.
+            let (titles, capacity) = tokio::join!(
+                admin.cluster.problem_titles(),
+                admin.cluster.other_nodes_capacity()
+            );
+            admin.cluster_problems.replace(titles);
+            admin.other_nodes_capacity.set(capacity);
             admin.router.ticks().next(PROBLEM_COLLECTION_INTERVAL).await;
         }
     };
