@@ -8,8 +8,11 @@ use dunlin_meta::{ClusterState, NodeId};
 use crate::control::channel::ControlChannel;
 use crate::frames::control::{ControlFrame, NodeCondition, NodeMemory};
 
-/// Interval at which an unchanged condition is sent again, because control frames can be lost.
+/// Interval at which unchanged reports are sent again, because control frames can be lost.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Change of the memory use that is reported without waiting for [`REPEAT_INTERVAL`].
+const MIN_MEMORY_CHANGE_BYTES: u64 = 1 << 20;
 
 pub(crate) struct Conditions {
     me: NodeId,
@@ -20,8 +23,10 @@ pub(crate) struct Conditions {
     pub memory: BTreeMap<NodeId, NodeMemory>,
     /// Last reported damage of this node, and of each member with a link.
     pub damage: BTreeMap<NodeId, String>,
-    /// Time when this node's condition was last sent. `None` if another node may not know it.
+    /// Time when all reports of this node were last sent. `None` if another node may lack one.
     sent_at: Option<Instant>,
+    /// Memory use that this node has sent last.
+    sent_memory: Option<NodeMemory>,
 }
 
 impl Conditions {
@@ -33,6 +38,7 @@ impl Conditions {
             memory: BTreeMap::new(),
             damage: BTreeMap::new(),
             sent_at: None,
+            sent_memory: None,
         }
     }
 
@@ -50,21 +56,27 @@ impl Conditions {
         self.by_node.insert(node, condition);
     }
 
-    /// Records the memory use of this node, and sends it to the other members if all of them can read it.
+    /// Records the memory use of this node, and sends it to the other members if it has changed notably.
     pub fn report_memory(&mut self, memory: NodeMemory, state: &ClusterState) {
         self.memory.insert(self.me, memory);
-        let frame = ControlFrame::Memory { memory };
-        self.channel.send_to_all(state, &frame);
+        if self
+            .sent_memory
+            .is_none_or(|sent| differs_notably(sent, memory))
+        {
+            self.send_memory(memory, state);
+        }
     }
 
-    /// Records the damage of this node, and sends it to the other members if all of them can read it.
+    /// Records the damage of this node, and sends it to the other members if it has changed.
     pub fn report_damage(&mut self, text: String, state: &ClusterState) {
-        self.damage.insert(self.me, text.clone());
-        let frame = ControlFrame::Damage { text };
-        self.channel.send_to_all(state, &frame);
+        if self.damage.get(&self.me) != Some(&text) {
+            self.damage.insert(self.me, text.clone());
+            self.channel
+                .send_to_all(state, &ControlFrame::Damage { text });
+        }
     }
 
-    /// Causes this node's condition to be sent at the next tick, because there is a new link.
+    /// Causes this node's reports to be sent at the next tick, because there is a new link.
     pub fn schedule_resend_for_new_link(&mut self) {
         self.sent_at = None;
     }
@@ -79,20 +91,83 @@ impl Conditions {
         }
     }
 
-    /// Sends this node's condition if it is due and all members can read it, and forgets nodes that
-    /// are not members.
+    /// Sends this node's reports if they are due, and forgets nodes that are not members.
     pub fn tick(&mut self, state: &ClusterState, now: Instant) {
         let me = self.me;
         let is_member = |node: &NodeId| *node == me || state.member(*node).is_ok();
         self.by_node.retain(|node, _| is_member(node));
         self.memory.retain(|node, _| is_member(node));
         self.damage.retain(|node, _| is_member(node));
-        let is_due = self.sent_at.is_none_or(|at| now - at > REPEAT_INTERVAL);
-        let Some(condition) = self.by_node.get(&me).filter(|_| is_due).cloned() else {
+        if self.sent_at.is_some_and(|at| now - at <= REPEAT_INTERVAL) {
             return;
-        };
-        let frame = ControlFrame::Condition { condition };
-        self.channel.send_to_all(state, &frame);
+        }
         self.sent_at = Some(now);
+        if let Some(condition) = self.by_node.get(&me).cloned() {
+            self.channel
+                .send_to_all(state, &ControlFrame::Condition { condition });
+        }
+        if let Some(text) = self.damage.get(&me).cloned() {
+            self.channel
+                .send_to_all(state, &ControlFrame::Damage { text });
+        }
+        if let Some(memory) = self.memory.get(&me).copied() {
+            self.send_memory(memory, state);
+        }
+    }
+
+    fn send_memory(&mut self, memory: NodeMemory, state: &ClusterState) {
+        self.sent_memory = Some(memory);
+        self.channel
+            .send_to_all(state, &ControlFrame::Memory { memory });
+    }
+}
+
+fn differs_notably(sent: NodeMemory, current: NodeMemory) -> bool {
+    sent.limit_bytes != current.limit_bytes
+        || sent.has_room_for(0) != current.has_room_for(0)
+        || sent.used_bytes.abs_diff(current.used_bytes) >= MIN_MEMORY_CHANGE_BYTES
+        || sent.own_bytes.abs_diff(current.own_bytes) >= MIN_MEMORY_CHANGE_BYTES
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::control::local_member::tests::three_nodes;
+    use crate::testing::{MockTransport, id};
+
+    #[test]
+    fn reports_are_sent_after_a_change_for_a_new_link_and_periodically() {
+        let member = three_nodes();
+        let state = member.state_machine.state();
+        let transport = Arc::new(MockTransport::default());
+        let mut conditions = Conditions::new(id(1), ControlChannel::new(id(1), transport.clone()));
+        let frames_per_peer = || transport.take().len() / 2;
+        let start = Instant::now();
+        conditions.tick(state, start);
+
+        for (used_bytes, damage, frames) in [
+            (0, "", 2),
+            (4096, "", 0),
+            (1 << 20, "", 1),
+            (1 << 20, "bad", 1),
+        ] {
+            let memory = NodeMemory {
+                used_bytes,
+                own_bytes: 0,
+                limit_bytes: 1 << 30,
+            };
+            conditions.report_memory(memory, state);
+            conditions.report_damage(damage.into(), state);
+            conditions.tick(state, start);
+            assert_eq!(frames_per_peer(), frames, "{used_bytes} {damage}");
+        }
+
+        conditions.schedule_resend_for_new_link();
+        conditions.tick(state, start);
+        assert_eq!(frames_per_peer(), 2);
+        conditions.tick(state, start + 2 * REPEAT_INTERVAL);
+        assert_eq!(frames_per_peer(), 2);
     }
 }
