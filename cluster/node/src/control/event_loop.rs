@@ -216,6 +216,7 @@ impl Metadata {
 
     /// Performs due tasks after events have been handled.
     fn run_due_tasks(&mut self, now: Instant) -> Result<(), MetadataError> {
+        self.request_lease_with_heartbeat();
         self.consensus.run(&mut self.member)?;
         if self.leader == Some(self.member.node_id()) {
             self.leader_contact.record_leader_contact(self.term, now);

@@ -27,6 +27,7 @@ mod tests;
 
 use std::io;
 use std::num::NonZeroU64;
+use std::time::Duration;
 
 use dunlin_log::Log;
 use dunlin_meta::{ClusterState, NodeId};
@@ -56,6 +57,9 @@ pub(crate) use recovery::RecoveryReason;
 pub(crate) const TICK_MS: u64 = 100;
 /// Ticks between heartbeats of the leader.
 const HEARTBEAT_TICKS: usize = 3;
+/// Time between the regular heartbeats of the leader.
+pub(crate) const HEARTBEAT_INTERVAL: Duration =
+    Duration::from_millis(TICK_MS * HEARTBEAT_TICKS as u64);
 
 /// Committed log entry.
 pub(crate) enum Committed {
@@ -115,6 +119,8 @@ pub(crate) struct Consensus {
     succession: Option<SuccessorElection>,
     catch_up: CatchUp,
     heartbeats: HeartbeatCheck,
+    /// Whether this node has received a heartbeat, or has sent its regular ones, since [`Consensus::take_heartbeat`].
+    has_heartbeat: bool,
     /// Set while this node may have forgotten entries or votes.
     recovery: Option<Recovery>,
     recovery_frames: Vec<(NodeId, ControlFrame)>,
@@ -156,6 +162,7 @@ impl Consensus {
             succession: None,
             catch_up: CatchUp::new(process),
             heartbeats: HeartbeatCheck::default(),
+            has_heartbeat: false,
             recovery: None,
             recovery_frames: Vec::new(),
             members: Vec::new(),
@@ -169,8 +176,14 @@ impl Consensus {
         let timeout = elections::timeout_ticks(&self.raw);
         self.raw.raft.set_randomized_election_timeout(timeout);
         self.raw.tick();
+        self.has_heartbeat |= self.is_leader() && self.raw.raft.heartbeat_elapsed() == 0;
         self.catch_up.tick();
         self.continue_successor_election();
+    }
+
+    /// Returns whether this node has received a heartbeat, or has sent its regular ones, since the last call.
+    pub fn take_heartbeat(&mut self) -> bool {
+        std::mem::take(&mut self.has_heartbeat)
     }
 
     /// Handles that the process of a node has exited. If it was the leader, the voters elect another one without
@@ -262,6 +275,7 @@ impl Consensus {
                 self.heartbeats
                     .limit_commit_index(&mut self.raw.raft, &mut message);
                 drop(self.raw.step(message));
+                self.has_heartbeat |= self.leader() == Some(from);
             }
             MessageType::MsgAppendResponse => {
                 progress::reset_progress_if_follower_lost_entries(&mut self.raw.raft, &message);

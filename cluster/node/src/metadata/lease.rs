@@ -8,6 +8,9 @@
 //! The majority only responds if it has not elected another leader. So the next leader is elected
 //! after `t`, and waits until the lease has expired before it marks the node as down (`expiry.rs`).
 //!
+//! A node with a long lease asks when it responds to a heartbeat, and the leader confirms the request with its next
+//! regular heartbeats. Any other request gets a round of heartbeats at the leader's next tick.
+//!
 //! The leader waits for the duration that the node has announced in the metadata log. So a node uses the announced or
 //! the configured duration, whichever is shorter.
 //!
@@ -18,21 +21,26 @@
 //! | Monotonic clock or boot clock | The time has passed | disconnects its clients |
 //! | Only the system clock, or that of another node | A suspension, or a clock was adjusted | pauses until the next renewal |
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use dunlin_meta::{ClusterState, Command, DEFAULT_MEMBER_LEASE_DURATION, Epoch, NodeId};
 use dunlin_time::{ClockSample, Monotonic};
 
-use crate::metadata::consensus::Consensus;
+use crate::metadata::consensus::{Consensus, HEARTBEAT_INTERVAL};
 
 /// Difference between the clocks of two nodes that is tolerated over the duration of any lease.
 pub(crate) const MIN_CLOCK_MARGIN: Duration = Duration::from_millis(500);
-/// Number of requests to renew a lease within its duration. A node therefore survives a stall or an interruption of
+/// Minimum number of requests to renew a lease within its duration. A node therefore survives a stall or an interruption of
 /// almost the whole duration.
 const RENEWALS_PER_LEASE: u32 = 10;
 /// Maximum interval between requests of a node to renew its lease.
 const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
+/// Shortest lease that is renewed with the regular heartbeats. That takes two of their intervals, as long as a tenth of
+/// this lease and one tick of the leader.
+pub(crate) const MIN_LONG_LEASE: Duration = Duration::from_secs(5);
+/// Deviation from [`HEARTBEAT_INTERVAL`] up to which two requests count as responses to successive heartbeats.
+const MAX_HEARTBEAT_JITTER: Duration = Duration::from_millis(50);
 /// Maximum number of heartbeat rounds that wait for responses of a majority. The oldest ones are
 /// dropped.
 const MAX_PENDING_ROUNDS: usize = 16;
@@ -85,6 +93,10 @@ pub(crate) struct Lease {
     missed: Option<(Duration, Monotonic)>,
     /// On the leader: lease requests received since the last heartbeat round.
     requests: Vec<LeaseRequest>,
+    /// On the leader: whether one of `requests` must not wait for the regular heartbeats.
+    is_round_urgent: bool,
+    /// On the leader: timestamp of the last request of each member.
+    last_requests: BTreeMap<NodeId, u64>,
     /// On the leader: numbers of unconfirmed heartbeat rounds, with the lease requests that wait
     /// for them.
     rounds: VecDeque<(u64, Vec<LeaseRequest>)>,
@@ -134,6 +146,17 @@ impl Lease {
     /// Makes the next request due, because a former leader may not have granted the last ones.
     pub fn leader_changed(&mut self) {
         self.is_urgent = true;
+    }
+
+    /// Makes the next request for a long lease due, so that it shares a datagram with a heartbeat or its response.
+    pub fn note_heartbeat(&mut self, now: Monotonic) {
+        // The heartbeats of an extra round must not cause requests for another one.
+        let is_regular = self
+            .requested_at
+            .is_some_and(|requested_at| now - requested_at >= HEARTBEAT_INTERVAL / 2);
+        if is_regular && self.duration >= MIN_LONG_LEASE {
+            self.is_urgent = true;
+        }
     }
 
     /// Records a new lease request if one is due, and returns its timestamp (monotonic milliseconds), which the caller
@@ -228,8 +251,25 @@ impl Lease {
     }
 
     /// Handles a node's lease request on the leader.
-    pub fn request(&mut self, node: NodeId, epoch: Epoch, at: u64) {
+    pub fn request(&mut self, node: NodeId, epoch: Epoch, at: u64, state: &ClusterState) {
         self.requests.push((node, epoch, at));
+        let previous = self.last_requests.insert(node, at);
+        if previous.is_none() {
+            self.last_requests
+                .retain(|node, _| state.member(*node).is_ok());
+        }
+        let follows_heartbeats = previous.is_some_and(|previous| {
+            let interval = Duration::from_millis(at.saturating_sub(previous));
+            interval.abs_diff(HEARTBEAT_INTERVAL) <= MAX_HEARTBEAT_JITTER
+        });
+        if !follows_heartbeats || state.lease(node) < MIN_LONG_LEASE {
+            self.is_round_urgent = true;
+        }
+    }
+
+    /// Returns whether a request must not wait for the regular heartbeats.
+    pub fn is_round_urgent(&self) -> bool {
+        self.is_round_urgent
     }
 
     /// Starts a round of heartbeats. If a majority responds, this node is still the leader and can
@@ -238,6 +278,7 @@ impl Lease {
         if self.requests.is_empty() {
             return;
         }
+        self.is_round_urgent = false;
         self.round += 1;
         self.rounds
             .push_back((self.round, std::mem::take(&mut self.requests)));
@@ -251,6 +292,8 @@ impl Lease {
     /// even if this node becomes leader again.
     pub fn clear_requests(&mut self) {
         self.requests.clear();
+        self.is_round_urgent = false;
+        self.last_requests.clear();
         self.rounds.clear();
     }
 
@@ -349,6 +392,31 @@ mod tests {
         lease.leader_changed();
         assert!(is_due_after(&mut lease, 1));
         assert!(!is_due_after(&mut lease, 1));
+    }
+
+    #[test]
+    fn only_a_long_lease_is_requested_at_each_regular_heartbeat() {
+        for (seconds, ticks, is_due) in [(5, 3, true), (5, 1, false), (4, 3, false)] {
+            let (mut lease, manual, clock) = granted();
+            lease.duration = Duration::from_secs(seconds);
+            manual.advance(TICK * ticks);
+            lease.note_heartbeat(clock.now().monotonic);
+            let request = lease.start_request_if_due(clock.sample());
+            assert_eq!(request.is_some(), is_due, "{seconds} s, {ticks} ticks");
+        }
+    }
+
+    #[test]
+    fn only_requests_at_the_interval_of_heartbeats_wait_for_the_next_ones() {
+        let state = cluster_of_version(5);
+        // A paused node asks after 100 ms, and one that gets no heartbeats after 500 ms.
+        for (interval_ms, is_urgent) in [(100, true), (300, false), (500, true)] {
+            let mut lease = Lease::new(MINUTE);
+            lease.request(id(1), Epoch(2), 1_000, &state);
+            assert!(std::mem::take(&mut lease.is_round_urgent));
+            lease.request(id(1), Epoch(2), 1_000 + interval_ms, &state);
+            assert_eq!(lease.is_round_urgent(), is_urgent, "{interval_ms} ms");
+        }
     }
 
     #[test]

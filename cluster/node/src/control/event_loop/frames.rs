@@ -67,7 +67,10 @@ impl Metadata {
             }
             // No lease may begin after the last recorded contact, and no contact is recorded for an excluded node.
             ControlFrame::Renew { .. } if is_excluded => {}
-            ControlFrame::Renew { epoch, asked_at } => self.lease.request(from, epoch, asked_at),
+            ControlFrame::Renew { epoch, asked_at } => {
+                let state = self.member.state_machine.state();
+                self.lease.request(from, epoch, asked_at, state);
+            }
             ControlFrame::LeaderSilence { term, silent_ms } => {
                 self.receive_last_leader_contact_report(from, term, silent_ms, now);
             }

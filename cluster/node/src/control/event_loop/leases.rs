@@ -26,7 +26,20 @@ impl Metadata {
         }
     }
 
-    /// Requests this node's lease if that is due. On the leader, starts a round of heartbeats for all waiting requests.
+    /// Requests this node's lease together with a heartbeat or its response. On the leader, the heartbeats also confirm
+    /// all waiting requests. Call it before Raft sends its messages.
+    pub(super) fn request_lease_with_heartbeat(&mut self) {
+        if !self.consensus.take_heartbeat() {
+            return;
+        }
+        self.lease.note_heartbeat(self.member.now().monotonic);
+        self.request_lease();
+        if self.consensus.is_leader() {
+            self.lease.begin_heartbeat_round(&mut self.consensus);
+        }
+    }
+
+    /// Requests this node's lease if that is due. On the leader, starts a round of heartbeats if a request is urgent.
     pub(super) fn request_lease(&mut self) {
         let (me, epoch) = (self.member.node_id(), self.member.proposals.epoch);
         let now = self.member.now();
@@ -35,16 +48,17 @@ impl Metadata {
             && let Some(asked_at) = self.lease.start_request_if_due(now)
         {
             if leader == me {
-                self.lease.request(me, epoch, asked_at);
+                let state = self.member.state_machine.state();
+                self.lease.request(me, epoch, asked_at, state);
             } else {
                 self.channel
                     .send(leader, &ControlFrame::Renew { epoch, asked_at });
             }
         }
-        if self.consensus.is_leader() {
-            self.lease.begin_heartbeat_round(&mut self.consensus);
-        } else {
+        if !self.consensus.is_leader() {
             self.lease.clear_requests();
+        } else if self.lease.is_round_urgent() {
+            self.lease.begin_heartbeat_round(&mut self.consensus);
         }
     }
 

@@ -1,4 +1,5 @@
 //! Merges successive appends for a follower, which then syncs and responds once. Raft creates one for each proposal.
+//! Successive heartbeats are merged too.
 
 use raft::eraftpb::{Message, MessageType};
 
@@ -16,10 +17,17 @@ pub(super) fn merge(messages: Vec<Message>) -> Vec<Message> {
                     earlier.entries.push(entry);
                 }
             }
+            // The response to the later heartbeat also confirms the rounds of the earlier one.
+            Some(earlier) if repeats_heartbeat(earlier, &message) => *earlier = message,
             _ => merged.push(message),
         }
     }
     merged
+}
+
+fn repeats_heartbeat(earlier: &Message, later: &Message) -> bool {
+    let is_heartbeat = |message: &Message| message.get_msg_type() == MessageType::MsgHeartbeat;
+    is_heartbeat(earlier) && is_heartbeat(later) && earlier.term == later.term
 }
 
 fn continues(earlier: &Message, later: &Message) -> bool {
@@ -52,6 +60,18 @@ mod tests {
             entries: entries.collect(),
             ..Message::default()
         }
+    }
+
+    #[test]
+    fn only_the_last_of_successive_heartbeats_is_sent() {
+        let heartbeat = |to, context: &[u8]| Message {
+            msg_type: MessageType::MsgHeartbeat,
+            to,
+            context: context.to_vec().into(),
+            ..Message::default()
+        };
+        let sent = vec![heartbeat(2, b""), heartbeat(3, b""), heartbeat(2, b"round")];
+        assert_eq!(merge(sent), [heartbeat(2, b"round"), heartbeat(3, b"")]);
     }
 
     #[test]
