@@ -522,7 +522,7 @@ impl Process {
                 }
                 if let Some(running) = metadata
                     && metadata_sync.is_over(hardware, now)
-                    && !running.turn(instant)?
+                    && !running.turn_if_woken(instant)?
                 {
                     *metadata = None;
                 }

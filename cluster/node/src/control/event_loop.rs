@@ -5,10 +5,12 @@ mod frames;
 mod leases;
 mod links;
 mod old_log;
+mod sleep;
 mod store_check;
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use dunlin_log::DiskState;
@@ -47,9 +49,6 @@ const MAX_EVENTS_PER_ITERATION: usize = 256;
 /// keep their leader until they hear from another one.
 const MAX_LEADER_SILENCE: Duration = Duration::from_secs(4);
 
-/// Time after which a snapshot continues if its link was full. Links don't report when they have room again.
-const FULL_LINK_DELAY: Duration = Duration::from_millis(5);
-
 const TICK: Duration = Duration::from_millis(TICK_MS);
 
 /// Metadata log of a node with everything that depends on the log. Driven by a thread, or by a
@@ -76,6 +75,12 @@ pub struct Metadata {
     term: u64,
     leader_contact: LeaderContact,
     next_tick: Option<Instant>,
+    /// Number of ticks, from `next_tick` on, for which the thread doesn't wake.
+    postponed_ticks: u32,
+    /// Number of ticks since the process was last busy.
+    idle_ticks: u32,
+    /// Time at which the current sleep ends.
+    deadline: Option<Instant>,
     /// Last applied log entry, term and leader at the last call of [`Metadata::note_progress`].
     noted_progress: (u64, u64, Option<NodeId>),
     /// Time at which this node, if it is still checking its session store for damage after a restart, proposes to mark
@@ -131,6 +136,9 @@ impl Metadata {
             term: 0,
             leader_contact: LeaderContact::default(),
             next_tick: None,
+            postponed_ticks: 0,
+            idle_ticks: 0,
+            deadline: None,
             noted_progress: (0, 0, None),
             epoch_end_due: None,
             old_log_since: None,
@@ -146,23 +154,11 @@ impl Metadata {
     }
 
     /// Runs the metadata thread until the node is stopped. After an error, the process must exit.
-    pub(crate) fn run(&mut self) -> Result<(), MetadataError> {
+    /// `waker` must send an event to this thread.
+    pub(crate) fn run(&mut self, waker: &Waker) -> Result<(), MetadataError> {
         while self.turn_with(Instant::now)? {
-            let is_merging = self.member.proposals.is_up && self.member.retained_sync.can_merge();
-            if is_merging || self.member.snapshots.has_more_to_send() {
-                continue;
-            }
-            let tick = self.next_tick.unwrap_or_else(Instant::now);
-            let next = self
-                .rounds
-                .next_check()
-                .map_or(tick, |round| round.min(tick));
-            let mut wait = next.saturating_duration_since(Instant::now());
-            if self.member.snapshots.is_sending() {
-                wait = wait.min(FULL_LINK_DELAY);
-            }
-            match self.events.recv_timeout(wait) {
-                Ok(event) => self.handle(event, Instant::now()),
+            match self.wait(waker) {
+                Ok(event) => self.wake_for(event, Instant::now()),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
             }
@@ -179,10 +175,29 @@ impl Metadata {
         self.turn_with(|| now)
     }
 
+    /// Calls [`Metadata::turn`] only if the thread would wake: for an event, for activity, or at its deadline.
+    ///
+    /// # Errors
+    /// Returns the errors of [`Metadata::turn`].
+    pub fn turn_if_woken(&mut self, now: Instant) -> Result<bool, MetadataError> {
+        match self.events.try_recv() {
+            Ok(event) => self.wake_for(event, now),
+            Err(_) if self.is_asleep(now) => return Ok(true),
+            Err(_) => {}
+        }
+        self.turn(now)
+    }
+
+    fn wake_for(&mut self, event: MetadataEvent, now: Instant) {
+        self.run_postponed_ticks(now);
+        self.handle(event, now);
+    }
+
     /// Handles pending events and due tasks like [`Metadata::turn`], but calls `clock` after receiving each event. A
     /// time read before the event would date the contact with its sender too early, so the leader could consider the
     /// sender's lease expired while it is still valid.
     fn turn_with(&mut self, clock: impl Fn() -> Instant) -> Result<bool, MetadataError> {
+        self.run_postponed_ticks(clock());
         for _ in 0..MAX_EVENTS_PER_ITERATION {
             match self.events.try_recv() {
                 Ok(event) => self.handle(event, clock()),
@@ -195,11 +210,12 @@ impl Metadata {
         let now = clock();
         if self.next_tick.is_none_or(|next| now >= next) {
             self.next_tick = Some(now + TICK);
+            self.member.effects.retry_unsent_frames();
             self.tick(now);
-            self.note_unsettled_state();
         }
         self.run_due_tasks(now)?;
         self.note_progress();
+        self.plan_sleep(now);
         Ok(match self.shutdown_deadline {
             // A removed node gets no more log entries, so it would wait in vain to be marked as down.
             Some(end) => {
@@ -300,12 +316,13 @@ impl Metadata {
             let addresses = self.member.proposals.addresses();
             self.peer_info.resend_own_addresses_to_peers(addresses, now);
         }
-        self.member.effects.retry_unsent_frames();
         let interests = &self.member.effects.interests;
         interests.complete_removals(self.member.proposals.is_up, now);
         for node in self.exits.take_unexpectedly_exited_nodes() {
             tracing::warn!(%node, "the process of another node exited, marked the node as down");
         }
+        self.note_unsettled_state();
+        self.count_idle_tick();
     }
 
     fn handle(&mut self, event: MetadataEvent, now: Instant) {
@@ -407,6 +424,7 @@ impl Metadata {
                 // The caller may have stopped waiting, so errors are ignored.
                 let _ = reply.send(self.roster.repair());
             }
+            MetadataEvent::Activity => {}
             MetadataEvent::ComeUp => self.finish_store_check(),
             MetadataEvent::Stop => self.shut_down(now),
         }
@@ -517,7 +535,7 @@ mod tests {
     use dunlin_log::MemoryDisk;
     use dunlin_router::Router;
     use dunlin_router::ports::NoStore;
-    use dunlin_time::Clock;
+    use dunlin_time::{Clock, ManualClock, WallTime};
 
     use super::*;
     use crate::metadata::saved_log::SavedLog;
@@ -550,6 +568,37 @@ mod tests {
         node.start_shutdown();
         metadata.turn(now).expect("a working disk");
         assert!(node.ticks().is_busy());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_quiet_leader_wakes_only_for_heartbeats_and_activity() {
+        let manual = Box::leak(Box::new(ManualClock::at(WallTime(1_000_000))));
+        let clock = Clock::manual(manual);
+        let transport = Arc::new(MockTransport::default());
+        let router = Router::new(Default::default(), clock, Arc::new(NoStore), Arc::default());
+        let builder = node_builder(&router, clock, &transport);
+        let log = SavedLog::open(Arc::new(MemoryDisk::default()), 1).expect("an empty disk");
+        let parts = builder.build(TransportInbox::new(), log);
+        let NodeParts {
+            node, mut metadata, ..
+        } = parts.expect("a complete node");
+        let mut now = Instant::now();
+        let mut wakes = Vec::new();
+        for _ in 0..200 {
+            now += TICK;
+            manual.advance(TICK);
+            tokio::time::advance(TICK).await;
+            wakes.push(!metadata.is_asleep(now));
+            assert!(metadata.turn_if_woken(now).expect("a working disk"));
+        }
+        assert_eq!(wakes[170..].iter().filter(|woke| **woke).count(), 10);
+
+        node.ticks().note_activity();
+        for _ in 0..10 {
+            now += TICK;
+            assert!(!metadata.is_asleep(now));
+            assert!(metadata.turn_if_woken(now).expect("a working disk"));
+        }
     }
 
     #[tokio::test]

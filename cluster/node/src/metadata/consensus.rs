@@ -181,6 +181,26 @@ impl Consensus {
         self.continue_successor_election();
     }
 
+    /// Returns how many of the next ticks may run late, because they would send nothing. On the leader, these are the
+    /// ticks before its next heartbeats. On a follower, they end when a heartbeat is overdue, long before an election.
+    pub fn postponable_ticks(&self) -> u32 {
+        let raft = &self.raw.raft;
+        let is_stable = self.leader().is_some()
+            && self.succession.is_none()
+            && self.recovery.is_none()
+            && raft.lead_transferee.is_none();
+        let ticks = match raft.state {
+            StateRole::Leader if is_stable => {
+                (HEARTBEAT_TICKS - 1).saturating_sub(raft.heartbeat_elapsed())
+            }
+            StateRole::Follower if is_stable => {
+                (HEARTBEAT_TICKS + 1).saturating_sub(raft.election_elapsed)
+            }
+            _ => 0,
+        };
+        ticks as u32
+    }
+
     /// Returns whether this node has received a heartbeat, or has sent its regular ones, since the last call.
     pub fn take_heartbeat(&mut self) -> bool {
         std::mem::take(&mut self.has_heartbeat)

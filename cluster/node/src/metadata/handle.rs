@@ -1,7 +1,9 @@
 //! Requests to the metadata thread, which follows the metadata log.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::mpsc::Sender;
+use std::task::Wake;
 
 use bytes::Bytes;
 use dunlin_log::DiskState;
@@ -62,6 +64,8 @@ pub(crate) enum MetadataEvent {
     },
     /// This node has checked its session store, and may be marked as up.
     ComeUp,
+    /// The process has become busy while the thread was postponing its ticks.
+    Activity,
     Stop,
 }
 
@@ -123,5 +127,11 @@ impl MetadataHandle {
         let (reply, logged) = oneshot::channel();
         self.send(MetadataEvent::WaitUntilLogged(reply));
         logged.await.ok()
+    }
+}
+
+impl Wake for MetadataHandle {
+    fn wake(self: Arc<Self>) {
+        self.send(MetadataEvent::Activity);
     }
 }

@@ -159,6 +159,17 @@ impl Lease {
         }
     }
 
+    /// Returns whether nothing is due before the next regular heartbeat: this node's lease is long, was renewed recently
+    /// and isn't paused, and no request is urgent.
+    pub fn can_wait_for_heartbeat(&self, now: ClockSample) -> bool {
+        let end = self.end_of_last_granted_lease(now);
+        self.duration >= MIN_LONG_LEASE
+            && now.monotonic + self.duration < end.until + 3 * HEARTBEAT_INTERVAL
+            && now.system_ms < end.pause_at_ms
+            && !self.is_urgent
+            && !self.is_round_urgent
+    }
+
     /// Records a new lease request if one is due, and returns its timestamp (monotonic milliseconds), which the caller
     /// sends to the leader to identify the request. Returns `None` if no request is due yet.
     pub fn start_request_if_due(&mut self, now: ClockSample) -> Option<u64> {

@@ -69,6 +69,11 @@ impl Reachability {
         self.connected.remove(&node);
     }
 
+    /// Returns whether a node that is up had no link to this node at the last update.
+    pub fn has_missing_links(&self) -> bool {
+        !self.missing.is_empty()
+    }
+
     /// Restarts all timeouts after a change of leader, because the new leader needs time to detect
     /// unresponsive nodes.
     pub fn reset(&mut self) {

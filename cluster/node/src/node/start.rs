@@ -3,6 +3,7 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::task::Waker;
 
 use dunlin_log::Directory;
 use dunlin_meta::ClusterIdentity;
@@ -123,7 +124,9 @@ impl Node {
         let confirm = Builder::new_current_thread().enable_time().build()?;
         named("confirm").spawn(move || confirm.block_on(confirmations))?;
         let (files, restart) = (directory.clone(), settings.restart);
-        let thread = named("metadata").spawn(move || run_metadata(metadata, &files, restart))?;
+        let waker = Waker::from(Arc::new(node.metadata.clone()));
+        let thread =
+            named("metadata").spawn(move || run_metadata(metadata, &waker, &files, restart))?;
         *node.thread.lock() = Some(thread);
         // The `OnceLock` is still empty, so setting it cannot fail.
         let _ = node.process_secret.set(process_secret);
@@ -145,8 +148,8 @@ fn client_id_key() -> io::Result<[u8; 16]> {
 
 /// Runs the metadata thread. After an error, keeps `metadata` until the process ends. If it were dropped, the other
 /// threads would exit without reporting the reason.
-fn run_metadata(mut metadata: Metadata, directory: &Path, restart: fn()) {
-    let Err(mut error) = metadata.run() else {
+fn run_metadata(mut metadata: Metadata, waker: &Waker, directory: &Path, restart: fn()) {
+    let Err(mut error) = metadata.run(waker) else {
         return;
     };
     if let MetadataError::Diverged { term, others } = &error {

@@ -20,7 +20,8 @@ impl Metadata {
     pub(super) fn note_event(&self, event: &MetadataEvent) {
         let is_routine = matches!(
             event,
-            MetadataEvent::Frame(..)
+            MetadataEvent::Activity
+                | MetadataEvent::Frame(..)
                 | MetadataEvent::GetView(_)
                 | MetadataEvent::SetDamage(_)
                 | MetadataEvent::SetDigests(_)
