@@ -23,14 +23,15 @@
 //! goes into an [`Attachment`], a segment that stays until it is removed by itself.
 //!
 //! The log can be replicated to another machine. A [`Replicator`] is notified of written data, and nothing counts as
-//! committed until it confirms the replication. [`LogReplica`] writes the replica, which can be opened as a [`Log`].
+//! committed until it confirms the replication. It can complete the [`CommitInFlight`] on its own thread.
+//! [`LogReplica`] writes the replica, which can be opened as a [`Log`].
 //! [`LogCursor`] reads a replica while it grows, so that little remains to be read when it is opened.
 //!
 //! Files outside the log have two formats: a [`ProtectedFile`] is replaced as a whole and repaired from its copy, and
 //! [`Records`] are appended and survive damage to their neighbours.
 //!
 //! All I/O goes through [`Disk`]: [`Directory`] uses the file system, [`MemoryDisk`] and [`FaultyDisk`] are for tests.
-//! Only [`Log::run`] and [`Directory`], which times its operations for the [`StallDetector`], read a clock.
+//! Only the commits of [`Log::run`] and [`Directory`], which times its operations for the [`StallDetector`], read a clock.
 //!
 //! Start reading in `log.rs`. `format.rs` documents the file format, and `recovery.rs` reads it.
 #![deny(unsafe_code)]
@@ -47,6 +48,7 @@ mod faulty;
 mod format;
 mod frames;
 mod image;
+mod in_flight;
 mod kept_headers;
 mod latency;
 mod log;
@@ -99,6 +101,7 @@ pub use faulty::{
 };
 pub use format::{MAX_RECORD_BYTES, file_name as segment_name, is_segment};
 pub use image::{SegmentImage, segment_numbers};
+pub use in_flight::CommitInFlight;
 pub use kept_headers::KeptHeaders;
 pub use latency::{SLOW_OPERATION, earliest_slow_operation, slow_file};
 pub use log::Log;

@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::task::Waker;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dunlin_metrics::HistogramSnapshot;
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -42,7 +42,7 @@ pub struct Log {
     pub(crate) sync_delay: Duration,
     found: RecoveryReport,
     // Appended records that are not written yet. Locked to append records, or to take a batch for writing.
-    pub(crate) queue: Mutex<Queue>,
+    pub(crate) queue: Arc<Mutex<Queue>>,
     /// Wakes the committer thread, which writes and syncs appended records.
     pub(crate) wake_committer: Condvar,
     /// Bytes appended but not yet committed.
@@ -52,7 +52,7 @@ pub struct Log {
     // a time.
     committer: Mutex<Committer>,
     /// Position up to which all records have reached each stage, indexed by [`CommitStage`].
-    stages: [Watermark; 3],
+    stages: [Arc<Watermark>; 3],
     space: SpaceStatus,
     repairs: Repairs,
     segments: Arc<Segments>,
@@ -126,11 +126,11 @@ impl Log {
             commit_delay: options.commit_delay,
             sync_delay: options.sync_delay,
             found,
-            queue: Mutex::new(queue),
+            queue: Arc::new(Mutex::new(queue)),
             wake_committer: Condvar::new(),
             buffered: AtomicUsize::new(0),
             appended: AtomicU64::new(position),
-            stages: [(); 3].map(|()| Watermark::new(position)),
+            stages: [(); 3].map(|()| Arc::new(Watermark::new(position))),
             space: SpaceStatus::default(),
             repairs,
             segments: writer.segments().clone(),
@@ -325,7 +325,8 @@ impl Log {
     /// # Errors
     /// The disk has failed, now or earlier. The process has to end.
     pub fn commit(&self) -> Result<bool, CommitError> {
-        Ok(matches!(self.commit_next(false)?, CommitOutcome::Written))
+        let outcome = self.commit_next(false, None)?;
+        Ok(matches!(outcome, CommitOutcome::Written { .. }))
     }
 
     /// Commits appended records until [`Log::close`] is called. Run it on its own thread.
@@ -498,9 +499,5 @@ impl Log {
     /// Returns the free space on the disk in bytes, or `None` if it is unknown.
     pub fn free_bytes(&self) -> Option<u64> {
         self.disk.free_bytes().ok()
-    }
-
-    pub(crate) fn record_commit_time(&self, start: Instant) {
-        self.counters.commit_times.record_shared(start.elapsed());
     }
 }

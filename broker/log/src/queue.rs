@@ -198,6 +198,16 @@ impl Queue {
         self.first_deferred = None;
     }
 
+    /// Notes the end of a commit, and returns the urgency of the records that arrived during it.
+    pub fn finish_commit(&mut self) -> Option<Urgency> {
+        let queued = self.urgency();
+        // The committer thread may sleep until the deadline of such records. Without one, the next record sets its own.
+        if self.wait_state == WaitState::UntilUrgent && queued != Some(Urgency::Soon) {
+            self.wait_state = WaitState::UntilAwaited;
+        }
+        queued
+    }
+
     /// Returns the size of the next batch to write if that batch completes its segment. Returns `None` if the next
     /// batch is still open for more records.
     pub fn next_batch_bytes_if_segment_complete(&self) -> Option<usize> {
@@ -318,6 +328,20 @@ mod tests {
         assert_eq!(queue.urgency(), Some(Urgency::Later));
         queue.make_urgent(first.position);
         assert_eq!(queue.urgency(), Some(Urgency::Now));
+    }
+
+    #[test]
+    fn a_record_after_a_commit_only_wakes_the_committer_if_none_arrived_during_it() {
+        for during in [None, Some(Urgency::Later), Some(Urgency::Soon)] {
+            let mut queue = Queue::new(1, (0, HEADER_BYTES), &Options::default());
+            queue.wait_state = WaitState::UntilUrgent;
+            if let Some(urgency) = during {
+                queue.push(Records::Borrowed(&[b"record"]), urgency);
+            }
+            assert_eq!(queue.finish_commit(), during);
+            let (_, wakes) = queue.push(Records::Borrowed(&[b"record"]), Urgency::Soon);
+            assert_eq!(wakes, during != Some(Urgency::Soon));
+        }
     }
 
     #[test]

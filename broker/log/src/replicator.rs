@@ -2,6 +2,8 @@
 
 use std::sync::{Arc, OnceLock};
 
+use crate::in_flight::CommitInFlight;
+
 /// An offset in one of the segment files of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogOffset {
@@ -29,6 +31,11 @@ pub trait Replicator: Send + Sync + 'static {
     /// then sync that data while this machine does, too. Until this call, the replica only has to write the data. May
     /// be repeated.
     fn request_sync(&self, _end: LogOffset) {}
+
+    /// Asks the replicator to [complete](CommitInFlight::complete) `commit` as soon as [`Replicator::wait_replicated`]
+    /// would return `true` for `end`. Must not block. The log still calls that method before its next batch, but up to
+    /// [`Options::commit_delay`](crate::Options::commit_delay) later, and then completes the commit if necessary.
+    fn complete_when_replicated(&self, _end: LogOffset, _commit: Arc<CommitInFlight>) {}
 
     /// Returns `true` once everything up to `end` was replicated, or if the log should no longer wait for the replica.
     /// The log commits nothing until then. If it returns `false`, the next [commit](crate::Log::commit) calls it again.
@@ -58,6 +65,12 @@ impl OptionalReplicator {
     pub fn request_sync(&self, end: LogOffset) {
         if let Some(replicator) = self.0.get() {
             replicator.request_sync(end);
+        }
+    }
+
+    pub fn complete_when_replicated(&self, end: LogOffset, commit: Arc<CommitInFlight>) {
+        if let Some(replicator) = self.0.get() {
+            replicator.complete_when_replicated(end, commit);
         }
     }
 

@@ -34,18 +34,18 @@ impl Log {
             action = match action {
                 Action::Commit => {
                     let start = Instant::now();
-                    let outcome = self.commit_next(true)?;
-                    if matches!(outcome, CommitOutcome::Written) {
-                        self.record_commit_time(start);
-                        sync_deadline = None;
-                    } else if matches!(outcome, CommitOutcome::Deferred) {
+                    let outcome = self.commit_next(true, Some(start))?;
+                    if matches!(outcome, CommitOutcome::Deferred) {
                         sync_deadline.get_or_insert(start + self.sync_delay);
                     }
                     match outcome {
                         CommitOutcome::NoSpace => self.sleep_on_full_disk_then_choose_action(),
-                        CommitOutcome::Written
-                        | CommitOutcome::Deferred
-                        | CommitOutcome::Nothing => {
+                        CommitOutcome::Written { queued } => {
+                            sync_deadline = None;
+                            schedule.finish_commit(start, queued);
+                            self.sleep(&mut schedule, space_check)
+                        }
+                        CommitOutcome::Deferred | CommitOutcome::Nothing => {
                             schedule.finish_commit(start, self.queue.lock().urgency());
                             self.sleep(&mut schedule, space_check)
                         }
@@ -59,9 +59,9 @@ impl Log {
                     space_check = Instant::now() + SPACE_CHECK_INTERVAL;
                     self.sleep(&mut schedule, space_check)
                 }
-                Action::Close => match self.commit_next(false)? {
+                Action::Close => match self.commit_next(false, None)? {
                     CommitOutcome::Nothing => return Ok(()),
-                    CommitOutcome::Written | CommitOutcome::Deferred => Action::Close,
+                    CommitOutcome::Written { .. } | CommitOutcome::Deferred => Action::Close,
                     CommitOutcome::NoSpace => return Err(self.out_of_space_at_close()),
                 },
             };

@@ -208,19 +208,18 @@ impl Writer {
         synced.map_err(|error| CommitError::new(format!("syncing the file {END_MARK}"), error))
     }
 
-    /// Counts the written batches as committed, unless the replicator doesn't confirm them. In that case, returns
-    /// `false`, and the call has to be repeated.
-    pub fn finish(&mut self) -> bool {
+    /// Returns the number of records of the commit that was just synced, and starts counting for the next one.
+    pub fn take_synced_records(&mut self) -> u32 {
         debug_assert!(
             self.options.durability == Durability::Os || self.current.synced == self.current.end,
-            "a batch counts as committed before it is synced"
+            "a batch can be committed before it is synced"
         );
-        let is_replicated = self.replicator.wait_replicated(self.offset_at_end());
-        if is_replicated {
-            self.counters
-                .committed(std::mem::take(&mut self.uncommitted_records));
-        }
-        is_replicated
+        std::mem::take(&mut self.uncommitted_records)
+    }
+
+    /// Waits until everything that was written is replicated. If it returns `false`, the call has to be repeated.
+    pub fn wait_replicated(&self) -> bool {
+        self.replicator.wait_replicated(self.offset_at_end())
     }
 
     /// Writes and syncs a marker that segments before `oldest` are dropped. If the marker is not replicated yet, the
@@ -234,7 +233,7 @@ impl Writer {
             self.current.sync(SyncPoint::Dropping, &self.counters)?;
             self.update_end_mark()?;
         }
-        if !self.replicator.wait_replicated(self.offset_at_end()) {
+        if !self.wait_replicated() {
             let (what, error) = (
                 "waiting for the replica of the log",
                 io::ErrorKind::WouldBlock,
@@ -294,7 +293,7 @@ impl Writer {
         Ok(())
     }
 
-    fn offset_at_end(&self) -> LogOffset {
+    pub fn offset_at_end(&self) -> LogOffset {
         let (segment, offset) = self.end();
         LogOffset { segment, offset }
     }

@@ -4,7 +4,7 @@
 //!  owner                                                      follower
 //!  log ── grew ──▶ Replication ──▶ send.rs ── Write, Sync ──▶ receive.rs ──▶ LogReplica, in copies/STORE
 //!   ▲                   │                                         │
-//!   └────── wait ───────┴────────────── Synced ◀──────────────────┘
+//!   └──── complete ─────┴────────────── Synced ◀──────────────────┘
 //! ```
 //!
 //! A follower receives only what its replica lacks, see `send/align.rs`. This crate opens no streams, and doesn't choose

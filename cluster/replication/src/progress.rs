@@ -1,11 +1,12 @@
 //! Progress of replicating this node's log to its followers.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use dunlin_log::{LogOffset, Replicator};
+use dunlin_log::{CommitInFlight, LogOffset, Replicator};
 use dunlin_meta::NodeId;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 /// Progress of replicating this node's log, shared between the log and the threads that replicate
@@ -31,6 +32,8 @@ struct RequiredFollowers {
     are_enough: bool,
     /// Log offset up to which each required follower has stored the log.
     nodes: BTreeMap<NodeId, LogOffset>,
+    /// The commit that is completed when the followers have stored the log up to this offset.
+    commit: Option<(LogOffset, Arc<CommitInFlight>)>,
 }
 
 impl RequiredFollowers {
@@ -41,6 +44,15 @@ impl RequiredFollowers {
     /// Returns the offset up to which every required follower has stored the log.
     fn stored_by_all(&self) -> LogOffset {
         self.nodes.values().copied().min().unwrap_or(LogOffset::MAX)
+    }
+
+    /// Removes and returns the waiting commit, if the followers have stored it.
+    fn take_stored_commit(&mut self) -> Option<Arc<CommitInFlight>> {
+        let (end, _) = self.commit.as_ref()?;
+        if !self.have_stored(*end) {
+            return None;
+        }
+        self.commit.take().map(|(_, commit)| commit)
     }
 
     /// Records how far a follower has stored the log. Returns whether this may complete a commit.
@@ -69,11 +81,12 @@ impl Replication {
         required
             .nodes
             .retain(|node, _| named.contains(node) || is_following(*node));
-        if before != (are_enough, required.nodes.len()) {
-            self.caught_up.notify_all();
-        }
+        let has_changed = before != (are_enough, required.nodes.len());
         for node in named {
             required.nodes.entry(*node).or_default();
+        }
+        if has_changed {
+            self.complete_commit_and_wake(required);
         }
     }
 
@@ -98,19 +111,28 @@ impl Replication {
 
     /// Makes commits wait for a follower, or updates the offset up to which it has stored the log.
     pub(crate) fn require_follower_for_commits(&self, node: NodeId, end: LogOffset) {
-        let has_advanced = self.required.lock().record(node, end);
-        if has_advanced {
-            self.caught_up.notify_all();
+        let mut required = self.required.lock();
+        if required.record(node, end) {
+            self.complete_commit_and_wake(required);
         }
     }
 
     /// Makes commits no longer wait for any follower. Only for shutdown, when all links are closed
     /// and commits have no visible effect.
     pub fn disable(&self) {
-        *self.required.lock() = RequiredFollowers {
-            are_enough: true,
-            nodes: BTreeMap::new(),
-        };
+        let mut required = self.required.lock();
+        required.are_enough = true;
+        required.nodes.clear();
+        self.complete_commit_and_wake(required);
+    }
+
+    /// Completes the waiting commit if the followers have stored it, and makes waiting threads check again.
+    fn complete_commit_and_wake(&self, mut required: MutexGuard<'_, RequiredFollowers>) {
+        let stored = required.take_stored_commit();
+        drop(required);
+        if let Some(commit) = stored {
+            commit.complete();
+        }
         self.caught_up.notify_all();
     }
 }
@@ -128,6 +150,12 @@ impl Replicator for Replication {
         }
     }
 
+    fn complete_when_replicated(&self, end: LogOffset, commit: Arc<CommitInFlight>) {
+        let mut required = self.required.lock();
+        required.commit = Some((end, commit));
+        self.complete_commit_and_wake(required);
+    }
+
     fn wait_replicated(&self, end: LogOffset) -> bool {
         let mut required = self.required.lock();
         self.waiting_threads.fetch_add(1, Ordering::Relaxed);
@@ -142,8 +170,9 @@ impl Replicator for Replication {
 #[cfg(test)]
 mod tests {
     use std::num::NonZeroU64;
-    use std::sync::Arc;
     use std::thread;
+
+    use dunlin_log::{Log, MemoryDisk, Options, Urgency};
 
     use super::*;
 
@@ -157,11 +186,72 @@ mod tests {
         let mut required = RequiredFollowers {
             are_enough: true,
             nodes: BTreeMap::from([(first, end(5)), (second, end(5))]),
+            commit: None,
         };
         assert!(!required.record(first, end(10)));
         assert!(!required.have_stored(end(10)));
         assert!(required.record(second, end(10)));
         assert!(required.have_stored(end(10)));
+    }
+
+    /// Replicator with which only [`Replication`] completes commits, never the log itself.
+    struct HandOverOnly(Arc<Replication>);
+
+    impl Replicator for HandOverOnly {
+        fn appended(&self, _: LogOffset) {}
+
+        fn complete_when_replicated(&self, end: LogOffset, commit: Arc<CommitInFlight>) {
+            self.0.complete_when_replicated(end, commit);
+        }
+
+        fn wait_replicated(&self, _: LogOffset) -> bool {
+            false
+        }
+    }
+
+    fn log_with_commit_in_flight(replication: &Arc<Replication>) -> Log {
+        let disk = Arc::new(MemoryDisk::default());
+        let log = Log::open(disk, Options::default(), &mut |_, _| Ok(()), &mut |_| ());
+        let log = log.expect("an empty disk");
+        log.set_replicator(Arc::new(HandOverOnly(replication.clone())));
+        log.append(b"record", Urgency::Now);
+        log.commit().expect("it is written");
+        log
+    }
+
+    #[test]
+    fn the_last_required_follower_completes_a_commit() {
+        let [first, second] = [1, 2].map(|id| NodeId(NonZeroU64::new(id).expect("not 0")));
+        let replication = Arc::new(Replication::default());
+        replication.set_followers(&[first, second], |_| false, true);
+        let log = log_with_commit_in_flight(&replication);
+        replication.require_follower_for_commits(first, log.end());
+        replication.require_follower_for_commits(second, end(log.end().offset - 1));
+        assert!(log.committed() < log.appended());
+        replication.require_follower_for_commits(second, log.end());
+        assert_eq!(log.committed(), log.appended());
+
+        let stored_before_its_sync = log_with_commit_in_flight(&replication);
+        assert_eq!(stored_before_its_sync.committed(), log.appended());
+    }
+
+    #[test]
+    fn a_commit_is_completed_when_it_needs_no_more_followers() {
+        let [first, second] = [1, 2].map(|id| NodeId(NonZeroU64::new(id).expect("not 0")));
+        for is_shutdown in [false, true] {
+            let replication = Arc::new(Replication::default());
+            replication.set_followers(&[first], |_| false, true);
+            let log = log_with_commit_in_flight(&replication);
+            replication.set_followers(&[second], |_| false, true);
+            replication.set_followers(&[], |_| false, false);
+            assert!(log.committed() < log.appended());
+            if is_shutdown {
+                replication.disable();
+            } else {
+                replication.set_followers(&[], |_| false, true);
+            }
+            assert_eq!(log.committed(), log.appended());
+        }
     }
 
     #[test]

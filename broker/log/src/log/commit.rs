@@ -1,12 +1,18 @@
 //! The steps of a commit: write, sync, and wait for the replica.
 
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
+
+use parking_lot::MutexGuard;
 
 use super::Log;
 use super::committer::{CommitOutcome, Committer};
 use crate::batch::Batch;
 use crate::error::CommitError;
+use crate::in_flight::CommitInFlight;
 use crate::options::CommitStage;
+use crate::queue::{Urgency, WaitState};
 use crate::writer::WriteError;
 
 /// Number of written bytes after which the free disk space is checked again, so that publishers can't use up the last
@@ -29,47 +35,66 @@ impl Log {
     pub fn commit_or_defer(&self) -> Result<bool, CommitError> {
         let committer = self.committer.lock();
         committer.check()?;
-        let is_unfinished = committer.awaits_replica || committer.pending_write.is_some();
+        let is_unfinished = committer.in_flight.is_some() || committer.pending_write.is_some();
         drop(committer);
         if !is_unfinished && self.queue.lock().urgency().is_none() {
             return Ok(false);
         }
-        Ok(match self.commit_next(true)? {
-            CommitOutcome::Written | CommitOutcome::Deferred => true,
+        Ok(match self.commit_next(true, None)? {
+            CommitOutcome::Written { .. } | CommitOutcome::Deferred => true,
             CommitOutcome::Nothing | CommitOutcome::NoSpace => false,
         })
     }
 
     /// Commits the next batch and all deferred ones. With `may_defer`, only writes the next batch and defers its sync,
-    /// unless a task waits for one of these batches.
-    pub(crate) fn commit_next(&self, may_defer: bool) -> Result<CommitOutcome, CommitError> {
+    /// unless a task waits for one of these batches. Only the committer thread passes `start`, the current time.
+    pub(crate) fn commit_next(
+        &self,
+        may_defer: bool,
+        start: Option<Instant>,
+    ) -> Result<CommitOutcome, CommitError> {
         let mut committer = self.committer.lock();
         committer.check()?;
-        if !committer.awaits_replica {
+        if committer.in_flight.is_none() {
             self.write_next(&mut committer)?;
+            if may_defer && self.try_defer_sync(&mut committer) {
+                return Ok(CommitOutcome::Deferred);
+            }
+            if committer.writer.replicator.is_set() {
+                self.add_small_queued_segments_to_commit(&mut committer)?;
+            }
+            // Deferred batches are also committed on a full disk, because compaction may wait for them to free space.
+            let position = committer.writer.position();
+            if position > self.committed().0 {
+                let commit = self.sync_written(&mut committer, start)?;
+                if self.try_hand_over(&committer, commit)
+                    && let Some(start) = start
+                {
+                    let sleep = || self.sleep_during_replication(position, start);
+                    MutexGuard::unlocked(&mut committer, sleep);
+                    committer.check()?;
+                }
+            }
         }
-        if may_defer
-            && !committer.awaits_replica
-            && let Some(first) = committer.written.as_ref().map(Batch::first_position)
-            && committer.writer.may_defer_sync()
-            && self.queue.lock().try_defer_sync(first)
-        {
-            self.recycle_written_batch_if_any(committer.written.take());
-            return Ok(CommitOutcome::Deferred);
-        }
-        if !committer.awaits_replica && committer.writer.replicator.is_set() {
-            self.add_small_queued_segments_to_commit(&mut committer)?;
-        }
-        let position = committer.writer.position();
-        // Deferred batches are also committed on a full disk, because compaction may wait for them to free space.
-        let is_committed = position > self.committed().0 && self.commit_written(&mut committer)?;
+        let outcome = self.finish_commit(&mut committer);
         Ok(if committer.pending_write.is_some() {
             CommitOutcome::NoSpace
-        } else if is_committed {
-            CommitOutcome::Written
         } else {
-            CommitOutcome::Nothing
+            outcome
         })
+    }
+
+    /// Defers the sync of the batch that was just written, if possible.
+    fn try_defer_sync(&self, committer: &mut Committer) -> bool {
+        let Some(first) = committer.written.as_ref().map(Batch::first_position) else {
+            return false;
+        };
+        let is_deferred =
+            committer.writer.may_defer_sync() && self.queue.lock().try_defer_sync(first);
+        if is_deferred {
+            self.recycle_written_batch_if_any(committer.written.take());
+        }
+        is_deferred
     }
 
     /// Writes further queued batches that are small and complete their segment, so that they join the current commit.
@@ -121,29 +146,69 @@ impl Log {
         Ok(())
     }
 
-    /// Commits all written batches. Returns `false` if they are not replicated yet.
-    fn commit_written(&self, committer: &mut Committer) -> Result<bool, CommitError> {
+    /// Syncs all written batches. Returns their commit, which is then in flight.
+    fn sync_written(
+        &self,
+        committer: &mut Committer,
+        start: Option<Instant>,
+    ) -> Result<Arc<CommitInFlight>, CommitError> {
+        if let Err(WriteError::Temporary(error) | WriteError::Failed(error)) =
+            committer.writer.sync()
+        {
+            return Err(self.fail(committer, error));
+        }
         let position = committer.writer.position();
-        if !committer.awaits_replica {
-            if let Err(WriteError::Temporary(error) | WriteError::Failed(error)) =
-                committer.writer.sync()
-            {
-                return Err(self.fail(committer, error));
-            }
-            self.queue.lock().clear_deferred_sync();
-            self.watermark(CommitStage::Synced).advance(position);
+        self.queue.lock().clear_deferred_sync();
+        self.watermark(CommitStage::Synced).advance(position);
+        let commit = Arc::new(CommitInFlight {
+            position,
+            records: committer.writer.take_synced_records(),
+            start,
+            committed: self.stages[CommitStage::Committed as usize].clone(),
+            counters: self.counters.clone(),
+            queue: self.queue.clone(),
+            queued_at_end: OnceLock::new(),
+        });
+        committer.in_flight = Some(commit.clone());
+        Ok(commit)
+    }
+
+    /// Lets the replicator complete a commit, so that the replica's response needn't wake the committer thread.
+    fn try_hand_over(&self, committer: &Committer, commit: Arc<CommitInFlight>) -> bool {
+        // Tasks that wait for room in the buffer must find it when they are woken, and only `finish_commit` makes room.
+        let replicator = &committer.writer.replicator;
+        if !replicator.is_set() || self.is_behind() {
+            return false;
         }
-        committer.awaits_replica = !committer.writer.finish();
-        if committer.awaits_replica {
-            return Ok(false);
+        replicator.complete_when_replicated(committer.writer.offset_at_end(), commit);
+        true
+    }
+
+    /// Sleeps while the replicator completes the commit of `position`, at most until the next commit can be due.
+    fn sleep_during_replication(&self, position: u64, start: Instant) {
+        let mut queue = self.queue.lock();
+        let is_complete = self.committed().0 >= position;
+        if is_complete || queue.closed || queue.urgency() == Some(Urgency::Now) {
+            return;
         }
-        debug_assert!(
-            self.watermark(CommitStage::Synced).reached() >= position,
-            "a batch is reported as committed before it is reported as synced"
-        );
+        // This is the deadline of all records with `Urgency::Soon` that arrive before the commit ends.
+        let until = start + self.commit_delay;
+        queue.wait_state = WaitState::UntilUrgent;
+        self.wake_committer.wait_until(&mut queue, until);
+        queue.wait_state = WaitState::Running;
+    }
+
+    /// Waits until the commit in flight is replicated, and completes it unless the replicator has. Returns
+    /// [`CommitOutcome::Nothing`] if there is no such commit, or if it is not replicated yet.
+    fn finish_commit(&self, committer: &mut Committer) -> CommitOutcome {
+        let writer = &committer.writer;
+        let replicated = committer.in_flight.take_if(|_| writer.wait_replicated());
+        let Some(commit) = replicated else {
+            return CommitOutcome::Nothing;
+        };
         self.recycle_written_batch_if_any(committer.written.take());
-        self.watermark(CommitStage::Committed).advance(position);
-        Ok(true)
+        let queued = commit.complete_and_get_queued();
+        CommitOutcome::Written { queued }
     }
 
     fn recycle_written_batch_if_any(&self, batch: Option<Batch>) {

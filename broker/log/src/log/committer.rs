@@ -1,7 +1,11 @@
 //! State of the thread that commits.
 
+use std::sync::Arc;
+
 use crate::batch::Batch;
 use crate::error::CommitError;
+use crate::in_flight::CommitInFlight;
+use crate::queue::Urgency;
 use crate::writer::Writer;
 
 pub(super) struct Committer {
@@ -10,15 +14,19 @@ pub(super) struct Committer {
     pub pending_write: Option<Batch>,
     /// The last written batch, until it is committed or deferred.
     pub written: Option<Batch>,
-    /// Whether the written batches are synced, but not replicated yet.
-    pub awaits_replica: bool,
+    /// The commit of the synced batches, until the log has seen that they are replicated. No batch is written meanwhile.
+    pub in_flight: Option<Arc<CommitInFlight>>,
     pub failed: Option<CommitError>,
 }
 
 /// Result of an attempt to commit the next batch.
 pub(crate) enum CommitOutcome {
     Nothing,
-    Written,
+    /// The batch is committed.
+    Written {
+        /// Urgency of the records that were queued when the commit ended.
+        queued: Option<Urgency>,
+    },
     /// The batch is written, and a later commit syncs it.
     Deferred,
     NoSpace,
@@ -30,7 +38,7 @@ impl Committer {
             writer,
             pending_write: None,
             written: None,
-            awaits_replica: false,
+            in_flight: None,
             failed: None,
         }
     }

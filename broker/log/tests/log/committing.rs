@@ -8,8 +8,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use dunlin_log::{
-    CommitError, CommitStage, FaultyDisk, Log, LogOffset, MemoryDisk, Options, Position,
-    Replicator, Urgency,
+    CommitError, CommitInFlight, CommitStage, FaultyDisk, Log, LogOffset, MemoryDisk, Options,
+    Position, Replicator, Urgency,
 };
 
 use super::{open, options, written_log};
@@ -256,6 +256,89 @@ impl Replicator for SwitchedReplicator {
     fn wait_replicated(&self, _: LogOffset) -> bool {
         self.0.load(Ordering::Relaxed)
     }
+}
+
+/// Replicator that passes each commit to the test, which can complete it.
+struct HandingReplicator {
+    commits: mpsc::Sender<Arc<CommitInFlight>>,
+    confirmed: SwitchedReplicator,
+}
+
+impl Replicator for HandingReplicator {
+    fn appended(&self, _: LogOffset) {}
+    fn complete_when_replicated(&self, _: LogOffset, commit: Arc<CommitInFlight>) {
+        self.commits.send(commit).unwrap();
+    }
+    fn wait_replicated(&self, end: LogOffset) -> bool {
+        self.confirmed.wait_replicated(end)
+    }
+}
+
+/// Sets a replicator that has confirmed nothing. Also returns the receiver of the commits that it gets.
+fn hand_over_commits(log: &Log) -> (Arc<HandingReplicator>, mpsc::Receiver<Arc<CommitInFlight>>) {
+    let (commits, received) = mpsc::channel();
+    let confirmed = SwitchedReplicator::default();
+    let replicator = Arc::new(HandingReplicator { commits, confirmed });
+    log.set_replicator(replicator.clone());
+    (replicator, received)
+}
+
+#[test]
+fn a_replicator_gets_one_synced_commit_at_a_time() {
+    let disk = FaultyDisk::new(1);
+    let (log, _) = open(disk.clone(), options()).unwrap();
+    let (replicator, commits) = hand_over_commits(&log);
+    let first = log.append(b"first", Urgency::Now).position;
+    assert!(!log.commit().unwrap());
+    assert_eq!(open(disk.after_power_loss(), options()).unwrap().1.len(), 1);
+    log.append(b"second", Urgency::Now);
+    assert!(!log.commit().unwrap());
+    let commit = commits.try_recv().unwrap();
+    assert!(commits.try_recv().is_err());
+    assert!(log.committed() < first);
+    commit.complete();
+    assert_eq!(log.committed(), first);
+    replicator.confirmed.0.store(true, Ordering::Relaxed);
+    assert!(log.commit().unwrap());
+    assert_eq!(log.committed(), first);
+    assert_eq!((log.stats().batches, log.stats().records), (1, 1));
+}
+
+#[test]
+fn a_log_that_is_behind_completes_its_commit_itself() {
+    let options = Options {
+        buffer_bytes: 1000,
+        ..options()
+    };
+    let (log, _) = open(MemoryDisk::default(), options).unwrap();
+    let (replicator, commits) = hand_over_commits(&log);
+    replicator.confirmed.0.store(true, Ordering::Relaxed);
+    log.append(&[1; 2000], Urgency::Now);
+    assert!(log.commit().unwrap());
+    assert!(commits.try_recv().is_err());
+}
+
+#[test]
+fn urgent_records_and_closing_wake_the_thread_during_replication() {
+    let options = Options {
+        commit_delay: 10 * STEP_TIMEOUT,
+        ..options()
+    };
+    let (log, _) = open(MemoryDisk::default(), options).unwrap();
+    let begin = Instant::now();
+    let ended = with_committer(&log, || {
+        let (replicator, commits) = hand_over_commits(&log);
+        replicator.confirmed.0.store(true, Ordering::Relaxed);
+        for _ in 0..100 {
+            let position = log.append(b"record", Urgency::Now).position;
+            let commit = commits.recv_timeout(STEP_TIMEOUT).unwrap();
+            commit.complete();
+            assert_eq!(log.committed(), position);
+        }
+    });
+    ended.unwrap();
+    assert!(begin.elapsed() < STEP_TIMEOUT);
+    assert_eq!(log.stats().batches, 101);
 }
 
 #[test]

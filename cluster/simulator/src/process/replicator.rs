@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use dunlin_log::{LogOffset, Replicator};
+use dunlin_log::{CommitInFlight, LogOffset, Replicator};
 use dunlin_replication::Replication;
 use parking_lot::Mutex;
 
@@ -37,6 +37,11 @@ impl Replicator for PolledReplicator {
 
     fn request_sync(&self, end: LogOffset) {
         self.replicas.request_sync(end);
+    }
+
+    // The injected bugs still take effect, because the log also completes a commit when `wait_replicated` allows it.
+    fn complete_when_replicated(&self, end: LogOffset, commit: Arc<CommitInFlight>) {
+        self.replicas.complete_when_replicated(end, commit);
     }
 
     fn wait_replicated(&self, end: LogOffset) -> bool {

@@ -1,0 +1,44 @@
+//! A commit between the sync of its batches and their replication.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
+
+use parking_lot::Mutex;
+
+use crate::queue::{Queue, Urgency};
+use crate::stats::Counters;
+use crate::watermark::Watermark;
+
+/// A commit that only lacks the confirmation of the replica. Any thread can complete it. A log has at most one.
+pub struct CommitInFlight {
+    /// Position of the last batch of the commit.
+    pub(crate) position: u64,
+    pub(crate) records: u32,
+    /// Time at which [`Log::run`](crate::Log::run) began the commit. `None` for other callers, which read no clock.
+    pub(crate) start: Option<Instant>,
+    pub(crate) committed: Arc<Watermark>,
+    pub(crate) counters: Arc<Counters>,
+    pub(crate) queue: Arc<Mutex<Queue>>,
+    /// Urgency of the queued records when the commit was completed. Not set before that.
+    pub(crate) queued_at_end: OnceLock<Option<Urgency>>,
+}
+
+impl CommitInFlight {
+    /// Reports the records as committed, and wakes the tasks that wait for them. Only the first call has an effect.
+    pub fn complete(&self) {
+        self.complete_and_get_queued();
+    }
+
+    /// Completes the commit if no other thread has. Returns the urgency of the records that were queued at its end.
+    pub(crate) fn complete_and_get_queued(&self) -> Option<Urgency> {
+        *self.queued_at_end.get_or_init(|| {
+            self.counters.committed(self.records);
+            if let Some(start) = self.start {
+                self.counters.commit_times.record_shared(start.elapsed());
+            }
+            // The watermark comes first, because the committer thread checks it under the queue's lock before it sleeps.
+            self.committed.advance(self.position);
+            self.queue.lock().finish_commit()
+        })
+    }
+}
