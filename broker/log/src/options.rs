@@ -33,8 +33,8 @@ pub enum CommitStage {
 pub struct Options {
     /// Condition under which a record counts as committed.
     pub durability: Durability,
-    /// Time for which a record with [`Urgency::Soon`](crate::Urgency) waits in a busy log, so that others share its
-    /// commit. Default: 3.25 ms.
+    /// Maximum time for which a record with [`Urgency::Soon`](crate::Urgency) waits in a busy log, so that others share
+    /// its commit. Default: 3.25 ms.
     pub commit_delay: Duration,
     /// Time after which [`Log::run`](crate::Log::run) syncs written records for which no task waits. Linux usually
     /// writes them back after 30 seconds by itself. Default: 5 minutes.

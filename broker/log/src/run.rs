@@ -42,11 +42,12 @@ impl Log {
                         CommitOutcome::NoSpace => self.sleep_on_full_disk_then_choose_action(),
                         CommitOutcome::Written { queued } => {
                             sync_deadline = None;
-                            schedule.finish_commit(start, queued);
+                            schedule.finish_commit(start, queued, Instant::now());
                             self.sleep(&mut schedule, space_check)
                         }
                         CommitOutcome::Deferred | CommitOutcome::Nothing => {
-                            schedule.finish_commit(start, self.queue.lock().urgency());
+                            let queued = self.queue.lock().urgency();
+                            schedule.finish_commit(start, queued, Instant::now());
                             self.sleep(&mut schedule, space_check)
                         }
                     }

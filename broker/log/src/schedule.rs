@@ -14,7 +14,7 @@ pub(crate) struct Schedule {
     /// Time from which the log counts as quiet. In a quiet log, a commit is not delayed, because a second record would
     /// probably not arrive in time to share it.
     quiet_from: Instant,
-    /// Deadline of the records with [`Urgency::Soon`], if there are any.
+    /// Deadline of the records with [`Urgency::Soon`]. In a busy log, it is set before the first one arrives.
     soon: Option<Instant>,
     /// Deadline of the records with [`Urgency::Later`], if there are any.
     later: Option<Instant>,
@@ -39,16 +39,27 @@ impl Schedule {
     }
 
     /// Notes the end of a commit that began at `start`. `queued` is the urgency of the records that arrived meanwhile.
-    pub fn finish_commit(&mut self, start: Instant, queued: Option<Urgency>) {
+    pub fn finish_commit(&mut self, start: Instant, queued: Option<Urgency>, now: Instant) {
+        let is_busy = start < self.quiet_from;
         self.quiet_from = start + 2 * self.delay;
-        // The commit delay of the queued records is counted from the start of the finished commit, not from its end. If
-        // a slow disk has made that commit take longer than the delay, the next commit starts immediately.
-        self.soon = (queued == Some(Urgency::Soon)).then(|| start + self.delay);
+        self.soon = if queued == Some(Urgency::Soon) {
+            // The commit delay of the queued records is counted from the start of the finished commit, not from its
+            // end. If a slow disk has made that commit take longer than the delay, the next commit starts immediately.
+            Some(start + self.delay)
+        } else if is_busy {
+            // No record that arrives from now on has an earlier deadline, so none has to wake the thread.
+            Some(self.quiet_from.min(now + self.delay))
+        } else {
+            None
+        };
         self.later = None;
     }
 
     /// Returns what to do with queued records of this urgency.
     pub fn next_step(&mut self, queued: Option<Urgency>, now: Instant) -> Step {
+        if queued != Some(Urgency::Soon) {
+            self.soon = self.soon.filter(|deadline| now < *deadline);
+        }
         let is_quiet = now >= self.quiet_from;
         let (wait_state, deadline) = match queued {
             Some(Urgency::Now) => return Step::Commit,
@@ -68,6 +79,8 @@ impl Schedule {
         };
         if now >= deadline {
             Step::Commit
+        } else if let Some(soon) = self.soon {
+            Step::Wait(WaitState::UntilUrgent, Some(soon.min(deadline)))
         } else {
             Step::Wait(wait_state, Some(deadline))
         }
@@ -84,8 +97,43 @@ mod tests {
     fn after_commit(queued: Option<Urgency>) -> (Schedule, Instant) {
         let start = Instant::now();
         let mut schedule = Schedule::new(DELAY, start);
-        schedule.finish_commit(start, queued);
+        schedule.finish_commit(start, queued, start);
         (schedule, start)
+    }
+
+    /// Returns the schedule after two commits in a row, and the end of the second one, which took `duration`.
+    fn after_two_commits(duration: Duration) -> (Schedule, Instant) {
+        let (mut schedule, first) = after_commit(None);
+        let end = first + DELAY + duration;
+        schedule.finish_commit(first + DELAY, None, end);
+        (schedule, end)
+    }
+
+    #[test]
+    fn no_record_wakes_a_log_that_commits_steadily() {
+        let (mut schedule, end) = after_two_commits(DELAY / 4);
+        let wait = Step::Wait(WaitState::UntilUrgent, Some(end + DELAY));
+        assert_eq!(schedule.next_step(None, end), wait);
+        assert_eq!(schedule.next_step(Some(Urgency::Later), end), wait);
+        assert_eq!(schedule.next_step(SOON, end + DELAY), Step::Commit);
+    }
+
+    #[test]
+    fn a_record_after_an_unused_deadline_sets_its_own() {
+        let (mut schedule, end) = after_two_commits(Duration::ZERO);
+        let wait = Step::Wait(WaitState::UntilAwaited, Some(end + 2 * DELAY));
+        assert_eq!(schedule.next_step(None, end + DELAY), wait);
+        let first = end + DELAY * 3 / 2;
+        let wait = Step::Wait(WaitState::UntilUrgent, Some(first + DELAY));
+        assert_eq!(schedule.next_step(SOON, first), wait);
+    }
+
+    #[test]
+    fn a_record_after_a_slow_commit_is_not_delayed() {
+        let (mut schedule, end) = after_two_commits(2 * DELAY);
+        let wait = Step::Wait(WaitState::UntilAppend, None);
+        assert_eq!(schedule.next_step(None, end), wait);
+        assert_eq!(schedule.next_step(SOON, end), Step::Commit);
     }
 
     #[test]
@@ -95,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_record_of_a_busy_log_sets_the_deadline() {
+    fn the_first_record_after_a_single_commit_sets_the_deadline() {
         let (mut schedule, start) = after_commit(None);
         let first = start + DELAY * 3 / 2;
         let wait = Step::Wait(WaitState::UntilUrgent, Some(first + DELAY));
