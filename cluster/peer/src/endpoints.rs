@@ -7,6 +7,7 @@ pub(crate) mod connection;
 mod gro;
 pub(crate) mod members;
 mod probe;
+pub(crate) mod quic_runtime;
 mod quic_socket;
 mod socket;
 pub(crate) mod tls;
@@ -30,6 +31,7 @@ use crate::endpoints::connection::{
     MAX_PAYLOAD_BYTES, REGISTRATION_CONNECTION, SocketCidGenerator, WORKER_CONNECTION_NUMBER,
     handshake_timeout, random_cid, transport_config,
 };
+use crate::endpoints::quic_runtime::QuicRuntime;
 use crate::endpoints::quic_socket::QuicSocket;
 use crate::endpoints::tls::SERVER_NAME;
 use crate::transport::MessagePath;
@@ -271,7 +273,7 @@ fn endpoint(
     let _entered = runtime.enter();
     let (config, server) = (endpoint_config(number, 0)?, limit_incoming(server_configs));
     let socket = Arc::new(QuicSocket::new(socket)?);
-    quinn::Endpoint::new_with_abstract_socket(config, Some(server), socket, Arc::new(TokioRuntime))
+    quinn::Endpoint::new_with_abstract_socket(config, Some(server), socket, Arc::new(QuicRuntime))
 }
 
 fn endpoint_config(socket: u8, worker: u16) -> io::Result<EndpointConfig> {

@@ -107,11 +107,21 @@ async fn run(
     for (number, part) in (0..).zip(link) {
         let runtime = &local.endpoints.get(number).runtime;
         if number == STREAMS_CONNECTION {
-            readers.push(runtime.spawn(accept(local.clone(), peer.clone(), part.connection)));
+            readers.push(runtime.spawn(accept(
+                local.clone(),
+                peer.clone(),
+                number,
+                part.connection,
+            )));
         } else {
             if number == BULK_CONNECTION {
                 let connection = part.connection.clone();
-                readers.push(runtime.spawn(accept(local.clone(), peer.clone(), connection)));
+                readers.push(runtime.spawn(accept(
+                    local.clone(),
+                    peer.clone(),
+                    number,
+                    connection,
+                )));
             }
             let (send, rest) = (part.send, (part.connection, part.receive));
             writers.push(runtime.spawn(write(peer.clone(), number, send)));
@@ -194,9 +204,14 @@ async fn read(
 }
 
 /// Passes streams opened by the peer to the handler. Returns why the connection ended.
-async fn accept(local: Arc<LocalNode>, peer: Arc<Peer>, connection: Connection) -> String {
+async fn accept(
+    local: Arc<LocalNode>,
+    peer: Arc<Peer>,
+    number: u8,
+    connection: Connection,
+) -> String {
     let opened = |stream| local.handler.stream_opened(peer.node, stream);
-    streams::accept(connection, opened).await
+    streams::accept(connection, number, opened).await
 }
 
 const _: () = assert!(FRAME_CONNECTION_COUNT == STREAMS_CONNECTION as usize);

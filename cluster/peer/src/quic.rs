@@ -137,7 +137,7 @@ impl QuicTransport {
                     format!("not connected to node {to}"),
                 )
             };
-            link::streams::open(&connection.ok_or_else(not_connected)?).await
+            link::streams::open(&connection.ok_or_else(not_connected)?, number).await
         })
     }
 }

@@ -146,6 +146,83 @@ async fn byte_streams_are_bidirectional_until_either_side_closes() {
     }
 }
 
+/// Runs `test` on a new thread with its own runtime.
+fn spawn_thread(test: impl Future<Output = ()> + Send + 'static) -> std::thread::JoinHandle<()> {
+    std::thread::spawn(move || {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.enable_time().build().expect("a runtime");
+        let ended = runtime.block_on(async { tokio::time::timeout(STEP_TIMEOUT, test).await });
+        ended.expect("no write is left unsent");
+    })
+}
+
+/// Opens a bulk stream, and returns both ends.
+async fn open_bulk(from: &Node, to: &Node) -> (LinkStream, LinkStream) {
+    let mut near = from.quic.open_bulk(to.id).await.expect("a link");
+    near.write_u8(0).await.expect("written");
+    let (_, mut far) = to.next_stream();
+    far.read_u8().await.expect("read");
+    (near, far)
+}
+
+#[tokio::test]
+async fn several_threads_exchange_requests_and_responses_on_bulk_streams() {
+    /// Sizes of the requests. The thread that writes sends only the small ones itself.
+    fn sizes() -> impl Iterator<Item = usize> {
+        [1, 500, 8_000, 20, 40_000].into_iter().cycle().take(500)
+    }
+
+    let cluster = Cluster::new(1);
+    let (a, b) = (cluster.node(1), cluster.node(2));
+    link(&[&a, &b]);
+    let mut threads = Vec::new();
+    for (from, to) in [(&a, &b), (&a, &b), (&b, &a)] {
+        let (mut near, mut far) = open_bulk(from, to).await;
+        threads.push(spawn_thread(async move {
+            for size in sizes() {
+                let request = vec![size as u8; size];
+                near.write_all(&request).await.expect("written");
+                assert_eq!(near.read_u64().await.expect("read"), size as u64);
+            }
+        }));
+        threads.push(spawn_thread(async move {
+            for size in sizes() {
+                let mut request = vec![0; size];
+                far.read_exact(&mut request).await.expect("read");
+                assert!(request.iter().all(|byte| *byte == size as u8));
+                far.write_u64(size as u64).await.expect("written");
+            }
+        }));
+    }
+    for thread in threads {
+        thread.join().expect("no panic");
+    }
+}
+
+#[tokio::test]
+async fn small_writes_beyond_the_congestion_window_arrive_after_the_writer_has_stopped() {
+    const WRITES: usize = 500;
+    const PIECE: [u8; 4_000] = [7; 4_000];
+
+    let cluster = Cluster::new(1);
+    let (a, b) = (cluster.node(1), cluster.node(2));
+    link(&[&a, &b]);
+    let (mut near, mut far) = open_bulk(&a, &b).await;
+    // Closing the stream would wake the endpoint's thread, so it stays open in this channel.
+    let (keep, _kept) = mpsc::channel();
+    let writer = spawn_thread(async move {
+        for _ in 0..WRITES {
+            near.write_all(&PIECE).await.expect("written");
+        }
+        assert!(keep.send(near).is_ok());
+    });
+    writer.join().expect("no panic");
+    let mut received = vec![0; WRITES * PIECE.len()];
+    let read = tokio::time::timeout(STEP_TIMEOUT, far.read_exact(&mut received)).await;
+    read.expect("all data is sent").expect("read");
+    assert!(received.iter().all(|byte| *byte == PIECE[0]));
+}
+
 #[tokio::test]
 async fn the_stream_limit_grows_with_the_number_of_relayed_clients() {
     let cluster = Cluster::new(1);
