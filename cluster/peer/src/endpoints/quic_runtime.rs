@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 use tokio::runtime::Handle;
 use tokio::task::coop::unconstrained;
+use tokio::time::{Sleep, sleep_until};
 
 use crate::transport::BoxFuture;
 
@@ -34,7 +35,7 @@ pub(super) struct QuicRuntime;
 
 impl Runtime for QuicRuntime {
     fn new_timer(&self, deadline: Instant) -> Pin<Box<dyn AsyncTimer>> {
-        TokioRuntime.new_timer(deadline)
+        Box::pin(Timer(Box::pin(sleep_until(deadline.into()))))
     }
 
     fn spawn(&self, future: BoxFuture<()>) {
@@ -131,6 +132,21 @@ impl Drop for StopOnDrop<'_> {
     }
 }
 
+/// Timer of a connection, which doesn't wake its thread at a deadline that was cancelled.
+#[derive(Debug)]
+struct Timer(Pin<Box<Sleep>>);
+
+impl AsyncTimer for Timer {
+    fn reset(mut self: Pin<&mut Self>, deadline: Instant) {
+        // `Sleep::reset` would wake the thread at the old deadline, and only then move the timer to a later one.
+        self.0.set(sleep_until(deadline.into()));
+    }
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        Future::poll(self.0.as_mut(), context)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -214,6 +230,21 @@ mod tests {
         yield_now().await;
         assert_eq!(Handle::current().metrics().num_alive_tasks(), 0);
         assert_eq!(polls.len(), 1);
+    }
+
+    #[tokio::test]
+    async fn a_timer_expires_at_its_latest_deadline() {
+        for first in [Duration::from_millis(10), Duration::from_secs(3600)] {
+            let start = Instant::now();
+            let mut timer = QuicRuntime.new_timer(start + first);
+            let _ = poll_fn(|context| timer.as_mut().poll(context)).now_or_never();
+            let deadline = start + Duration::from_millis(30);
+            timer.as_mut().reset(deadline);
+            let expired = poll_fn(|context| timer.as_mut().poll(context));
+            let expired = timeout(Duration::from_secs(30), expired).await;
+            expired.expect("a wake-up");
+            assert!((deadline..start + Duration::from_secs(30)).contains(&Instant::now()));
+        }
     }
 
     #[test]
