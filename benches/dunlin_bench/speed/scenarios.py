@@ -9,6 +9,8 @@ def traffic(arguments: str, *more: str) -> Scenario:
     return ["traffic", *arguments.split()], ("broker_cpu_us", *more)
 
 
+FAN_IN_200_BYTES = "--pattern=fan --publishers=500 --subscribers=1 --qos=1 --window=4 --payload=200"
+
 # The window is the number of unfinished messages per publisher. It determines how many
 # messages a broker can handle per system call: with small windows, system calls dominate
 # the result, and with large windows they are negligible. These windows measure a mix of
@@ -30,6 +32,8 @@ ROWS: Rows = {
         "--pattern=pairs --publishers=1000 --qos=1 --rate=5000", "latency.p50_us", "latency.p99_us"
     ),
     "pairs, 50, QoS 1, persistent": traffic("--pattern=pairs --publishers=50 --qos=1 --window=15 --persistent"),
+    "fan, 500 to 1, 200 B, clean": traffic(FAN_IN_200_BYTES),
+    "fan, 500 to 1, 200 B, stored": traffic(f"{FAN_IN_200_BYTES} --persistent"),
     "idle, 15000": (["idle", "--connections=15000"], ("connection_bytes", "connect_cpu_us")),
     "subscribe, 10000": (["subscribe", "--count=10000"], ("latency.p50_us", "latency.p99_us")),
 }
