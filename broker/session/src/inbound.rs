@@ -1,8 +1,9 @@
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 use dunlin_codec::{AckKind, PacketId, ReasonCode, Version, encode_ack};
 
 use crate::Failure;
+use crate::packet_id_set::PacketIdSet;
 
 /// Receiving half of QoS 1 and 2. Tracks packet IDs and sends acknowledgements in the order of the PUBLISH packets
 /// [MQTT-4.6.0-2] [MQTT-4.6.0-3].
@@ -26,11 +27,9 @@ pub struct Inbound {
 /// QoS 2 packet IDs between PUBLISH and PUBREL.
 #[derive(Debug, Default)]
 struct ReceivedIds {
-    /// Packet IDs, and whether they are from an earlier connection. A tree, because a client may use all 65,535 IDs in
-    /// any order.
-    ids: BTreeMap<PacketId, bool>,
-    /// Number of packet IDs that are from an earlier connection.
-    resumed: usize,
+    ids: PacketIdSet,
+    /// Subset of `ids` that is from an earlier connection.
+    resumed: PacketIdSet,
     /// Whether the packet IDs were restored from a store, so that a crash may have interrupted the handling of their
     /// messages.
     is_recovered: bool,
@@ -93,7 +92,7 @@ impl Inbound {
     ) -> Result<ReceivedPublish, Failure> {
         if kind == AckKind::Pubrec
             && let Some(received) = &self.received
-            && received.ids.contains_key(&packet_id)
+            && received.ids.contains(packet_id)
         {
             if !self.is_pubrec_deferred(packet_id) {
                 encode_ack(kind, packet_id, ReasonCode::Success, version, out);
@@ -108,11 +107,8 @@ impl Inbound {
         }
         if kind == AckKind::Pubrec {
             let received = self.received.get_or_insert_default();
-            let previous = received.ids.insert(packet_id, false);
-            debug_assert!(
-                previous.is_none(),
-                "a QoS 2 message must not be handled twice"
-            );
+            let is_new = received.ids.insert(packet_id);
+            debug_assert!(is_new, "a QoS 2 message must not be handled twice");
         }
         Ok(ReceivedPublish::New(Acknowledgement { kind, packet_id }))
     }
@@ -218,7 +214,7 @@ impl Inbound {
     /// Returns the number of PUBLISH packets received on this connection that aren't fully acknowledged yet.
     pub fn inflight_len(&self) -> usize {
         let (received, deferred) = (self.received.as_ref(), self.deferred.as_ref());
-        received.map_or(0, |received| received.ids.len() - received.resumed)
+        received.map_or(0, |received| received.ids.len() - received.resumed.len())
             + deferred.map_or(0, |deferred| deferred.pubacks.len())
     }
 
@@ -227,7 +223,7 @@ impl Inbound {
     pub(crate) fn has_unreleased_restored_ids(&self) -> bool {
         self.received
             .as_ref()
-            .is_some_and(|it| it.is_recovered && it.resumed > 0)
+            .is_some_and(|it| it.is_recovered && !it.resumed.is_empty())
     }
 
     /// Returns the PUBREC for a retransmitted PUBLISH whose packet ID may have been restored from a store, or `None`
@@ -238,7 +234,7 @@ impl Inbound {
     ) -> Option<Acknowledgement> {
         let received = self.received.as_ref().filter(|it| it.is_recovered)?;
         let kind = AckKind::Pubrec;
-        (*received.ids.get(&packet_id)? && !self.is_pubrec_deferred(packet_id))
+        (received.resumed.contains(packet_id) && !self.is_pubrec_deferred(packet_id))
             .then_some(Acknowledgement { kind, packet_id })
     }
 
@@ -260,16 +256,16 @@ impl Inbound {
             }
         }
         let received = self.received.into_iter();
-        received.flat_map(|it| it.ids.into_keys()).collect()
+        received.flat_map(|it| it.ids.into_ids()).collect()
     }
 
     /// Continues a session on a new connection. `received` contains the QoS 2 packet IDs from earlier connections for
     /// which PUBREL is still missing.
     pub fn resume(received: BTreeSet<PacketId>, is_recovered: bool) -> Self {
         let received = ReceivedIds {
-            resumed: received.len(),
+            resumed: received.iter().copied().collect(),
             is_recovered,
-            ids: received.into_iter().map(|id| (id, true)).collect(),
+            ids: received.into_iter().collect(),
         };
         Inbound {
             received: (!received.ids.is_empty()).then(|| Box::new(received)),
@@ -312,9 +308,8 @@ impl Inbound {
         let Some(received) = &mut self.received else {
             return false;
         };
-        let is_resumed = received.ids.remove(&packet_id);
-        received.resumed -= usize::from(is_resumed == Some(true));
-        is_resumed.is_some()
+        received.resumed.remove(packet_id);
+        received.ids.remove(packet_id)
     }
 }
 

@@ -37,6 +37,7 @@ mod message;
 mod message_limits;
 mod outbound;
 mod packed_source;
+mod packet_id_set;
 mod provenance;
 mod send_context;
 mod server;
