@@ -325,6 +325,53 @@ impl Outbound {
         is_possible
     }
 
+    /// Processes a successful PUBREC if it is for a QoS 2 message that the store doesn't have, and no message waits for
+    /// retransmission. Returns `false`, and has no effect, if [`Outbound::pubrec`] is needed.
+    #[inline(always)]
+    pub(crate) fn try_pubrec(
+        &mut self,
+        packet_id: PacketId,
+        version: Version,
+        out: &mut Vec<u8>,
+    ) -> bool {
+        if usize::from(self.sent) != self.inflight.messages.len() {
+            return false;
+        }
+        let Some(at) = self.inflight.find(packet_id) else {
+            return false;
+        };
+        let unconfirmed = &mut self.inflight.messages[at].delivery;
+        let Some(delivery) =
+            unconfirmed.take_if(|delivery| delivery.qos == Qos::ExactlyOnce && !delivery.stored)
+        else {
+            return false;
+        };
+        self.bytes -= memory_bytes(&delivery);
+        encode_ack(
+            AckKind::Pubrel,
+            packet_id,
+            ReasonCode::Success,
+            version,
+            out,
+        );
+        true
+    }
+
+    /// Processes a PUBCOMP if it is for the oldest message, follows its PUBREC, and no message waits for retransmission.
+    /// Returns `false`, and has no effect, if [`Outbound::pubcomp`] is needed.
+    #[inline(always)]
+    pub(crate) fn try_pubcomp_oldest(&mut self, packet_id: PacketId) -> bool {
+        let is_simple =
+            |oldest: &Inflight| oldest.packet_id() == packet_id && oldest.delivery.is_none();
+        let messages = &self.inflight.messages;
+        let is_possible =
+            usize::from(self.sent) == messages.len() && messages.front().is_some_and(is_simple);
+        if is_possible {
+            self.finish(0);
+        }
+        is_possible
+    }
+
     /// Processes PUBREC: sends PUBREL, or ends the flow if the peer refused the message. Returns the message that the
     /// peer has accepted or refused.
     ///

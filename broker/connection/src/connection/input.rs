@@ -297,11 +297,7 @@ impl Connection {
             }
             if let Some((kind, packet_id)) = decode_short_ack(&bytes[used..]) {
                 if !is_traced
-                    && self.client.consumers.is_none()
-                    && let count @ 1.. = self
-                        .client
-                        .mqtt
-                        .receive_plain_pubacks(turn.now, &bytes[used..])
+                    && let count @ 1.. = self.handle_plain_acks(turn, kind, &bytes[used..])
                 {
                     packets += count as u64;
                     used += count * AckKind::SHORT_BYTES;
@@ -392,6 +388,21 @@ impl Connection {
             turn.withhold_output_until_all_nodes_acknowledge();
         }
         Ok(())
+    }
+
+    /// Handles the acknowledgements at the start of `bytes` that concern neither the store nor a consumer. The first one
+    /// is of this `kind`. Returns their number.
+    #[inline(always)]
+    fn handle_plain_acks(&mut self, turn: &mut Turn<'_, '_>, kind: AckKind, bytes: &[u8]) -> usize {
+        let client = &mut self.client;
+        match kind {
+            _ if client.consumers.is_some() => 0,
+            AckKind::Puback => client.mqtt.receive_plain_pubacks(turn.now, bytes),
+            _ if client.session.is_stored() => 0,
+            _ => client
+                .mqtt
+                .receive_plain_qos_2_acks(turn.now, bytes, turn.out),
+        }
     }
 
     /// Handles an acknowledgement in its 4-byte form. Called even while other packets wait because of back-pressure.

@@ -399,3 +399,36 @@ fn the_id_of_a_qos_1_message_is_released_after_its_puback() {
         outbound.send(delivery(Qos::ExactlyOnce, b""), context(), out);
     }
 }
+
+#[test]
+fn the_shortcuts_for_qos_2_leave_unusual_acknowledgements_alone() {
+    let mut outbound = connected(3);
+    let stored = Delivery {
+        stored: true,
+        ..delivery(Qos::ExactlyOnce, b"")
+    };
+    for message in [
+        delivery(Qos::ExactlyOnce, b""),
+        delivery(Qos::AtLeastOnce, b""),
+        stored,
+    ] {
+        outbound.send(message, context(), &mut Vec::new());
+    }
+    let mut out = Vec::new();
+    assert!(!outbound.try_pubcomp_oldest(id(1)));
+    for unusual in [2, 3, 4] {
+        assert!(!outbound.try_pubrec(id(unusual), Version::Mqtt311, &mut out));
+    }
+    assert!(outbound.try_pubrec(id(1), Version::Mqtt311, &mut out));
+    assert_eq!(out, [0x62, 2, 0, 1]);
+
+    let mut reconnected = outbound.clone();
+    reconnected.start_connection(1, MAXIMUM_INFLIGHT_BYTES);
+    reconnected.resume(context(), &mut Vec::new());
+    assert!(!reconnected.try_pubcomp_oldest(id(1)));
+
+    assert!(outbound.try_pubcomp_oldest(id(1)));
+    assert_eq!(outbound.send_quota(), 1);
+    let remaining: usize = outbound.deliveries().map(Delivery::memory_bytes).sum();
+    assert_eq!(outbound.inflight_bytes(), remaining);
+}

@@ -180,6 +180,31 @@ impl Server {
         count
     }
 
+    /// Processes the PUBREC, PUBREL and PUBCOMP packets at the start of `bytes` that need no special handling. Returns
+    /// their number. Each packet is [`AckKind::SHORT_BYTES`] long. Only for a session that isn't stored, because the
+    /// caller doesn't learn which packet IDs have changed.
+    pub fn receive_plain_qos_2_acks(&mut self, now: Now, bytes: &[u8], out: &mut Vec<u8>) -> usize {
+        let version = self.version;
+        let packets = bytes
+            .chunks_exact(AckKind::SHORT_BYTES)
+            .map_while(decode_short_ack);
+        let count = packets
+            .take_while(|&(kind, packet_id)| match kind {
+                AckKind::Puback => false,
+                AckKind::Pubrec => self.outbound.try_pubrec(packet_id, version, out),
+                AckKind::Pubrel => {
+                    self.inbound.release(packet_id, version, out);
+                    true
+                }
+                AckKind::Pubcomp => self.outbound.try_pubcomp_oldest(packet_id),
+            })
+            .count();
+        if count > 0 {
+            self.last_packet_at = now.monotonic;
+        }
+        count
+    }
+
     /// Processes an acknowledgement like [`Server::receive`], but faster.
     ///
     /// # Errors
