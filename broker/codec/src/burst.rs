@@ -11,7 +11,7 @@ use crate::{PacketId, PacketType, Qos, Version};
 pub struct Burst<'a> {
     /// The encoded packets.
     pub packets: &'a [u8],
-    /// QoS of all packets: 0 or 1.
+    /// QoS of all packets.
     pub qos: Qos,
     /// Number of packets.
     pub count: usize,
@@ -45,7 +45,7 @@ impl<'a> Burst<'a> {
     ) -> Option<Self> {
         let has_properties = version.has_properties();
         let bytes = &bytes[..bytes.len().min(limits.bytes)];
-        let qos = [Qos::AtMostOnce, Qos::AtLeastOnce]
+        let qos = [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce]
             .into_iter()
             .find(|qos| bytes.first() == Some(&first_byte(*qos)))?;
         let (mut rest, mut count, mut payload_bytes) = (bytes, 0, 0);
@@ -171,7 +171,7 @@ mod tests {
         #[test]
         fn the_packets_of_a_burst_decode_like_the_first(
             bodies in prop::collection::vec(prop::collection::vec(0..2u8, 0..5), 0..6),
-            qos in prop::sample::select(vec![Qos::AtMostOnce, Qos::AtLeastOnce]),
+            qos in prop::sample::select(vec![Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce]),
             version in prop::sample::select(vec![Version::Mqtt311, Version::Mqtt5]),
         ) {
             let packet = |rest: &Vec<u8>| [&[first_byte(qos), 3 + rest.len() as u8, 0, 1, b't'], &rest[..]].concat();

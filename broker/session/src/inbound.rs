@@ -90,10 +90,7 @@ impl Inbound {
         version: Version,
         out: &mut Vec<u8>,
     ) -> Result<ReceivedPublish, Failure> {
-        if kind == AckKind::Pubrec
-            && let Some(received) = &self.received
-            && received.ids.contains(packet_id)
-        {
+        if kind == AckKind::Pubrec && self.is_in_use(packet_id) {
             if !self.is_pubrec_deferred(packet_id) {
                 encode_ack(kind, packet_id, ReasonCode::Success, version, out);
             }
@@ -106,11 +103,24 @@ impl Inbound {
             ));
         }
         if kind == AckKind::Pubrec {
-            let received = self.received.get_or_insert_default();
-            let is_new = received.ids.insert(packet_id);
-            debug_assert!(is_new, "a QoS 2 message must not be handled twice");
+            self.mark_in_use(packet_id);
         }
         Ok(ReceivedPublish::New(Acknowledgement { kind, packet_id }))
+    }
+
+    /// Returns whether a QoS 2 message with this packet ID has arrived, but not its PUBREL.
+    #[inline]
+    pub(crate) fn is_in_use(&self, packet_id: PacketId) -> bool {
+        self.received
+            .as_ref()
+            .is_some_and(|received| received.ids.contains(packet_id))
+    }
+
+    /// Keeps the packet ID of a new QoS 2 message until its PUBREL.
+    #[inline]
+    pub(crate) fn mark_in_use(&mut self, packet_id: PacketId) {
+        let is_new = self.received.get_or_insert_default().ids.insert(packet_id);
+        debug_assert!(is_new, "a QoS 2 message must not be handled twice");
     }
 
     /// Acknowledges a received PUBLISH as soon as all earlier PUBLISH packets with the same QoS are acknowledged.

@@ -58,7 +58,7 @@ pub use message::{Arrival, Message, MessageParts};
 pub use message_limits::MessageLimit;
 pub use outbound::{Outbound, SendOutcome};
 pub use provenance::{PROVENANCE_PROPERTY, Provenance, ProvenanceProperties};
-pub use server::burst::{may_receive_burst, write_burst};
+pub use server::burst::{may_receive_burst, receive_in_burst, write_burst};
 pub use server::receive::{AckOutcome, ClientDisconnect, ClientRequest, FinishedDelivery};
 pub use server::{Server, SessionState};
 pub use server_options::ServerOptions;

@@ -2,7 +2,7 @@
 
 use dunlin_codec::{Burst, BurstLimits, Qos, ReasonCode};
 use dunlin_router::Publication;
-use dunlin_session::{Acknowledgement, may_receive_burst};
+use dunlin_session::{may_receive_burst, receive_in_burst};
 use dunlin_topic::TopicName;
 
 use super::{Publisher, QUEUES_FULL};
@@ -42,7 +42,10 @@ impl Publisher {
         topic: TopicName<'_>,
         burst: Burst<'_>,
     ) -> bool {
+        // The store records the packet ID of a QoS 2 message from a persistent session together with the message.
+        let has_stored_packet_ids = burst.qos == Qos::ExactlyOnce && client.session.is_stored();
         if client.is_node()
+            || has_stored_packet_ids
             || !client.permissions.access.filters().is_empty()
             || turn.is_storage_low && burst.qos != Qos::AtMostOnce
             || !may_receive_burst(&client.mqtt, burst)
@@ -95,22 +98,20 @@ impl Publisher {
     }
 }
 
-/// Sends PUBACK for all messages of a burst. `refused` has the positions of those that no subscriber has accepted.
+/// Sends PUBACK or PUBREC for all messages of a burst. `refused` has the positions of those that no subscriber has
+/// accepted.
 fn acknowledge(client: &mut Client, turn: &mut Turn<'_, '_>, burst: Burst<'_>, refused: &[usize]) {
     turn.conditions.acked.merge(AckedMessages {
         count: burst.count as u32,
         since_us: turn.worker.counters.turn_start_us(),
     });
     let mqtt = &mut client.mqtt;
-    for (position, puback) in burst
-        .packet_ids()
-        .map(Acknowledgement::in_burst)
-        .enumerate()
-    {
+    for (position, packet_id) in burst.packet_ids().enumerate() {
+        let ack = receive_in_burst(mqtt, burst.qos, packet_id);
         if refused.binary_search(&position).is_ok() {
-            mqtt.refuse_publish(puback, ReasonCode::QuotaExceeded, QUEUES_FULL, turn.out);
+            mqtt.refuse_publish(ack, ReasonCode::QuotaExceeded, QUEUES_FULL, turn.out);
         } else {
-            mqtt.acknowledge(puback, ReasonCode::Success, turn.out);
+            mqtt.acknowledge(ack, ReasonCode::Success, turn.out);
         }
     }
 }

@@ -197,3 +197,41 @@ async fn mqtt_3_2_2_11_a_burst_above_the_maximum_qos_is_refused() {
     };
     LocalSet::new().run_until(run).await;
 }
+
+#[tokio::test]
+async fn mqtt_4_3_3_10_messages_with_qos_2_are_delivered_once() {
+    let run = async {
+        let broker = broker_with_window();
+        let mut subscriber = broker.client(&connect(b'a')).await;
+        subscriber
+            .write_all(&[0x82, 6, 0, 1, 0, 1, b't', 2])
+            .await
+            .unwrap();
+        read(&mut subscriber, 5).await;
+        let mut publisher = broker.client(&connect(b'p')).await;
+        let publish = |id: u8| [0x34, 6, 0, 1, b't', 0, id, id];
+        // The later writes repeat packet IDs of an earlier write, and of the same write.
+        for ids in [&[1_u8, 2, 3, 4][..], &[5, 3, 4], &[6, 7, 7]] {
+            let packets: Vec<u8> = ids.iter().copied().flat_map(publish).collect();
+            let pubrecs: Vec<u8> = ids.iter().flat_map(|id| [0x50, 2, 0, *id]).collect();
+            publisher.write_all(&packets).await.unwrap();
+            assert_eq!(read(&mut publisher, pubrecs.len()).await, pubrecs);
+        }
+        let expected: Vec<u8> = (1..=7).flat_map(publish).collect();
+        assert_eq!(read(&mut subscriber, expected.len()).await, expected);
+
+        let acks = |first_byte: u8| with_ids(1..=7, &[first_byte, 2], &[]);
+        subscriber.write_all(&acks(0x50)).await.unwrap();
+        assert_eq!(read(&mut subscriber, 28).await, acks(0x62));
+        subscriber.write_all(&acks(0x70)).await.unwrap();
+        publisher.write_all(&acks(0x62)).await.unwrap();
+        assert_eq!(read(&mut publisher, 28).await, acks(0x70));
+
+        publisher.write_all(&publish(2)).await.unwrap();
+        assert_eq!(
+            read(&mut subscriber, 8).await,
+            [0x34, 6, 0, 1, b't', 0, 8, 2]
+        );
+    };
+    LocalSet::new().run_until(run).await;
+}

@@ -2,7 +2,7 @@
 //!
 //! This shortcut only covers the common case: ordinary clients on this node that need no permission check and for which
 //! nothing is stored. A burst with QoS 0 is one entry in a queue, which is split when its messages must be handled
-//! separately. With QoS 1, each message has its own entry, because it is acknowledged separately.
+//! separately. Above QoS 0, each message has its own entry, because it is acknowledged separately.
 
 use std::sync::Arc;
 
@@ -26,8 +26,8 @@ const MAX_BURST: BurstLimits = BurstLimits {
     bytes: 16 * 1024,
     packet_bytes: 2048,
 };
-/// Maximum number of matching subscriptions for a burst with QoS 1, which is queued without yielding to other clients.
-const MAX_SUBSCRIPTIONS_FOR_QOS_1_BURST: usize = 32;
+/// Maximum number of matching subscriptions for a burst above QoS 0, which is queued without yielding to other clients.
+const MAX_SUBSCRIPTIONS_ABOVE_QOS_0: usize = 32;
 /// Upper bound of the memory that a queued message needs in addition to its packet.
 const MESSAGE_OVERHEAD_BYTES: usize = 64;
 
@@ -35,7 +35,7 @@ const MESSAGE_OVERHEAD_BYTES: usize = 64;
 /// together.
 #[derive(Default)]
 pub struct PublishedBurst {
-    /// Positions of the QoS 1 messages that no subscriber has accepted, in ascending order.
+    /// Positions of the messages above QoS 0 that no subscriber has accepted, in ascending order.
     pub refused: Vec<usize>,
     /// Subscriber whose queue is more than half full; see
     /// [`Published::slow_consumer`](crate::Published::slow_consumer).
@@ -82,7 +82,7 @@ pub(super) fn is_possible(router: &Router, plan: &Plan<'_>) -> bool {
         && !plan.matches.is_empty()
         && !router.queues.capacity.pressure.is_over()
         && !router.settings().message_expiry.is_set()
-        && (qos == Qos::AtMostOnce || plan.matches.len() <= MAX_SUBSCRIPTIONS_FOR_QOS_1_BURST)
+        && (qos == Qos::AtMostOnce || plan.matches.len() <= MAX_SUBSCRIPTIONS_ABOVE_QOS_0)
         && plan.matches.iter().all(is_ordinary)
 }
 
@@ -152,8 +152,8 @@ fn queue_as_one(
     published
 }
 
-/// Queues each message of a QoS 1 burst (consecutive PUBLISH packets with the same topic) as a separate queue entry. If
-/// a session belongs to this thread and has enough space, its queue is locked only once for all entries.
+/// Queues each message of a burst above QoS 0 as a separate queue entry. If a session belongs to this thread and has
+/// enough space, its queue is locked only once for all entries.
 fn queue_as_separate_entries(
     fan_out: &mut FanOut,
     router: &Router,

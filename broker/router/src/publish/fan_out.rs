@@ -41,7 +41,7 @@ pub(crate) struct FanOut {
     pub(super) reassigned: Vec<Message>,
     /// Messages of shared subscriptions that no local member accepts. They go to members on other nodes.
     pub(super) for_remote_members: Vec<(Arc<Group>, Message)>,
-    /// Buffer for the messages of a burst with QoS 1. Empty between bursts.
+    /// Buffer for the messages of a burst above QoS 0. Empty between bursts.
     pub(super) burst_messages: Vec<Message>,
     /// Count of QoS 0 messages, modulo [`LATENCY_SAMPLE_INTERVAL`]. A message's latency is measured when the count is
     /// 1.

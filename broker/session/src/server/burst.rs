@@ -48,18 +48,39 @@ pub fn write_burst(
 /// [`Server::receive_publish`] one by one.
 #[inline]
 pub fn may_receive_burst(server: &Server, burst: Burst<'_>) -> bool {
-    burst.qos == Qos::AtMostOnce
-        || server.options.check_flags(burst.qos, false).is_ok()
-            && server.inbound.deferred_len() == 0
-            && server.inbound.inflight_len() < server.receive_maximum().into()
+    if burst.qos == Qos::AtMostOnce {
+        return true;
+    }
+    let inbound = &server.inbound;
+    if server.options.check_flags(burst.qos, false).is_err() || inbound.deferred_len() > 0 {
+        return false;
+    }
+    let quota = usize::from(server.receive_maximum()).saturating_sub(inbound.inflight_len());
+    if burst.qos == Qos::AtLeastOnce {
+        // Each PUBACK returns the quota for the next message.
+        return quota > 0;
+    }
+    // No message may be a retransmission [MQTT-4.3.3-10]. Ascending packet IDs can't repeat each other.
+    let mut previous = None;
+    quota >= burst.count
+        && burst.packet_ids().all(|packet_id| {
+            let is_ascending = previous < Some(packet_id);
+            previous = Some(packet_id);
+            is_ascending && !inbound.is_in_use(packet_id)
+        })
 }
 
-impl Acknowledgement {
-    /// Returns the acknowledgement for a QoS 1 message of a burst.
-    pub fn in_burst(packet_id: PacketId) -> Self {
-        let kind = AckKind::Puback;
-        Acknowledgement { kind, packet_id }
-    }
+/// Receives a message above QoS 0 of a burst that [`may_receive_burst`] has permitted. Returns the acknowledgement that
+/// it needs.
+#[inline]
+pub fn receive_in_burst(server: &mut Server, qos: Qos, packet_id: PacketId) -> Acknowledgement {
+    let kind = if qos == Qos::ExactlyOnce {
+        server.inbound.mark_in_use(packet_id);
+        AckKind::Pubrec
+    } else {
+        AckKind::Puback
+    };
+    Acknowledgement { kind, packet_id }
 }
 
 impl Delivery {
