@@ -76,6 +76,27 @@ impl<'a> Burst<'a> {
         self.split().map_while(|packet| packet.packet_id)
     }
 
+    /// Returns a burst with only the first `count` packets.
+    pub fn truncated(self, count: usize) -> Self {
+        if count >= self.count {
+            return self;
+        }
+        let mut rest = self.packets;
+        let mut payload_bytes = 0;
+        for _ in 0..count {
+            if let Some((packet, after)) = split_packet(rest, self.qos, self.has_properties) {
+                payload_bytes += packet.payload.len();
+                rest = after;
+            }
+        }
+        Burst {
+            packets: &self.packets[..self.packets.len() - rest.len()],
+            count,
+            payload_bytes,
+            ..self
+        }
+    }
+
     fn split(self) -> impl Iterator<Item = BurstPacket<'a>> {
         let mut rest = self.packets;
         std::iter::from_fn(move || {
@@ -165,6 +186,15 @@ mod tests {
         let (short, long) = ([0x30, 3, 0, 1, b't'], [0x30, 6, 0, 1, b't', 1, 2, 3]);
         assert_eq!(payloads(&short.repeat(9), Version::Mqtt311).len(), 4);
         assert_eq!(payloads(&long.repeat(9), Version::Mqtt311).len(), 3);
+    }
+
+    #[test]
+    fn a_truncated_burst_equals_a_shorter_one() {
+        let bytes = [0x30, 4, 0, 1, b't', b'a'].repeat(3);
+        let find =
+            |length: usize| Burst::find(&bytes[..length], "t", Version::Mqtt311, LIMITS).unwrap();
+        assert_eq!(find(18).truncated(2), find(12));
+        assert_eq!(find(18).truncated(3), find(18));
     }
 
     proptest! {

@@ -264,13 +264,13 @@ impl Connection {
                     .client
                     .rates
                     .allow(burst.count, burst.packets.len(), now)
-                    && self
-                        .publisher
-                        .publish_burst(&mut self.client, turn, topic, burst)
+                    && let Some(published) =
+                        self.publisher
+                            .publish_burst(&mut self.client, turn, topic, burst)
                 {
-                    self.client.rates.charge_bytes(burst.packets.len(), now);
-                    packets += burst.count as u64;
-                    used = bursts_from;
+                    self.client.rates.charge_bytes(published.packets.len(), now);
+                    packets += published.count as u64;
+                    used += published.packets.len();
                     continue;
                 }
             }

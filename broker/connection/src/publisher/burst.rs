@@ -1,7 +1,7 @@
 //! Publishing of a [`Burst`]: messages with the same topic and QoS that were received together.
 
 use dunlin_codec::{Burst, BurstLimits, Qos, ReasonCode};
-use dunlin_router::Publication;
+use dunlin_router::{Publication, Sender};
 use dunlin_session::{may_receive_burst, receive_in_burst};
 use dunlin_topic::TopicName;
 
@@ -31,17 +31,17 @@ pub(crate) fn find_publish_run_on_topic<'p>(
 }
 
 impl Publisher {
-    /// Publishes a burst, a run of consecutive PUBLISH packets on one topic, in a single step. The client must already
-    /// be permitted to publish to `topic`. Returns `false`, and publishes nothing, if the messages must be handled one
-    /// by one.
+    /// Publishes a burst, a run of consecutive PUBLISH packets on one topic. The client must already be permitted to
+    /// publish to `topic`. Returns the start of the burst that was published, if any. The other messages must be handled
+    /// one by one.
     #[inline(never)]
-    pub fn publish_burst(
+    pub fn publish_burst<'p>(
         &mut self,
         client: &mut Client,
         turn: &mut Turn<'_, '_>,
         topic: TopicName<'_>,
-        burst: Burst<'_>,
-    ) -> bool {
+        burst: Burst<'p>,
+    ) -> Option<Burst<'p>> {
         // The store records the packet ID of a QoS 2 message from a persistent session together with the message.
         let has_stored_packet_ids = burst.qos == Qos::ExactlyOnce && client.session.is_stored();
         if client.is_node()
@@ -50,51 +50,106 @@ impl Publisher {
             || turn.is_storage_low && burst.qos != Qos::AtMostOnce
             || !may_receive_burst(&client.mqtt, burst)
         {
-            return false;
+            return None;
         }
         let payload = burst.payloads().next().unwrap_or_default();
         let publication = Publication {
             publisher: client.session.id,
             ..Publication::from_server(topic, burst.qos, false, payload)
         };
-        let mut dispatch = turn.worker.dispatch.borrow_mut();
-        let Some(published) = dispatch.publish_burst(publication, burst) else {
-            return false;
-        };
-        let has_done_much = dispatch.should_yield();
-        drop(dispatch);
-        let now = turn.now.monotonic;
-        turn.messages.received += burst.count as u64;
-        turn.messages.received_bytes += burst.payload_bytes as u64;
-        client.rates.charge_messages(burst.count, now);
-        if !client
-            .sampler
-            .try_count_unsampled_messages(burst.count, now)
-        {
-            for payload in burst.payloads() {
-                if client.sampler.is_due(now) {
-                    super::sample(
-                        client,
-                        turn,
-                        &Publication {
-                            payload,
-                            ..publication
-                        },
-                    );
+        let dispatch = &turn.worker.dispatch;
+        let together = dispatch.borrow_mut().publish_burst(publication, burst);
+        let burst = match together {
+            Some(published) => {
+                if let Some(session) = published.slow_consumer {
+                    self.back_pressure
+                        .wait_for_consumer(&client.session, session, turn);
                 }
+                if burst.qos != Qos::AtMostOnce {
+                    acknowledge(client, turn, burst, &published.refused);
+                }
+                burst
             }
-        }
-        if let Some(session) = published.slow_consumer {
-            self.back_pressure
-                .wait_for_consumer(&client.session, session, turn);
-        }
-        if burst.qos != Qos::AtMostOnce {
-            acknowledge(client, turn, burst, &published.refused);
-        }
-        if has_done_much {
+            None if burst.qos == Qos::AtLeastOnce => {
+                self.publish_each(client, turn, publication, burst)?
+            }
+            None => return None,
+        };
+        count_and_sample(client, turn, publication, burst);
+        if turn.worker.dispatch.borrow().should_yield() {
             self.back_pressure.yield_to_others();
         }
-        true
+        Some(burst)
+    }
+
+    /// Publishes and acknowledges the messages of a QoS 1 burst whose recipients need a decision for each message, such
+    /// as shared subscriptions and persistent sessions. Returns the start of the burst that was published, if any.
+    fn publish_each<'p>(
+        &mut self,
+        client: &mut Client,
+        turn: &mut Turn<'_, '_>,
+        first: Publication<'_>,
+        burst: Burst<'p>,
+    ) -> Option<Burst<'p>> {
+        // The commit for these messages must include the changes from the client's earlier acknowledgements.
+        turn.record_buffered_store_changes();
+        let worker = turn.worker;
+        let principal = &client.permissions.principal;
+        let sender = Sender {
+            client_id: principal.client_id(),
+            user_name: principal.username().unwrap_or_default(),
+            large_packet: None,
+            waits_at: self
+                .back_pressure
+                .queue_fill_level_that_blocks_publishing(client),
+        };
+        let (count, last) = worker
+            .dispatch
+            .borrow_mut()
+            .publish_each(first, burst, &sender)?;
+        if last.matched == 0 {
+            client.report_emqx_message(&worker.counters, first.topic.as_str());
+        }
+        let before_last = count - 1;
+        turn.conditions.acked.merge(AckedMessages {
+            count: before_last as u32,
+            since_us: worker.counters.turn_start_us(),
+        });
+        let mqtt = &mut client.mqtt;
+        let mut packet_ids = burst.packet_ids();
+        for packet_id in packet_ids.by_ref().take(before_last) {
+            let puback = receive_in_burst(mqtt, burst.qos, packet_id);
+            mqtt.acknowledge(puback, ReasonCode::Success, turn.out);
+        }
+        let puback = packet_ids
+            .next()
+            .map(|packet_id| receive_in_burst(mqtt, burst.qos, packet_id));
+        self.finish_publish(client, turn, last, puback);
+        Some(burst.truncated(count))
+    }
+}
+
+/// Adds the messages of a published burst to the metrics, the rate limits and the topic statistics.
+fn count_and_sample(
+    client: &mut Client,
+    turn: &mut Turn<'_, '_>,
+    first: Publication<'_>,
+    burst: Burst<'_>,
+) {
+    let now = turn.now.monotonic;
+    turn.messages.received += burst.count as u64;
+    turn.messages.received_bytes += burst.payload_bytes as u64;
+    client.rates.charge_messages(burst.count, now);
+    if client
+        .sampler
+        .try_count_unsampled_messages(burst.count, now)
+    {
+        return;
+    }
+    for payload in burst.payloads() {
+        if client.sampler.is_due(now) {
+            super::sample(client, turn, &Publication { payload, ..first });
+        }
     }
 }
 

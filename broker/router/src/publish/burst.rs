@@ -86,6 +86,17 @@ pub(super) fn is_possible(router: &Router, plan: &Plan<'_>) -> bool {
         && plan.matches.iter().all(is_ordinary)
 }
 
+/// Returns whether the messages of a burst can be published one after the other with the matches in `plan`, which is the
+/// routing plan for its first message.
+pub(super) fn may_share_lookup(router: &Router, plan: &Plan<'_>) -> bool {
+    // The partition of a message depends on the serial number that is chosen for it.
+    let is_partition = |target: &Target| matches!(target, Target::Partition(_));
+    !plan.is_sliced
+        && !plan.matches.is_empty()
+        && !router.settings().message_expiry.is_set()
+        && !plan.matches.iter().any(is_partition)
+}
+
 /// Queues all messages of a burst for the recipients that were planned for the burst's first message.
 pub(super) fn queue(
     fan_out: &mut FanOut,

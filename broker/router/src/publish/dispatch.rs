@@ -4,7 +4,7 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use dunlin_codec::{Burst, BurstLimits};
+use dunlin_codec::{Burst, BurstLimits, ReasonCode};
 use dunlin_journal::Change;
 use dunlin_metrics::WorkerCounters;
 use dunlin_session::{Delivery, Message, MessageParts};
@@ -236,6 +236,62 @@ impl Dispatch {
         Some(burst::queue(fan_out, router, &plan, burst, scratch))
     }
 
+    /// Publishes the messages of a burst like [`Dispatch::publish_from_sender`], but with one lookup. `first` describes
+    /// the first of them. Stops before a message that must wait, and after one that the caller must react to.
+    ///
+    /// Returns the number of published messages and the result of the last one, whose commit covers all of them. The
+    /// others were accepted. Returns `None` if no message was published.
+    pub fn publish_each(
+        &mut self,
+        first: Publication<'_>,
+        burst: Burst<'_>,
+        sender: &Sender<'_>,
+    ) -> Option<(usize, Published)> {
+        let Dispatch {
+            router,
+            cache,
+            scratch,
+            fan_out,
+            acceptor,
+        } = self;
+        let Publication { topic, origin, .. } = first;
+        let first = first.parts();
+        let first_plan = Plan::new(router, cache, topic, &first, origin, false);
+        if !burst::may_share_lookup(router, &first_plan) {
+            return None;
+        }
+        let matches = first_plan.matches;
+        let mut count = 0;
+        let mut last = Published::default();
+        for payload in burst.payloads() {
+            let parts = MessageParts {
+                provenance: acceptor.encode_next_provenance(sender.client_id, sender.user_name),
+                payload,
+                ..first
+            };
+            let mut plan =
+                Plan::for_subscription_batch(router, topic, &parts, matches, origin, false);
+            fan_out.plan_remote(&mut plan, origin, false);
+            let admission = fan_out.check_admission(router, &plan, origin, sender.waits_at);
+            if admission.is_some() {
+                break;
+            }
+            let message = Message::new(parts, scratch);
+            fan_out.record_arrival(&message);
+            let earlier_commit = last.commit;
+            last = fan_out.execute(router, &message, plan, origin);
+            last.commit = last.commit.max(earlier_commit);
+            count += 1;
+            if last.reason() != ReasonCode::Success
+                || last.slow_consumer.is_some()
+                || has_done_much(fan_out)
+            {
+                break;
+            }
+        }
+        (count > 0).then_some((count, last))
+    }
+
     /// Continues the oldest unfinished message with very many recipients: queues it for the next slice (batch) of them.
     pub fn run_large_fan_out_step(&mut self) -> SliceOutcome {
         let outcome = self.fan_out.run_large_fan_out_step(&self.router);
@@ -295,7 +351,7 @@ impl Dispatch {
     /// Returns whether this thread has done so much work since the last [flush](Dispatch::flush) that it should yield
     /// to other connections.
     pub fn should_yield(&self) -> bool {
-        self.fan_out.scanned > MAX_SCANNED_PER_TURN || self.fan_out.plugin_time.should_yield()
+        has_done_much(&self.fan_out)
     }
 
     /// Queues a message on this node for sessions on another node, which is unreachable or slow, or has not
@@ -534,4 +590,9 @@ impl Dispatch {
             .index
             .sweep(&mut self.cache, MAX_SWEPT_ENTRIES);
     }
+}
+
+#[inline]
+fn has_done_much(fan_out: &FanOut) -> bool {
+    fan_out.scanned > MAX_SCANNED_PER_TURN || fan_out.plugin_time.should_yield()
 }
