@@ -6,6 +6,7 @@ mod messages;
 mod node_queues;
 mod preparation;
 mod retained;
+mod routine;
 mod session;
 mod stored_message;
 
@@ -102,15 +103,9 @@ impl StoreState {
     /// Applies the changes of a record that was written to the log segment `segment`. Ignores changes to sessions that
     /// have ended. A change from a file must pass [`StoreState::check`] first.
     pub fn apply<'a>(&mut self, changes: impl IntoIterator<Item = Change<'a>>, segment: u64) {
-        debug_assert!(
-            self.segments
-                .last_key_value()
-                .is_none_or(|(newest, _)| *newest <= segment),
-            "changes are applied in another order than they were written"
-        );
         for change in changes {
-            if cfg!(debug_assertions) && !self.recovering {
-                invariants::assert_consistent(&change, |session| self.session(*session));
+            if cfg!(debug_assertions) {
+                self.assert_applicable(&change, segment);
             }
             self.apply_one(change, segment);
         }
@@ -179,6 +174,18 @@ impl StoreState {
             self.release(id);
         }
         self.drop_unreferenced_changed_messages();
+    }
+
+    /// Panics if a change from `segment` can't follow the changes that were applied before it.
+    fn assert_applicable(&self, change: &Change<'_>, segment: u64) {
+        let newest = self.segments.last_key_value();
+        assert!(
+            newest.is_none_or(|(newest, _)| *newest <= segment),
+            "changes are applied in another order than they were written"
+        );
+        if !self.recovering {
+            invariants::assert_consistent(change, |session| self.session(*session));
+        }
     }
 
     pub(crate) fn apply_one(&mut self, change: Change<'_>, segment: u64) {
@@ -272,7 +279,11 @@ impl StoreState {
             | Change::PubcompReceived { session, .. }
             | Change::Dequeued { session, .. }
             | Change::PacketIdsLost { session }
-            | Change::WillCleared { session } => self.change_session(session, change),
+            | Change::WillCleared { session } => {
+                self.change_session(session, |record, identities| {
+                    session::apply(change, record, identities)
+                });
+            }
         }
     }
 
@@ -411,12 +422,17 @@ impl StoreState {
         }
     }
 
-    fn change_session(&mut self, id: SessionId, change: Change<'_>) {
+    /// Changes a session, unless it has ended. `change` returns the message that the queue no longer needs, if any.
+    fn change_session(
+        &mut self,
+        id: SessionId,
+        change: impl FnOnce(&mut SessionRecord, &mut RecentTexts) -> Option<MessageId>,
+    ) {
         let Some(record) = self.sessions.get_mut(&id) else {
             return;
         };
         let before = record.bytes;
-        let removed = session::apply(change, record, &mut self.identities);
+        let removed = change(record, &mut self.identities);
         debug_assert!(
             record.has_correct_size(),
             "the size of a session differs from its content"

@@ -1,7 +1,5 @@
 //! Routine changes that are in the log, but not yet in the state of the store.
 
-use std::borrow::Cow;
-
 use dunlin_codec::PacketId;
 use dunlin_journal::{Change, EntryKey, QueuedDelivery, RetainedChange, StoreState};
 use dunlin_session::{Message, SessionId};
@@ -60,7 +58,7 @@ impl Unapplied {
     pub fn apply_to(&mut self, state: &mut StoreState) {
         let mut remaining = &self.deliveries[..];
         for (change, segment) in self.changes.drain(..) {
-            let change = match change {
+            match change {
                 RoutineChange::Published {
                     message,
                     retained,
@@ -68,20 +66,15 @@ impl Unapplied {
                 } => {
                     let (queued, rest) = remaining.split_at(deliveries);
                     remaining = rest;
-                    Change::Published {
-                        message: Cow::Owned(message),
-                        retained,
-                        queued: queued.into(),
-                    }
+                    state.apply_published(&message, retained, queued, segment);
                 }
-                RoutineChange::Sent(session, entry, packet_id) => Change::Sent {
-                    session,
-                    entry,
-                    packet_id,
-                },
-                RoutineChange::Dequeued(session, entry) => Change::Dequeued { session, entry },
-            };
-            state.apply([change], segment);
+                RoutineChange::Sent(session, entry, packet_id) => {
+                    state.apply_sent(session, entry, packet_id, segment)
+                }
+                RoutineChange::Dequeued(session, entry) => {
+                    state.apply_dequeued(session, entry, segment)
+                }
+            }
         }
         self.deliveries.clear();
     }
