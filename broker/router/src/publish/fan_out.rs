@@ -205,11 +205,10 @@ impl FanOut {
         };
         let origin_change = origin.store_change(message.publisher(), published.reason());
         let queued = &*self.outbox.stored;
-        let topic = message.topic();
         let change = match (retained, queued) {
             (RetainedChange::Untouched, []) => None,
             (RetainedChange::Cleared, []) => Some(Change::RetainedCleared {
-                topic: topic.into(),
+                topic: message.topic().into(),
             }),
             (RetainedChange::Set, _) if message.payload().is_empty() => {
                 Some(record_tombstone(router, message, queued))
