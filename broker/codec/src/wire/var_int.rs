@@ -14,7 +14,18 @@ pub(crate) struct VarInt {
 
 impl VarInt {
     /// Decodes a variable byte integer. Returns `None` if `bytes` ends before the integer does.
+    #[inline]
     pub(crate) fn read(bytes: &[u8]) -> Result<Option<Self>, DecodeError> {
+        // Most packets and properties are shorter than 128 bytes.
+        if let Some(&byte) = bytes.first()
+            && byte < 0x80
+        {
+            return Ok(Some(Self {
+                value: byte.into(),
+                len: 1,
+                is_overlong: false,
+            }));
+        }
         let mut value = 0;
         for (at, &byte) in bytes.iter().enumerate().take(4) {
             value |= u32::from(byte & 0x7F) << (7 * at);
