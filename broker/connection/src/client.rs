@@ -15,6 +15,7 @@ pub(crate) mod spans;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dunlin_auth::PrincipalDetails;
 use dunlin_codec::{Publish, Qos};
@@ -257,6 +258,12 @@ impl Client {
         if time.is_zero() {
             return false;
         }
+        self.spend_plugin_time(turn, time);
+        true
+    }
+
+    #[inline(never)]
+    fn spend_plugin_time(&mut self, turn: &mut Turn<'_, '_>, time: Duration) {
         turn.plugin_time += time;
         turn.worker
             .plugins
@@ -267,7 +274,6 @@ impl Client {
             self.rates
                 .charge_plugin_time(time, per_second, turn.now.monotonic);
         }
-        true
     }
 }
 

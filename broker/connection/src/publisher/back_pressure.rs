@@ -235,9 +235,13 @@ impl BackPressure {
     /// time slice.
     #[inline]
     pub fn charge_plugin_time(&mut self, client: &mut Client, turn: &mut Turn<'_, '_>) {
-        if !client.charge_plugin_time(turn) {
-            return;
+        if client.charge_plugin_time(turn) {
+            self.pause_if_plugin_time_is_used_up(client, turn);
         }
+    }
+
+    #[inline(never)]
+    fn pause_if_plugin_time_is_used_up(&mut self, client: &Client, turn: &Turn<'_, '_>) {
         if let Some(blocked) = &mut self.blocked {
             // QoS 0 messages may normally overtake packets that wait for the store. Forbid that for a client above
             // `limits.plugin_time`, because it could otherwise keep running plugins without a pause.

@@ -208,20 +208,25 @@ impl FanOut {
     #[inline]
     pub fn clear_retained_if_limit_reached(&mut self, router: &Router, plan: &Plan<'_>) {
         if let RetainedPlan::Refused(limit) = plan.retained {
-            report_not_retained(plan.message.topic, limit, &self.outbox.counters);
-            router.count_refusal_for_tenant(plan.message.topic, limit);
-            // Other nodes may have a message that this node lacks. They would refuse to replace it only because of the size.
-            let tombstone = MessageParts {
-                payload: &[],
-                ..*plan.message
-            };
-            if router.retained_message(plan.topic).is_some()
-                || limit == RetainedLimit::Bytes
-                    && router.retained.fetches.may_lack(plan.message.topic)
-                    && router.check_retained(&tombstone).is_ok()
-            {
-                self.clear_retained(router, plan.message.topic);
-            }
+            self.refuse_retained(router, plan, limit);
+        }
+    }
+
+    #[cold]
+    fn refuse_retained(&mut self, router: &Router, plan: &Plan<'_>, limit: RetainedLimit) {
+        report_not_retained(plan.message.topic, limit, &self.outbox.counters);
+        router.count_refusal_for_tenant(plan.message.topic, limit);
+        // Other nodes may have a message that this node lacks. They would refuse to replace it only because of the size.
+        let tombstone = MessageParts {
+            payload: &[],
+            ..*plan.message
+        };
+        if router.retained_message(plan.topic).is_some()
+            || limit == RetainedLimit::Bytes
+                && router.retained.fetches.may_lack(plan.message.topic)
+                && router.check_retained(&tombstone).is_ok()
+        {
+            self.clear_retained(router, plan.message.topic);
         }
     }
 

@@ -57,6 +57,10 @@ impl Message {
     /// Returns the number of messages that this value stands for: 1 unless it is a burst.
     #[inline]
     pub fn count(&self) -> usize {
+        // The flag is tested here, because `burst` is too large to be inlined everywhere.
+        if !self.has_any_flag(BURST) {
+            return 1;
+        }
         self.burst().map_or(1, |burst| burst.count)
     }
 

@@ -19,10 +19,9 @@ pub struct Matches<T> {
 impl<T> Matches<T> {
     /// Returns the listed targets, starting with those whose filter has no wildcards.
     pub fn iter(&self) -> impl Iterator<Item = &T> {
-        self.exact
-            .iter()
-            .chain(&self.wildcard)
-            .flat_map(|targets| targets.iter())
+        let exact = self.exact.as_deref().unwrap_or_default();
+        let wildcard = self.wildcard.as_deref().unwrap_or_default();
+        exact.iter().chain(wildcard)
     }
 
     /// Returns the number of listed targets. A target counts once for each of its matching filters.
