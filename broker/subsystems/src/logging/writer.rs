@@ -2,15 +2,17 @@
 
 use std::io::{self, Write};
 use std::sync::Arc;
-use std::thread::{self, Builder};
+use std::thread::Builder;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
 /// Maximum size in bytes of the queued log lines. Further lines are dropped and counted.
 const MAX_QUEUED_BYTES: usize = 1024 * 1024;
-/// Pause between two writes to the log. Lines that are logged during the pause are written together.
-const WRITE_INTERVAL: Duration = Duration::from_millis(5);
+/// Maximum pause between two writes to the log. Lines that are logged during the pause are written together.
+const WRITE_INTERVAL: Duration = Duration::from_millis(25);
+/// Size in bytes of the queued log lines that ends the pause between two writes.
+const BATCH_BYTES: usize = 32 * 1024;
 /// Maximum time that the broker waits until an error is written to the log. The error may be the last line before a
 /// crash.
 const ERROR_FLUSH_TIMEOUT: Duration = Duration::from_millis(100);
@@ -27,6 +29,8 @@ struct Queue {
     state: Mutex<QueueState>,
     /// Signalled when a line is queued while the writer sleeps.
     line_queued: Condvar,
+    /// Signalled when the queued lines have become urgent.
+    became_urgent: Condvar,
     /// Signalled when the writer thread has written the lines that it took.
     written: Condvar,
 }
@@ -36,10 +40,22 @@ struct QueueState {
     lines: Vec<u8>,
     dropped: u64,
     is_asleep: bool,
+    /// Whether the queued lines must not wait for the end of the pause between two writes.
+    is_urgent: bool,
     is_writing: bool,
     /// Whether waiting for the writer thread has timed out. Until the thread has completed a write,
     /// [`LogWriter::flush`] returns at once.
     has_timed_out: bool,
+}
+
+impl Queue {
+    /// Makes the writer thread take the queued lines without a pause.
+    fn end_pause(&self, state: &mut QueueState) {
+        if !state.lines.is_empty() && !state.is_urgent {
+            state.is_urgent = true;
+            self.became_urgent.notify_one();
+        }
+    }
 }
 
 impl LogWriter {
@@ -48,11 +64,15 @@ impl LogWriter {
     /// # Errors
     /// The thread cannot be started.
     pub fn start(out: impl Write + Send + 'static) -> io::Result<Self> {
+        Self::with_interval(out, WRITE_INTERVAL)
+    }
+
+    fn with_interval(out: impl Write + Send + 'static, interval: Duration) -> io::Result<Self> {
         let lines = LogWriter(Arc::default());
         let shared = lines.0.clone();
         Builder::new()
             .name("logging".into())
-            .spawn(move || write(&shared, out))?;
+            .spawn(move || write(&shared, out, interval))?;
         Ok(lines)
     }
 
@@ -62,7 +82,11 @@ impl LogWriter {
         if state.has_timed_out {
             return;
         }
-        let is_busy = |state: &mut QueueState| state.is_writing || !state.lines.is_empty();
+        let is_busy = |state: &mut QueueState| {
+            // Repeated after each write, because other threads may have queued more lines.
+            self.0.end_pause(state);
+            state.is_writing || !state.lines.is_empty()
+        };
         let written = &self.0.written;
         let waited = written.wait_while_for(&mut state, is_busy, timeout);
         state.has_timed_out = waited.timed_out();
@@ -86,11 +110,14 @@ impl LogWriter {
         if std::mem::take(&mut state.is_asleep) {
             self.0.line_queued.notify_one();
         }
+        if state.lines.len() >= BATCH_BYTES {
+            self.0.end_pause(&mut state);
+        }
     }
 }
 
-/// Writes queued log lines to `out`. Never returns.
-fn write(shared: &Queue, mut out: impl Write) {
+/// Writes queued log lines to `out`, and pauses for at most `interval` after each write. Never returns.
+fn write(shared: &Queue, mut out: impl Write, interval: Duration) {
     let mut lines = Vec::new();
     loop {
         let dropped = {
@@ -100,6 +127,7 @@ fn write(shared: &Queue, mut out: impl Write) {
                 shared.line_queued.wait(&mut state);
             }
             state.is_writing = true;
+            state.is_urgent = false;
             std::mem::swap(&mut state.lines, &mut lines);
             std::mem::take(&mut state.dropped)
         };
@@ -118,13 +146,21 @@ fn write(shared: &Queue, mut out: impl Write) {
                 "dropped log lines because the log file or terminal was too slow"
             );
         }
-        thread::sleep(WRITE_INTERVAL);
+        let mut state = shared.state.lock();
+        let may_pause = |state: &mut QueueState| !state.is_urgent;
+        shared
+            .became_urgent
+            .wait_while_for(&mut state, may_pause, interval);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Instant;
+
     use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(10);
 
     /// A writer that blocks while its buffer is locked.
     #[derive(Clone, Default)]
@@ -140,6 +176,29 @@ mod tests {
         }
     }
 
+    impl Reader {
+        fn expect_bytes(&self, count: usize) {
+            let deadline = Instant::now() + TIMEOUT;
+            while self.0.lock().len() != count {
+                assert!(Instant::now() < deadline, "expected {count} bytes");
+                std::thread::yield_now();
+            }
+        }
+    }
+
+    #[test]
+    fn first_lines_errors_and_full_batches_do_not_wait_for_the_interval() {
+        let reader = Reader::default();
+        let lines = LogWriter::with_interval(reader.clone(), 100 * TIMEOUT).unwrap();
+        lines.push("a", false);
+        reader.expect_bytes(1);
+        lines.push("b", false);
+        lines.push("c", true);
+        reader.expect_bytes(3);
+        lines.add(&[b'x'; BATCH_BYTES]);
+        reader.expect_bytes(3 + BATCH_BYTES);
+    }
+
     #[test]
     fn a_blocked_reader_does_not_block_logging() {
         let reader = Reader::default();
@@ -150,7 +209,7 @@ mod tests {
             lines.add(&line);
         }
         drop(asleep);
-        lines.flush(Duration::from_secs(10));
+        lines.flush(TIMEOUT);
         let read = reader.0.lock().len();
         // The reader gets the lines that the writer thread had already taken, and a full queue.
         assert!(
