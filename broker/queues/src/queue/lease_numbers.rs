@@ -51,9 +51,13 @@ impl LeaseNumbers {
         loop {
             self.last += 1;
             let packet_id = packet_id_of_delivery(self.last);
-            if packet_id.get() % self.partitions == self.partition
-                && !self.reserved.contains(&packet_id)
-            {
+            let owner = packet_id.get() % self.partitions;
+            if owner != self.partition {
+                // Skip the IDs of other partitions, but not beyond the highest ID, after which the pattern restarts.
+                let distance = (self.partition + self.partitions - owner) % self.partitions;
+                let skipped = (distance - 1).min(u16::MAX - packet_id.get());
+                self.last += u64::from(skipped);
+            } else if !self.reserved.contains(&packet_id) {
                 return self.last;
             }
         }
@@ -82,7 +86,26 @@ impl LeaseNumbers {
 
 #[cfg(test)]
 mod tests {
+    use dunlin_router::Partitioning;
+
     use super::*;
+
+    #[test]
+    fn a_partition_uses_all_of_its_packet_ids_and_no_others() {
+        for count in [2, 3, 18, 64] {
+            let partitioning = Partitioning::new(count, None).unwrap();
+            for partition in partitioning.partitions().flatten() {
+                let mut numbers = LeaseNumbers::starting_after(65_000);
+                numbers.restrict_to(&partition);
+                let is_own = |number: &u64| {
+                    packet_id_of_delivery(*number).get() % count == partition.index()
+                };
+                for expected in (65_001..66_000).filter(is_own) {
+                    assert_eq!(numbers.assign(), expected);
+                }
+            }
+        }
+    }
 
     #[test]
     fn a_reserved_packet_id_is_skipped_when_the_ids_wrap_around() {
