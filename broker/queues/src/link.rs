@@ -105,8 +105,8 @@ pub enum FrameToConsumer {
     Withdrawn(Vec<u64>),
     /// Ends the messages for an [`Answer::Pull`].
     Pulled {
-        /// Whether the partition has sent as many messages as it could, and stays paused. Otherwise, it again sends messages
-        /// as they arrive.
+        /// Whether the partition expects to have messages for another pull, and stays paused. Otherwise, it again sends
+        /// messages as they arrive.
         has_more: bool,
         /// Whether the partition is on another node, and a consumer there keeps up with it.
         has_nearer_consumer: bool,

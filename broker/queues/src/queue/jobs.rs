@@ -134,6 +134,11 @@ impl Jobs {
         self.paused.len()
     }
 
+    /// Returns the number of messages that wait for an older one with their ordering key.
+    pub fn blocked_count(&self) -> usize {
+        self.len() - self.leased - self.ready_count() - self.paused_count()
+    }
+
     pub fn get_mut(&mut self, id: JobId) -> Option<&mut Job> {
         self.all.get_mut(id.slot).filter(|job| job.id == id)
     }

@@ -50,8 +50,8 @@ pub(super) struct Schedule {
     lease_numbers: LeaseNumbers,
     is_partition: bool,
     draining: Option<Draining>,
-    /// Consumers of a partition that wait for the end of their pull.
-    pulling: Vec<ConsumerId>,
+    /// Consumers of a partition that wait for the end of their pull, with the number of messages that they have asked for.
+    pulling: Vec<(ConsumerId, usize)>,
     /// Messages that exceeded a Maximum Packet Size, each with the last consumer that reported this. Bounded by `jobs`.
     oversized: BTreeMap<JobId, ConsumerId>,
     /// Earlier deliveries of the messages that have returned to the disk, by [`lasting_id`]. The caller empties it with the

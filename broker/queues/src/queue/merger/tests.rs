@@ -5,7 +5,7 @@ use std::num::NonZeroU16;
 use std::task::Poll;
 
 use dunlin_codec::Qos;
-use dunlin_router::Partitioning;
+use dunlin_router::{Key, Partitioning};
 use dunlin_session::{Message, MessageParts, SessionId};
 
 use super::*;
@@ -199,6 +199,28 @@ fn a_worker_with_room_for_one_message_serves_all_partitions_in_turn() {
     }
     for topic in ["0", "1", "2", "3"] {
         assert!((9..=11).contains(&bench.finished(0, topic)));
+    }
+}
+
+#[test]
+fn a_partition_with_blocked_messages_stays_paused_until_a_pull_is_empty() {
+    for (messages, pauses) in [(1, [false].as_slice()), (2, [true, false].as_slice())] {
+        let mut bench = Bench::new(1, 64);
+        bench.partitions[0].settings.key = Some(Key::Topic);
+        bench.add(0, "key", messages);
+        let id = bench.workers[0].ids[0];
+        let schedule = &mut bench.partitions[0];
+        schedule.pause(id);
+        for &stays_paused in pauses {
+            schedule.pull(id, 10, bench.now);
+            schedule.assign(bench.now);
+            let last = schedule.take_frames(bench.now).last();
+            let Some((_, FrameToConsumer::Pulled { has_more, .. })) = last else {
+                panic!("the pull has no response");
+            };
+            assert_eq!(has_more, stays_paused);
+            assert_eq!(schedule.jobs.leased_count(), 1);
+        }
     }
 }
 

@@ -35,7 +35,7 @@ impl Schedule {
             return;
         };
         consumer.credit = Some(count.into());
-        self.pulling.push(id);
+        self.pulling.push((id, count.into()));
         // A pull offers all free room, so other partitions have filled the rest.
         let free = consumer.free_slots(self.settings.max_inflight.get().into());
         let others = free.saturating_sub(count.into());
@@ -51,15 +51,17 @@ impl Schedule {
         }
     }
 
-    /// Returns the responses to all pulls. A consumer that has got less than it has asked for is no longer paused.
+    /// Returns the responses to all pulls. A consumer stays paused if the partition is likely to have messages for its next pull.
     pub fn finish_pulls(&mut self, now: Monotonic) -> Vec<(ConsumerId, FrameToConsumer)> {
         let has_preferred = !self.pulling.is_empty() && self.has_preferred_consumer(now);
-        let finish = |id| {
+        let has_blocked = self.jobs.blocked_count() > 0;
+        let finish = |(id, count): (ConsumerId, usize)| {
             let consumer = self.consumers.get_mut(&id)?;
-            let has_more = consumer.credit == Some(0);
-            if !has_more {
-                consumer.credit = None;
-            }
+            let has_got_any = consumer.credit.is_some_and(|credit| credit < count);
+            // Blocked messages become ready after the client's answers, when other partitions have taken the free room. If
+            // they were pushed then, they would only come back. An empty pull ends the pause, or pulls would never stop.
+            let has_more = consumer.credit == Some(0) || has_got_any && has_blocked;
+            consumer.credit = has_more.then_some(0);
             let has_nearer_consumer = has_preferred && !consumer.is_local;
             Some((
                 id,
