@@ -285,7 +285,7 @@ impl Queue {
         }
         let is_tick = now.monotonic >= state.next_tick;
         if is_tick {
-            state.next_tick = now.monotonic + TICK;
+            state.next_tick = tick_after(now.monotonic);
             state.schedule.tick(now.monotonic);
             self.drop_oldest(state);
         }
@@ -323,7 +323,7 @@ impl Queue {
             .update(&mut state.schedule, progress, now.monotonic, waker);
         let is_busy = state.schedule.jobs.len() > 0 || !state.schedule.effects.dead.is_empty();
         if is_busy || has_expired || was_behind || state.window.has_backlog_grown() {
-            TICK
+            state.next_tick - now.monotonic
         } else {
             EXPIRY_INTERVAL
         }
@@ -410,6 +410,24 @@ impl Drop for Queue {
             session.set_loads_backlog_without_client(false);
             session.set_full(false);
             session.set_limits(None);
+        }
+    }
+}
+
+/// Returns the time of the next tick. It is the same for all queues and partitions, so that their thread wakes up once.
+fn tick_after(now: Monotonic) -> Monotonic {
+    let tick_ms = TICK.as_millis() as u64;
+    Monotonic((now.0 + 1).next_multiple_of(tick_ms))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn queues_that_step_at_different_times_share_their_next_tick() {
+        for now in [40, 41, 59] {
+            assert_eq!(tick_after(Monotonic(now)), Monotonic(60));
         }
     }
 }
