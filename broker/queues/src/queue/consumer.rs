@@ -395,13 +395,20 @@ impl<J: Copy + PartialEq> QueueConsumer<J> {
     }
 
     fn find(&self, number: u64) -> Option<usize> {
-        self.leases
-            .binary_search_by_key(&number, |lease| lease.number)
-            .ok()
+        let at = self.position(number);
+        (self.leases.get(at)?.number == number).then_some(at)
     }
 
     /// Returns the index of the first lease with at least this number.
     fn position(&self, number: u64) -> usize {
+        // Most clients answer in order, so the oldest lease is nearly always the result.
+        if self
+            .leases
+            .front()
+            .is_none_or(|oldest| oldest.number >= number)
+        {
+            return 0;
+        }
         self.leases.partition_point(|lease| lease.number < number)
     }
 }
