@@ -3,14 +3,22 @@
     benches/fleet --nats ~/go/bin/nats-server --rabbitmq /opt/rabbitmq/bin/rabbitmq-server
     benches/fleet --only dunlin --runs 1 --samples 5      connects the fleet only once
     benches/fleet --table open --connect-rate 2000
+    benches/fleet --table enterprise --runs 1 --seconds 5 --connect-limit 20
+    benches/fleet --table tsung --rows 5000 --runs 1 --seconds 20
     benches/fleet --table pairs --before old/dunlin --noise
 
-Tables, all with MQTT 3.1.1 and QoS 1:
+Tables, all with QoS 1, and with MQTT 3.1.1 unless they name another version:
 
     fleet   8,000 devices with TLS and their own passwords send one JSON message per second each. An ACL
             confines each to its topic. 8 persistent consumers with one wildcard each get an eighth of the
             messages. Logins are not measured, so the password hashes are cheap.
     open    The basic scenarios of the Open MQTT Benchmark Suite: clean sessions and 16 bytes.
+    enterprise
+            The enterprise scenarios of that suite. Each row starts with its scale factor, which applies to the
+            number of connections, the message rate of the fan-out, or the clients of the other two. Subscribers of
+            the fan-out use one wildcard for the five topics. The shared group uses MQTT 5.
+    tsung   The pairs of both sets, with Debian's Tsung as load generator, which uses MQTT 3.1. A run has one sample,
+            with Tsung's own counts. Its CPU time includes some idle seconds, so measure for at least 20 s.
     pairs   Clean and persistent subscribers, 64 bytes, no TLS and no ACL. `bare` is a minimal router.
 
 The machine needs two idle CPUs. Each run starts a new broker on CPU 0 and the load generator on CPU 1. Three
@@ -74,8 +82,9 @@ def parse_options() -> argparse.Namespace:
     add("--noise", action="store_true", help="measure --before twice, to show the noise of the machine")
     add("--bare", metavar="PATH", type=program, help="dunlin-bare; default: a new release build")
     add("--mosquitto", metavar="PATH", type=program, default=MOSQUITTO, help="Mosquitto 2")
-    add("--nats", metavar="PATH", type=program, default=shutil.which("nats-server"), help="NATS 2.10 or later")
+    add("--nats", metavar="PATH", type=program, default=shutil.which("nats-server"), help="NATS; nats-sync needs 2.10")
     add("--rabbitmq", metavar="PATH", type=program, default=shutil.which("rabbitmq-server"), help="RabbitMQ 4")
+    add("--tsung", metavar="PATH", type=program, default=shutil.which("tsung"), help="Tsung 1.7, for the table tsung")
     options = parser.parse_args()
     if options.noise and not options.before:
         parser.error("--noise requires --before")
@@ -87,6 +96,8 @@ def parse_options() -> argparse.Namespace:
         first, *others = (options.only or BROKERS[table]).split(",")
         if unknown := {first, *others} - set(VARIANTS):
             parser.error(f"unknown broker: {', '.join(sorted(unknown))}")
+        if table == "tsung" and not options.tsung:
+            parser.error("Tsung was not found: install the package tsung, or set --tsung")
         if matching := [row for row in rows[table] if options.rows in row.name]:
             options.tables[table] = [first, *earlier, *others], matching
     if not options.tables:
@@ -156,8 +167,10 @@ def main() -> bool:
     os.sched_setaffinity(0, {LOAD_CPU})
     described = describe(names, options)
     method = f"Medians. Runs per broker: {options.runs}. Samples per run: {options.samples} of {options.seconds} s."
+    if {"open", "enterprise"} & set(options.tables):
+        method += " The Open MQTT Benchmark Suite itself measures for 30 minutes."
     if "open" in options.tables:
-        method += " The Open MQTT Benchmark Suite itself measures for 30 minutes, and connects 100 clients per second."
+        method += " Its basic set connects 100 clients per second."
     print(f"\n{method}")
     results = []
     for table, (brokers, rows) in options.tables.items():

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from ..brokers import Broker, Certificate, Dunlin, Mosquitto, Nats, RabbitMq, cluster, private_file, unlimited
-from ..processes import HOST, free_port
+from ..processes import HOST, free_port, output
 from .scenarios import Row
 
 # Unacknowledged deliveries per consumer. This is the default of Dunlin and NATS, and the others are raised to it.
@@ -89,8 +89,10 @@ def nats_users(row: Row) -> str:
 
 
 def nats(setup: Setup, jetstream: tuple[str, ...] = ()) -> list[Broker]:
-    # With the default timeout, NATS disconnects publishers when it falls behind.
-    mqtt, common = [f"stream_replicas: {setup.row.nodes}", 'js_api_timeout: "60s"'], []
+    mqtt, common = [f"stream_replicas: {setup.row.nodes}"], []
+    # With the default timeout, NATS disconnects publishers when it falls behind. Debian 12's NATS lacks the setting.
+    if b"v2.9." not in output(setup.program, "--version"):
+        mqtt.append('js_api_timeout: "60s"')
     if tls := setup.certificate:
         mqtt.append(f'tls {{ cert_file: "{tls.file}", key_file: "{tls.key}", timeout: 10 }}')
         common.append(nats_users(setup.row))

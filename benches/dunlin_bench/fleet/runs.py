@@ -13,6 +13,7 @@ from ..command import RELEASE
 from ..processes import HOST, Failure, Process, cpu_nanoseconds, process_tree, proportional_bytes
 from ..report import Report
 from ..samples import Reports
+from . import tsung
 from .brokers import Setup, Variant
 from .scenarios import CONNECTIONS, PASSWORD_PREFIX, USER_PREFIX, Row
 
@@ -39,6 +40,9 @@ def measure(variant: Variant, row: Row, options: argparse.Namespace) -> Report:
                     node.wait_until_ready()
             for node in nodes:
                 wait_until_ready(node, setup, options.load)
+            if row.tsung_pairs:
+                run["samples"].append(tsung.measure(nodes[0], setup.directory, row.tsung_pairs, options))
+                return run
             command = load_command(options.load, nodes[0], setup, arguments(row, nodes, options))
             load = Process(command, setup.directory / "load.log", stdout=subprocess.PIPE, has_session=False)
             stack.enter_context(load)

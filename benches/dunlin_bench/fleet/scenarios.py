@@ -11,6 +11,8 @@ USER_PREFIX, PASSWORD_PREFIX = "client-", "password-"
 BROKERS = {
     "fleet": "dunlin,mosquitto,nats,nats-sync,rabbitmq",
     "open": "dunlin,mosquitto,nats,rabbitmq",
+    "enterprise": "dunlin,mosquitto,nats",
+    "tsung": "dunlin,mosquitto",
     "pairs": "dunlin,bare",
 }
 
@@ -37,6 +39,8 @@ class Row:
     devices: int = 0
     # Whether all publishers use the first node, and all subscribers the second.
     is_one_way: bool = False
+    # If Tsung generates the load, its number of pairs. Each sends one message per second.
+    tsung_pairs: int = 0
 
     @property
     def has_traffic(self) -> bool:
@@ -56,6 +60,17 @@ def traffic(pattern: str, publishers: int, subscribers: int, more: str) -> str:
     return f"traffic --qos=1 --pattern={pattern} --publishers={publishers} --subscribers={subscribers} {more}"
 
 
+def enterprise() -> list[Row]:
+    """The scale factors keep the rates within one CPU, and the clients within 20,000 open files."""
+    shared = traffic("shared", 5000, 50, "--payload=16 --rate=5000 --mqtt=5")
+    return [
+        Row("1/100: 10000 connections, 5000/s", f"idle --connections={CONNECTIONS} --no-subscribe --rate=5000", 5000),
+        Row("1/5: fan-out, 5 to 1000, 50/s", traffic("wildcard", 5, 1000, "--payload=16 --rate=50"), 50_000),
+        Row("1/10: 5000 pairs, 5000/s", traffic("pairs", 5000, 5000, "--payload=16 --rate=5000"), 5000),
+        Row("1/10: shared group, 5000 to 50, 5000/s", shared, 5000),
+    ]
+
+
 def tables(devices: int, connect_rate: int) -> dict[str, list[Row]]:
     login = f"--numbered-users --username={USER_PREFIX} --password={PASSWORD_PREFIX}"
     fleet = traffic("fleet", devices, CONSUMERS, f"--rate={devices} --persistent --json-payload {login}")
@@ -72,6 +87,8 @@ def tables(devices: int, connect_rate: int) -> dict[str, list[Row]]:
             Row("1000 pairs, 1000/s", traffic("pairs", 1000, 1000, "--payload=16 --rate=1000"), 1000),
             Row("shared group, 1000 to 5, 1000/s", traffic("shared", 1000, 5, "--payload=16 --rate=1000"), 1000),
         ],
+        "enterprise": enterprise(),
+        "tsung": [Row(f"{it} pairs, {it}/s", "", tsung_pairs=it) for it in (1000, 5000)],
         "pairs": [
             Row("1000 clean pairs, 5000/s", traffic("pairs", 1000, 1000, "--rate=5000"), 5000),
             Row("100 clean pairs, full load", traffic("pairs", 100, 100, "--window=15")),

@@ -3,7 +3,7 @@
 from ..report import Report, figure, median, number, print_table
 from .scenarios import Row
 
-# Headings and paths in a sample. The first figure is the CPU time, and the second the achieved rate.
+# Headings and paths in a sample. The first figure is the CPU time, and the second what was achieved.
 TRAFFIC = {
     "CPU us/message": "broker_cpu_us",
     "deliveries/s": "deliveries_per_second",
@@ -18,6 +18,12 @@ CONNECTIONS = {
     "p50 us": "connack.p50_us",
     "p99 us": "connack.p99_us",
     "bytes/connection": "connection_bytes",
+}
+TSUNG = {
+    "CPU us/delivery": "broker_cpu_us",
+    "published": "published",
+    "acknowledged": "acknowledged",
+    "received": "received",
 }
 # A broker that achieves less than this share of the rate does not keep up.
 MIN_SHARE = 0.95
@@ -34,7 +40,7 @@ def total(runs: list[Report], key: str) -> str:
 
 
 def print_row(row: Row, results: dict[str, list[Report]]) -> None:
-    figures = TRAFFIC if row.has_traffic else CONNECTIONS
+    figures = TSUNG if row.tsung_pairs else TRAFFIC if row.has_traffic else CONNECTIONS
     totals = ["MiB", "lost", "repeated"] if row.has_traffic else []
     first = next(iter(results))
     lines = [["", "samples", *figures, *totals, f"CPU of {first} / this"]]
@@ -49,7 +55,7 @@ def print_row(row: Row, results: dict[str, list[Report]]) -> None:
         reference, own = cpu[first], cpu[name]
         lines.append([*cells, f"{reference / own:.2f}" if reference and own else "-"])
         if rate is not None and rate < MIN_SHARE * row.rate:
-            notes.append(f"{name}: does not keep up with {row.rate}/s")
+            notes.append(f"{name}: does not keep up with {row.rate}/s, and reaches {rate:.0f}/s")
         notes += [f"{name}: {run['error']}" for run in runs if "error" in run]
     print_table(lines)
     for note in dict.fromkeys(notes):
