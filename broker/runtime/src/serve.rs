@@ -36,12 +36,12 @@ pub fn run(request: ConfigRequest) -> Result<(), Error> {
     let log = logging::start(&initial.loaded.config.logging, None)?;
     if is_store_copier_process() {
         let outcome = run_store_copier_process(initial.loaded);
-        log.flush();
+        logging::flush();
         return outcome.map_err(|error| ClusterError::CopyBack(error).into());
     }
     initial.log_problems();
     let outcome = run_broker(&request, initial, &log, None, Preload::default());
-    log.flush();
+    logging::flush();
     outcome
 }
 
@@ -68,7 +68,7 @@ fn run_failover_instance(request: &ConfigRequest) -> Result<(), Error> {
         run_broker(request, loaded.into(), &log, Some(parent), preload)
     });
     let outcome = outcome.or_else(end_failover_instance);
-    log.flush();
+    logging::flush();
     outcome
 }
 

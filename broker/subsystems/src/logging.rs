@@ -6,8 +6,8 @@ mod writer;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use dunlin_config::{LogDestination, LogFormat, LogLevel, LoggingConfig};
@@ -27,11 +27,13 @@ pub struct LogError(io::Error);
 /// Maximum time to write the last log lines when the process exits.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Writer of the process's global subscriber. Not set if the log is off.
+static WRITER: OnceLock<LogWriter> = OnceLock::new();
+
 /// Controls the log of a running broker. Clones control the same log.
 #[derive(Clone)]
 pub struct LogHandle {
     log: Arc<LogSubscriber>,
-    lines: Option<LogWriter>,
     /// Whether to reopen the log file before the next write.
     reopen: Arc<AtomicBool>,
 }
@@ -46,13 +48,6 @@ impl LogHandle {
     /// Reopens the log file before the next line is written. Call this after log rotation has moved the file.
     pub fn reopen(&self) {
         self.reopen.store(true, Ordering::Relaxed);
-    }
-
-    /// Waits briefly until the last log lines are written. Call this before the process exits.
-    pub fn flush(&self) {
-        if let Some(lines) = &self.lines {
-            lines.flush(FLUSH_TIMEOUT);
-        }
     }
 }
 
@@ -125,8 +120,19 @@ pub fn start(logging: &LoggingConfig, instance: Option<&str>) -> Result<LogHandl
         },
     ));
     // Setting the subscriber fails if another broker in the same process, as in tests, has already set one.
-    let _ = tracing::subscriber::set_global_default(log.clone());
-    Ok(LogHandle { log, lines, reopen })
+    if tracing::subscriber::set_global_default(log.clone()).is_ok()
+        && let Some(lines) = lines
+    {
+        let _ = WRITER.set(lines);
+    }
+    Ok(LogHandle { log, reopen })
+}
+
+/// Waits briefly until the last log lines are written. Call this before the process exits or replaces itself.
+pub fn flush() {
+    if let Some(lines) = WRITER.get() {
+        lines.flush(FLUSH_TIMEOUT);
+    }
 }
 
 /// Writes warnings and errors to stderr. Used by commands such as `dunlin check`.
@@ -210,5 +216,27 @@ impl io::Write for LogFile {
 
     fn flush(&mut self) -> io::Result<()> {
         self.file.as_mut().map_or(Ok(()), File::flush)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flush_writes_the_lines_that_wait_for_the_next_write() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("log");
+        let logging = LoggingConfig {
+            destination: LogDestination::File(path.clone()),
+            ..LoggingConfig::default()
+        };
+        start(&logging, None).unwrap();
+        // The second line is logged during the pause after the first one.
+        for line in ["the first line", "the last line"] {
+            tracing::warn!("{line}");
+            flush();
+            assert!(std::fs::read_to_string(&path).unwrap().contains(line));
+        }
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use dunlin_config::LoadedConfig;
 use dunlin_node::{Node, has_instance_setting_changed, retire};
+use dunlin_subsystems::logging;
 
 use crate::error::ClusterError;
 
@@ -42,11 +43,13 @@ pub fn rejoin(loaded: &LoadedConfig) -> Result<(), ClusterError> {
 
 /// Ends a failover instance, which its parent then starts again.
 pub fn exit_for_restart() {
+    logging::flush();
     std::process::exit(1);
 }
 
 /// Replaces this process with a new instance of the same program.
 pub fn restart_process() {
+    logging::flush();
     let error = Command::new("/proc/self/exe")
         .args(std::env::args_os().skip(1))
         .exec();
