@@ -14,7 +14,7 @@ use dunlin_config::{LogDestination, LogFormat, LogLevel, LoggingConfig};
 use parking_lot::Mutex;
 use tracing::level_filters::LevelFilter;
 use tracing::span::{Attributes, Id, Record};
-use tracing::{Event, Level, Metadata, Subscriber};
+use tracing::{Event, Metadata, Subscriber};
 
 use format::LineFormat;
 use writer::LogWriter;
@@ -115,7 +115,7 @@ pub fn start(logging: &LoggingConfig, instance: Option<&str>) -> Result<LogHandl
                 if let Some(name) = &instance {
                     format.append_field(&mut line, "failover_instance", name);
                 }
-                lines.push(&line, *event.metadata().level() == Level::ERROR);
+                lines.push(&line, *event.metadata().level());
             }
         },
     ));

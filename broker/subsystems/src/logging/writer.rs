@@ -6,6 +6,7 @@ use std::thread::Builder;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
+use tracing::Level;
 
 /// Maximum size in bytes of the queued log lines. Further lines are dropped and counted.
 const MAX_QUEUED_BYTES: usize = 1024 * 1024;
@@ -93,10 +94,13 @@ impl LogWriter {
     }
 
     /// Queues a log line. If the line is an error, waits briefly until it is written.
-    pub fn push(&self, line: &str, is_error: bool) {
+    pub fn push(&self, line: &str, level: Level) {
         self.add(line.as_bytes());
-        if is_error {
+        if level == Level::ERROR {
             self.flush(ERROR_FLUSH_TIMEOUT);
+        } else if level == Level::WARN {
+            // A warning may announce that the process replaces itself, which discards the queued lines.
+            self.0.end_pause(&mut self.0.state.lock());
         }
     }
 
@@ -187,16 +191,18 @@ mod tests {
     }
 
     #[test]
-    fn first_lines_errors_and_full_batches_do_not_wait_for_the_interval() {
+    fn first_lines_errors_warnings_and_full_batches_do_not_wait_for_the_interval() {
         let reader = Reader::default();
         let lines = LogWriter::with_interval(reader.clone(), 100 * TIMEOUT).unwrap();
-        lines.push("a", false);
+        lines.push("a", Level::INFO);
         reader.expect_bytes(1);
-        lines.push("b", false);
-        lines.push("c", true);
+        lines.push("b", Level::INFO);
+        lines.push("c", Level::ERROR);
         reader.expect_bytes(3);
+        lines.push("d", Level::WARN);
+        reader.expect_bytes(4);
         lines.add(&[b'x'; BATCH_BYTES]);
-        reader.expect_bytes(3 + BATCH_BYTES);
+        reader.expect_bytes(4 + BATCH_BYTES);
     }
 
     #[test]
