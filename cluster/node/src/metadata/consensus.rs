@@ -176,7 +176,9 @@ impl Consensus {
         let timeout = elections::timeout_ticks(&self.raw);
         self.raw.raft.set_randomized_election_timeout(timeout);
         self.raw.tick();
-        self.has_heartbeat |= self.is_leader() && self.raw.raft.heartbeat_elapsed() == 0;
+        if self.is_leader() && self.raw.raft.heartbeat_elapsed() == 0 {
+            self.has_heartbeat = true;
+        }
         self.catch_up.tick();
         self.continue_successor_election();
     }
@@ -295,7 +297,9 @@ impl Consensus {
                 self.heartbeats
                     .limit_commit_index(&mut self.raw.raft, &mut message);
                 drop(self.raw.step(message));
-                self.has_heartbeat |= self.leader() == Some(from);
+                if self.leader() == Some(from) {
+                    self.has_heartbeat = true;
+                }
             }
             MessageType::MsgAppendResponse => {
                 progress::reset_progress_if_follower_lost_entries(&mut self.raw.raft, &message);
