@@ -29,6 +29,11 @@ impl CommitInFlight {
         self.complete_and_get_queued();
     }
 
+    /// Returns whether the records are reported as committed.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.committed.reached() >= self.position
+    }
+
     /// Completes the commit if no other thread has. Returns the urgency of the records that were queued at its end.
     pub(crate) fn complete_and_get_queued(&self) -> Option<Urgency> {
         *self.queued_at_end.get_or_init(|| {

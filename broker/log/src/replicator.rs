@@ -33,8 +33,8 @@ pub trait Replicator: Send + Sync + 'static {
     fn request_sync(&self, _end: LogOffset) {}
 
     /// Asks the replicator to [complete](CommitInFlight::complete) `commit` as soon as [`Replicator::wait_replicated`]
-    /// would return `true` for `end`. Must not block. The log still calls that method before its next batch, but up to
-    /// [`Options::commit_delay`](crate::Options::commit_delay) later, and then completes the commit if necessary.
+    /// would return `true` for `end`. Must not block. If the commit isn't complete before the next batch, at most
+    /// [`Options::commit_delay`](crate::Options::commit_delay) later, the log calls that method and completes it.
     fn complete_when_replicated(&self, _end: LogOffset, _commit: Arc<CommitInFlight>) {}
 
     /// Returns `true` once everything up to `end` was replicated, or if the log should no longer wait for the replica.

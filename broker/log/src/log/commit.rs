@@ -202,7 +202,10 @@ impl Log {
     /// [`CommitOutcome::Nothing`] if there is no such commit, or if it is not replicated yet.
     fn finish_commit(&self, committer: &mut Committer) -> CommitOutcome {
         let writer = &committer.writer;
-        let replicated = committer.in_flight.take_if(|_| writer.wait_replicated());
+        // A follower that has joined since the completion may still lack the commit. Only the next one waits for it.
+        let replicated = committer
+            .in_flight
+            .take_if(|commit| commit.is_complete() || writer.wait_replicated());
         let Some(commit) = replicated else {
             return CommitOutcome::Nothing;
         };

@@ -305,6 +305,22 @@ fn a_replicator_gets_one_synced_commit_at_a_time() {
 }
 
 #[test]
+fn a_completed_commit_does_not_wait_for_the_replica_again() {
+    let (log, _) = open(MemoryDisk::default(), options()).unwrap();
+    // The replicator never confirms, as if a new follower joined right after the completion.
+    let (_, commits) = hand_over_commits(&log);
+    let first = log.append(b"first", Urgency::Now).position;
+    assert!(!log.commit().unwrap());
+    commits.try_recv().unwrap().complete();
+    assert!(log.commit().unwrap());
+
+    let second = log.append(b"second", Urgency::Now).position;
+    assert!(!log.commit().unwrap());
+    assert_eq!(log.watermark(CommitStage::Synced).reached(), second.0);
+    assert_eq!(log.committed(), first);
+}
+
+#[test]
 fn a_log_that_is_behind_completes_its_commit_itself() {
     let options = Options {
         buffer_bytes: 1000,
