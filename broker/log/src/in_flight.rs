@@ -1,10 +1,12 @@
 //! A commit between the sync of its batches and their replication.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use parking_lot::Mutex;
 
+use crate::batch::Batch;
 use crate::queue::{Queue, Urgency};
 use crate::stats::Counters;
 use crate::watermark::Watermark;
@@ -14,6 +16,10 @@ pub struct CommitInFlight {
     /// Position of the last batch of the commit.
     pub(crate) position: u64,
     pub(crate) records: u32,
+    /// The last batch, unless its sync was deferred. It counts towards `buffered` until the commit is completed.
+    pub(crate) batch: Mutex<Option<Batch>>,
+    /// Value of [`Log::buffered_bytes`](crate::Log::buffered_bytes).
+    pub(crate) buffered: Arc<AtomicUsize>,
     /// Time at which [`Log::run`](crate::Log::run) began the commit. `None` for other callers, which read no clock.
     pub(crate) start: Option<Instant>,
     pub(crate) committed: Arc<Watermark>,
@@ -41,7 +47,15 @@ impl CommitInFlight {
             if let Some(start) = self.start {
                 self.counters.commit_times.record_shared(start.elapsed());
             }
-            // The watermark comes first, because the committer thread checks it under the queue's lock before it sleeps.
+            // Tasks that wait for room in the buffer must find it when they are woken, or they wait for another commit.
+            let batch = self.batch.lock().take();
+            if let Some(batch) = batch {
+                let mut queue = self.queue.lock();
+                queue.release(batch);
+                self.buffered.store(queue.bytes(), Ordering::Relaxed);
+            }
+            // The watermark precedes `finish_commit`, because the committer thread checks it under the queue's lock
+            // before it sleeps.
             self.committed.advance(self.position);
             self.queue.lock().finish_commit()
         })

@@ -46,7 +46,7 @@ pub struct Log {
     /// Wakes the committer thread, which writes and syncs appended records.
     pub(crate) wake_committer: Condvar,
     /// Bytes appended but not yet committed.
-    buffered: AtomicUsize,
+    buffered: Arc<AtomicUsize>,
     appended: AtomicU64,
     // State of the thread that commits. Locked while a batch is written and synced, so that batches are written one at
     // a time.
@@ -128,7 +128,7 @@ impl Log {
             found,
             queue: Arc::new(Mutex::new(queue)),
             wake_committer: Condvar::new(),
-            buffered: AtomicUsize::new(0),
+            buffered: Arc::default(),
             appended: AtomicU64::new(position),
             stages: [(); 3].map(|()| Arc::new(Watermark::new(position))),
             space: SpaceStatus::default(),

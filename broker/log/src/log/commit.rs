@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-use parking_lot::MutexGuard;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Log;
 use super::committer::{CommitOutcome, Committer};
@@ -163,6 +163,8 @@ impl Log {
         let commit = Arc::new(CommitInFlight {
             position,
             records: committer.writer.take_synced_records(),
+            batch: Mutex::new(committer.written.take()),
+            buffered: self.buffered.clone(),
             start,
             committed: self.stages[CommitStage::Committed as usize].clone(),
             counters: self.counters.clone(),
@@ -175,9 +177,8 @@ impl Log {
 
     /// Lets the replicator complete a commit, so that the replica's response needn't wake the committer thread.
     fn try_hand_over(&self, committer: &Committer, commit: Arc<CommitInFlight>) -> bool {
-        // Tasks that wait for room in the buffer must find it when they are woken, and only `finish_commit` makes room.
         let replicator = &committer.writer.replicator;
-        if !replicator.is_set() || self.is_behind() {
+        if !replicator.is_set() {
             return false;
         }
         replicator.complete_when_replicated(committer.writer.offset_at_end(), commit);
@@ -209,7 +210,6 @@ impl Log {
         let Some(commit) = replicated else {
             return CommitOutcome::Nothing;
         };
-        self.recycle_written_batch_if_any(committer.written.take());
         let queued = commit.complete_and_get_queued();
         CommitOutcome::Written { queued }
     }

@@ -12,7 +12,7 @@ pub(super) struct Committer {
     pub writer: Writer,
     /// A batch that didn't fit on the disk and has to be written again.
     pub pending_write: Option<Batch>,
-    /// The last written batch, until it is committed or deferred.
+    /// The last written batch, until it is synced or deferred.
     pub written: Option<Batch>,
     /// The commit of the synced batches, until the log has seen that they are replicated. No batch is written meanwhile.
     pub in_flight: Option<Arc<CommitInFlight>>,

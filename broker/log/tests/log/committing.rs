@@ -321,17 +321,32 @@ fn a_completed_commit_does_not_wait_for_the_replica_again() {
 }
 
 #[test]
-fn a_log_that_is_behind_completes_its_commit_itself() {
-    let options = Options {
-        buffer_bytes: 1000,
-        ..options()
-    };
-    let (log, _) = open(MemoryDisk::default(), options).unwrap();
-    let (replicator, commits) = hand_over_commits(&log);
-    replicator.confirmed.0.store(true, Ordering::Relaxed);
-    log.append(&[1; 2000], Urgency::Now);
-    assert!(log.commit().unwrap());
-    assert!(commits.try_recv().is_err());
+fn a_task_that_a_commit_wakes_finds_room_in_the_buffer() {
+    /// Waker that reports whether the log is behind at the moment of the wake-up.
+    struct Probe(Arc<Log>, mpsc::Sender<bool>);
+    impl Wake for Probe {
+        fn wake(self: Arc<Self>) {
+            self.1.send(self.0.is_behind()).unwrap();
+        }
+    }
+    // The buffer fills up before the commit, or during its replication.
+    for (bytes_before, bytes_during) in [(2000, 1), (600, 600)] {
+        let options = Options {
+            buffer_bytes: 1000,
+            ..options()
+        };
+        let log = Arc::new(open(MemoryDisk::default(), options).unwrap().0);
+        let (_, commits) = hand_over_commits(&log);
+        let position = log.append(&vec![1; bytes_before], Urgency::Now).position;
+        assert!(!log.commit().unwrap());
+        log.append(&vec![2; bytes_during], Urgency::Now);
+        assert!(log.is_behind());
+        let (sender, was_behind) = mpsc::channel();
+        let waker = Waker::from(Arc::new(Probe(log.clone(), sender)));
+        assert!(log.wake_at(position, &waker));
+        commits.try_recv().unwrap().complete();
+        assert_eq!(was_behind.try_recv(), Ok(false));
+    }
 }
 
 #[test]
