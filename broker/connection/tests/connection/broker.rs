@@ -28,6 +28,8 @@ use tokio::time::timeout;
 pub struct ManualStore {
     recorded: AtomicU64,
     committed: AtomicU64,
+    /// Position of the last recorded message.
+    last_message: AtomicU64,
     busy: AtomicBool,
     /// Topics and payloads of the wills that were recorded with sessions.
     pub wills: Mutex<Vec<[Vec<u8>; 2]>>,
@@ -37,8 +39,16 @@ pub struct ManualStore {
 impl ManualStore {
     /// Commits all recorded changes.
     pub fn commit(&self) {
-        let recorded = self.recorded.load(Ordering::SeqCst);
-        self.committed.store(recorded, Ordering::SeqCst);
+        self.commit_up_to(self.recorded.load(Ordering::SeqCst));
+    }
+
+    /// Commits the changes that were recorded before the last message.
+    pub fn commit_before_last_message(&self) {
+        self.commit_up_to(self.last_message.load(Ordering::SeqCst) - 1);
+    }
+
+    fn commit_up_to(&self, position: u64) {
+        self.committed.fetch_max(position, Ordering::SeqCst);
         let waiting = std::mem::take(&mut *self.waiting.lock().unwrap());
         waiting.into_iter().for_each(Waker::wake);
     }
@@ -60,10 +70,12 @@ impl Store for ManualStore {
     }
 
     fn record(&self, changes: &[Change<'_>], _: Urgency) -> Commit {
+        let position = self.recorded.fetch_add(1, Ordering::SeqCst) + 1;
         for change in changes {
             match change {
                 Change::Published { message, .. } => {
                     message.set_id(MessageId::from_u64(1).unwrap());
+                    self.last_message.store(position, Ordering::SeqCst);
                 }
                 Change::SessionCreated { will, .. } | Change::SessionResumed { will, .. } => {
                     let will = will
@@ -74,7 +86,7 @@ impl Store for ManualStore {
                 _ => {}
             }
         }
-        Commit(self.recorded.fetch_add(1, Ordering::SeqCst) + 1)
+        Commit(position)
     }
 
     fn last_recorded_log_position(&self) -> Commit {

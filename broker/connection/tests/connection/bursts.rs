@@ -1,17 +1,19 @@
 //! Messages with the same topic that arrive together, and take a shortcut through the broker.
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use dunlin_codec::Qos;
 use dunlin_metrics::Counter;
 use dunlin_session::ServerOptions;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::{LocalSet, yield_now};
 use tokio::time::timeout;
 
-use crate::broker::{Broker, RESPONSE_TIMEOUT, read};
-use crate::turns::{SUBACK, SUBSCRIBE, connect};
+use crate::broker::{Broker, RESPONSE_TIMEOUT, assert_nothing_received, read};
+use crate::durable;
+use crate::turns::{SUBACK, SUBSCRIBE, connect, yield_until};
 
 const COUNT: u8 = 20;
 
@@ -232,6 +234,77 @@ async fn mqtt_4_3_3_10_messages_with_qos_2_are_delivered_once() {
             read(&mut subscriber, 8).await,
             [0x34, 6, 0, 1, b't', 0, 8, 2]
         );
+    };
+    LocalSet::new().run_until(run).await;
+}
+
+/// PUBLISH that waits for no commit. A burst begins at the second packet of a write, so all packets behind this one can
+/// be part of it.
+const OPENER: [u8; 6] = [0x30, 4, 0, 1, b't', 0];
+
+/// Sends [`OPENER`] and `packets` in one write, and checks that `acks` arrive only after the commit of their messages.
+async fn assert_acks_after_commit(
+    broker: &Broker,
+    publisher: &mut TcpStream,
+    packets: &[u8],
+    acks: &[u8],
+) {
+    let packets = [&OPENER[..], packets].concat();
+    publisher.write_all(&packets).await.unwrap();
+    yield_until(|| broker.metrics.total(Counter::PublishesReceived) > 1).await;
+    assert_nothing_received(publisher).await;
+
+    broker.store.commit_before_last_message();
+    let mut received = Vec::new();
+    let reading = publisher.read_to_end(&mut received);
+    assert!(timeout(Duration::from_millis(50), reading).await.is_err());
+    assert!(received.len() < acks.len(), "{received:x?}");
+
+    broker.store.commit();
+    let rest = read(publisher, acks.len() - received.len()).await;
+    assert_eq!([received, rest].concat(), acks);
+}
+
+#[tokio::test]
+async fn a_burst_for_a_persistent_session_is_acknowledged_in_order_after_its_commit() {
+    let run = async {
+        for (qos, publish_byte, ack_byte) in [(1, 0x32, 0x40), (2, 0x34, 0x50)] {
+            let broker = broker_with_window();
+            let mut subscriber = durable::subscriber(&broker, b's', qos).await;
+            let mut publisher = broker.client(&connect(b'p')).await;
+            let sent: Vec<u8> = (1..=COUNT)
+                .flat_map(|id| [publish_byte, 6, 0, 1, b't', 0, id, id])
+                .collect();
+            let acks = with_ids(1..=COUNT, &[ack_byte, 2], &[]);
+            assert_acks_after_commit(&broker, &mut publisher, &sent, &acks).await;
+            assert_eq!(read(&mut subscriber, OPENER.len()).await, OPENER);
+            assert_eq!(read(&mut subscriber, sent.len()).await, sent, "QoS {qos}");
+        }
+    };
+    LocalSet::new().run_until(run).await;
+}
+
+#[tokio::test]
+async fn mqtt_4_3_3_10_a_persistent_session_gets_a_message_that_a_burst_repeats_once() {
+    let run = async {
+        for is_publisher_persistent in [false, true] {
+            let broker = broker_with_window();
+            let mut subscriber = durable::subscriber(&broker, b's', 2).await;
+            let mut publisher = if is_publisher_persistent {
+                durable::client(&broker, b'p').await
+            } else {
+                broker.client(&connect(b'p')).await
+            };
+            let publish = |id: u8| [0x34, 6, 0, 1, b't', 0, id, id];
+            let ids = [1_u8, 2, 2, 3, 1, 4];
+            let packets: Vec<u8> = ids.into_iter().flat_map(publish).collect();
+            let pubrecs: Vec<u8> = ids.into_iter().flat_map(|id| [0x50, 2, 0, id]).collect();
+            assert_acks_after_commit(&broker, &mut publisher, &packets, &pubrecs).await;
+            assert_eq!(read(&mut subscriber, OPENER.len()).await, OPENER);
+            let expected: Vec<u8> = (1..=4).flat_map(publish).collect();
+            assert_eq!(read(&mut subscriber, expected.len()).await, expected);
+            assert_nothing_received(&mut subscriber).await;
+        }
     };
     LocalSet::new().run_until(run).await;
 }
