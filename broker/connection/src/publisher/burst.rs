@@ -42,6 +42,11 @@ impl Publisher {
         topic: TopicName<'_>,
         burst: Burst<'p>,
     ) -> Option<Burst<'p>> {
+        // A tenant's clients have a mount point, with which no topic counts as permitted in advance.
+        debug_assert!(
+            client.rates.tenant().is_none(),
+            "a burst would bypass the storage quota of its tenant"
+        );
         // The store records the packet ID of a QoS 2 message from a persistent session together with the message.
         let has_stored_packet_ids = burst.qos == Qos::ExactlyOnce && client.session.is_stored();
         if client.is_node()
