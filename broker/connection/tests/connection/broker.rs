@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use dunlin_auth::AccessPolicy;
 use dunlin_connection::{
-    AdmissionLimits, Admissions, ConnectionLimits, ListenerContext, NewConnection,
-    PreAuthenticated, Worker, WorkerSettings, serve,
+    AdmissionLimits, Admissions, ConnectionLimits, Feeds, ListenerContext, NewConnection,
+    PreAuthenticated, SessionLocator, Worker, WorkerSettings, serve,
 };
 use dunlin_journal::Change;
 use dunlin_metrics::Registry;
@@ -31,6 +31,8 @@ pub struct ManualStore {
     /// Position of the last recorded message.
     last_message: AtomicU64,
     busy: AtomicBool,
+    /// Whether queues can be declared. Their messages must stay in memory, because nothing loads a backlog.
+    supports_feeds: bool,
     /// Topics and payloads of the wills that were recorded with sessions.
     pub wills: Mutex<Vec<[Vec<u8>; 2]>>,
     waiting: Mutex<Vec<Waker>>,
@@ -67,6 +69,10 @@ impl Store for ManualStore {
 
     fn is_busy(&self) -> bool {
         self.busy.load(Ordering::SeqCst)
+    }
+
+    fn has_backlogs(&self) -> bool {
+        self.supports_feeds
     }
 
     fn record(&self, changes: &[Change<'_>], _: Urgency) -> Commit {
@@ -155,16 +161,36 @@ impl Broker {
     }
 
     pub fn with_settings(access: AccessPolicy, clock: Clock, settings: Settings) -> Self {
+        Self::assemble(access, clock, settings, None, None)
+    }
+
+    /// Starts a broker that accepts relayed connections, and whose clients can consume `feeds`.
+    pub fn in_cluster(locator: Arc<dyn SessionLocator>, feeds: Feeds) -> Self {
+        let access = AccessPolicy::allow_all();
+        let settings = Settings::default();
+        Self::assemble(access, Clock::start(), settings, Some(locator), Some(feeds))
+    }
+
+    fn assemble(
+        access: AccessPolicy,
+        clock: Clock,
+        settings: Settings,
+        session_locator: Option<Arc<dyn SessionLocator>>,
+        feeds: Option<Feeds>,
+    ) -> Self {
         let metrics = Arc::new(Registry::default());
-        let store = Arc::new(ManualStore::default());
+        let store = Arc::new(ManualStore {
+            supports_feeds: feeds.is_some(),
+            ..ManualStore::default()
+        });
         let router = Router::new(settings, clock, store.clone(), metrics.clone());
         let worker = Worker::new(WorkerSettings {
-            feeds: dunlin_connection::Feeds::default(),
+            feeds: feeds.unwrap_or_default(),
             number: 0,
             clock,
             router: router.clone(),
             counters: metrics.register_thread(),
-            session_locator: None,
+            session_locator,
             traces: Arc::default(),
             spans: None,
         });

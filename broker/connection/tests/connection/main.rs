@@ -13,6 +13,7 @@ mod large_fan_outs;
 mod lease;
 mod mount_points;
 mod node_refusals;
+mod parking;
 mod permission;
 mod rate_limits;
 mod reauthentication;
