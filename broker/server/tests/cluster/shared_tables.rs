@@ -10,6 +10,11 @@ use rustix::process::Pid;
 use crate::failover::{WAIT, expect_even_replicas, follower, instances, resume};
 use crate::nodes::{connect_persistent, three_nodes_with};
 
+/// Returns 7,000 filters below a client ID.
+fn filters_of(client_id: &str) -> Vec<String> {
+    Vec::from_iter((0..7_000).map(|number| format!("{client_id}/{number}")))
+}
+
 /// Creates a persistent session with 7,000 filters below its client ID.
 fn create_session(node: &Daemon, client_id: &str) {
     let (mut client, _) = connect_persistent(node, client_id);
@@ -17,8 +22,7 @@ fn create_session(node: &Daemon, client_id: &str) {
         qos: Qos::AtLeastOnce,
         ..SubscriptionOptions::default()
     };
-    let filters = Vec::from_iter((0..7_000).map(|number| format!("{client_id}/{number}")));
-    for filters in filters.chunks(500) {
+    for filters in filters_of(client_id).chunks(500) {
         let list = Vec::from_iter(filters.iter().map(|filter| (filter.as_str(), options)));
         let reasons = client.subscribe_all(&list, Properties::EMPTY);
         let granted = ReasonCode::granted(Qos::AtLeastOnce);
@@ -67,6 +71,15 @@ fn filters_are_shared_during_a_failover_and_stay_changeable() {
     client.publish("parent/3", b"y", Qos::AtLeastOnce);
     publisher.expect_message("parent/3", b"y");
     client.disconnect();
+
+    // The tables become too small to start sharing, but the instance only releases its image for another one.
+    for filters in filters_of("parent").chunks(500) {
+        publisher.unsubscribe(&Vec::from_iter(filters.iter().map(String::as_str)));
+    }
+    WAIT.until("both processes have only a new image", || {
+        let current = shared_memory(parent.pid());
+        current.len() == 1 && current != image && shared_memory(instances(parent)[0]) == current
+    });
 
     failed.start_again();
     WAIT.until("the memory is released", || {
