@@ -12,7 +12,9 @@ use super::{Metadata, TICK};
 use crate::metadata::handle::MetadataEvent;
 use crate::metadata::lease::MIN_LONG_LEASE;
 
-/// Ticks without activity before a node is quiet. Timeouts that activity starts, such as those of lanes, end earlier.
+/// Ticks without activity before a node is quiet. The timeout for confirming small messages ends earlier, unless large
+/// ones are unconfirmed. Timeouts for those grow with their size, and can last longer. They still count each tick, but
+/// end up to 400 ms late.
 const IDLE_TICKS_BEFORE_QUIET: u32 = 40;
 
 /// Time without a frame from a member after which the leader is not quiet. Far shorter than [`MIN_LONG_LEASE`], so no
