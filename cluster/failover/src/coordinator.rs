@@ -102,7 +102,7 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
         loop {
             let changed = self.node.members_changed();
             let poll = self.node.ticks().next_poll(IDLE_INTERVAL);
-            let Some(view) = self.node.view().await else {
+            let Some(view) = self.node.periodic_view().await else {
                 return;
             };
             reader.set_awaited(&view.awaited_replicas);

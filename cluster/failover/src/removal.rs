@@ -114,7 +114,7 @@ pub async fn complete_removal(node: &Node, leaving: NodeId) -> Result<bool, Prop
 /// leader.
 pub(crate) async fn complete_removals(node: Arc<Node>) {
     let mut removable_since = BTreeMap::new();
-    while let Some(view) = node.view().await {
+    while let Some(view) = node.periodic_view().await {
         let is_leader = view.is_up && view.leader == Some(view.me);
         let is_removable = |id: &NodeId| {
             is_leader && view.state.is_leaving(*id) && removal_obstacles(&view, *id).is_empty()

@@ -59,7 +59,7 @@ pub async fn replicate(
     loop {
         // Changes count from here on, because the disk can block this thread until the view is outdated.
         let poll = node.ticks().next_poll(TICK);
-        let Some(view) = node.view().await else {
+        let Some(view) = node.periodic_view().await else {
             break;
         };
         // Handles all queued events of the replication streams before `update` decides which streams to end. There is
@@ -101,7 +101,7 @@ pub async fn replicate(
 }
 
 async fn place_replicas(node: Arc<Node>, followers: usize) {
-    while let Some(view) = node.view().await {
+    while let Some(view) = node.periodic_view().await {
         if view.is_up && view.leader == Some(view.me) {
             for (store, nodes) in placement::plan_replica_moves(&view, followers) {
                 // A refused change is decided again at the next check.

@@ -12,6 +12,7 @@ pub(crate) mod lease;
 pub(crate) mod lost_members;
 pub(crate) mod planned_stop;
 pub(crate) mod proposals;
+pub(crate) mod quiet_view;
 pub(crate) mod reachability;
 pub(crate) mod reports;
 pub(crate) mod revocations;

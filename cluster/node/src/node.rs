@@ -47,6 +47,7 @@ use crate::messages::link::Link;
 use crate::messages::links::Links;
 use crate::messages::routing_table::RoutingTable;
 use crate::metadata::handle::{MetadataEvent, MetadataHandle, ProposeError};
+use crate::metadata::quiet_view::QuietView;
 use crate::metadata::view::ClusterView;
 use crate::problems;
 use crate::problems::problem::ClusterProblem;
@@ -97,6 +98,7 @@ pub struct Node {
     closed_lease: AtomicU64,
     /// Last result of [`Node::status_view`].
     status_view: Mutex<Option<ClusterView>>,
+    quiet_view: QuietView,
 }
 
 /// Membership and state.
@@ -153,6 +155,17 @@ impl Node {
     /// Returns the state of the cluster as seen by this node, or `None` during shutdown.
     pub async fn view(&self) -> Option<ClusterView> {
         self.metadata.view().await
+    }
+
+    /// Like [`Node::view`], but doesn't wake the metadata thread of an idle process. For periodic tasks: the result may
+    /// lack the effects of events that still wait for that thread, and the times in it may be one heartbeat old.
+    pub async fn periodic_view(&self) -> Option<ClusterView> {
+        if !self.ticks.is_busy()
+            && let Some(view) = self.quiet_view.get()
+        {
+            return Some(view);
+        }
+        self.view().await
     }
 
     /// Makes the cluster state use tables that were rebased from the state in a [view](Node::view). Returns the

@@ -36,7 +36,7 @@ async fn run_child(node: &Node) -> io::Result<()> {
     let mut known = String::new();
     // The loop also wakes when the members change. Otherwise, a node that has just joined would not be notified of a
     // crash before the next check.
-    while let (changed, Some(view)) = (node.members_changed(), node.view().await) {
+    while let (changed, Some(view)) = (node.members_changed(), node.periodic_view().await) {
         let members = view.state.members().map(|member| &member.node);
         let others = members.filter(|other| other.id != node.id());
         let addresses: Vec<_> = others.flat_map(|it| it.addresses.clone()).collect();

@@ -29,7 +29,7 @@ pub async fn restart_on_failover(
 ) {
     let started = Instant::now();
     let mut is_starting = true;
-    while let Some(view) = node.view().await {
+    while let Some(view) = node.periodic_view().await {
         if view.is_up || view.failover.is_some() {
             is_starting = false;
         }

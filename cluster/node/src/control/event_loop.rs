@@ -189,7 +189,7 @@ impl Metadata {
     }
 
     fn wake_for(&mut self, event: MetadataEvent, now: Instant) {
-        self.run_postponed_ticks(now);
+        self.end_sleep(now);
         self.handle(event, now);
     }
 
@@ -197,7 +197,7 @@ impl Metadata {
     /// time read before the event would date the contact with its sender too early, so the leader could consider the
     /// sender's lease expired while it is still valid.
     fn turn_with(&mut self, clock: impl Fn() -> Instant) -> Result<bool, MetadataError> {
-        self.run_postponed_ticks(clock());
+        self.end_sleep(clock());
         for _ in 0..MAX_EVENTS_PER_ITERATION {
             match self.events.try_recv() {
                 Ok(event) => self.handle(event, clock()),
@@ -536,6 +536,7 @@ mod tests {
     use dunlin_router::Router;
     use dunlin_router::ports::NoStore;
     use dunlin_time::{Clock, ManualClock, WallTime};
+    use tokio::time::timeout;
 
     use super::*;
     use crate::metadata::saved_log::SavedLog;
@@ -599,6 +600,39 @@ mod tests {
             assert!(!metadata.is_asleep(now));
             assert!(metadata.turn_if_woken(now).expect("a working disk"));
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn periodic_views_need_the_thread_unless_the_node_is_quiet() {
+        let manual = Box::leak(Box::new(ManualClock::at(WallTime(1_000_000))));
+        let clock = Clock::manual(manual);
+        let transport = Arc::new(MockTransport::default());
+        let router = Router::new(Default::default(), clock, Arc::new(NoStore), Arc::default());
+        let builder = node_builder(&router, clock, &transport);
+        let log = SavedLog::open(Arc::new(MemoryDisk::default()), 1).expect("an empty disk");
+        let parts = builder.build(TransportInbox::new(), log);
+        let NodeParts {
+            node, mut metadata, ..
+        } = parts.expect("a complete node");
+        assert!(timeout(TICK, node.periodic_view()).await.is_err());
+        let mut now = Instant::now();
+        for _ in 0..200 {
+            now += TICK;
+            manual.advance(TICK);
+            tokio::time::advance(TICK).await;
+            assert!(metadata.turn_if_woken(now).expect("a working disk"));
+        }
+        let view = timeout(TICK, node.periodic_view()).await;
+        let view = view.expect("no request to the thread");
+        assert!(view.is_some_and(|view| view.is_up && *view.state == *metadata.state()));
+        assert!(metadata.events.try_recv().is_err());
+
+        node.ticks().note_activity();
+        assert!(timeout(TICK, node.periodic_view()).await.is_err());
+
+        node.start_shutdown();
+        metadata.turn(now).expect("a working disk");
+        assert!(metadata.member.quiet_view.get().is_none());
     }
 
     #[tokio::test]

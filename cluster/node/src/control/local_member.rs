@@ -34,6 +34,7 @@ use crate::metadata::lease::LeaseEnd;
 use crate::metadata::lost_members::LostMemberRemovals;
 use crate::metadata::planned_stop::PlannedStop;
 use crate::metadata::proposals::{Proposals, Reply};
+use crate::metadata::quiet_view::QuietView;
 use crate::metadata::reports::AppliedReports;
 use crate::metadata::snapshots::SnapshotTransfers;
 use crate::metadata::state_machine::{Replacement, StateMachine};
@@ -54,6 +55,8 @@ pub(crate) struct LocalMember {
     pub access: watch::Sender<Versioned>,
     /// Publishes [`LeaseEnd::confirmed_at`] to other threads, in milliseconds.
     pub lease_confirmed_at: Arc<AtomicU64>,
+    /// View that periodic tasks read while the metadata thread sleeps.
+    pub quiet_view: QuietView,
     pub router: Arc<Router>,
     service: NodeStatePublisher,
     pauses: PauseDetector,
@@ -88,6 +91,7 @@ impl LocalMember {
             retained_sync: RetainedSync::new(router.clone(), transport.clone()),
             access: watch::Sender::default(),
             lease_confirmed_at: Arc::default(),
+            quiet_view: QuietView::default(),
             service: NodeStatePublisher::new(),
             pauses: PauseDetector::default(),
             router,

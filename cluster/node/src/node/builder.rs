@@ -228,6 +228,7 @@ impl NodeBuilder {
             disk: Mutex::default(),
             closed_lease: Default::default(),
             status_view: Mutex::default(),
+            quiet_view: member.quiet_view.clone(),
         });
         // Nothing may use the router between these two calls. Any lookup can load a stored session, and both would miss
         // its subscriptions.

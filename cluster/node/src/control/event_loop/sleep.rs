@@ -72,7 +72,12 @@ impl Metadata {
 
     /// Plans the sleep at the end of a turn.
     pub(super) fn plan_sleep(&mut self, now: Instant) {
-        self.postponed_ticks = if self.is_quiet(now) {
+        let is_quiet = self.is_quiet(now);
+        // The last turn must leave no view, because periodic tasks end when they get none.
+        if is_quiet && self.shutdown_deadline.is_none() {
+            self.member.quiet_view.set(self.view(now));
+        }
+        self.postponed_ticks = if is_quiet {
             self.consensus.postponable_ticks()
         } else {
             0
@@ -80,9 +85,15 @@ impl Metadata {
         self.deadline = Some(self.next_deadline(now));
     }
 
+    /// Must be called before the thread changes anything after a sleep.
+    pub(super) fn end_sleep(&mut self, now: Instant) {
+        self.member.quiet_view.clear();
+        self.run_postponed_ticks(now);
+    }
+
     /// Runs the postponed ticks that have passed. A stall beyond the planned sleep adds none, so a resumed node doesn't
     /// campaign at once.
-    pub(super) fn run_postponed_ticks(&mut self, now: Instant) {
+    fn run_postponed_ticks(&mut self, now: Instant) {
         let postponed = std::mem::take(&mut self.postponed_ticks);
         if postponed > 0 && self.member.ticks().is_busy() {
             self.idle_ticks = 0;
