@@ -59,6 +59,7 @@ pub async fn replicate(
     loop {
         // Changes count from here on, because the disk can block this thread until the view is outdated.
         let poll = node.ticks().next_poll(TICK);
+        replication.wake_senders();
         let Some(view) = node.periodic_view().await else {
             break;
         };

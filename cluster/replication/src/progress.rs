@@ -64,6 +64,12 @@ impl RequiredFollowers {
 }
 
 impl Replication {
+    /// Makes the senders check the log for changes that it doesn't report, such as removed segments. Call it
+    /// periodically, because an idle sender has no timer.
+    pub fn wake_senders(&self) {
+        self.grown.notify_waiters();
+    }
+
     /// Sets the followers that must store each change before it is committed.
     ///
     /// - `named` are the followers that the cluster's metadata lists for this log. Commits always wait for them.

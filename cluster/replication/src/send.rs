@@ -177,7 +177,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
             .require_follower_for_commits(self.to, self.sent);
     }
 
-    /// Sends new log data to the follower as it is written. The follower only syncs it for a commit.
+    /// Sends new log data to the follower as it is written. The follower only syncs it for a commit. Removed
+    /// segments are noticed at the next write, or at [`Replication::wake_senders`].
     pub async fn follow_log(&mut self) -> io::Result<Infallible> {
         self.is_following = true;
         loop {
@@ -192,7 +193,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
                 let timeout = self.timeout(PROGRESS_TIMEOUT);
                 timeout.run(self.stream.flush()).await?;
             } else {
-                let _ = timeout(PROGRESS_TIMEOUT, grown).await;
+                grown.await;
             }
         }
     }

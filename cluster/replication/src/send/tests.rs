@@ -261,6 +261,35 @@ async fn a_follower_writes_deferred_batches_at_once_and_syncs_them_for_a_commit(
     assert_eq!(open(&disk.after_power_loss()).1, 3);
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_idle_sender_sleeps_until_it_is_woken_and_then_removes_segments() {
+    let (log, _) = open(&MemoryDisk::default());
+    for _ in 0..10 {
+        log.append(&[7; 1000], Urgency::Now);
+        log.commit().expect("it is written");
+    }
+    let replication = Replication::default();
+    let replica_disk = MemoryDisk::default();
+    let (mut sending, _receiving) = align(&log, &replication, &replica_disk).await;
+    sending.catch_up().await.expect("the follower responds");
+    assert!(sending.segments.contains(&1));
+    let remove_and_wake = async {
+        sleep(PROGRESS_TIMEOUT).await;
+        let files = replica_disk.files().len();
+        let newest = log.segment_range().1;
+        log.drop_before(newest).expect("older segments");
+        sleep(READ_TIMEOUT).await;
+        assert_eq!(replica_disk.files().len(), files);
+        replication.wake_senders();
+        sleep(PROGRESS_TIMEOUT).await;
+    };
+    tokio::select! {
+        Err(error) = sending.follow_log() => panic!("{error}"),
+        () = remove_and_wake => {}
+    }
+    assert!(!sending.segments.contains(&1));
+}
+
 #[tokio::test]
 async fn a_small_batch_is_sent_together_with_the_request_for_its_sync() {
     let (log, _) = open(&MemoryDisk::default());
