@@ -7,7 +7,8 @@ use bytes::Bytes;
 use dunlin_peer::{
     CERTIFICATE_LIFETIME, EXPIRED_MESSAGE, Identity, QuicTransport, Transport, renew,
 };
-use tokio::time::sleep;
+use dunlin_router::Ticks;
+use tokio::time::{sleep, timeout};
 
 use crate::joining::authority::NodeCredentials;
 use crate::metadata::handle::MetadataHandle;
@@ -32,6 +33,7 @@ pub(crate) async fn keep_valid(
     quic: Arc<QuicTransport>,
     authority: Arc<NodeCredentials>,
     metadata: MetadataHandle,
+    ticks: Arc<Ticks>,
 ) {
     let install = |next: Identity| {
         authority.store_identity(next.clone())?;
@@ -81,7 +83,7 @@ pub(crate) async fn keep_valid(
             let overlap = trust.previous_authority_trusted_until();
             let overlap = overlap.and_then(|end| end.duration_since(now).ok());
             tokio::select! {
-                () = sleep(overlap.map_or(CHECK_INTERVAL, |overlap| overlap.min(CHECK_INTERVAL))) => {}
+                () = wait_for_check(&ticks, overlap) => {}
                 () = authority.changed() => {}
             }
             continue;
@@ -111,6 +113,15 @@ pub(crate) async fn keep_valid(
             () = sleep(RETRY_INTERVAL) => {}
             () = authority.changed() => {}
         }
+    }
+}
+
+/// Waits for the next periodic check, but at most for the rest of the `overlap` in which the previous authority is trusted.
+async fn wait_for_check(ticks: &Ticks, overlap: Option<Duration>) {
+    let check = ticks.next(CHECK_INTERVAL);
+    match overlap {
+        Some(overlap) => timeout(overlap, check).await.unwrap_or_default(),
+        None => check.await,
     }
 }
 
@@ -199,7 +210,23 @@ async fn member_addresses(metadata: &MetadataHandle) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use dunlin_time::{Clock, ManualClock, WallTime};
+
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn checks_share_the_wake_ups_of_other_tasks_unless_an_overlap_ends() {
+        let manual = Box::leak(Box::new(ManualClock::at(WallTime(1_000_000))));
+        let clock = Clock::manual(manual);
+        let ticks = Ticks::new(clock);
+        let past_ms = clock.now().monotonic.0 % 2000;
+        manual.advance(Duration::from_millis(3500 - past_ms));
+        for (overlap_ms, expected_ms) in [(None, 500), (Some(60_000), 500), (Some(200), 200)] {
+            let start = tokio::time::Instant::now();
+            wait_for_check(&ticks, overlap_ms.map(Duration::from_millis)).await;
+            assert!(start.elapsed().as_millis().abs_diff(expected_ms) <= 1);
+        }
+    }
 
     #[test]
     fn renewals_slow_down_until_the_refusals_end() {

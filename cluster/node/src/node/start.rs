@@ -92,8 +92,12 @@ impl Node {
         )?;
         quic.set_clock(credentials.clock.clone());
         let transport = Arc::new(quic);
-        let keep_valid =
-            certificate::keep_valid(transport.clone(), credentials.clone(), requests.clone());
+        let keep_valid = certificate::keep_valid(
+            transport.clone(),
+            credentials.clone(),
+            requests.clone(),
+            router.ticks().clone(),
+        );
         tokio::spawn(keep_valid);
         tokio::spawn(revoke_expired_tokens(requests.clone()));
         let builder = NodeBuilder {
