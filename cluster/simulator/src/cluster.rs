@@ -3,6 +3,8 @@
 mod copies;
 mod faults;
 mod health;
+#[cfg(test)]
+mod idle_tests;
 mod machine;
 mod membership;
 mod node;

@@ -426,6 +426,12 @@ impl Process {
         self.metadata.as_ref().map(Metadata::state)
     }
 
+    /// Returns the metadata log, unless it has stopped.
+    #[cfg(test)]
+    pub fn metadata(&self) -> Option<&Metadata> {
+        self.metadata.as_ref()
+    }
+
     /// Returns whether a task of the process may be ready, so that [`Process::run`] must be called now.
     pub fn is_woken(&self) -> bool {
         self.woken.is_set()

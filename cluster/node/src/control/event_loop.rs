@@ -230,6 +230,16 @@ impl Metadata {
         self.member.state_machine.state()
     }
 
+    /// Returns the leader of the metadata log, if this node knows one.
+    pub fn leader(&self) -> Option<NodeId> {
+        self.leader
+    }
+
+    /// Returns whether the thread sleeps beyond its next tick, because the node is quiet.
+    pub fn postpones_ticks(&self) -> bool {
+        self.postponed_ticks > 0
+    }
+
     /// Performs due tasks after events have been handled.
     fn run_due_tasks(&mut self, now: Instant) -> Result<(), MetadataError> {
         self.request_lease_with_heartbeat();
