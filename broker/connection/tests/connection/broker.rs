@@ -35,7 +35,7 @@ pub struct ManualStore {
     supports_feeds: bool,
     /// Topics and payloads of the wills that were recorded with sessions.
     pub wills: Mutex<Vec<[Vec<u8>; 2]>>,
-    waiting: Mutex<Vec<Waker>>,
+    waiting: Mutex<Vec<(Commit, Waker)>>,
 }
 
 impl ManualStore {
@@ -51,13 +51,17 @@ impl ManualStore {
 
     fn commit_up_to(&self, position: u64) {
         self.committed.fetch_max(position, Ordering::SeqCst);
-        let waiting = std::mem::take(&mut *self.waiting.lock().unwrap());
-        waiting.into_iter().for_each(Waker::wake);
+        let mut waiting = self.waiting.lock().unwrap();
+        for (_, waker) in waiting.extract_if(.., |(commit, _)| commit.0 <= position) {
+            waker.wake();
+        }
     }
 
     /// Sets whether the store reports a backlog, and commits all recorded changes.
     pub fn set_busy(&self, busy: bool) {
         self.busy.store(busy, Ordering::SeqCst);
+        // Stands for the backlog, whose commit the clients of a busy store wait for.
+        self.recorded.fetch_add(1, Ordering::SeqCst);
         self.commit();
     }
 }
@@ -112,7 +116,7 @@ impl Store for ManualStore {
         if self.last_committed(durability) >= commit {
             return false;
         }
-        waiting.push(waker.clone());
+        waiting.push((commit, waker.clone()));
         true
     }
 }
