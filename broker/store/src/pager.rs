@@ -202,7 +202,6 @@ impl Pager {
             || self.erasure.is_some()
             || self.budget.before.is_some()
             || !self.sweep.moved.is_empty()
-            || self.store.log.committed() < self.store.log.appended()
             || !self.paging.retentions().is_empty();
         (!has_work).then(|| self.sweep.next_at - self.router.now().monotonic)
     }
