@@ -154,7 +154,7 @@ impl Cluster {
         Vec::new()
     }
 
-    pub fn report_memory(&self, _: &Config) {}
+    pub fn report_memory(&self, _: Option<u64>) {}
 
     pub async fn other_nodes_capacity(&self) -> OtherNodesCapacity {
         OtherNodesCapacity::default()

@@ -33,7 +33,7 @@ pub async fn exchange_conditions(admin: Rc<Admin>, failover: Option<Rc<Failover>
                 .report_damage(takeover_obstacle.or_else(|| crate::damage::describe(&admin)));
             admin
                 .cluster
-                .report_memory(&admin.config.running().current.config);
+                .report_memory(admin.config.memory_limit_bytes());
             // The reports and both requests share one wake-up of the metadata thread.
             let (titles, capacity) = tokio::join!(
                 admin.cluster.problem_titles(),

@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use dunlin_config::effective::RunningConfig;
 use dunlin_config::{Config, ConfigRequest, LoadedConfig};
+use dunlin_subsystems::wiring;
 use hyper::StatusCode;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
@@ -20,6 +21,8 @@ pub struct ActiveConfig {
     pub request: ConfigRequest,
     /// Configuration at startup and after the last reload.
     running: RefCell<Rc<RunningConfig>>,
+    /// Effective `limits.memory` of the current configuration. Detecting it reads a dozen files.
+    memory_limit_bytes: Cell<Option<u64>>,
     /// Error of the last reload, if it was refused.
     rejection: RefCell<Option<String>>,
     /// Whether the broker has started with its last accepted configuration, and has not accepted another one since.
@@ -64,6 +67,7 @@ impl ActiveConfig {
         ActiveConfig {
             request,
             running: RefCell::new(Rc::new(running)),
+            memory_limit_bytes: Cell::new(wiring::effective_limits(&loaded.config).memory_bytes),
             rejection: RefCell::default(),
             is_fallback: Cell::new(false),
             pending_restart: RefCell::default(),
@@ -89,6 +93,13 @@ impl ActiveConfig {
         self.pending_restart
             .replace(pending.iter().map(ToString::to_string).collect());
         self.running.replace(Rc::new(running));
+        self.memory_limit_bytes
+            .set(wiring::effective_limits(&loaded.config).memory_bytes);
+    }
+
+    /// Returns the memory limit of the process, as of the last start or reload.
+    pub fn memory_limit_bytes(&self) -> Option<u64> {
+        self.memory_limit_bytes.get()
     }
 
     /// Returns the changes since the start that need a restart.

@@ -274,9 +274,9 @@ impl Cluster {
     }
 
     /// Reports the memory use of this broker to the other nodes. Call it every second.
-    pub fn report_memory(&self, config: &Config) {
+    pub fn report_memory(&self, limit_bytes: Option<u64>) {
         if let Some(node) = &self.0 {
-            problems::report_memory(node, config);
+            problems::report_memory(node, limit_bytes);
         }
     }
 

@@ -12,7 +12,6 @@ use dunlin_node::{
 use dunlin_os::linux::ProcessMemory;
 use dunlin_os::machine;
 use dunlin_subsystems::process::usage;
-use dunlin_subsystems::wiring;
 use sha2::{Digest, Sha256};
 
 use crate::view::LocalNodeHealth;
@@ -72,14 +71,13 @@ pub fn report_startup_wait(node: &Node, config: &Config, reason: &str) {
 }
 
 /// Reports the memory use of this broker to the other nodes, if the system measures it.
-pub fn report_memory(node: &Node, config: &Config) {
+pub fn report_memory(node: &Node, limit_bytes: Option<u64>) {
     let own_bytes = ProcessMemory::of(std::process::id()).map(ProcessMemory::total_bytes);
     if let Some((used_bytes, own_bytes)) = usage::budgeted_memory_bytes().zip(own_bytes) {
-        let limit = wiring::effective_limits(config).memory_bytes;
         node.set_memory(NodeMemory {
             used_bytes,
             own_bytes,
-            limit_bytes: limit.unwrap_or(u64::MAX),
+            limit_bytes: limit_bytes.unwrap_or(u64::MAX),
         });
     }
 }
