@@ -20,7 +20,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quinn::crypto::rustls::QuicServerConfig;
-use quinn::{Connection, ConnectionError, EndpointConfig, Incoming, ServerConfig, TokioRuntime};
+use quinn::{
+    Connection, ConnectionError, EndpointConfig, Incoming, ServerConfig, Side, TokioRuntime,
+};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{oneshot, watch};
 
@@ -81,7 +83,7 @@ impl Endpoints {
         let tls = Arc::new(tls);
         let server_configs = (0..=MAX_CONNECTION_NUMBER).map(|number| {
             let mut config = ServerConfig::with_crypto(tls.clone());
-            config.transport_config(transport_config(number));
+            config.transport_config(transport_config(number, Side::Server));
             Arc::new(config)
         });
         let server_configs = server_configs.collect::<Vec<_>>();
@@ -231,7 +233,7 @@ pub(crate) async fn connect_to_worker(
     tls: tls::ClientTls,
 ) -> Result<Connection, ConnectError> {
     let mut config = quinn::ClientConfig::new(tls.config);
-    config.transport_config(transport_config(number));
+    config.transport_config(transport_config(number, Side::Client));
     config.initial_dst_cid_provider(Arc::new(move || random_cid(number, worker)));
     let connecting = endpoint.connect_with(config, address, SERVER_NAME);
     let limit = handshake_timeout(number);

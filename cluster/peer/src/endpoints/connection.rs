@@ -7,7 +7,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quinn::{AckFrequencyConfig, ConnectionId, ConnectionIdGenerator, MtuDiscoveryConfig, VarInt};
+use quinn::{
+    AckFrequencyConfig, ConnectionId, ConnectionIdGenerator, MtuDiscoveryConfig, Side, VarInt,
+};
 
 use crate::endpoints::socket::WORKER_SOCKETS;
 use crate::transport::Channel;
@@ -100,7 +102,7 @@ pub(crate) fn handshake_timeout(number: u8) -> Duration {
     }
 }
 
-pub(crate) fn transport_config(number: u8) -> Arc<quinn::TransportConfig> {
+pub(crate) fn transport_config(number: u8, side: Side) -> Arc<quinn::TransportConfig> {
     let mut transport = quinn::TransportConfig::default();
     let idle_timeout = match number {
         CONTROL_CONNECTION | REGISTRATION_CONNECTION => IDLE_TIMEOUT,
@@ -108,9 +110,11 @@ pub(crate) fn transport_config(number: u8) -> Arc<quinn::TransportConfig> {
         // under load.
         _ => 8 * IDLE_TIMEOUT,
     };
+    // The acknowledgement of a ping keeps both ends alive. On the control connection, each end pings for itself.
+    let sends_pings = side.is_client() || idle_timeout == IDLE_TIMEOUT;
     transport
         .max_idle_timeout(Some(idle_timeout.try_into().expect("seconds fit")))
-        .keep_alive_interval(Some(idle_timeout / 4))
+        .keep_alive_interval(sends_pings.then_some(idle_timeout / 4))
         .mtu_discovery_config(Some(mtu_discovery()))
         .datagram_receive_buffer_size(None)
         .max_concurrent_uni_streams(VarInt::from_u32(0));
