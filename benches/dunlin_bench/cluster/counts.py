@@ -42,6 +42,8 @@ FIGURES = {
 LAYOUTS = ("single", "cluster")
 # Time in seconds before each measurement. Every publisher sends a message in it.
 WARM_UP = 0.75
+# Time in seconds after which a new broker counts as idle.
+SETTLING_TIME = 6
 # Default of `cluster.copies`.
 COPIES = 2
 # Calls that are rarer in all columns get no line.
@@ -136,7 +138,7 @@ def wait_until_ready(node: Broker, layout: str) -> None:
 
 def measure_idle(nodes: list[Broker], meter: meters.Meter, seconds: float) -> Report:
     """Returns the counts per second and node."""
-    time.sleep(WARM_UP)
+    time.sleep(SETTLING_TIME)
     meter.start()
     started = time.monotonic()
     time.sleep(seconds)
