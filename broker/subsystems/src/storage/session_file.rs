@@ -72,7 +72,7 @@ pub fn keep_updated(
             return;
         }
         let paused_at = Instant::now();
-        let is_current = compared_at == Some(store.log().appended());
+        let is_current = compared_at == Some(store.log().committed());
         // `recv_timeout` may have consumed the token of `unpark`, so the channel is checked again.
         if is_current && keep_running.try_recv() == Err(TryRecvError::Empty) {
             ticks.block_if_idle(&waker, || thread::park_timeout(IDLE_PAUSE));
