@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use dunlin_api::overview::BrokerEvent;
+use tokio::time::Instant;
 
 use super::summary::collect;
 use crate::context::{Admin, Counts};
@@ -24,7 +25,11 @@ pub async fn run(admin: Rc<Admin>) {
     let mut before = Counts::of(metrics);
     let (mut last_incident, mut own_drops) = (0, 0);
     for second in 1_u64.. {
-        admin.router.ticks().next(SAMPLE_INTERVAL).await;
+        // After a late sample, the next tick can be so near that a few messages would look like a high rate.
+        let earliest = Instant::now() + SAMPLE_INTERVAL / 2;
+        while Instant::now() < earliest {
+            admin.router.ticks().next(SAMPLE_INTERVAL).await;
+        }
         // The sum of dropped messages decreases when a bridge is removed or restarted.
         let earlier = std::mem::replace(&mut own_drops, dropped_by_running_bridges(&admin));
         stats.add_dropped_by_bridges(own_drops.saturating_sub(earlier));
