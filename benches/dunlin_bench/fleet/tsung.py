@@ -89,9 +89,9 @@ def configuration(port: int, pairs: int, messages: int) -> str:
         for session, start in starts.items()
         for number in range(pairs)
     )
-    # Tsung numbers the clients as they start.
+    # Tsung numbers the clients as they start. It would replace a string of one digit with the code of that character.
     number = f"list_to_integer(ts_user_server:get_unique_id(Client)) rem {pairs}"
-    connect = f"""<setdynvars sourcetype="eval" code="fun(Client) -> integer_to_list({number}) end.">
+    connect = f"""<setdynvars sourcetype="eval" code="fun(Client) -> integer_to_binary({number}) end.">
           <var name="pair"/>
         </setdynvars>
         <request><mqtt type="connect" clean_start="true" keepalive="300"/></request>"""
