@@ -112,7 +112,7 @@ fn a_node_that_has_handed_over_its_sessions_names_the_missing_nodes() {
     // The token that an earlier process has created also protects the metrics of a starting node.
     nodes[0].write("dunlin-data/admin-token", &("0".repeat(48) + "\n"));
     nodes[0].begin_again();
-    nodes[0].expect_log("copying sessions back");
+    nodes[0].expect_log_since_start("copying sessions back");
     expect_waiting(&nodes[0], "dunlin-1 and dunlin-2");
     let (status, ..) = nodes[0].http_with("GET", "/metrics", "Authorization: none\r\n", "");
     assert_eq!(status, 503);

@@ -105,7 +105,7 @@ fn a_returning_node_loads_its_store_before_the_failback() {
     };
     send_signal(instance, Signal::STOP);
     returning.begin_again();
-    returning.expect_log("listening for other nodes");
+    returning.expect_log_since_start("listening for other nodes");
     returning.signal(Signal::STOP);
     send_signal(instance, Signal::CONT);
     WAIT.some("the replica is complete", || {
