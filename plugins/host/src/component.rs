@@ -2,19 +2,17 @@
 
 pub(crate) mod cache;
 mod compiled;
+pub(crate) mod compiler;
 pub(crate) mod manifest;
 pub(crate) mod schema;
 mod world;
 
 use sha2::{Digest, Sha256};
-use wasmtime::{
-    Engine,
-    component::{Component, InstancePre},
-};
+use wasmtime::{Engine, component::InstancePre};
 
 use crate::{
     PluginClass,
-    component::cache::{CodeCache, CodeOrigin},
+    component::{cache::CodeInUse, compiler::Compiler},
     fault::error_chain,
     instance::{imports::linker, state::InstanceState},
 };
@@ -26,7 +24,8 @@ pub(crate) struct LinkedComponent {
     pub(crate) imports: Vec<String>,
     pub(crate) instance_pre: InstancePre<InstanceState>,
     pub(crate) sha256: [u8; 32],
-    pub(crate) origin: CodeOrigin,
+    pub(crate) was_compiled: bool,
+    pub(crate) code_in_use: Option<CodeInUse>,
 }
 
 /// Compiles and links the WebAssembly component of a plugin.
@@ -35,7 +34,7 @@ pub(crate) struct LinkedComponent {
 /// If the component is invalid. The error names the cause and the fix.
 pub(crate) fn link(
     engine: &Engine,
-    cache: Option<&CodeCache>,
+    compiler: &Compiler,
     bytes: &[u8],
 ) -> Result<LinkedComponent, String> {
     if Engine::detect_precompiled(bytes).is_some() {
@@ -57,8 +56,10 @@ pub(crate) fn link(
         _ => return Err("not a WebAssembly component".into()),
     }
     let sha256 = Sha256::digest(bytes).into();
-    let (component, origin) = compile(engine, cache, &sha256, bytes)
+    let code = compiler
+        .load_or_compile(engine, &sha256, bytes)
         .map_err(|error| format!("invalid WebAssembly component: {}", error_chain(&error)))?;
+    let component = code.component;
     let detected = world::detect(engine, &component)?;
     let linked = linker(engine, detected.class)?
         .instantiate_pre(&component)
@@ -75,18 +76,7 @@ pub(crate) fn link(
         imports: detected.imports,
         instance_pre: linked,
         sha256,
-        origin,
+        was_compiled: code.was_compiled,
+        code_in_use: code.in_use,
     })
-}
-
-fn compile(
-    engine: &Engine,
-    cache: Option<&CodeCache>,
-    sha256: &[u8; 32],
-    bytes: &[u8],
-) -> wasmtime::Result<(Component, CodeOrigin)> {
-    match cache {
-        Some(cache) => cache.load_or_compile(engine, sha256, bytes),
-        None => Ok((Component::from_binary(engine, bytes)?, CodeOrigin::Compiled)),
-    }
 }

@@ -7,7 +7,7 @@ use std::{path::PathBuf, sync::Arc, thread};
 
 use crate::{
     Broker, HostError, LoadError, Plugin, PluginSettings,
-    component::cache::CodeCache,
+    component::{cache::CodeCache, compiler::Compiler},
     host::load::Runtime,
     instance::{engine::new_engine, hashing::HashingSemaphore, ticker::Ticker},
 };
@@ -16,7 +16,7 @@ use crate::{
 #[derive(Clone)]
 pub struct HostSettings {
     /// Directory for compiled code. Created if missing, but its parent must exist. If it is `None`
-    /// or unusable, plugins are compiled each time they are loaded.
+    /// or unusable, the host only remembers the code of the last component.
     pub code_cache: Option<PathBuf>,
     /// Functions of the broker that plugins may call.
     pub broker: Arc<dyn Broker>,
@@ -51,7 +51,7 @@ impl Host {
             ticker: Arc::new(ticker),
             broker: settings.broker,
             hashing: Arc::new(HashingSemaphore::new(cpus.div_ceil(2))),
-            cache,
+            compiler: Compiler::new(cache),
             engine,
         })))
     }

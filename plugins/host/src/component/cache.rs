@@ -1,11 +1,14 @@
 //! Disk cache for compiled plugin code.
 
+mod eviction;
+mod turn;
+
 use std::{
     fs::{self, File},
     hash::{Hash, Hasher},
     io::{self, Read, Write},
     path::{Path, PathBuf},
-    time::SystemTime,
+    time::Duration,
 };
 
 use dunlin_os::private::{self, REPAIR_ADVICE};
@@ -13,6 +16,8 @@ use sha2::{Digest, Sha256};
 use tracing::warn;
 use wasmtime::{Engine, component::Component};
 
+pub(crate) use self::eviction::CodeInUse;
+use self::turn::Turn;
 use crate::{
     component::compiled::{self, TrustedCode},
     fault::error_chain,
@@ -25,8 +30,8 @@ const CHECKSUM_BYTES: usize = 32;
 /// Maximum number of bytes to read from a cache file.
 const MAX_FILE_BYTES: u64 = 1 << 30;
 
-/// Maximum number of files in the cache. If there are more, the oldest are deleted.
-const MAX_FILES: usize = 64;
+/// Maximum time to wait for the compilation of another process, which may be suspended.
+const TURN_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Directory of compiled plugin code, accessible only to the broker's user (mode 0700).
 ///
@@ -38,11 +43,10 @@ pub(crate) struct CodeCache {
     directory: PathBuf,
 }
 
-/// Source of a plugin's machine code.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CodeOrigin {
-    Compiled,
-    Cache,
+/// Place of one component's code in a [`CodeCache`].
+pub(crate) struct Entry<'c> {
+    directory: &'c Path,
+    path: PathBuf,
 }
 
 impl CodeCache {
@@ -81,68 +85,65 @@ impl CodeCache {
         })
     }
 
-    /// Loads the code of the component with this SHA-256, or compiles and stores it.
+    /// Returns the entry of the component with this SHA-256, which may have no code yet.
+    pub(crate) fn entry(&self, engine: &Engine, sha256: &[u8; 32]) -> Entry<'_> {
+        Entry {
+            directory: &self.directory,
+            path: self.directory.join(file_name(engine, sha256)),
+        }
+    }
+}
+
+impl Entry<'_> {
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Loads the stored code. Returns `None` if there is none.
     ///
     /// # Errors
-    /// If the component doesn't compile. A failure to store the code is only logged.
-    pub(crate) fn load_or_compile(
-        &self,
-        engine: &Engine,
-        sha256: &[u8; 32],
-        component: &[u8],
-    ) -> wasmtime::Result<(Component, CodeOrigin)> {
-        let path = self.directory.join(file_name(engine, sha256));
-        match read(&path) {
-            Ok(Some(code)) => match compiled::load(engine, &code) {
-                Ok(component) => return Ok((component, CodeOrigin::Cache)),
-                Err(error) => log_unusable_code(&path, &error_chain(&error)),
-            },
-            Ok(None) => {}
-            Err(error) => log_unusable_code(&path, &error.to_string()),
+    /// If the file is damaged, accessible to other users, or not made for this engine.
+    pub(crate) fn load(&self, engine: &Engine) -> Result<Option<(Component, CodeInUse)>, String> {
+        let Some((code, in_use)) = read(&self.path).map_err(|error| error.to_string())? else {
+            return Ok(None);
+        };
+        let component = compiled::load(engine, &code).map_err(|error| error_chain(&error))?;
+        Ok(Some((component, in_use)))
+    }
+
+    /// Waits until no other thread or process compiles the component, and makes others wait until
+    /// the result is dropped. Logs a failure, which only risks a second compilation.
+    pub(crate) fn wait_for_turn(&self) -> Option<Turn> {
+        let path = self.path.with_extension("lock");
+        match Turn::wait(path.clone(), TURN_TIMEOUT) {
+            Ok(turn) => Some(turn),
+            Err(error) => {
+                warn!(path = %path.display(), %error, "cannot lock the cache of compiled plugin code, compiling without the lock");
+                None
+            }
         }
-        let component = Component::from_binary(engine, component)?;
-        if let Err(error) = self.store(&path, &component.serialize()?) {
-            warn!(path = %path.display(), %error, "cannot update the cache of compiled plugin code, the next start may compile the plugin again");
-        }
-        Ok((component, CodeOrigin::Compiled))
     }
 
     /// Stores compiled code in a temporary file and renames it, so that readers never see a partial
-    /// file.
-    fn store(&self, path: &Path, code: &[u8]) -> io::Result<()> {
+    /// file. Then deletes old files.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub(crate) fn store(&self, code: &[u8]) -> io::Result<CodeInUse> {
         let mut unique = [0; 8];
         getrandom::fill(&mut unique).map_err(io::Error::other)?;
         let temporary = self.directory.join(format!("{}.tmp", hex(&unique)));
-        let written = (|| {
-            let mut file = private::create_new(&temporary)?;
-            file.write_all(MAGIC)?;
-            file.write_all(&Sha256::digest(code))?;
-            file.write_all(code)?;
-            fs::rename(&temporary, path)
-        })();
+        let written = write(&temporary, code)
+            .and_then(|in_use| fs::rename(&temporary, &self.path).map(|()| in_use));
         if written.is_err() {
             // Ignores errors, because the temporary file may not exist.
             let _ = fs::remove_file(&temporary);
         }
-        written?;
-        self.prune(path)
-    }
-
-    /// If the cache contains too many files, deletes the oldest except `keep`. Temporary files left
-    /// by a crash count as well, so they are eventually removed.
-    fn prune(&self, keep: &Path) -> io::Result<()> {
-        let mut files: Vec<(SystemTime, PathBuf)> = Vec::new();
-        for entry in fs::read_dir(&self.directory)? {
-            let entry = entry?;
-            if entry.path() != keep {
-                files.push((entry.metadata()?.modified()?, entry.path()));
-            }
+        let in_use = written?;
+        if let Err(error) = eviction::evict(self.directory) {
+            warn!(path = %self.directory.display(), %error, "cannot delete old files in the cache of compiled plugin code, trying again at the next compilation");
         }
-        files.sort();
-        for (_, path) in files.iter().rev().skip(MAX_FILES - 1) {
-            fs::remove_file(path)?;
-        }
-        Ok(())
+        Ok(in_use)
     }
 }
 
@@ -153,6 +154,7 @@ fn has_only_cache_files(directory: &Path) -> bool {
             .ok()
             .and_then(|entry| entry.file_name().into_string().ok());
         name.is_some_and(|name| {
+            let name = name.trim_end_matches(".lock");
             let mut stem = name.trim_end_matches(".tmp").bytes();
             stem.len() >= 16 && stem.all(|byte| byte.is_ascii_hexdigit() || byte == b'-')
         })
@@ -160,15 +162,20 @@ fn has_only_cache_files(directory: &Path) -> bool {
     fs::read_dir(directory).is_ok_and(|mut entries| entries.all(is_cache_file))
 }
 
-fn log_unusable_code(path: &Path, error: &str) {
-    warn!(path = %path.display(), error, "cannot load cached plugin code, compiling again");
+/// Creates a cache file.
+fn write(path: &Path, code: &[u8]) -> io::Result<CodeInUse> {
+    let mut file = private::create_new(path)?;
+    file.write_all(MAGIC)?;
+    file.write_all(&Sha256::digest(code))?;
+    file.write_all(code)?;
+    CodeInUse::new(file)
 }
 
 /// Reads a cache file. Returns `None` if it doesn't exist.
 ///
 /// # Errors
 /// If the file is damaged or accessible to other users.
-fn read(path: &Path) -> io::Result<Option<TrustedCode>> {
+fn read(path: &Path) -> io::Result<Option<(TrustedCode, CodeInUse)>> {
     let mut file = match dunlin_os::file::open_without_following(path) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -182,14 +189,16 @@ fn read(path: &Path) -> io::Result<Option<TrustedCode>> {
     if metadata.len() > MAX_FILE_BYTES {
         return Err(io::Error::other("too large"));
     }
-    read_code(&mut file).map(Some)
+    let code = read_code(&mut file, metadata.len())?;
+    Ok(Some((code, CodeInUse::new(file)?)))
 }
 
 /// Reads the compiled code from a cache file and verifies its checksum.
-fn read_code(file: &mut File) -> io::Result<TrustedCode> {
+fn read_code(file: &mut File, file_bytes: u64) -> io::Result<TrustedCode> {
     let mut head = [0; MAGIC.len() + CHECKSUM_BYTES];
     file.read_exact(&mut head)?;
-    let mut code = Vec::new();
+    // A growing buffer would need a multiple of the memory.
+    let mut code = Vec::with_capacity(file_bytes as usize);
     file.take(MAX_FILE_BYTES).read_to_end(&mut code)?;
     let (magic, checksum) = head.split_at(MAGIC.len());
     if magic == MAGIC && checksum == Sha256::digest(&code).as_slice() {

@@ -44,7 +44,7 @@ pub fn inspect(host: &Host, bytes: &[u8]) -> Result<Inspection, LoadError> {
 }
 
 fn inspect_component(runtime: &Runtime, bytes: &[u8]) -> Result<Inspection, String> {
-    let linked = link(&runtime.engine, runtime.cache.as_ref(), bytes)?;
+    let linked = link(&runtime.engine, &runtime.compiler, bytes)?;
     let limits = Limits::for_class(linked.class);
     let name = "check";
     let manifest = match linked.class {

@@ -13,11 +13,7 @@ use crate::{
     AclPlugin, AuthPlugin, BridgePlugin, Broker, ConnectorPlugin, FilterPlugin, GrantName, Grants,
     Limits, Manifest, Plugin, PluginClass, PluginSettings, cases,
     component::{
-        LinkedComponent,
-        cache::{CodeCache, CodeOrigin, hex},
-        link,
-        manifest::required_grants,
-        schema,
+        LinkedComponent, cache::hex, compiler::Compiler, link, manifest::required_grants, schema,
     },
     fault::{Fault, FaultKind, error_chain},
     instance::{
@@ -43,7 +39,7 @@ pub(crate) struct Runtime {
     pub(crate) ticker: Arc<Ticker>,
     pub(crate) broker: Arc<dyn Broker>,
     pub(crate) hashing: Arc<HashingSemaphore>,
-    pub(crate) cache: Option<CodeCache>,
+    pub(crate) compiler: Compiler,
     pub(crate) engine: Engine,
 }
 
@@ -58,7 +54,7 @@ pub(crate) fn load(
         None => read_file(&settings.path, MAX_FILE_BYTES)?,
     };
     check_hash(&bytes, settings.sha256).map_err(|error| format!("{path}: {error}"))?;
-    let linked = link(&runtime.engine, runtime.cache.as_ref(), &bytes)
+    let linked = link(&runtime.engine, &runtime.compiler, &bytes)
         .map_err(|error| format!("{path}: {error}"))?;
     drop(bytes);
     let class = if settings.is_mapper && linked.can_map {
@@ -121,7 +117,8 @@ fn build<W: World>(
     let component = ComponentInfo {
         manifest,
         sha256: linked.sha256,
-        was_compiled: linked.origin == CodeOrigin::Compiled,
+        was_compiled: linked.was_compiled,
+        _code_in_use: linked.code_in_use,
     };
     let config = settings.config.to_string();
     PluginCore::new(

@@ -13,6 +13,7 @@ use wasmtime::Store;
 
 use crate::{
     BreakerState, Limits, Manifest, PluginClass,
+    component::cache::CodeInUse,
     fault::{Fault, FaultCounts, FaultKind},
     instance::{
         Instance, InstanceFactory, World, context::PluginContext, pool::Pool, state::InstanceState,
@@ -42,13 +43,15 @@ pub(crate) struct PluginCore<W: World> {
 }
 
 /// Manifest and origin of a plugin's component.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct ComponentInfo {
     pub(crate) manifest: Manifest,
     pub(crate) sha256: [u8; 32],
     /// `true` if the component was compiled while the plugin was loaded, `false` if its machine
     /// code came from the cache.
     pub(crate) was_compiled: bool,
+    /// Keeps the machine code in the cache while the plugin is loaded.
+    pub(crate) _code_in_use: Option<CodeInUse>,
 }
 
 /// State of a plugin and its statistics since it was loaded.

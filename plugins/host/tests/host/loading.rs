@@ -51,6 +51,22 @@ fn compiled_code_is_cached() {
 }
 
 #[test]
+fn the_code_of_a_running_plugin_stays_in_the_cache() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let cache = directory.path().join("compiled");
+    let host = || TestHost::with_code_cache(Some(cache.clone()));
+    let guest = Guest::acl(&acl_answer(0, 0, None));
+    let _running = host().load(&guest);
+    for number in 0..100 {
+        fs::write(cache.join(format!("{number}.tmp")), "").expect("writable");
+    }
+    // Another host stores a component, which deletes the oldest files.
+    host().load(&Guest::acl(&acl_answer(1, 0, None)));
+    assert!(fs::read_dir(&cache).expect("a directory").count() < 100);
+    assert!(!host().load(&guest).status().was_compiled);
+}
+
+#[test]
 fn all_worlds_are_supported() {
     let test_host = TestHost::new();
     let mut resolve = Resolve::default();

@@ -1,6 +1,7 @@
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 
 use super::*;
+use crate::component::compiler::Compiler;
 
 const COMPONENT: &str = r#"(component (core module (func (export "f"))))"#;
 
@@ -18,12 +19,22 @@ fn directory() -> TestDirectory {
     }
 }
 
+#[derive(Debug, PartialEq)]
+enum CodeOrigin {
+    Compiled,
+    Cache,
+}
+
 fn code(directory: &Path) -> CodeOrigin {
     let component = wat::parse_str(COMPONENT).expect("valid");
-    let cache = CodeCache::open(directory).expect("ours");
+    let compiler = Compiler::new(Some(CodeCache::open(directory).expect("ours")));
     let sha256 = Sha256::digest(&component).into();
-    let code = cache.load_or_compile(&Engine::default(), &sha256, &component);
-    code.expect("it compiles").1
+    let code = compiler.load_or_compile(&Engine::default(), &sha256, &component);
+    if code.expect("it compiles").was_compiled {
+        CodeOrigin::Compiled
+    } else {
+        CodeOrigin::Cache
+    }
 }
 
 fn only_file(directory: &Path) -> PathBuf {
@@ -118,20 +129,4 @@ fn a_shared_folder_with_other_files_is_refused() {
     symlink(&directory.path, &link).expect("ours");
     let error = CodeCache::open(&link).expect_err("refused");
     assert!(error.contains("not a directory"), "{error}");
-}
-
-#[test]
-fn the_oldest_files_are_deleted() {
-    let directory = directory();
-    code(&directory.path);
-    for n in 0..MAX_FILES {
-        fs::write(directory.path.join(format!("old-{n}")), "").expect("writable");
-    }
-    let cache = CodeCache::open(&directory.path).expect("ours");
-    cache
-        .store(&directory.path.join("new"), b"code")
-        .expect("stored");
-    let files = fs::read_dir(&directory.path).expect("a directory").count();
-    assert_eq!(files, MAX_FILES);
-    assert!(directory.path.join("new").exists());
 }
