@@ -4,6 +4,7 @@
 //! Builds without the feature `plugins` use `disabled.rs` instead, which has the same interface.
 
 mod builtin;
+mod code_cache;
 mod connector;
 mod digest;
 mod error;

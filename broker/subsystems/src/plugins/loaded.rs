@@ -1,7 +1,7 @@
 //! The loaded plugins.
 
 use std::cell::RefCell;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -18,6 +18,7 @@ use dunlin_plugins::{
 use dunlin_router::{Dispatch, Router};
 use tokio::task::spawn_local;
 
+use super::code_cache;
 use super::connector::PluginConnector;
 use super::digest::{file_digest, hex};
 use super::error::PluginError;
@@ -39,6 +40,8 @@ pub struct Plugins {
     host_settings: HostSettings,
     requests: Arc<PluginRequests>,
     purpose: Purpose,
+    /// Whether the broker stores its data on disk, and the directory exists.
+    has_data_dir: bool,
     loaded: Vec<LoadedPlugin>,
 }
 
@@ -114,7 +117,13 @@ impl Plugins {
     }
 
     fn empty(config: &Config, purpose: Purpose, requests: PluginRequests) -> Self {
-        let code_cache = code_cache(config, purpose == Purpose::Failover);
+        let has_data_dir = config.store == StoreKind::Disk && config.data_dir.is_dir();
+        let code_cache = match purpose {
+            _ if !has_data_dir => None,
+            Purpose::Serve | Purpose::Review => Some(code_cache::of_node(&config.data_dir)),
+            Purpose::Check => code_cache::for_check(&config.data_dir),
+            Purpose::Failover => code_cache::of_failover_instance(&config.data_dir),
+        };
         let requests = Arc::new(requests);
         Plugins {
             host: Arc::default(),
@@ -124,6 +133,7 @@ impl Plugins {
             },
             requests,
             purpose,
+            has_data_dir,
             loaded: Vec::new(),
         }
     }
@@ -143,6 +153,7 @@ impl Plugins {
             host_settings: self.host_settings.clone(),
             requests: self.requests.clone(),
             purpose: self.purpose,
+            has_data_dir: self.has_data_dir,
             loaded,
         })
     }
@@ -226,7 +237,7 @@ impl Plugins {
         if settings.uses_network() {
             settings.proxy = config.outbound_proxy.resolve()?;
         }
-        let (digest, tls) = (file_digest(&settings.path), &settings.tls);
+        let tls = &settings.tls;
         let tls_files = [
             &tls.authorities,
             &tls.certificate,
@@ -239,7 +250,8 @@ impl Plugins {
                 && !loaded.needs_reload.load(Ordering::Relaxed)
                 && loaded.settings == settings
                 && loaded.tls_digests == tls_digests
-                && (settings.builtin.is_some() || Some(loaded.plugin.status().sha256) == digest)
+                && (settings.builtin.is_some()
+                    || Some(loaded.plugin.status().sha256) == file_digest(&settings.path))
         };
         if let Some(loaded) = self.loaded.iter().find(same) {
             return Ok(loaded.clone());
@@ -297,8 +309,7 @@ impl Plugins {
         if settings.cases.is_none() || self.purpose == Purpose::Failover {
             return Ok(host.load(name, &without_cases)?);
         }
-        let has_data_dir = self.host_settings.code_cache.is_some();
-        let passed = PassedCases::of(settings, data_dir).filter(|_| has_data_dir);
+        let passed = PassedCases::of(settings, data_dir).filter(|_| self.has_data_dir);
         let is_accepted = self.purpose != Purpose::Review && is_deployed(settings, data_dir)
             || passed.as_ref().is_some_and(PassedCases::exists);
         // A new disk or a restore has no record, and no running version that could stay in place.
@@ -514,16 +525,6 @@ fn stats_of(
             })
             .collect(),
     }
-}
-
-/// Returns the directory for compiled plugins, or `None` if the broker stores nothing on disk or the data directory
-/// doesn't exist yet. A failover instance, whose data directory is two levels below that of its node, uses the node's
-/// cache: compiling a large plugin would delay its clients by seconds.
-fn code_cache(config: &Config, is_failover: bool) -> Option<PathBuf> {
-    let levels_up = if is_failover { 2 } else { 0 };
-    let data_dir = config.data_dir.ancestors().nth(levels_up)?;
-    let has_data_dir = config.store == StoreKind::Disk && config.data_dir.is_dir();
-    has_data_dir.then(|| data_dir.join("plugins"))
 }
 
 /// Returns whether a plugin and its test cases are built in or uploaded, so that neither can have changed since the cluster
