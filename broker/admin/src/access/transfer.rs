@@ -69,6 +69,7 @@ const BODY_LIMITS: BodyLimits = BodyLimits {
     tenant_bytes: 5 << 20,
     values: 2 * MAX_USERS_PER_IMPORT * 4,
     objects: 2 * MAX_USERS_PER_IMPORT,
+    ..BodyLimits::SMALL
 };
 
 /// Password hashes by user name.

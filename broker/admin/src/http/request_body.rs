@@ -10,8 +10,6 @@ use tokio::time::timeout;
 
 use super::reply::{self, Answer, Reply};
 
-/// Time limit for receiving a request body.
-const TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of bytes beyond a limit that are still read, so that a client that is still sending gets the response instead of a
 /// reset connection.
 const MAX_DISCARDED_BYTES: usize = 4 << 20;
@@ -27,6 +25,8 @@ pub struct BodyLimits {
     pub values: usize,
     /// Number of JSON objects that have fields.
     pub objects: usize,
+    /// Time limit for receiving the body.
+    pub timeout: Duration,
 }
 
 impl BodyLimits {
@@ -36,6 +36,7 @@ impl BodyLimits {
         tenant_bytes: 2 << 20,
         values: 256,
         objects: 16,
+        timeout: Duration::from_secs(10),
     };
     /// Limits for an object with a few fields that can be long.
     pub const LARGE: Self = BodyLimits {
@@ -57,7 +58,7 @@ impl BodyLimits {
     /// # Errors
     /// An error response, if the body exceeds a limit or is not received completely in time.
     pub async fn read(self, body: Incoming) -> Answer<Bytes> {
-        let Ok(received) = timeout(TIMEOUT, receive(body, self.bytes)).await else {
+        let Ok(received) = timeout(self.timeout, receive(body, self.bytes)).await else {
             let what = "timeout while reading the request body";
             return Err(reply::error(StatusCode::REQUEST_TIMEOUT, what));
         };

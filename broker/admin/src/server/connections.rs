@@ -40,7 +40,7 @@ const MAX_STREAMS: usize = 64;
 /// Time after which an admin connection is closed and its client has to reconnect. Event streams may last longer.
 const LIFETIME: Duration = Duration::from_secs(60);
 /// Extra time for completing the last response on a connection whose `LIFETIME` has passed. It exceeds the time limits
-/// for request bodies and for replies of other nodes together.
+/// for request bodies and for replies of other nodes together. Uploads have more time, but involve no other node.
 const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(45);
 /// Time in which a client that has lost its access may read the end of its event stream.
 const REVOKED_STREAM_TIMEOUT: Duration = Duration::from_secs(2);

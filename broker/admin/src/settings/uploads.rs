@@ -1,5 +1,7 @@
 //! Receives files for managed settings. Other nodes fetch them when they check a change.
 
+use std::time::Duration;
+
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use dunlin_api::settings::{Upload, Uploaded};
@@ -16,6 +18,8 @@ use crate::http::request_body::BodyLimits;
 /// Limits that fit the largest file in Base64, with room for the JSON around it.
 pub const BODY_LIMITS: BodyLimits = BodyLimits {
     bytes: MAX_UPLOAD_BYTES / 3 * 4 + 1024,
+    // A plugin of 20 MB arrives at 6 Mbit/s.
+    timeout: Duration::from_secs(40),
     ..BodyLimits::SMALL
 };
 
