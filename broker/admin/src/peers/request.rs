@@ -45,7 +45,7 @@ pub struct NodeRequest {
 pub type BoxError = Box<dyn Error + Send + Sync>;
 
 /// Node that was asked, with its reply or the reason why there is none.
-type Outcome = (Member, Result<NodeReply, BoxError>);
+pub type Outcome = (Member, Result<NodeReply, BoxError>);
 
 impl NodeRequest {
     /// Copies an API request, to send it to other nodes. The copy leaves out the parameter `node`, and unknown
@@ -151,16 +151,7 @@ impl NodeRequest {
 
     /// Sends the request to all other nodes. Returns their replies and the names of nodes that didn't reply.
     pub async fn send_to_all(&self, cluster: &Cluster) -> (Vec<NodeReply>, Vec<String>) {
-        self.send_to_some(cluster, |_| true).await
-    }
-
-    /// Like [`send_to_all`](Self::send_to_all), but only for the nodes whose names are selected.
-    pub async fn send_to_some(
-        &self,
-        cluster: &Cluster,
-        is_selected: impl Fn(&str) -> bool,
-    ) -> (Vec<NodeReply>, Vec<String>) {
-        into_replies_and_missing(self.fetch_from_each(cluster, is_selected).await)
+        into_replies_and_missing(self.fetch_from_each(cluster, |_| true).await)
     }
 
     /// Like [`send_to_all`](Self::send_to_all), for a request about the contents of session stores. Leaves out a node
@@ -173,7 +164,9 @@ impl NodeRequest {
         into_replies_and_missing(kept)
     }
 
-    async fn fetch_from_each(
+    /// Sends the request to the other nodes whose names are selected. The error of a node that is too slow is
+    /// [`Elapsed`](tokio::time::error::Elapsed).
+    pub async fn fetch_from_each(
         &self,
         cluster: &Cluster,
         is_selected: impl Fn(&str) -> bool,

@@ -1,8 +1,9 @@
 //! Checks new settings on all reachable nodes before they are committed.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
-use dunlin_api::settings::{NodeSettings, SettingsCandidate};
+use dunlin_api::settings::{CHECK_FAILED, CHECK_TOO_SLOW, NodeSettings, SettingsCandidate};
 use dunlin_config::PluginSchemas;
 use dunlin_config::managed::ManagedSettings;
 use dunlin_control::files_lack_majority;
@@ -10,16 +11,19 @@ use dunlin_text::display::split_instance_name;
 use hyper::StatusCode;
 use serde_json::json;
 use tokio::task::spawn_local;
+use tokio::time::error::Elapsed;
+use tokio::time::timeout;
 
 use super::plugin_warnings::{AccessPlugin, access_plugins};
 use super::status::{self, UNREACHABLE};
 use crate::call::Call;
 use crate::context::Admin;
 use crate::http::reply::{self, Answer, Reply};
-use crate::peers::request::{CHANGE_TIMEOUT, NodeRequest};
+use crate::peers::replies::NodeReply;
+use crate::peers::request::{BoxError, CHANGE_TIMEOUT, NodeRequest};
 use crate::route::NoContent;
 
-const TOO_SLOW: &str = "no result in time; if the node is compiling a large plugin, it keeps the code, so repeat the change later";
+const NODE_LOST: &str = "the node stopped responding during the check; see its log, and whether it has enough memory to compile the plugins";
 
 /// Result of a successful check.
 pub struct Checked {
@@ -91,27 +95,15 @@ pub async fn check_on_all_nodes(
         "/api/v1/settings/check".into(),
         &json!(candidate),
     );
-    // In its own task, the check holds its turn until the compiler has finished, even after a timeout.
-    let own = spawn_local({
-        let admin = admin.clone();
-        let next = next.clone();
-        async move { check_on_this_node(&admin, &next, dry_run).await }
-    });
-    let others = request.send_to_some(&admin.cluster, |name| reachable.contains(&name));
-    let (own, (replies, silent)) = tokio::join!(tokio::time::timeout(CHANGE_TIMEOUT, own), others);
-    let own = own
-        .ok()
-        .and_then(Result::ok)
-        .unwrap_or_else(|| Err(TOO_SLOW.into()));
+    let own = check_in_task(admin, next.clone(), dry_run);
+    let others = request.fetch_from_each(&admin.cluster, |name| reachable.contains(&name));
+    let (own, others) = tokio::join!(timeout(CHANGE_TIMEOUT, own), others);
+    let own = own.unwrap_or_else(|_| Err(CHECK_TOO_SLOW.into()));
 
     let mut failures = Vec::from_iter(own.clone().err().map(|error| (admin.name.clone(), error)));
-    for reply in replies.iter().filter(|reply| !reply.status.is_success()) {
-        failures.push((
-            reply.node.clone(),
-            reply.error().unwrap_or_else(|| reply.status.to_string()),
-        ));
+    for (member, reply) in others {
+        failures.extend(failure_of(reply).map(|failure| (member.name, failure)));
     }
-    failures.extend(silent.into_iter().map(|node| (node, TOO_SLOW.into())));
     let Some((schemas, access_plugins)) = own.ok().filter(|_| failures.is_empty()) else {
         return Err(refusal(describe_failures(&failures)));
     };
@@ -135,10 +127,21 @@ pub async fn check_for_node(call: &Call, candidate: SettingsCandidate) -> Answer
         ));
     }
     let next = ManagedSettings::try_from(candidate.settings).map_err(refusal)?;
-    check_on_this_node(&call.admin, &next, candidate.dry_run)
+    check_in_task(&call.admin, next, candidate.dry_run)
         .await
         .map_err(refusal)?;
     Ok(NoContent)
+}
+
+/// Checks settings in a separate task, which holds its turn until the compiler has finished, even if the request has ended.
+async fn check_in_task(
+    admin: &Rc<Admin>,
+    next: ManagedSettings,
+    dry_run: bool,
+) -> Result<(PluginSchemas, Vec<AccessPlugin>), String> {
+    let admin = admin.clone();
+    let task = spawn_local(async move { check_on_this_node(&admin, &next, dry_run).await });
+    task.await.map_err(|error| error.to_string())?
 }
 
 async fn check_on_this_node(
@@ -162,16 +165,45 @@ async fn check_on_this_node(
     Ok((plugins.schemas(), access_plugins(&plugins)))
 }
 
+/// Returns why another node has not accepted the settings.
+fn failure_of(reply: Result<NodeReply, BoxError>) -> Option<String> {
+    match reply {
+        Ok(reply) if reply.status.is_success() => None,
+        Ok(reply) => Some(reply.error().unwrap_or_else(|| reply.status.to_string())),
+        Err(error) if error.is::<Elapsed>() => Some(CHECK_TOO_SLOW.into()),
+        // A repeated change would leave this node out, and commit the plugin that may have ended it.
+        Err(_) => Some(NODE_LOST.into()),
+    }
+}
+
 /// Lists each error once, with the nodes that have reported it.
 fn describe_failures(failures: &[(String, String)]) -> String {
     let mut nodes_by_error = BTreeMap::<_, Vec<_>>::new();
     for (node, error) in failures {
         nodes_by_error.entry(error).or_default().push(node.as_str());
     }
-    let mut text = String::from("the check has failed, so nothing was changed");
+    let mut text = String::from(CHECK_FAILED);
     for (error, mut nodes) in nodes_by_error {
         nodes.sort_unstable();
         text += &format!("\n{}: {error}", nodes.join(", "));
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+    use std::io;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_timeout_asks_to_repeat_the_change() {
+        let waited = timeout(Duration::ZERO, pending::<()>()).await;
+        let elapsed = waited.expect_err("it never ends");
+        assert_eq!(failure_of(Err(elapsed.into())), Some(CHECK_TOO_SLOW.into()));
+        let reset = io::Error::from(io::ErrorKind::ConnectionReset);
+        assert_eq!(failure_of(Err(reset.into())), Some(NODE_LOST.into()));
+    }
 }

@@ -2,6 +2,7 @@
 
 pub(super) mod change;
 mod show;
+mod slow_check;
 pub(super) mod values;
 
 use dunlin_api::settings::{SettingsEdit, SettingsRollback};

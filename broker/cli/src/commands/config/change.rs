@@ -3,6 +3,7 @@
 use dunlin_api::settings::{NodeSettings, SettingsChanged, SettingsEdit, SettingsRollback};
 use serde_json::{Value, json};
 
+use super::slow_check::repeat_while_slow;
 use crate::arguments::{ApiOptions, Confirmation, SettingsOptions};
 use crate::commands::api_client::{ApiClient, with_query};
 use crate::commands::output::{cell, node_cell, parse, show};
@@ -141,7 +142,7 @@ fn send(
             ("confirm", confirm),
         ],
     );
-    client.request("POST", &path, Some(body))
+    repeat_while_slow(|| client.request("POST", &path, Some(body)))
 }
 
 fn report(options: &SettingsOptions, answer: &Value) -> Result<()> {

@@ -16,6 +16,9 @@ use crate::commands::config::{change, values};
 use crate::commands::output::parse;
 use crate::error::{Context, Result, bail};
 
+/// Size from which a plugin takes so long to deploy that the command reports its steps.
+const LARGE_PLUGIN_BYTES: u64 = 2 << 20;
+
 /// Runs `dunlin plugin deploy`.
 ///
 /// # Errors
@@ -37,6 +40,11 @@ pub fn deploy(deployment: &Deployment) -> Result<()> {
             .insert(format!("{key}.shadows"), name.as_str().into());
     } else if has_shadow(&settings, &name) {
         edit.unset.push(shadow_key(&name));
+    }
+    let bytes = file.metadata().map_or(0, |found| found.len());
+    let is_large = bytes >= LARGE_PLUGIN_BYTES;
+    if is_large {
+        eprintln!("Uploading {}, {} MiB.", file.display(), bytes >> 20);
     }
     let path = if builtin_name(file).is_some() {
         file.display().to_string()
@@ -60,6 +68,11 @@ pub fn deploy(deployment: &Deployment) -> Result<()> {
     } else {
         Vec::new()
     };
+    if is_large {
+        eprintln!(
+            "Compiling {name} on each node, which can take a minute. Clients are served meanwhile."
+        );
+    }
     change::edit(&client, options, &edit)?;
     if !before.is_empty() {
         // Only the broker knows the class. After its first auth plugin, it may demand a token that this command lacks.
