@@ -61,7 +61,7 @@ pub(crate) fn link(
         .map_err(|error| format!("invalid WebAssembly component: {}", error_chain(&error)))?;
     let component = code.component;
     let detected = world::detect(engine, &component)?;
-    let linked = linker(engine, detected.class)?
+    let linked = linker(engine, detected.class, &component)?
         .instantiate_pre(&component)
         .map_err(|error| {
             format!(

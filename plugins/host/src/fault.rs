@@ -96,7 +96,11 @@ impl Fault {
         if let Some(stop) = error.downcast_ref::<HostTrap>() {
             return match stop {
                 HostTrap::Deadline => Self::new(FaultKind::Deadline, what()),
-                HostTrap::Forbidden(_) => Self::new(FaultKind::Trap, what()),
+                // Go's runtime exits when it is out of memory.
+                HostTrap::Exit if refused_memory => Self::new(FaultKind::Memory, what()),
+                HostTrap::Exit | HostTrap::Forbidden(_) | HostTrap::Unavailable(_) => {
+                    Self::new(FaultKind::Trap, what())
+                }
             };
         }
         let kind = match error.downcast_ref::<Trap>() {
@@ -126,6 +130,17 @@ impl Fault {
         };
         Self::new(self.kind, message)
     }
+
+    /// Adds what the plugin wrote to its standard error, such as the message of a panic.
+    pub(crate) fn with_standard_error(mut self, output: &[u8]) -> Self {
+        let output = String::from_utf8_lossy(output.trim_ascii());
+        if !output.is_empty() {
+            self.message.push_str("; standard error: ");
+            self.message
+                .push_str(&output.replace(char::is_control, " "));
+        }
+        self
+    }
 }
 
 /// Error that a function of the host returns to terminate the plugin that called it.
@@ -140,6 +155,14 @@ pub(crate) enum HostTrap {
     /// The plugin violated the plugin API.
     #[error("{0}")]
     Forbidden(&'static str),
+    /// The plugin called `exit` of WASI.
+    #[error(
+        "the plugin exited instead of answering, for example after a panic; its output is in the log"
+    )]
+    Exit,
+    /// The plugin called a function of WASI that the host doesn't implement. Contains its name.
+    #[error("the plugin called {0}, which is not available to plugins")]
+    Unavailable(String),
 }
 
 /// Joins the messages of an error and its causes into one line of at most 1,000 bytes.
@@ -195,6 +218,8 @@ mod tests {
             kind(HostTrap::Forbidden("no").into(), true),
             FaultKind::Trap
         );
+        assert_eq!(kind(HostTrap::Exit.into(), false), FaultKind::Trap);
+        assert_eq!(kind(HostTrap::Exit.into(), true), FaultKind::Memory);
         let other = wasmtime::Error::msg("invalid utf-8");
         assert_eq!(kind(other, false), FaultKind::InvalidAnswer);
     }

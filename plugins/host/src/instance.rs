@@ -6,10 +6,12 @@ pub(crate) mod context;
 mod cpu_timer;
 pub(crate) mod effects;
 pub(crate) mod engine;
+mod handles;
 pub(crate) mod hashing;
 pub(crate) mod imports;
 mod memory;
 pub(crate) mod network;
+mod output;
 pub(crate) mod pool;
 pub(crate) mod recorded_network;
 mod service_failure;
@@ -161,6 +163,7 @@ impl<W: World> InstanceFactory<W> {
             Ok((plugin, guest))
         });
         drop(running);
+        store.data_mut().flush_output();
         match started {
             Ok((plugin, guest)) => Ok(Instance {
                 store,
@@ -239,6 +242,7 @@ impl<W: World> Instance<W> {
         let running = ticker.track_guest();
         let answer = call(&self.plugin, &mut self.store);
         drop(running);
+        self.store.data_mut().flush_output();
         answer.map_err(|error| self.fault(&error))
     }
 

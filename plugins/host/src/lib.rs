@@ -22,10 +22,10 @@
 //!               -> answer, or fault: counted, instance dropped, breaker informed
 //! ```
 //!
-//! Guests can only use the imports of their world, and some imports need a grant. Every call ends:
-//! the host interrupts guests after their deadline and limits their memory and answers. A fault is
-//! never mistaken for an answer: the caller receives an error, unless [`OnFailure`] lets
-//! messages pass a filter that fails.
+//! Guests can only use the imports of their world, some of which need a grant, and WASI without
+//! files and sockets. Every call ends: the host interrupts guests after their deadline and limits
+//! their memory and answers. A fault is never mistaken for an answer: the caller receives an error,
+//! unless [`OnFailure`] lets messages pass a filter that fails.
 //!
 //! Each module uses only those below it:
 //!

@@ -2,7 +2,7 @@
 
 use wasmtime::{Engine, component::Component};
 
-use crate::PluginClass;
+use crate::{PluginClass, instance::imports::wasi};
 
 /// WIT world that a component implements, and its imports.
 #[derive(Debug)]
@@ -11,7 +11,8 @@ pub(crate) struct DetectedWorld {
     /// Whether the component exports the `bridge` interface, and so can map the messages of a
     /// bridge. A filter plugin may export that interface in addition to its own.
     pub(crate) can_map: bool,
-    /// Names of the imported interfaces, without package and version.
+    /// Names of the imported interfaces, without package and version. `wasi` stands for all
+    /// interfaces of WASI.
     pub(crate) imports: Vec<String>,
 }
 
@@ -30,9 +31,12 @@ pub(crate) fn detect(engine: &Engine, component: &Component) -> Result<DetectedW
     let shape = component.component_type();
     let exports: Vec<&str> = shape.exports(engine).map(|(name, _)| name).collect();
     let class = class(&exports)?;
-    let mut imports = Vec::new();
+    let mut imports: Vec<String> = Vec::new();
     for (name, _) in shape.imports(engine) {
-        imports.push(allowed_interface_of_import(class, name)?.to_owned());
+        let interface = allowed_interface_of_import(class, name)?.to_owned();
+        if !imports.contains(&interface) {
+            imports.push(interface);
+        }
     }
     let can_map = exports
         .iter()
@@ -104,9 +108,11 @@ fn allowed_interface_of_import(class: PluginClass, name: &str) -> Result<&str, S
             "imports metadata, which is only available to connectors, not in the world {}",
             class.world()
         )),
+        _ if wasi::supported_interface(name).is_some() => Ok("wasi"),
         _ if name.starts_with("wasi:") => Err(format!(
-            "imports {name}, but WASI is not available to plugins; build for \
-             wasm32-unknown-unknown or stub out WASI, see reference/sdk.md in the manual"
+            "imports {name}, but plugins may only import the packages cli, clocks, filesystem, io, \
+             random and sockets of WASI 0.2; for network requests, use the import http or tcp of \
+             dunlin:plugin, see reference/plugin-api.md in the manual"
         )),
         _ => Err(format!(
             "imports {name}, which the world {} of dunlin:plugin@{SUPPORTED_PREFIX}x doesn't define",
@@ -181,6 +187,12 @@ mod tests {
             allowed_interface_of_import(PluginClass::Auth, "dunlin:plugin/http@0.1.0"),
             Ok("http")
         );
+        for name in ["wasi:random/random@0.2.0", "wasi:sockets/tcp@0.2.12"] {
+            assert_eq!(
+                allowed_interface_of_import(PluginClass::Acl, name),
+                Ok("wasi")
+            );
+        }
         for (name, expected) in [
             ("dunlin:plugin/http@0.1.0", "only available to auth plugins"),
             ("dunlin:plugin/tcp@0.1.0", "only available to auth plugins"),
@@ -190,7 +202,9 @@ mod tests {
             ),
             ("dunlin:plugin/log@0.2.0", "log@0.2.0"),
             ("dunlin:plugin/files@0.1.0", "files"),
-            ("wasi:cli/environment@0.2.6", "WASI is not available"),
+            ("wasi:http/types@0.2.6", "of WASI 0.2"),
+            ("wasi:cli/environment@0.3.0", "of WASI 0.2"),
+            ("wasi:cli/environment@0.2.0-rc-2023-12-05", "of WASI 0.2"),
             ("env", "env"),
         ] {
             let error = allowed_interface_of_import(PluginClass::Filter, name).expect_err(name);

@@ -19,7 +19,8 @@ pub struct Inspection {
     pub class: PluginClass,
     /// Name of the WIT world that the component implements.
     pub world: &'static str,
-    /// Imported interfaces of the plugin API, in the order of the component.
+    /// Imported interfaces of the plugin API, in the order of the component. `wasi` stands for all
+    /// interfaces of WASI.
     pub imports: Vec<String>,
     /// Grants that the imports require. The component can only be loaded if its manifest lists all
     /// of them.

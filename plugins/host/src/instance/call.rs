@@ -26,7 +26,7 @@ const CONNECTOR_PROCESSING_TIME: Duration = Duration::from_secs(1);
 /// Lifecycle phase of an instance, which determines its permitted imports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// `describe` is running. Only `log` is permitted.
+    /// `describe` is running. Only `log` and WASI are permitted.
     Describing,
     /// The instance is configured or answers requests. All granted imports are permitted.
     Serving,
@@ -125,7 +125,7 @@ impl PluginCall {
         ticks.max(1) as u64
     }
 
-    /// Checks that the plugin may call a host function other than `log` now.
+    /// Checks that the plugin may call a function of the plugin API other than `log` now.
     ///
     /// # Errors
     /// If the plugin is only being asked for its manifest, through its exported function

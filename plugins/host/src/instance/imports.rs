@@ -2,7 +2,7 @@
 //!
 //! Each submodule implements one interface of `host.wit`, and borrows only what the interface needs
 //! from the state of the instance. TCP, HTTP, token verification and rate limits are implemented in
-//! `dunlin-plugin-services`.
+//! `dunlin-plugin-services`. The submodule `wasi` serves the standard libraries of languages.
 
 mod broker;
 mod client_certificate;
@@ -15,10 +15,11 @@ mod metrics;
 mod random;
 mod sparkplug;
 mod tcp;
+pub(crate) mod wasi;
 
 use wasmtime::{
     Engine,
-    component::{HasData, Linker},
+    component::{Component, HasData, Linker},
 };
 
 use self::{
@@ -31,13 +32,18 @@ use crate::{
     instance::state::InstanceState,
 };
 
-/// Returns a linker with all interfaces that a plugin class may import.
+/// Returns a linker with all interfaces that a component of a plugin class may import.
 ///
 /// # Errors
 /// Never in practice, because no name is defined twice.
-pub(crate) fn linker(engine: &Engine, class: PluginClass) -> Result<Linker<InstanceState>, String> {
+pub(crate) fn linker(
+    engine: &Engine,
+    class: PluginClass,
+    component: &Component,
+) -> Result<Linker<InstanceState>, String> {
     let mut linker = Linker::new(engine);
     define(&mut linker, class).map_err(|error| error_chain(&error))?;
+    wasi::define(&mut linker, engine, component).map_err(|error| error_chain(&error))?;
     Ok(linker)
 }
 

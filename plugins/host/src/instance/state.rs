@@ -10,8 +10,10 @@ use crate::instance::{
     call::{Phase, PluginCall},
     context::PluginContext,
     effects::PendingBrokerRequests,
+    handles::Handles,
     memory::MemoryLimiter,
     network::Network,
+    output::Output,
     sparkplug_payloads::SparkplugPayloads,
 };
 
@@ -38,6 +40,8 @@ pub(crate) struct InstanceState {
     pub(crate) token_refusal: Option<TokenError>,
     /// Reason why the last HTTP request of an auth plugin was not judged. `None` if it was.
     pub(crate) service_failure: Option<ServiceFailure>,
+    pub(crate) handles: Handles,
+    pub(crate) output: Output,
 }
 
 impl InstanceState {
@@ -54,7 +58,14 @@ impl InstanceState {
             certificate: None,
             token_refusal: None,
             service_failure: None,
+            handles: Handles::new(),
+            output: Output::default(),
         }
+    }
+
+    /// Logs the unfinished lines of the plugin's output. Call it after each plugin call, also after a failed one.
+    pub(crate) fn flush_output(&mut self) {
+        self.output.flush(&self.context);
     }
 
     /// Makes the certificate of a request available to the plugin, in place of that of the previous request.

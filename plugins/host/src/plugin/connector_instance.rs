@@ -175,6 +175,7 @@ impl ConnectorInstance {
         let tracked = core.ticker.track_connector();
         let answer = ask(&mut instance.store, &instance.guest);
         drop(tracked);
+        instance.store.data_mut().flush_output();
         let network = instance.store.data_mut().network.as_mut();
         let waited = network.map_or(Duration::ZERO, |network| network.take_waiting_time());
         let worked = start.elapsed().saturating_sub(waited);

@@ -378,6 +378,7 @@ impl<W: World> PluginCore<W> {
         let running = self.ticker.track_guest();
         let answer = ask(&mut instance.store, &instance.guest);
         drop(running);
+        instance.store.data_mut().flush_output();
         let ended = Instant::now();
         let cpu_time = instance.store.data().call.cpu_time(ended);
         let mut effects = std::mem::take(&mut instance.store.data_mut().effects);
@@ -455,17 +456,23 @@ impl<W: World> PluginCore<W> {
             }
         };
         instance.store.data_mut().recorded_responses = Some(http.into());
+        instance.store.data_mut().output.recorded_errors = Some(Vec::new());
         let call_start = Instant::now();
         instance.set_deadline(call_start, call_start + self.limits.deadline);
         let running = self.ticker.track_guest();
         let answer = ask(&mut instance.store, &instance.guest);
         drop(running);
+        let elapsed = call_start.elapsed();
+        let state = instance.store.data_mut();
+        state.flush_output();
+        let errors = state.output.recorded_errors.take().unwrap_or_default();
         DryRun {
-            elapsed: call_start.elapsed(),
+            elapsed,
             answer: answer.map_err(|error| match error {
                 GuestError::Wasmtime(error) => instance
                     .fault(&error)
-                    .with_exceeded_limit_in_message(&self.limits),
+                    .with_exceeded_limit_in_message(&self.limits)
+                    .with_standard_error(&errors),
                 GuestError::InvalidAnswer(description) => Fault::invalid_answer(description),
             }),
             memory_bytes: instance.store.data().memory.used_bytes,

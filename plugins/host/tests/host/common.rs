@@ -184,6 +184,8 @@ pub fn componentize(world: &str, module: Vec<u8>) -> Vec<u8> {
 pub fn componentize_with(world: &str, mut module: Vec<u8>) -> Vec<u8> {
     let mut resolve = Resolve::default();
     resolve.push_dir(wit_directory()).expect("valid WIT");
+    let wasi = include_str!("../fixtures/wasi.wit");
+    resolve.push_str("wasi.wit", wasi).expect("valid WIT");
     let text = format!("package example:fixture; world fixture {{ {world} }}");
     let package = resolve.push_str("fixture.wit", &text).expect("valid WIT");
     let world = resolve

@@ -10,5 +10,7 @@ mod filter;
 mod hostile;
 mod imports;
 mod loading;
+mod log_recorder;
 mod refused;
 mod versions;
+mod wasi;

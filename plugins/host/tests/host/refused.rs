@@ -37,11 +37,11 @@ fn components_that_are_not_plugins() {
     assert_rejected(&component("(component)"), "none of the interfaces");
     assert_rejected(
         &component(
-            r#"(component (import "wasi:cli/environment@0.2.0" (instance))
+            r#"(component (import "wasi:http/outgoing-handler@0.2.0" (instance))
                  (instance $i) (export "dunlin:plugin/acl@0.1.0" (instance $i))
                  (export "dunlin:plugin/plugin@0.1.0" (instance $i)))"#,
         ),
-        "WASI is not available",
+        "imports wasi:http/outgoing-handler@0.2.0, but plugins may only import",
     );
     assert_rejected(
         &component(r#"(component (instance $i) (export "dunlin:plugin/acl@0.1.0" (instance $i)))"#),
