@@ -1,6 +1,6 @@
 //! Plugin manifest.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use serde_json::{Map, Value, json};
 
@@ -14,6 +14,8 @@ pub struct Manifest {
     observed_topics: Vec<String>,
     /// Keys of the manifest that are `true`.
     pub(crate) flags: BTreeSet<&'static str>,
+    /// Keys and values of the manifest's `limits`.
+    limits: Map<String, Value>,
     schema: Option<String>,
 }
 
@@ -44,6 +46,7 @@ impl Manifest {
             topics: Vec::new(),
             observed_topics: Vec::new(),
             flags: BTreeSet::new(),
+            limits: Map::new(),
             schema: None,
         }
     }
@@ -118,6 +121,23 @@ impl Manifest {
         self
     }
 
+    /// Asks for more memory per instance than the default of 16 MiB, up to 64 MiB. `limits.memory` in the broker's
+    /// configuration takes precedence. Requires Dunlin 0.5.0.
+    #[must_use]
+    pub fn memory_bytes(mut self, bytes: usize) -> Self {
+        self.limits.insert("memory_bytes".into(), json!(bytes));
+        self
+    }
+
+    /// Asks for more time per call of an [`Acl`](crate::Acl) or [`Filter`](crate::Filter) plugin than the default of
+    /// 1 ms, up to 10 ms. `limits.deadline` in the broker's configuration takes precedence. Requires Dunlin 0.5.0.
+    #[must_use]
+    pub fn deadline(mut self, deadline: Duration) -> Self {
+        let ms = u32::try_from(deadline.as_micros().div_ceil(1_000)).unwrap_or(u32::MAX);
+        self.limits.insert("deadline_ms".into(), json!(ms));
+        self
+    }
+
     /// Sets the JSON Schema of the configuration. Without a schema, only `{}` is accepted.
     #[must_use]
     pub fn schema(mut self, schema: impl Into<String>) -> Self {
@@ -150,6 +170,9 @@ impl Manifest {
         }
         for &flag in &self.flags {
             json.insert(flag.into(), json!(true));
+        }
+        if !self.limits.is_empty() {
+            json.insert("limits".into(), Value::Object(self.limits.clone()));
         }
         if let Some(schema) = &self.schema {
             match serde_json::from_str(schema) {
@@ -196,12 +219,15 @@ mod tests {
         let manifest = manifest
             .needs([Import::Http])
             .topics(["a/#"])
+            .memory_bytes(32 << 20)
+            .deadline(Duration::from_micros(4_500))
             .schema(r#"{"type": "object"}"#);
         let read: Value = serde_json::from_str(&manifest.to_json()).unwrap();
         assert_eq!(
             read,
             json!({
                 "name": "some", "version": "1.0.0", "grants": ["http"], "topics": ["a/#"],
+                "limits": {"memory_bytes": 33_554_432, "deadline_ms": 5},
                 "schema": {"type": "object"},
             })
         );

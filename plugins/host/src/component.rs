@@ -4,6 +4,7 @@ pub(crate) mod cache;
 mod compiled;
 pub(crate) mod compiler;
 pub(crate) mod manifest;
+pub(crate) mod requested_limits;
 pub(crate) mod schema;
 mod world;
 

@@ -60,6 +60,7 @@ pub use builtin::{BUILTINS, Builtin};
 pub use cases::{Case, CaseResult, parse_cases, replay};
 pub use class::PluginClass;
 pub use component::manifest::{GrantName, Manifest};
+pub use component::requested_limits::RequestedLimits;
 pub use dunlin_plugin_services::{Cancellation, KeySetSettings, KeySource, MetricValue, TlsFiles};
 pub use error::{CallError, CaseError, HostError, LoadError, PublishError};
 pub use fault::FaultKind;

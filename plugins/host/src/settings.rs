@@ -16,7 +16,7 @@ use crate::{Builtin, PluginClass};
 
 /// Factor for the default time limits that bound computation. On 32-bit systems, Wasmtime interprets
 /// plugins instead of compiling them to machine code.
-const SLOWDOWN: u32 = if cfg!(target_pointer_width = "64") {
+pub(crate) const SLOWDOWN: u32 = if cfg!(target_pointer_width = "64") {
     1
 } else {
     20
@@ -119,7 +119,7 @@ pub enum OnFailure {
     Pass,
 }
 
-/// Configured limits. `None` selects the default of the plugin's class.
+/// Configured limits. `None` selects the default of the plugin's class, which its manifest may raise.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LimitSettings {
     /// Memory per plugin instance, see [`Limits::memory_bytes`].

@@ -2053,10 +2053,13 @@ pub mod exports {
                     /// - `observed_topics`: topic filters for the messages that a filter neither changes nor drops.
                     ///   By default, they pass if the filter fails. With `$SYS/#`, its `topics` can select client
                     ///   events. May be omitted. Requires Dunlin 0.4.0.
+                    /// - `limits`: object with the optional numbers `memory_bytes` and `deadline_ms`. They raise the
+                    ///   default limits, up to 64 MiB, and up to 10 ms for ACL and filter plugins. Limits in the
+                    ///   broker's configuration take precedence. May be omitted. Requires Dunlin 0.5.0.
                     /// - `schema`: JSON Schema of the configuration. Without a schema, only `{}` is accepted.
                     ///
                     /// Unknown keys are rejected. The broker calls this function once in a separate instance, before
-                    /// any other function. Only the import `log` is available.
+                    /// any other function. Only the import `log` and WASI are available.
                     #[allow(async_fn_in_trait)]
                     fn describe() -> _rt::String;
                     /// Receives the configuration, a JSON object that matches the schema.

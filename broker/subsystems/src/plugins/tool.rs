@@ -43,6 +43,8 @@ pub fn list() -> Result<String, PluginError> {
 /// # Errors
 /// The file is not a plugin that this broker can load.
 pub fn check(file: &Path) -> Result<(), PluginError> {
+    // Shows the message of a plugin that panics while it starts.
+    log_warnings_to_stderr();
     let at = |error| PluginError::File(file.into(), Box::new(error));
     let bytes = read_component(file).map_err(at)?;
     let found = inspect(&host()?, &bytes).map_err(|error| at(PluginError::Inspect(error)))?;
@@ -66,6 +68,12 @@ pub fn check(file: &Path) -> Result<(), PluginError> {
         println!("topics   depend on the configuration");
     } else if !manifest.topics.is_empty() {
         println!("topics   {}", manifest.topics.join(", "));
+    }
+    if let Some(bytes) = manifest.limits.memory_bytes {
+        println!("memory   asks for {} MiB", bytes.div_ceil(1 << 20));
+    }
+    if let Some(ms) = manifest.limits.deadline_ms {
+        println!("deadline asks for {ms} ms");
     }
     println!("size     {} KiB", found.bytes.div_ceil(1024));
     println!("sha256   {}", hex(&found.sha256));

@@ -4,7 +4,7 @@ use dunlin_topic::{TopicFilterBuf, TopicName};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::PluginClass;
+use crate::{PluginClass, component::requested_limits::RequestedLimits};
 
 /// Maximum number of topic filters in a manifest.
 const MAX_TOPICS: usize = 1_024;
@@ -47,6 +47,9 @@ pub struct Manifest {
     /// and are only published if that message is accepted.
     #[serde(default)]
     pub derives_messages: bool,
+    /// Memory and time that the plugin needs beyond the defaults of its class.
+    #[serde(default)]
+    pub limits: RequestedLimits,
     /// JSON Schema of the configuration. `None` if the plugin has no configuration.
     #[serde(default)]
     pub schema: Option<Value>,

@@ -1,7 +1,7 @@
 //! Inspection of a component without loading it as a plugin.
 
 use crate::{
-    GrantName, Host, Limits, LoadError, Manifest, PluginClass,
+    GrantName, Host, LimitSettings, LoadError, Manifest, PluginClass, RequestedLimits,
     component::{link, manifest::required_grants},
     host::load::{Runtime, describe},
     plugin::{
@@ -46,7 +46,8 @@ pub fn inspect(host: &Host, bytes: &[u8]) -> Result<Inspection, LoadError> {
 
 fn inspect_component(runtime: &Runtime, bytes: &[u8]) -> Result<Inspection, String> {
     let linked = link(&runtime.engine, &runtime.compiler, bytes)?;
-    let limits = Limits::for_class(linked.class);
+    let limits =
+        RequestedLimits::BEFORE_DESCRIBE.resolve(linked.class, &LimitSettings::default())?;
     let name = "check";
     let manifest = match linked.class {
         PluginClass::Auth => describe::<AuthWorld>(runtime, name, &linked, &limits)?.0,

@@ -11,7 +11,7 @@ use wasmtime::Engine;
 
 use crate::{
     AclPlugin, AuthPlugin, BridgePlugin, Broker, ConnectorPlugin, FilterPlugin, GrantName, Grants,
-    Limits, Manifest, Plugin, PluginClass, PluginSettings, cases,
+    Limits, Manifest, Plugin, PluginClass, PluginSettings, RequestedLimits, cases,
     component::{
         LinkedComponent, cache::hex, compiler::Compiler, link, manifest::required_grants, schema,
     },
@@ -103,11 +103,13 @@ fn build<W: World>(
     linked: LinkedComponent,
 ) -> Result<PluginCore<W>, String> {
     let path = settings.path.display();
-    let limits = Limits::from_settings(W::CLASS, &settings.limits)?;
+    let limits = RequestedLimits::BEFORE_DESCRIBE.resolve(W::CLASS, &settings.limits)?;
     let (manifest, factory) = describe::<W>(runtime, name, &linked, &limits)
         .map_err(|error| format!("{path}: {error}"))?;
     check_grants(&linked.imports, &manifest, &settings.grants)
         .map_err(|error| format!("{path}: {error}"))?;
+    let limits = manifest.limits.resolve(W::CLASS, &settings.limits);
+    let limits = limits.map_err(|error| format!("{path}: {error}"))?;
     schema::check(manifest.schema.as_ref(), &settings.config)?;
     let mut context = new_context(runtime, name, W::CLASS, settings)?;
     if settings.is_shadow {
@@ -165,7 +167,8 @@ pub(crate) fn describe<W: World>(
 fn cannot_start(fault: &Fault, limits: &Limits) -> String {
     match fault.kind {
         FaultKind::Memory => format!(
-            "needs more memory than limits.memory ({} bytes): {}",
+            "needs more memory than limits.memory ({} bytes): {}; raise it in the plugin's settings, or ask the author to \
+             set limits.memory_bytes in the manifest",
             limits.memory_bytes, fault.message
         ),
         FaultKind::Deadline => format!(
@@ -277,6 +280,7 @@ mod tests {
             explains_drops: false,
             uses_client_topics: false,
             derives_messages: false,
+            limits: RequestedLimits::default(),
             schema: None,
         }
     }

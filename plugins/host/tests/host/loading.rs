@@ -67,6 +67,37 @@ fn the_code_of_a_running_plugin_stays_in_the_cache() {
 }
 
 #[test]
+fn the_manifest_raises_the_memory_limit_unless_it_is_configured() {
+    let test_host = TestHost::new();
+    // Each instance starts with 20 MiB.
+    let settings_with = |manifest: &str| {
+        let guest = Guest::acl(&acl_answer(0, 0, None)).with_manifest(manifest);
+        let core = guest.core().replace(r#""memory") 2)"#, r#""memory") 320)"#);
+        let module = wat::parse_str(core).expect("valid text");
+        test_host.settings(&componentize("acl-plugin", module))
+    };
+    let error = test_host.load_error(&settings_with("")).to_string();
+    assert!(error.contains("limits.memory (16777216 bytes)"), "{error}");
+
+    let mut settings = settings_with(r#","limits":{"memory_bytes":33554432,"deadline_ms":5}"#);
+    let plugin = test_host.host.load("fixture", &settings).expect("it loads");
+    assert_eq!(plugin.status().memory_bytes, 20 << 20);
+    assert_eq!(plugin.manifest().limits.deadline_ms, Some(5));
+    settings.limits.memory_bytes = Some(16 << 20);
+    let error = test_host.load_error(&settings).to_string();
+    assert!(error.contains("limits.memory (16777216 bytes)"), "{error}");
+
+    let mut settings = settings_with(r#","limits":{"memory_bytes":134217728}"#);
+    let error = test_host.load_error(&settings).to_string();
+    assert!(
+        error.contains(r#"set limits.memory = "128 MiB""#),
+        "{error}"
+    );
+    settings.limits.memory_bytes = Some(128 << 20);
+    test_host.host.load("fixture", &settings).expect("it loads");
+}
+
+#[test]
 fn all_worlds_are_supported() {
     let test_host = TestHost::new();
     let mut resolve = Resolve::default();
