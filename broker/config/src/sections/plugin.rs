@@ -101,12 +101,13 @@ section! {
 section! {
     /// Resource limits of a plugin.
     pub struct PluginLimits {
-        /// Maximum memory of each plugin instance.
-        pub memory: ByteSize = ByteSize(16 << 20); 65_536..=268_435_456,
+        /// Maximum memory of each plugin instance. `"inherit"` is 16 MiB, or up to 64 MiB if the
+        /// plugin asks for it.
+        pub memory: Override<ByteSize> = Override(None); 65_536..=268_435_456,
         /// Maximum duration of a call to the plugin. `"inherit"` is 1 ms for ACLs and filters, 50
         /// ms for bridges and 5 s for authentication. Calls with large messages get more time.
         /// Except for authentication, only CPU time counts, and `"inherit"` is 20 times as long on
-        /// 32-bit systems.
+        /// 32-bit systems. ACLs and filters can ask for up to 10 ms.
         pub deadline: Override<Duration> = Override(None); 1..=60_000,
         /// Maximum number of plugin instances. Each handles one call at a time. `"inherit"` depends
         /// on the plugin's class. ACLs and filters get one per CPU core, but at least 4. Bridges get 1.

@@ -47,13 +47,15 @@ impl PassedCases {
         });
         let grants = &settings.grants;
         let limits = &settings.limits;
+        // Records of earlier releases contain the default, and must stay valid.
+        let memory_bytes = limits.memory_bytes.unwrap_or(16 << 20);
         let version = json!({
             "code": code,
             "cases": cases,
             "config": settings.config,
             "key_sets": Value::from_iter(key_sets),
             "grants": [grants.random, grants.crypto, grants.broker, grants.http, grants.tcp],
-            "memory_bytes": limits.memory_bytes,
+            "memory_bytes": memory_bytes,
             "deadline_seconds": limits.deadline.map(|deadline| deadline.as_secs_f64()),
             "on_failure": settings.on_failure as u8,
             "is_mapper": settings.is_mapper,

@@ -37,7 +37,9 @@ pub fn plugin_settings(
             .map(key_set)
             .collect::<Result<_, _>>()?,
         limits: LimitSettings {
-            memory_bytes: Some(usize::try_from(limits.memory.0).unwrap_or(usize::MAX)),
+            memory_bytes: limits
+                .memory
+                .map(|size| usize::try_from(size.0).unwrap_or(usize::MAX)),
             deadline: *limits.deadline,
             instances: limits.instances.map(|instances| instances as usize),
             ..LimitSettings::default()
