@@ -59,9 +59,10 @@ fn component(guest: Guest) -> Vec<u8> {
 fn load(name: &str, guest: Guest) -> Plugin {
     log_recorder::start();
     let test_host = TestHost::new();
-    let mut settings = test_host.settings(&component(guest));
     // Leaves an unoptimized host enough time for its functions.
-    settings.limits.deadline = Some(Duration::from_millis(500));
+    let deadline = (guest.world == "acl-plugin").then_some(Duration::from_millis(200));
+    let mut settings = test_host.settings(&component(guest));
+    settings.limits.deadline = deadline;
     test_host.host.load(name, &settings).expect("it loads")
 }
 
