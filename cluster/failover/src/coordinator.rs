@@ -102,6 +102,8 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
         loop {
             let changed = self.node.members_changed();
             let poll = self.node.ticks().next_poll(IDLE_INTERVAL);
+            // This precedes the view, which must not be older than the lease.
+            upkeep.record_lease(Instant::now().checked_sub(self.node.lease_age()));
             let Some(view) = self.node.periodic_view().await else {
                 return;
             };

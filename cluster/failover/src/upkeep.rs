@@ -14,8 +14,8 @@ const RESTART_INTERVAL: Duration = Duration::from_secs(3);
 /// Time after which a failover instance is killed if it still runs although it was removed from the cluster.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for which a replica must be unneeded before it is deleted, as a multiple of the lease of the store's owner. The
-/// owner may just have proposed this node as a follower, which makes the replica needed again. Within this time, this
-/// node either learns of that from the metadata log, or is marked as down.
+/// owner may just have proposed this node as a follower, which makes the replica needed again. Within this time, a
+/// leader with a majority commits either that proposal, or that the owner is down.
 const DELETION_DELAY_LEASES: u32 = 2;
 /// Time after a failback within which another failure of the node counts as a crash loop.
 const CRASH_LOOP_INTERVAL: Duration = Duration::from_secs(15);
@@ -42,7 +42,12 @@ pub(crate) enum UpkeepTask {
 pub(crate) struct Upkeep {
     started_at: BTreeMap<NodeId, Instant>,
     removed_at: BTreeMap<NodeId, Instant>,
+    /// For each replica, the time since which it has been unneeded in `term`.
     unneeded_since: BTreeMap<StoreId, Instant>,
+    /// Raft term at the last poll.
+    term: u64,
+    /// Time at which this node requested its current lease.
+    lease_requested_at: Option<Instant>,
     /// For each store that this node has taken over: the number of takeovers in a row, and when an instance last served
     /// the store.
     takeovers: BTreeMap<StoreId, (usize, Instant)>,
@@ -52,6 +57,11 @@ impl Upkeep {
     /// Returns whether an instance is ending, so that [`Upkeep::poll`] must be called often.
     pub fn is_busy(&self) -> bool {
         !self.removed_at.is_empty()
+    }
+
+    /// Records when this node requested its current lease, which proves that the leader had a majority at that time.
+    pub fn record_lease(&mut self, requested_at: Option<Instant>) {
+        self.lease_requested_at = requested_at;
     }
 
     /// Returns the tasks that are due. `idle_replicas` are the replicas that no stream writes.
@@ -107,6 +117,23 @@ impl Upkeep {
             .stores()
             .filter(|(id, store)| has_lost_instance(view, instances, *id, store));
         tasks.extend(lost.map(|(_, store)| UpkeepTask::RemoveLost(store.owner)));
+        tasks.extend(self.due_deletions(view, idle_replicas, now));
+        tasks
+    }
+
+    fn due_deletions(
+        &mut self,
+        view: &ClusterView,
+        idle_replicas: &[StoreId],
+        now: Instant,
+    ) -> Vec<UpkeepTask> {
+        // Owners repeat their proposals for a new leader, which may also commit entries of earlier terms.
+        if std::mem::replace(&mut self.term, view.term) != view.term {
+            self.unneeded_since.clear();
+        }
+        let applied_by_leader = view.leader.and_then(|leader| view.applied.get(&leader));
+        let is_behind = applied_by_leader.is_some_and(|index| *index > view.state.last_applied());
+        let mut tasks = Vec::new();
         // Only a node that is in contact with the leader knows which nodes should have the replicas.
         let is_unneeded = |id: &StoreId| {
             let store = view.state.store(*id);
@@ -120,7 +147,8 @@ impl Upkeep {
             let owner = view.state.store(id).map_or(view.me, |store| store.owner);
             let delay = DELETION_DELAY_LEASES * view.state.lease(owner);
             let unneeded_since = *self.unneeded_since.entry(id).or_insert(now);
-            if now - unneeded_since >= delay {
+            // A leader that has lost its majority is still heard for several seconds, but grants no lease.
+            if !is_behind && self.lease_requested_at >= Some(unneeded_since + delay) {
                 tasks.push(UpkeepTask::DeleteReplica(id));
             }
         }
@@ -247,10 +275,35 @@ mod tests {
         // Time without a leader doesn't count.
         for (delays, hears_leader) in [(0, true), (1, false), (2, true)] {
             view.hears_leader = hears_leader;
+            upkeep.record_lease(Some(now + delays * delay));
             assert_eq!(upkeep.poll(&view, &[], &stores, now + delays * delay), []);
         }
         let deleted = [stores[0], stores[2]].map(UpkeepTask::DeleteReplica);
+        upkeep.record_lease(Some(now + 3 * delay));
         assert_eq!(upkeep.poll(&view, &[], &stores, now + 3 * delay), deleted);
+    }
+
+    #[test]
+    fn a_replica_is_kept_while_an_entry_that_names_its_node_may_be_pending() {
+        let mut state = three_nodes();
+        let store = StoreId::new(2).expect("not 0");
+        follow(&mut state, store, 2, 3);
+        let mut view = view_of(&state, 1);
+        view.leader = Some(id(3));
+        let delay = DELETION_DELAY_LEASES * state.lease(id(2));
+        let (mut upkeep, start) = (Upkeep::default(), Instant::now());
+        let mut poll = |view: &ClusterView, lease_delays: u32, delays: u32| {
+            upkeep.record_lease(Some(start + lease_delays * delay));
+            upkeep.poll(view, &[], &[store], start + delays * delay)
+        };
+        assert_eq!(poll(&view, 0, 0), []);
+        assert_eq!(poll(&view, 0, 2), [], "the leader has no majority");
+        view.term += 1;
+        assert_eq!(poll(&view, 3, 3), [], "the leader is new");
+        view.applied.insert(id(3), state.last_applied() + 1);
+        assert_eq!(poll(&view, 4, 4), [], "this node lacks an entry");
+        view.applied.insert(id(3), state.last_applied());
+        assert_eq!(poll(&view, 4, 4), [UpkeepTask::DeleteReplica(store)]);
     }
 
     #[test]

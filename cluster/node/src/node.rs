@@ -147,6 +147,13 @@ impl Node {
         self.lease_confirmed_at.load(Ordering::Relaxed) > time.0
     }
 
+    /// Returns the time since this node requested its current lease. A majority has confirmed the leader since then.
+    pub fn lease_age(&self) -> Duration {
+        let requested_ms = self.lease_confirmed_at.load(Ordering::Relaxed);
+        let now = self.routing.clock.sample().monotonic;
+        Duration::from_millis(now.0.saturating_sub(requested_ms))
+    }
+
     /// Returns whether this node was removed from the cluster.
     pub fn is_removed(&self) -> bool {
         *self.node_state.borrow() == NodeState::Removed || self.transport.is_refused_as_removed()
