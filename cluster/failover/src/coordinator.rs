@@ -178,10 +178,12 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
         replicas.retain(|store| Some(*store) != own && !self.handovers.borrow().contains(store));
 
         let streams = self.node.replica_streams();
+        // Even a short stream can make this node a follower.
+        let opened = streams.take_opened();
         let idle: Vec<_> = replicas
             .iter()
             .copied()
-            .filter(|store| !streams.is_open(*store))
+            .filter(|store| !opened.contains(store) && !streams.is_open(*store))
             .collect();
         let mut outcome = Ok(());
         for task in upkeep.poll(view, &instances, &idle, Instant::now()) {
@@ -249,6 +251,10 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
                 );
                 let remove = Command::Remove { node: instance };
                 self.node.propose(remove).await.map_err(io::Error::other)
+            }
+            // The owner may have opened a stream while an earlier task ran.
+            UpkeepTask::DeleteReplica(store) if self.node.replica_streams().was_opened(store) => {
+                Ok(())
             }
             UpkeepTask::DeleteReplica(store) => {
                 self.host.delete_replica(store)?;

@@ -1,6 +1,6 @@
 //! Receiving side of log replication, on the follower.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,6 +20,8 @@ use crate::space::{Allowance, AmpleSpace, FullDiskSpaceShare, ReserveUse};
 #[derive(Default)]
 pub struct ReplicaStreams {
     by_store: Mutex<BTreeMap<StoreId, LatestStream>>,
+    /// Stores for which a stream was opened since the last call of [`ReplicaStreams::take_opened`].
+    opened: Mutex<BTreeSet<StoreId>>,
     /// Counter that is incremented before and after each truncation of a replica.
     truncations: AtomicU64,
     /// Locks that keep streams and repairs from changing the end of a replica at the same time.
@@ -50,6 +52,16 @@ impl ReplicaStreams {
         let streams = self.by_store.lock();
         let sender = streams.get(&store).and_then(|(_, sender)| sender.as_ref());
         sender.is_some_and(|sender| !sender.is_closed())
+    }
+
+    /// Returns the stores for which a stream was opened since the last call, even if it has already ended.
+    pub fn take_opened(&self) -> BTreeSet<StoreId> {
+        std::mem::take(&mut *self.opened.lock())
+    }
+
+    /// Returns whether a stream was opened for a store since the last call of [`ReplicaStreams::take_opened`].
+    pub fn was_opened(&self, store: StoreId) -> bool {
+        self.opened.lock().contains(&store)
     }
 
     /// Ends the stream that writes the replica of a store, which releases the replica.
@@ -153,6 +165,7 @@ impl ReplicaStreams {
         }
         let (replace, replaced) = oneshot::channel();
         *sender = Some(replace);
+        self.opened.lock().insert(store);
         Ok(replaced)
     }
 
@@ -271,5 +284,16 @@ mod tests {
         assert!(register(5, 5).is_err() && streams.is_open(store));
         streams.close(store);
         assert!(!streams.is_open(store));
+    }
+
+    #[test]
+    fn a_stream_that_ends_between_two_checks_is_reported_once() {
+        let (streams, store) = (ReplicaStreams::default(), StoreId::new(1).expect("not 0"));
+        let stream = streams.register(store, Incarnation::default(), None);
+        drop(stream.expect("the latest incarnation"));
+        assert!(!streams.is_open(store));
+        assert!(streams.was_opened(store));
+        assert_eq!(streams.take_opened(), BTreeSet::from([store]));
+        assert!(!streams.was_opened(store));
     }
 }
