@@ -1,95 +1,106 @@
-//! Auth plugin: clients send a JSON Web Token as their password.
+//! Auth plugin: an HTTP service checks the user name and the password.
 
-use dunlin_sdk::{
-    Auth, Denial, Grant, Import, Manifest, Outcome, Plugin, Request, clock,
-    crypto::{self, TokenError},
-};
+use std::time::Duration;
+
+use dunlin_sdk::{Auth, Denial, Grant, Import, Manifest, Outcome, Plugin, Request, http};
 use serde::Deserialize;
+use serde_json::json;
 
-/// Configuration from `config` in dunlin.toml.
+/// Configuration from `config` in the plugin's settings.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Bearer {
-    /// Name of one of the plugin's `key_sets`.
-    key_set: String,
+struct Login {
+    /// URL of the login service. Its origin must be in `grants.http`.
+    url: String,
 }
 
-/// Claims that the plugin uses.
-#[derive(Deserialize)]
-struct Claims {
-    sub: String,
-    exp: u64,
-}
-
-impl Plugin for Bearer {
+impl Plugin for Login {
     fn describe() -> Manifest {
-        dunlin_sdk::manifest!().needs([Import::Crypto]).schema(
+        dunlin_sdk::manifest!().needs([Import::Http]).schema(
             r#"{
                 "type": "object",
-                "required": ["key_set"],
-                "properties": { "key_set": { "type": "string" } },
+                "required": ["url"],
+                "properties": { "url": { "type": "string", "writeOnly": false } },
                 "additionalProperties": false
             }"#,
         )
     }
 }
 
-impl Auth for Bearer {
+impl Auth for Login {
     fn authenticate(&mut self, request: &Request) -> Outcome {
-        let Some(Ok(token)) = request.password.as_deref().map(str::from_utf8) else {
-            return Outcome::Next; // No token, so the next authenticator decides.
+        let (Some(username), Some(password)) = (&request.username, &request.password) else {
+            return Outcome::Next; // No login, so the next authenticator decides.
         };
-        let claims = match crypto::verify_token(&self.key_set, token) {
-            Ok(claims) => serde_json::from_str::<Claims>(&claims),
-            Err(TokenError::Unavailable(reason)) => {
-                return Outcome::Denied(Denial::Unavailable(reason));
-            }
-            Err(_) => return Outcome::Denied(Denial::BadCredentials),
-        };
-        let Ok(claims) = claims else {
+        let Ok(password) = str::from_utf8(password) else {
             return Outcome::Denied(Denial::BadCredentials);
         };
-        let left = claims.exp.saturating_sub(clock::wall().as_secs()).max(1);
-        let grant = Grant::to(claims.sub)
-            .expires_in(left.try_into().unwrap_or(u32::MAX))
-            .rule("read-write", "devices/%u/#")
-            .rule("read", "news");
-        Outcome::Granted(grant)
+        let body = json!({"username": username, "password": password}).to_string();
+        let response = http::Request::post(&self.url, "application/json", body)
+            .timeout(Duration::from_secs(2))
+            .send();
+        match response.map(|response| response.status) {
+            Ok(200) => Outcome::Granted(
+                Grant::to(username)
+                    .rule("read-write", "devices/%u/#")
+                    .rule("read", "news"),
+            ),
+            Ok(401 | 403) => Outcome::Denied(Denial::BadCredentials),
+            Ok(status) => unavailable(format!("the login service responded with status {status}")),
+            Err(error) => unavailable(format!("cannot reach the login service: {error}")),
+        }
     }
 }
 
-dunlin_sdk::auth!(Bearer);
+/// Refuses a client without blaming its password. The broker logs the reason.
+fn unavailable(reason: String) -> Outcome {
+    Outcome::Denied(Denial::Unavailable(reason))
+}
+
+dunlin_sdk::auth!(Login);
 
 #[cfg(test)]
 mod tests {
     use dunlin_sdk::{cases, mock};
+    use serde_json::Value;
 
     use super::*;
+
+    const URL: &str = "https://login.example.org/mqtt";
 
     /// `dunlin plugin test` runs the same test cases with the compiled component.
     #[test]
     fn test_cases_pass() {
-        cases::auth::<Bearer>(
+        cases::auth::<Login>(
             include_str!("../config.json"),
             include_str!("../cases.jsonl"),
         );
     }
 
     #[test]
-    fn a_token_grants_access_to_own_topics() {
-        mock::keys("main", "a secret of the tests, 32 bytes or more");
-        let end = clock::wall().as_secs() + 60;
-        let token = mock::sign("main", &format!(r#"{{"sub": "pump", "exp": {end}}}"#));
-        let mut plugin: Bearer = cases::configure(include_str!("../config.json")).unwrap();
+    fn the_service_gets_the_login_as_json() {
+        mock::http(|request| {
+            assert_eq!(request.method, "POST");
+            assert_eq!(request.url, URL);
+            let body: Value = serde_json::from_slice(&request.body).unwrap();
+            assert_eq!(body, json!({"username": "pump", "password": "a \"b\""}));
+            Ok(http::Response::new(200, ""))
+        });
+        let mut plugin = Login { url: URL.into() };
 
-        let Outcome::Granted(grant) = plugin.authenticate(&Request::new("c").login("x", token))
-        else {
-            panic!("the client is refused");
+        let outcome = plugin.authenticate(&Request::new("c").login("pump", "a \"b\""));
+        assert!(matches!(outcome, Outcome::Granted(_)), "{outcome:?}");
+    }
+
+    #[test]
+    fn an_outage_has_its_reason() {
+        mock::http(|_| Err(http::Error::TimedOut));
+        let mut plugin = Login { url: URL.into() };
+
+        let outcome = plugin.authenticate(&Request::new("c").login("pump", "secret"));
+        let Outcome::Denied(Denial::Unavailable(reason)) = outcome else {
+            panic!("unexpected outcome: {outcome:?}");
         };
-        assert_eq!(grant.username.as_deref(), Some("pump"));
-        assert_eq!(grant.expires_in, Some(60));
-
-        let refused = plugin.authenticate(&Request::new("c").login("x", "a.b.c"));
-        assert_eq!(refused, Outcome::Denied(Denial::BadCredentials));
+        assert!(reason.contains("timed out"), "{reason}");
     }
 }
