@@ -49,7 +49,7 @@ pub use self::feeds::{
 pub use self::hidden_token::hide_token;
 pub use self::import::ImportOptions;
 pub use self::operator::{ClientColumn, ClientFilter, OperatorCommand};
-pub use self::plugin::{Deployment, PluginCommand, PluginKind};
+pub use self::plugin::{Deployment, PluginCommand, PluginKind, PluginLanguage};
 pub use self::serve::{CONFIG_VARIABLE, ServeOptions};
 #[cfg(windows)]
 pub use self::service::ServiceCommand;

@@ -13,16 +13,19 @@ use super::confirmation::Confirmation;
 pub enum PluginCommand {
     /// List the plugins and connectors that are built into this program
     List,
-    /// Create a crate with a working plugin
+    /// Create a project with a working plugin
     New {
         /// Kind of plugin
         kind: PluginKind,
         /// Directory to create; its last part becomes the name of the plugin
         directory: PathBuf,
+        /// Programming language; all kinds except auth and acl need Rust
+        #[arg(long, value_enum, default_value_t = PluginLanguage::Rust)]
+        language: PluginLanguage,
     },
-    /// Compile a crate to a WebAssembly component
+    /// Compile a project to a WebAssembly component
     Build {
-        /// Directory of the plugin's crate
+        /// Directory of the plugin's project
         #[arg(default_value = ".")]
         directory: PathBuf,
     },
@@ -73,6 +76,15 @@ pub enum PluginKind {
     Connector,
     /// Filter or change published messages
     Filter,
+}
+
+/// Programming language of a plugin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum PluginLanguage {
+    Rust,
+    Go,
+    Typescript,
+    Python,
 }
 
 /// Options of `dunlin plugin deploy`.

@@ -3,6 +3,7 @@
 mod build;
 mod deploy;
 mod new;
+mod next_steps;
 mod shadows;
 
 use dunlin_subsystems::plugins;
@@ -25,20 +26,24 @@ pub fn plugin(command: &PluginCommand) -> Result<()> {
         } => deploy::roll_back(name, *confirmation, options),
         PluginCommand::Shadows(options) => shadows::shadows(options),
         PluginCommand::List => output::print(&plugins::tool::list()?),
-        PluginCommand::New { kind, directory } => {
-            new::create(*kind, directory)?;
-            let shown = directory.display();
-            println!("created {shown}; next steps: cd {shown}, cargo test, dunlin plugin build");
+        PluginCommand::New {
+            kind,
+            directory,
+            language,
+        } => {
+            new::create(*kind, *language, directory)?;
+            let steps = next_steps::after_new(*language, directory);
+            println!("created {}; next steps: {steps}", directory.display());
             Ok(())
         }
         PluginCommand::Build { directory } => {
-            let component = build::build(directory)?;
-            let bytes = component.metadata().map_or(0, |found| found.len());
-            println!(
-                "built {}, {} KiB",
-                component.display(),
-                bytes.div_ceil(1024)
-            );
+            let built = build::build(directory)?;
+            let size = built.size_bytes.div_ceil(1024);
+            println!("built {}, {size} KiB", built.path.display());
+            if let Some(grants) = &built.grants {
+                let command = next_steps::deploy_command(&built.path, grants);
+                println!("deploy it with: {command}");
+            }
             Ok(())
         }
         PluginCommand::Check { file } => plugins::tool::check(file).map_err(Error::new),
