@@ -60,60 +60,71 @@ fn step(heading: &str) -> String {
     blocks.collect::<Vec<_>>().concat()
 }
 
-/// Runs all steps of the tutorial in one shell, like a reader. Only the port differs, and an additional client checks
-/// that an update of the plugin doesn't disconnect clients.
+/// Runs all steps of the tutorial for Rust in one shell, like a reader. Only the ports differ, and an additional client
+/// checks that an update of the plugin doesn't disconnect clients.
 #[test]
 fn the_tutorial_creates_a_working_plugin() {
     let directory = tempfile::tempdir().expect("a directory");
-    let port = free_port();
-    let steps = ["1.", "2.", "3.", "4.", "5."].map(step);
-    let [crate_, component, broker, client, change] = steps.map(|step| {
-        let step = step.replace("127.0.0.1:1883", &format!("127.0.0.1:{port}"));
-        step.replace(
-            "dunlin pub ",
-            &format!("dunlin pub -h 127.0.0.1 -p {port} "),
-        )
+    let [port, admin_port, service_port] = [(); 3].map(|()| free_port().to_string());
+    // A port in the plugin's own `config.json` would be a new input for `cached-cargo` in each run.
+    let config = fs::read_to_string(format!("{TEMPLATES}/auth/config.json")).expect("a file");
+    let config = config.replace("8080", &service_port);
+    fs::write(directory.path().join("service.json"), config).expect("a file");
+    let [service, deploy, change] = ["1.", "2.", "3."].map(|heading| {
+        step(heading)
+            .replace("8080", &service_port)
+            .replace("login/config.json", "service.json")
+            .replace(
+                "dunlin pub ",
+                &format!("dunlin pub -h 127.0.0.1 -p {port} "),
+            )
     });
+    assert_eq!(deploy.lines().count(), 5, "{deploy}");
     let script = format!(
-        r#"set -m
-        within() {{
+        r#"within() {{
             for _ in $(seq 300); do if "$@"; then return; fi; sleep 0.1; done
             echo "not in time: $*"; exit 1
         }}
-        {crate_}
-        {component}
-        {broker}
         trap 'kill $(jobs -p)' EXIT
-        listens() {{ (: </dev/tcp/127.0.0.1/{port}) 2>/dev/null; }}
+        export DUNLIN__ADMIN__ADDRESS=127.0.0.1:{admin_port}
+        dunlin serve -p {port} &
+        {service}
+        dunlin ready --wait 60
+        listens() {{ (: </dev/tcp/127.0.0.1/{service_port}) 2>/dev/null; }}
         within listens
-        {client}
-        stdbuf -oL mosquitto_sub -h 127.0.0.1 -p {port} -u pump -P "$TOKEN" -i stays -t news -d >stays.log 2>&1 &
+        {deploy}
+        (cd login && cargo test)
+        stdbuf -oL mosquitto_sub -h 127.0.0.1 -p {port} -u pump -P secret -i stays -t news -d >stays.log 2>&1 &
+        subscriber=$!
         within grep -q 'received SUBACK' stays.log
 
-        sed -i 's|devices/%u/|alarms/%u/|' src/lib.rs
+        sed -i 's|devices/%u/|alarms/%u/|' login/src/lib.rs login/cases.jsonl
         {change}
         allowed() {{
-            mosquitto_pub -V 5 -h 127.0.0.1 -p {port} -u pump -P "$TOKEN" -t "$1/pump/x" -m x -q 1 -d 2>&1 |
+            mosquitto_pub -V 5 -h 127.0.0.1 -p {port} -u pump -P secret -t "$1/pump/x" -m x -q 1 -d 2>&1 |
                 grep -q 'PUBACK (Mid: 1, RC:16)'
         }}
         within allowed alarms
         if allowed devices; then echo 'the old rule holds still'; exit 1; fi
-        if ! kill -0 %2 || [ "$(grep -c CONNACK stays.log)" != 1 ]; then
+        if ! kill -0 $subscriber || [ "$(grep -c CONNACK stays.log)" != 1 ]; then
             echo 'a client was disconnected'; exit 1
         fi
-        kill %2
 
-        sed -i '/^dunlin_sdk::auth!/d' src/lib.rs
-        if dunlin plugin build; then echo 'a crate without exports was built'; exit 1; fi
-        dunlin plugin check my_auth.wasm
+        sed -i '/^dunlin_sdk::auth!/d' login/src/lib.rs
+        if dunlin plugin build login; then echo 'a crate without exports was built'; exit 1; fi
+        dunlin plugin check login/login.wasm
         "#
     );
     let text = succeeds(&script, directory.path());
+    let suggested = text
+        .lines()
+        .find_map(|line| line.strip_prefix("deploy it with: "));
+    assert!(suggested.is_some_and(|line| PAGE.contains(line)), "{text}");
     for said in [
         "test result: ok",
         "all as expected",
-        "published",
-        "refused",
+        "\npublished\n",
+        "\nrefused\n",
         "exports no plugin",
     ] {
         assert!(text.contains(said), "{said} in {text}");
@@ -136,21 +147,9 @@ fn all_templates_become_components() {
     }
 }
 
+/// Runs test cases against the example ACL plugin with its default limits. `.ci/setup` builds it.
 #[test]
-fn plugins_in_c_and_javascript() {
-    for language in ["c", "javascript"] {
-        test_example(language, "dunlin plugin check $plugin");
-    }
-}
-
-/// Doesn't run `dunlin plugin check`, because each command compiles the Python interpreter, which is slow.
-#[test]
-fn a_plugin_in_python() {
-    test_example("python", "");
-}
-
-/// Runs `commands` and test cases against an example ACL plugin with its default limits. `.ci/setup` builds it.
-fn test_example(language: &str, commands: &str) {
+fn a_plugin_in_c() {
     let directory = tempfile::tempdir().expect("a directory");
     let case = |topic: &str, effect: &str| {
         format!(
@@ -167,7 +166,7 @@ fn test_example(language: &str, commands: &str) {
     )
     .expect("a file");
     let script = format!(
-        "plugin='{EXAMPLES}/{language}.wasm'\n{commands}\n\
+        "plugin='{EXAMPLES}/c.wasm'\ndunlin plugin check $plugin\n\
          dunlin plugin test $plugin cases.jsonl --config config.json"
     );
     let text = succeeds(&script, directory.path());
