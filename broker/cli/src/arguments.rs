@@ -14,6 +14,7 @@ mod hidden_token;
 mod import;
 mod operator;
 mod plugin;
+mod plugin_image;
 mod serve;
 #[cfg(windows)]
 mod service;
@@ -50,6 +51,7 @@ pub use self::hidden_token::hide_token;
 pub use self::import::ImportOptions;
 pub use self::operator::{ClientColumn, ClientFilter, OperatorCommand};
 pub use self::plugin::{Deployment, PluginCommand, PluginKind, PluginLanguage};
+pub use self::plugin_image::{Packaging, PodStep};
 pub use self::serve::{CONFIG_VARIABLE, ServeOptions};
 #[cfg(windows)]
 pub use self::service::ServiceCommand;

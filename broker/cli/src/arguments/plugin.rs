@@ -7,6 +7,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use super::api::ApiOptions;
 use super::config::SettingsOptions;
 use super::confirmation::Confirmation;
+use super::plugin_image::{Packaging, PodStep};
 
 /// Commands for plugins.
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
@@ -60,6 +61,14 @@ pub enum PluginCommand {
         confirmation: Confirmation,
         #[command(flatten)]
         options: SettingsOptions,
+    },
+    /// Write a plugin and its test cases as an OCI image, for the Helm chart
+    Package(Packaging),
+    /// Steps of the Helm chart's init containers
+    #[command(hide = true)]
+    Pod {
+        #[command(subcommand)]
+        step: PodStep,
     },
 }
 

@@ -2,8 +2,11 @@
 
 mod build;
 mod deploy;
+mod image;
 mod new;
 mod next_steps;
+mod package;
+mod pod;
 mod shadows;
 
 use dunlin_subsystems::plugins;
@@ -54,5 +57,7 @@ pub fn plugin(command: &PluginCommand) -> Result<()> {
             settings,
         } => plugins::tool::test(file, cases, config.as_deref(), settings.as_deref())
             .map_err(Error::new),
+        PluginCommand::Package(options) => package::package(options),
+        PluginCommand::Pod { step } => pod::run(step),
     }
 }
