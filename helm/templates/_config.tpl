@@ -69,7 +69,9 @@
 {{- $_ := set $chart "limits" (dict "disk" (include "dunlin.disk-budget" .)) }}
 {{- end }}
 {{- $_ := set $chart "backup" (include "dunlin.backup" . | fromJson) }}
-{{- include "dunlin.toml" (dict "path" "" "table" (mergeOverwrite (deepCopy .Values.config) $chart)) }}
+{{- $config := deepCopy .Values.config }}
+{{- include "dunlin.add-plugin-files" (list . $config) }}
+{{- include "dunlin.toml" (dict "path" "" "table" (mergeOverwrite $config $chart)) }}
 {{- end }}
 
 {{- /* Returns the limits.disk that the broker would choose on a disk of storage.size. The broker cannot measure this size on

@@ -21,9 +21,13 @@ spec:
   securityContext:
     {{- include "dunlin.pod-security" . | nindent 4 }}
   {{- include "dunlin.placement" . | nindent 2 }}
-  {{- with .Values.initContainers }}
+  {{- /* The check is last, because other init containers may create files that the configuration needs. */}}
+  {{- with concat
+    (include "dunlin.plugin-containers" (list . .Values.resources) | fromYamlArray)
+    (include "dunlin.extra-containers" (list . (.Values.initContainers | default list)) | fromYamlArray)
+    (include "dunlin.plugin-check" . | fromYamlArray) }}
   initContainers:
-    {{- include "dunlin.extra-containers" (list $ .) | nindent 4 }}
+    {{- toYaml . | nindent 4 }}
   {{- end }}
   containers:
     - name: dunlin
@@ -43,7 +47,8 @@ spec:
         {{- end }}
         - { name: admin, containerPort: 9883 }
         - { name: peers, containerPort: 7883, protocol: UDP }
-      # Allows an hour, because loading a large store takes minutes and a new cluster waits for all seed nodes.
+      # Allows an hour, because loading a large store or compiling a large plugin takes minutes, and a new cluster
+      # waits for all seed nodes.
       startupProbe:
         httpGet: { path: /startupz, port: admin{{ $scheme }} }
         initialDelaySeconds: 3

@@ -118,6 +118,9 @@
 {{- range $file, $_ := .Values.files }}
 - { name: files-{{ $file }}, mountPath: /etc/dunlin/{{ $file }}, readOnly: true }
 {{- end }}
+{{- if include "dunlin.plugin-images" . | fromJson }}
+- { name: plugin-images, mountPath: /plugin-images, readOnly: true }
+{{- end }}
 {{- end }}
 
 {{- /* Returns the volumes of a node except data, config and users. */}}
@@ -130,6 +133,7 @@
 - name: files-{{ $file }}
   {{- toYaml $source | nindent 2 }}
 {{- end }}
+{{- include "dunlin.plugin-volumes" . }}
 {{- with .Values.extraVolumes }}
 {{ toYaml . }}
 {{- end }}

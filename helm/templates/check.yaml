@@ -28,6 +28,8 @@
 {{- end }}
 {{- $broker := dict "env" $env "envFrom" (deepCopy (.Values.envFrom | default list)) }}
 {{- $init := include "dunlin.extra-containers" (list $ (.Values.initContainers | default list)) | fromYamlArray }}
+{{- $resources := (include "dunlin.job-container" . | fromYaml).resources }}
+{{- $init = concat (include "dunlin.plugin-containers" (list $ $resources) | fromYamlArray) $init }}
 
 {{- /* Claims and CSI volumes cannot be optional. They are replaced with an empty directory unless the nodes use them. */}}
 {{- $mounts := include "dunlin.mounts" . | fromYamlArray }}

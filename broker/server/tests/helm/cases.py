@@ -21,6 +21,7 @@ from config_values import schema_matches_broker
 from kube_api import Cluster
 from monitoring import alerts, scrape
 from options import EXTENSIONS, options
+from plugin_images import IMAGE, PLUGIN_IMAGES, plugin_images
 from pods import Pods
 from schema import CHART_KEYS, schema
 
@@ -70,14 +71,15 @@ def every_combination():
         {key: value for take, choice in zip(chosen, CHOICES) if take for key, value in choice.items()}
         for chosen in itertools.product([False, True], repeat=len(CHOICES))
     ]
-    for values in [*combinations, EXTENSIONS, combinations[-1] | EXTENSIONS | {"ports.ws": 80}]:
+    for values in [*combinations, EXTENSIONS, PLUGIN_IMAGES, combinations[-1] | EXTENSIONS | {"ports.ws": 80}]:
         count += 1
         for (kind, name), object in render(values).items():
             if kind not in FOREIGN:
                 # Generated secrets are random but always have the same structure.
                 shown = {**object, "data": {}, "stringData": {}} if kind == "Secret" else object
                 objects[json.dumps(shown, sort_keys=True)] = values
-            if (kind, name) == ("ConfigMap", "dunlin"):
+            # The test plugin_images checks configurations that need the files of an image.
+            if (kind, name) == ("ConfigMap", "dunlin") and values is not PLUGIN_IMAGES:
                 configurations[json.dumps(object["data"], sort_keys=True)] = values
     for text, values in objects.items():
         for version in KUBERNETES:
@@ -163,6 +165,10 @@ def mistakes():
         ({"backup.interval": "daily"}, "backup.interval"),
         ({"backup.interval": "1d", "persistence.enabled": False}, "set backup.existingClaim"),
         ({"files.users": {}}, "files"),
+        (PLUGIN_IMAGES | {"pluginImages.acl": "registry.example/acl:1"}, "use REPOSITORY@sha256:DIGEST"),
+        (PLUGIN_IMAGES | {"pluginImages.acl": IMAGE[:-1]}, "has no complete digest"),
+        (PLUGIN_IMAGES | {"config.plugins": [{"name": "acl", "path": "a.wasm"}]}, "remove `path` and `cases`"),
+        ({"pluginImages.acl": IMAGE}, "add { name: acl } to config.plugins"),
     ]
     for values, part in wrong:
         output = refusal(HELM, "template", "dunlin", CHART, *arguments(values))

@@ -57,6 +57,12 @@ fn generated_user_exists_until_it_is_removed() {
     run_case("first_user");
 }
 
+#[cfg(feature = "plugins")]
+#[test]
+fn only_working_plugins_from_images_start_a_pod() {
+    run_case("plugin_images");
+}
+
 #[test]
 fn alerts_fire_for_their_conditions() {
     run_case("alerts");

@@ -162,6 +162,12 @@ def schema(reference: str) -> Schema:
         ),
         queues=feeds(config, "queues"),
         streams=feeds(config, "streams"),
+        # The templates check the digest, because a schema cannot name the fix.
+        pluginImages={
+            "type": "object",
+            "propertyNames": {"pattern": "^[-a-z0-9]{1,64}$"},
+            "additionalProperties": {"type": ["string", "null"]},
+        },
         config=config,
         image=closed(
             repository={"type": "string", "minLength": 1},
