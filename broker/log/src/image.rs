@@ -180,6 +180,20 @@ impl SegmentImage {
         Some(found.offset as u64)
     }
 
+    /// Returns the end of the last valid frame, even behind damage. Returns `None` if anything but zeros follows it, or
+    /// if a misplaced block has put the frames out of order. The header of `other`, another copy of the segment, is used
+    /// if this image has none.
+    pub fn find_clean_end(&self, other: &SegmentImage) -> Option<u64> {
+        let header = self.header().or_else(|| other.header())?;
+        let frames = find_frames(&self.bytes, Some(header.tag));
+        let is_ordered = frames.is_sorted_by(|earlier, later| {
+            let position = earlier.frame.position;
+            later.frame.position > position || later.frame.directly_follows_batch(position)
+        });
+        let end = frames.last()?.end() as u64;
+        (is_ordered && self.is_blank_from(end)).then_some(end)
+    }
+
     /// Returns the part of the segment before its first invalid byte, or `None` if the header is invalid.
     pub(crate) fn valid_part(&self) -> Option<ValidPart> {
         let header = self.header()?;

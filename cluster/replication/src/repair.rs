@@ -167,7 +167,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
             return Ok(());
         }
         let kept = LogPatcher(disk).valid_end(last)?;
-        if kept < longest || !self.has_remote_copy_without_loss_after(kept).await {
+        if kept < longest || !self.has_remote_copy_without_loss_after(kept).await? {
             return Ok(());
         }
         if let Some(first) = first {
@@ -200,7 +200,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
         // Don't overwrite the unreadable sectors if the local log is known to lack committed data, or if all other
         // copies may have lost data too. The sectors may then hold the only copy of acknowledged changes, and the read
         // error may be temporary.
-        if own.state == EndState::Lost || !self.has_remote_copy_without_loss_after(end).await {
+        if own.state == EndState::Lost || !self.has_remote_copy_without_loss_after(end).await? {
             return Ok(());
         }
         if LogPatcher(disk).overwrite_unreadable_sectors_if_any(end.segment)? {
@@ -213,18 +213,17 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
     }
 
     /// Returns whether another current copy has lost no acknowledged data after `end`. It may be damaged before `end`.
-    async fn has_remote_copy_without_loss_after(&mut self, end: LogOffset) -> bool {
+    async fn has_remote_copy_without_loss_after(&mut self, end: LogOffset) -> io::Result<bool> {
         for source in self.sources.values_mut().filter(|source| source.is_current) {
             if source.reaches_its_recorded_end().await {
-                return true;
+                return Ok(true);
             }
-            // A copy that doesn't reach an inexact mark may have been truncated, and have had data after that mark.
-            let mark = source.read_mark().await;
-            if mark.is_some_and(|mark| mark.is_exact && mark.end <= end) {
-                return true;
+            let confirmed = source.end_behind_damage(self.local.disk).await?;
+            if confirmed.is_some_and(|confirmed| confirmed <= end) {
+                return Ok(true);
             }
         }
-        false
+        Ok(false)
     }
 }
 
@@ -258,7 +257,7 @@ impl LocalCopy<'_> {
         let kept_until = if self.is_open {
             LogOffset::default()
         } else {
-            acknowledged_end(&LogEnd::examine(self.disk)?, source).await
+            acknowledged_end(self.disk, &LogEnd::examine(self.disk)?, source).await?
         };
         if LogPatcher(self.disk).patch(&image, is_same_history, limit, kept_until)? {
             self.changed.insert(segment);
@@ -305,7 +304,7 @@ impl LocalCopy<'_> {
             // then doesn't count as having the same history.
             (common.newest, source.is_current || !common.has_fork)
         };
-        let kept_until = acknowledged_end(&own, source).await;
+        let kept_until = acknowledged_end(self.disk, &own, source).await?;
         let patcher = LogPatcher(self.disk);
         for segment in Vec::from_iter(source.segments().filter(|segment| *segment >= first)) {
             let Some(image) = source.fetch(segment, u64::MAX).await else {
@@ -396,28 +395,28 @@ impl CommonHistory {
 }
 
 /// Returns the offset up to which the local copy may contain changes that were acknowledged to clients. `own` is the
-/// end of the local copy.
+/// end of the local copy, which is on `disk`.
 async fn acknowledged_end(
+    disk: &dyn Disk,
     own: &LogEnd,
     source: &mut RemoteCopy<impl AsyncRead + AsyncWrite + Unpin>,
-) -> LogOffset {
+) -> io::Result<LogOffset> {
     if source.has_all_acknowledged_changes() {
-        return source.end;
+        return Ok(source.end);
     }
     let marked = own.marked.unwrap_or_default();
-    if own.is_exact {
+    let end = if own.is_exact {
         marked
     } else if source.is_current && source.reaches_its_recorded_end().await {
         marked.max(source.end)
     } else if source.is_current
-        && let Some(mark) = source.read_mark().await
-        && mark.is_exact
+        && let Some(confirmed) = source.end_behind_damage(disk).await?
     {
-        // The remote copy reports its end at its own damage, but nothing was acknowledged after its mark.
-        marked.max(mark.end)
+        marked.max(confirmed)
     } else {
         // The local end mark records how far the log was written, but after a power failure it may lag behind. The
         // remote copy can't tell how much more was acknowledged either, so assume that all local data was.
         LogOffset::MAX
-    }
+    };
+    Ok(end)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use dunlin_framing::FrameStream;
-use dunlin_log::{LogEnd, LogOffset, SegmentImage};
+use dunlin_log::{Disk, LogEnd, LogOffset, LogReplica, SegmentImage};
 use dunlin_meta::StoreId;
 use dunlin_meta::wire::Versioned;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -29,10 +29,10 @@ pub struct RemoteCopy<S> {
 }
 
 /// The end mark of a [`RemoteCopy`].
-pub(super) struct RemoteMark {
-    pub end: LogOffset,
+struct RemoteMark {
+    end: LogOffset,
     /// Whether the copy has confirmed nothing after `end`. After a reboot, `end` is only a lower limit.
-    pub is_exact: bool,
+    is_exact: bool,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> RemoteCopy<S> {
@@ -106,9 +106,35 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RemoteCopy<S> {
         is_reached
     }
 
+    /// Returns the offset after which this copy has confirmed nothing, although damage makes it report an earlier end.
+    /// Returns `None` if the damage may have hit its end too. `local` has the local copy of the log.
+    pub(super) async fn end_behind_damage(
+        &mut self,
+        local: &dyn Disk,
+    ) -> io::Result<Option<LogOffset>> {
+        let Some(mark) = self.read_mark().await else {
+            return Ok(None);
+        };
+        if mark.is_exact {
+            return Ok(Some(mark.end));
+        }
+        // The mark is only a lower limit, so the batches must show the end. If they reach the mark, that is the same
+        // evidence as in `reaches_its_recorded_end`.
+        let Some(&segment) = self.files.keys().next_back() else {
+            return Ok(None);
+        };
+        let Some(image) = self.fetch(segment, u64::MAX).await else {
+            return Ok(None);
+        };
+        let own_header = SegmentImage::read_until(local, segment, LogReplica::HEADER_BYTES)?;
+        let offset = image.find_clean_end(&own_header);
+        let end = offset.map(|offset| LogOffset { segment, offset });
+        Ok(end.filter(|end| *end >= mark.end))
+    }
+
     /// Returns the end mark of this copy, which tells how far the copy went before it was damaged. Returns `None` if it
     /// has no mark of its own, or the node can't tell.
-    pub(super) async fn read_mark(&mut self) -> Option<RemoteMark> {
+    async fn read_mark(&mut self) -> Option<RemoteMark> {
         let request = RepairRequest::ReadMark {};
         // A node without a copy would close the stream, and then count as absent.
         if self.files.is_empty() || request.introduced_in() > self.cluster_version {

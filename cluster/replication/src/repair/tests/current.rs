@@ -126,23 +126,42 @@ fn with_mark(content: &MemoryDisk, mark: LogOffset, is_exact: bool) -> FaultyDis
 }
 
 #[tokio::test]
-async fn an_unreadable_end_is_restored_up_to_the_mark_of_a_copy_with_earlier_damage() {
+async fn an_unreadable_end_is_restored_up_to_the_end_of_a_copy_with_earlier_damage() {
+    restore_unreadable_end(&FileDamage::Unreadable(512..1024)).await;
+}
+
+#[tokio::test]
+async fn an_unreadable_end_is_restored_from_a_copy_without_its_header() {
+    restore_unreadable_end(&FileDamage::Unreadable(0..512)).await;
+}
+
+/// Checks which copies with this damage in segment 4 can restore an unreadable end of that segment.
+async fn restore_unreadable_end(damage: &FileDamage) {
     let name = segment_name(4);
     let intact = filled();
     let end = LogEnd::examine(&intact).expect("a log").valid;
     let at = |offset| LogOffset { segment: 4, offset };
     let preallocated = intact.copy();
     change(&preallocated, 4, |file| file.resize(4096, 0));
+    let truncated = intact.copy();
+    change(&truncated, 4, |file| file.truncate(2300));
+    let misplaced = intact.copy();
+    change(&misplaced, 4, |file| file.copy_within(1352..2004, 2004));
     for (other, is_current, version, is_restored) in [
         (with_mark(&intact, end, true), true, 6, true),
-        (with_mark(&intact, end, false), true, 6, false),
+        // After a reboot, the batches of the other copy must reach its mark, and show no loss behind it.
+        (with_mark(&intact, end, false), true, 6, true),
+        (with_mark(&preallocated, at(1352), false), true, 6, true),
+        (with_mark(&intact, at(3308), false), true, 6, false),
+        (with_mark(&truncated, at(2004), false), true, 6, false),
+        (with_mark(&misplaced, end, false), true, 6, false),
         // The other copy has lost its last batch too.
         (with_mark(&intact, at(3308), true), true, 6, false),
         (with_mark(&intact, end, true).copy(1), true, 6, false),
         (with_mark(&intact, end, true), false, 6, false),
         (with_mark(&intact, end, true), true, 5, false),
     ] {
-        other.damage(&name, &FileDamage::Unreadable(512..1024));
+        other.damage(&name, damage);
         let own = with_mark(&preallocated, at(700), false);
         own.damage(&name, &FileDamage::Unreadable(2048..4096));
         let before = own.content(&name);
@@ -213,12 +232,18 @@ async fn an_unreadable_end_is_given_up_only_behind_the_end_marks_of_two_current_
         assert!(!gives_up_end(&own, rebooted(&torn, mark), true).await);
     }
 
-    // A copy with earlier damage only counts if its mark is exact.
+    // A copy with earlier damage and a torn end only counts if its mark is exact.
     change(&torn, 4, |file| file[200] ^= 1);
     let own = rebooted(&longer, early);
     assert!(!gives_up_end(&own, with_mark(&torn, early, false), true).await);
     assert!(!gives_up_end(&own, with_mark(&torn, late, true), true).await);
     assert!(gives_up_end(&own, with_mark(&torn, early, true), true).await);
+
+    // Without the torn end, it is enough that its batches reach its mark.
+    change(&torn, 4, |file| file.truncate(early.offset as usize));
+    let own = rebooted(&longer, early);
+    assert!(!gives_up_end(&own, with_mark(&torn, late, false), true).await);
+    assert!(gives_up_end(&own, with_mark(&torn, early, false), true).await);
 }
 
 #[tokio::test]
