@@ -1,0 +1,34 @@
+package dunlin
+
+import "strings"
+
+// IsLevel reports whether a name can be used as one topic level, because it doesn't contain "/", "+" or "#".
+//
+// Check names of clients before you add them to a topic filter. Otherwise, a client could choose a name that matches
+// the topics of others.
+func IsLevel(name string) bool {
+	return !strings.ContainsAny(name, "/+#\x00")
+}
+
+// Matches reports whether a topic name matches a filter. A wildcard in the first level doesn't match names that start
+// with "$" [MQTT-4.7.2-1].
+func Matches(filter, topic string) bool {
+	if strings.HasPrefix(topic, "$") && (strings.HasPrefix(filter, "+") || strings.HasPrefix(filter, "#")) {
+		return false
+	}
+	hasLevel := true
+	for pattern := range strings.SplitSeq(filter, "/") {
+		if pattern == "#" {
+			return true
+		}
+		if !hasLevel {
+			return false
+		}
+		var level string
+		level, topic, hasLevel = strings.Cut(topic, "/")
+		if pattern != "+" && pattern != level {
+			return false
+		}
+	}
+	return !hasLevel
+}
