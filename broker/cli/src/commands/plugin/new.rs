@@ -51,7 +51,7 @@ sha2 = { version = "0.11", default-features = false }
 "#;
 
 /// Build results of a crate, which don't belong into a repository.
-const GITIGNORE: &str = "/target\n/*.wasm\n";
+const GITIGNORE: &str = "/target\n/*.wasm\n/*.image.tar\n";
 
 /// Embedded files of a language.
 struct Sources {
