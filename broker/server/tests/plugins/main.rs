@@ -7,6 +7,7 @@ mod database_users;
 mod emqx_logins;
 mod gateways;
 mod hostile;
+mod languages;
 mod outbound_proxy;
 mod outdated_cases;
 mod presence;
