@@ -53,6 +53,7 @@ def run(project: Path, plugin: str, calls: str, *grants: str) -> tuple[int, str]
 
 def test_a_grant_keeps_its_restrictions(tmp_path: Path) -> None:
     plugin = auth_plugin("return Grant('a', rules=[], expires_in=0.5, recheck_every=30)")
+    plugin += " def resume(self, request, state, data):\n  return Next()\n"
     grant = "Grant(username='a', attributes=[('$recheck', '30')], expires_in=1, rules=[], data=b'')"
     assert run(tmp_path, plugin, AUTHENTICATE) == (0, f"Outcome_Granted(value={grant})\n")
 
@@ -67,6 +68,8 @@ def test_questions_and_answers_are_converted(tmp_path: Path) -> None:
     [
         (auth_plugin("return True"), AUTHENTICATE, "Next or Continue, not bool"),
         (auth_plugin("return Grant"), AUTHENTICATE, "must return an instance of Grant"),
+        (auth_plugin("return Grant('a', recheck_every=30)"), AUTHENTICATE, "`recheck_every` needs the method `resume`"),
+        (auth_plugin("return Continue(b'')"), AUTHENTICATE, "`Continue` needs the method `resume`"),
         (auth_plugin("raise SystemExit(0)"), AUTHENTICATE, "ERROR uncaught SystemExit: 0;"),
         (auth_plugin("raise ValueError('a') from KeyError('b')"), AUTHENTICATE, "ERROR caused by KeyError: 'b'"),
         (auth_plugin("import wave"), AUTHENTICATE, "import it at the top of plugin.py"),

@@ -78,6 +78,7 @@ def _outcome(method: str, outcome: object) -> wit.Outcome:
         case auth.Next():
             return wit.Outcome_Next()
         case auth.Continue():
+            _require_resume("Continue")
             return wit.Outcome_Continue(wit.Step(outcome.data, outcome.state))
     raise TypeError(
         f"`{method}` must return an instance of Grant, Denied, Unavailable, Next or Continue, not {type(outcome).__name__}"
@@ -87,6 +88,7 @@ def _outcome(method: str, outcome: object) -> wit.Outcome:
 def _grant(grant: auth.Grant) -> wit.Grant:
     attributes = to_list("attributes", grant.attributes)
     if grant.recheck_every is not None:
+        _require_resume("recheck_every")
         attributes.append(("$recheck", str(_whole_seconds(grant.recheck_every))))
     return wit.Grant(
         username=grant.username,
@@ -95,6 +97,12 @@ def _grant(grant: auth.Grant) -> wit.Grant:
         rules=None if grant.rules is None else [wit.Rule(PERMISSIONS[rule.permission], rule.filter) for rule in grant.rules],
         data=grant.data,
     )
+
+
+def _require_resume(feature: str) -> None:
+    # With the inherited method, a recheck would never disconnect a removed user.
+    if type(_lifecycle.instance).resume is auth.Auth.resume:
+        raise TypeError(f"`{feature}` needs the method `resume`; add it next to `authenticate`")
 
 
 def _whole_seconds(seconds: float) -> int:
