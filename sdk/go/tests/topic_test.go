@@ -24,6 +24,9 @@ func TestFiltersMatchAsInTheStandard(t *testing.T) {
 		{"a/#", "a/b/c", true},
 		{"a/#", "ab", false},
 		{"a/b/#", "a/#", false},
+		{"a/#", "a/#", true},
+		{"a/+", "a/+", true},
+		{"a/+", "a/#", false},
 		{"#", "a/b", true},
 		{"#", "$SYS/a", false},
 		{"+/a", "$SYS/a", false},
@@ -38,6 +41,14 @@ func TestFiltersMatchAsInTheStandard(t *testing.T) {
 func TestSeparatorsAndWildcardsAreNoLevel(t *testing.T) {
 	for name, want := range map[string]bool{"pump 7": true, "": true, "a/b": false, "+": false, "a#": false, "\x00": false} {
 		if dunlin.IsLevel(name) != want {
+			t.Errorf("%q: want %v", name, want)
+		}
+	}
+}
+
+func TestNamesOfTheBrokerAreNoFirstLevel(t *testing.T) {
+	for name, want := range map[string]bool{"pump": true, "a$": true, "+": false, "$SYS": false} {
+		if dunlin.IsFirstLevel(name) != want {
 			t.Errorf("%q: want %v", name, want)
 		}
 	}

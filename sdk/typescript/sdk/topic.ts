@@ -13,7 +13,7 @@ export const topic = {
     return topic.isLevel(name) && !name.startsWith("$");
   },
 
-  /** Returns whether a topic name matches a filter. */
+  /** Returns whether a topic name matches a filter. If `name` is a filter too, all of its topics must match. */
   matches(filter: string, name: string): boolean {
     // [MQTT-4.7.2-1]
     if (name.startsWith("$") && (filter.startsWith("+") || filter.startsWith("#"))) return false;
@@ -22,7 +22,7 @@ export const topic = {
     for (let index = 0; index < patterns.length; index++) {
       const pattern = patterns[index];
       if (pattern === "#") return true;
-      if (index === levels.length || (pattern !== "+" && pattern !== levels[index])) return false;
+      if (index === levels.length || levels[index] === "#" || (pattern !== "+" && pattern !== levels[index])) return false;
     }
     return patterns.length === levels.length;
   },

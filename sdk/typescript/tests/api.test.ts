@@ -14,8 +14,8 @@ function start(): FakeBroker {
 }
 
 test("filters match as in the MQTT standard", () => {
-  const matching = ["a/b a/b", "a/+ a/b", "a/+ a/", "+/+ /a", "a/# a", "a/# a/b/c", "# a/b", "$SYS/# $SYS/a"];
-  const others = ["a/b a/b/c", "a/b a", "a/+ a", "a/+/# a", "+ /a", "a/# ab", "# $SYS/a", "+/a $SYS/a"];
+  const matching = ["a/b a/b", "a/+ a/b", "a/+ a/", "+/+ /a", "a/# a", "a/# a/b/c", "# a/b", "$SYS/# $SYS/a", "a/# a/#", "a/+ a/+"];
+  const others = ["a/b a/b/c", "a/b a", "a/+ a", "a/+/# a", "+ /a", "a/# ab", "# $SYS/a", "+/a $SYS/a", "a/+ a/#"];
   for (const pair of [...matching, ...others]) {
     const [filter = "", name = ""] = pair.split(" ");
     assert.equal(topic.matches(filter, name), matching.includes(pair), pair);
