@@ -33,7 +33,8 @@ pub fn is_filter(filter: &str) -> bool {
 
 /// Returns whether a topic name matches a filter.
 ///
-/// A wildcard in the first level doesn't match names that start with `$` [MQTT-4.7.2-1].
+/// A wildcard in the first level doesn't match names that start with `$` [MQTT-4.7.2-1]. If `topic` is the filter of a
+/// subscription, all of its topics must match.
 pub fn matches(filter: &str, topic: &str) -> bool {
     if topic.starts_with('$') && filter.starts_with(['+', '#']) {
         return false;
@@ -43,7 +44,7 @@ pub fn matches(filter: &str, topic: &str) -> bool {
     loop {
         match (filters.next(), names.next()) {
             (Some("#"), _) | (None, None) => return true,
-            (Some("+"), Some(_)) => {}
+            (Some("+"), Some(name)) if name != "#" => {}
             (Some(filter), Some(name)) if filter == name => {}
             _ => return false,
         }
@@ -58,6 +59,8 @@ mod tests {
     fn filters_match_as_in_the_mqtt_standard() {
         for (filter, topic, expected) in [
             ("a/b", "a/b", true),
+            ("a/+", "a/+", true),
+            ("a/+", "a/#", false),
             ("a/b", "a/b/c", false),
             ("a/b", "a", false),
             ("a/+", "a/b", true),
