@@ -49,6 +49,8 @@ def test_names_with_separators_or_wildcards_are_no_level() -> None:
         (dunlin.Grant, {"username": "a", "rules": ["#"]}, "must be Rule, not str"),
         (dunlin.Grant, {"username": "a", "attributes": ["ab"]}, "`attributes` must be a dict"),
         (dunlin.Grant, {"username": "a", "attributes": {"level": 1}}, "level` must be str, not int"),
+        (dunlin.Grant, {"username": "a", "rules": None}, "`rules` must be"),
+        (dunlin.Grant, {"username": "a", "expires_in": None}, "`expires_in` must be"),
         (dunlin.Grant, {"username": "a", "expires_in": 0}, "`expires_in` must be a positive"),
         (dunlin.Grant, {"username": "a", "recheck_every": float("nan")}, "`recheck_every` must be a positive"),
         (dunlin.Rule, {"permission": "readwrite", "filter": "#"}, "one of deny, read, write, read-write"),

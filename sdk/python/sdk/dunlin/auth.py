@@ -3,6 +3,7 @@
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from dataclasses import KW_ONLY, dataclass, field
+from types import EllipsisType
 from typing import Literal, TypeAlias
 
 from ._values import Pairs, check_choice, check_seconds, check_text, check_type, to_list
@@ -58,18 +59,21 @@ class Rule:
 
 @dataclass(frozen=True)
 class Grant:
-    """Accepts the client."""
+    """Accepts the client.
+
+    Restrictions can be omitted, but can't be None, so that a key that a service has left out never widens access.
+    """
 
     username: str | None
     """Verified user name. None makes the client anonymous."""
     _: KW_ONLY
-    rules: Sequence[Rule] | None = None
-    """At most 1,024 rules. Unless this is None, the client may only do what they allow."""
+    rules: Sequence[Rule] | EllipsisType = ...
+    """At most 1,024 rules. If there is a list, the client may only do what they allow."""
     attributes: Pairs = ()
     """Information for ACL and filter plugins, at most 64 attributes."""
-    expires_in: float | None = None
+    expires_in: float | EllipsisType = ...
     """Seconds until the client must authenticate again."""
-    recheck_every: float | None = None
+    recheck_every: float | EllipsisType = ...
     """Seconds between calls of `Auth.resume` while the client is connected."""
     data: bytes = field(default=b"", repr=False)
     """Authentication Data for the CONNACK or final AUTH packet."""
@@ -77,14 +81,14 @@ class Grant:
     def __post_init__(self) -> None:
         if self.username is not None:
             check_text("username", self.username)
-        if self.rules is not None:
+        if self.rules is not ...:
             check_type("rules", self.rules, list, tuple)
             for index, rule in enumerate(self.rules):
                 check_type(f"rules[{index}]", rule, Rule)
         to_list("attributes", self.attributes)
-        if self.expires_in is not None:
+        if self.expires_in is not ...:
             check_seconds("expires_in", self.expires_in)
-        if self.recheck_every is not None:
+        if self.recheck_every is not ...:
             check_seconds("recheck_every", self.recheck_every)
         check_type("data", self.data, bytes)
 

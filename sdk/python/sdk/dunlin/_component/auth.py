@@ -87,14 +87,14 @@ def _outcome(method: str, outcome: object) -> wit.Outcome:
 
 def _grant(grant: auth.Grant) -> wit.Grant:
     attributes = to_list("attributes", grant.attributes)
-    if grant.recheck_every is not None:
+    if grant.recheck_every is not ...:
         _require_resume("recheck_every")
         attributes.append(("$recheck", str(_whole_seconds(grant.recheck_every))))
     return wit.Grant(
         username=grant.username,
         attributes=attributes,
-        expires_in=None if grant.expires_in is None else _whole_seconds(grant.expires_in),
-        rules=None if grant.rules is None else [wit.Rule(PERMISSIONS[rule.permission], rule.filter) for rule in grant.rules],
+        expires_in=None if grant.expires_in is ... else _whole_seconds(grant.expires_in),
+        rules=None if grant.rules is ... else [wit.Rule(PERMISSIONS[rule.permission], rule.filter) for rule in grant.rules],
         data=grant.data,
     )
 
