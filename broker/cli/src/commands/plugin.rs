@@ -36,16 +36,16 @@ pub fn plugin(command: &PluginCommand) -> Result<()> {
         } => {
             new::create(*kind, *language, directory)?;
             let steps = next_steps::after_new(*language, directory);
-            println!("created {}; next steps: {steps}", directory.display());
-            Ok(())
+            let shown = directory.display();
+            output::print(&format!("created {shown}; next steps: {steps}\n"))
         }
         PluginCommand::Build { directory } => {
             let built = build::build(directory)?;
             let size = built.size_bytes.div_ceil(1024);
-            println!("built {}, {size} KiB", built.path.display());
+            output::print(&format!("built {}, {size} KiB\n", built.path.display()))?;
             if let Some(grants) = &built.grants {
                 let command = next_steps::deploy_command(&built.path, grants);
-                println!("deploy it with: {command}");
+                output::print(&format!("deploy it with: {command}\n"))?;
             }
             Ok(())
         }
