@@ -21,6 +21,7 @@ use crate::{
     instance::state::InstanceState,
     instance::world,
     plugin::auth_convert::{CheckedOutcome, RequestView, check_outcome},
+    plugin::client_breakers::Login,
     plugin::plugin_core::{Caller, GuestError, PluginCore, PluginError, TimeLimit},
 };
 
@@ -135,6 +136,7 @@ impl AuthPlugin {
                 // client could claim to belong to any tenant.
                 let caller = Caller {
                     client_id: Some(&request.client_id),
+                    login: Login::new(request.username.as_deref(), request.peer.address),
                     tenant: None,
                 };
                 let result = core.call(caller, TimeLimit::Until(until), |store, guest| {

@@ -4,17 +4,21 @@
 //! A client gets its own breaker with its first fault. Only that fault also counts for the shared
 //! breaker, which therefore opens when the plugin fails for several clients. The clients of each
 //! tenant share a breaker, and so do the clients outside the tenants.
+//!
+//! Many devices get a new client ID for each connection. A second set of these breakers therefore
+//! identifies clients by their [`Login`], and lies between the first set and the shared breaker.
 
 use std::{
     collections::HashMap,
-    hash::{BuildHasher, RandomState},
+    hash::{BuildHasher, Hash, RandomState},
+    net::{IpAddr, SocketAddr},
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
 
-use crate::plugin::breaker::{Admission, BREAKER_LIFETIME_AFTER_LAST_FAULT, Breaker};
+use crate::plugin::breaker::{Admission, BREAKER_LIFETIME_AFTER_LAST_FAULT, Breaker, BreakerState};
 
 /// Number of per-client circuit breakers above which only reserved ones are created. Faults of a
 /// client without its own breaker count for the shared breaker.
@@ -27,6 +31,23 @@ const RESERVED_CLIENTS: usize = 8;
 /// Maximum number of client breakers, including the reserved ones.
 const MAX_CLIENTS_WITH_RESERVED: usize = 8_192;
 
+/// User name and address of a client, which stay the same if it reconnects with another client ID.
+#[derive(Clone, Copy, Hash)]
+pub(crate) struct Login<'c> {
+    pub(crate) username: &'c str,
+    pub(crate) address: Option<IpAddr>,
+}
+
+impl<'c> Login<'c> {
+    /// Returns `None` for an anonymous client.
+    pub(crate) fn new(username: Option<&'c str>, address: Option<SocketAddr>) -> Option<Self> {
+        Some(Login {
+            username: username?,
+            address: address.map(|address| address.ip()),
+        })
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct ClientBreakers {
     /// Whether `clients` has entries. Keeps calls lock-free while the plugin works.
@@ -37,7 +58,7 @@ pub(crate) struct ClientBreakers {
 
 #[derive(Default)]
 struct Clients {
-    /// Circuit breakers by the hash of the client ID, because the ID itself may have 64 KiB.
+    /// Circuit breakers by the hash of the client ID or login, which itself may have 64 KiB.
     by_id: HashMap<u64, ClientBreaker>,
     /// Earliest time at which a breaker can expire.
     next_expiry: Option<Instant>,
@@ -66,11 +87,11 @@ pub(crate) enum ClientFault {
 
 impl ClientBreakers {
     /// Admits a call for a client, or returns `None` if the call must fail immediately.
-    pub(crate) fn admit(&self, client_id: &str, now: Instant) -> Option<Admission> {
+    pub(crate) fn admit(&self, client: impl Hash, now: Instant) -> Option<Admission> {
         if !self.is_in_use.load(Relaxed) {
             return Some(Admission::Ordinary);
         }
-        let key = self.hasher.hash_one(client_id);
+        let key = self.hasher.hash_one(client);
         let mut clients = self.clients.lock();
         if clients.next_expiry.is_some_and(|at| at <= now) {
             clients.by_id.retain(|_, client| now < client.expires_at);
@@ -83,9 +104,9 @@ impl ClientBreakers {
         }
     }
 
-    pub(crate) fn record_success(&self, client_id: &str, admission: Admission) {
+    pub(crate) fn record_success(&self, client: impl Hash, admission: Admission) {
         if self.is_in_use.load(Relaxed) {
-            let key = self.hasher.hash_one(client_id);
+            let key = self.hasher.hash_one(client);
             if let Some(client) = self.clients.lock().by_id.get(&key) {
                 client.breaker.record_success(admission);
             }
@@ -94,12 +115,12 @@ impl ClientBreakers {
 
     pub(crate) fn record_failure(
         &self,
-        client_id: &str,
+        client: impl Hash,
         tenant: Option<&str>,
         admission: Admission,
         now: Instant,
     ) -> ClientFault {
-        let key = self.hasher.hash_one(client_id);
+        let key = self.hasher.hash_one(client);
         let expires_at = now + BREAKER_LIFETIME_AFTER_LAST_FAULT;
         let mut clients = self.clients.lock();
         if let Some(client) = clients.by_id.get_mut(&key) {
@@ -123,6 +144,16 @@ impl ClientBreakers {
             self.is_in_use.store(true, Relaxed);
         }
         ClientFault::First
+    }
+
+    /// Returns whether the plugin is paused for a client.
+    pub(crate) fn has_paused(&self, now: Instant) -> bool {
+        let clients = self.clients.lock();
+        let mut current = clients
+            .by_id
+            .values()
+            .filter(|client| now < client.expires_at);
+        current.any(|client| client.breaker.state() != BreakerState::Closed)
     }
 }
 

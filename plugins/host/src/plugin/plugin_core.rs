@@ -20,7 +20,7 @@ use crate::{
         ticker::Ticker,
     },
     plugin::breaker::{Admission, Breaker},
-    plugin::client_breakers::{ClientBreakers, ClientFault},
+    plugin::client_breakers::{ClientBreakers, ClientFault, Login},
     plugin::tenant_breakers::TenantBreakers,
 };
 
@@ -38,6 +38,7 @@ pub(crate) struct PluginCore<W: World> {
     breaker: Breaker,
     tenant_breakers: TenantBreakers,
     client_breakers: ClientBreakers,
+    login_breakers: ClientBreakers,
     faults: FaultCounts,
     fault_log: RateLimiter,
 }
@@ -99,15 +100,18 @@ pub struct PluginStatus {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Caller<'c> {
     pub(crate) client_id: Option<&'c str>,
+    pub(crate) login: Option<Login<'c>>,
     pub(crate) tenant: Option<&'c str>,
 }
 
 impl<'c> Caller<'c> {
-    /// Identifies an authenticated client, by its client ID and tenant, as the origin of a plugin
-    /// call.
+    /// Identifies an authenticated client, by its client ID, login and tenant, as the origin of a
+    /// plugin call.
     pub(crate) fn of(principal: &'c Principal) -> Self {
+        let address = principal.details().and_then(|details| details.address);
         Caller {
             client_id: Some(principal.client_id()),
+            login: Login::new(principal.username(), address),
             tenant: principal.tenant(),
         }
     }
@@ -205,6 +209,7 @@ impl<W: World> PluginCore<W> {
             breaker: Breaker::default(),
             tenant_breakers: TenantBreakers::default(),
             client_breakers: ClientBreakers::default(),
+            login_breakers: ClientBreakers::default(),
             faults: FaultCounts::default(),
             fault_log: RateLimiter::new(),
         })
@@ -238,6 +243,9 @@ impl<W: World> PluginCore<W> {
                 if let Some((client_id, admission)) = admissions.client {
                     self.client_breakers.record_success(client_id, admission);
                 }
+                if let Some((login, admission)) = admissions.login {
+                    self.login_breakers.record_success(login, admission);
+                }
             }
             Err(fault) => {
                 self.record_fault(fault, caller.client_id);
@@ -257,11 +265,19 @@ impl<W: World> PluginCore<W> {
             Some(id) => Some((id, self.client_breakers.admit(id, now)?)),
             None => None,
         };
+        let login = match caller.login {
+            Some(login) => Some((login, self.login_breakers.admit(login, now)?)),
+            None => None,
+        };
         let shared = match caller.tenant {
             Some(tenant) => self.tenant_breakers.admit(tenant, now)?,
             None => self.breaker.admit(now)?,
         };
-        Some(CircuitBreakerAdmissions { shared, client })
+        Some(CircuitBreakerAdmissions {
+            shared,
+            login,
+            client,
+        })
     }
 
     /// Counts a failed call for the circuit breakers, and logs if one of them opens.
@@ -275,7 +291,7 @@ impl<W: World> PluginCore<W> {
             return;
         }
         let (plugin, now) = (&*self.context.name, Instant::now());
-        let mut counts_for_shared = true;
+        let mut is_first = true;
         // A failure to create an instance doesn't count for the client's breaker, because no client
         // can cause it.
         let client = admissions.client.filter(|_| kind != FaultKind::Configure);
@@ -294,9 +310,15 @@ impl<W: World> PluginCore<W> {
                     pause.as_secs()
                 );
             }
-            counts_for_shared =
-                fault == ClientFault::First || admissions.shared == Admission::Probe;
+            is_first = fault == ClientFault::First;
         }
+        if let Some((login, admission)) = admissions.login
+            && kind != FaultKind::Configure
+            && (is_first || admission == Admission::Probe)
+        {
+            is_first = self.update_login_breaker(login, tenant, admission, now);
+        }
+        let counts_for_shared = is_first || admissions.shared == Admission::Probe;
         let shared = counts_for_shared.then_some(admissions.shared);
         if let Some(tenant) = tenant {
             self.update_tenant_breaker(tenant, shared, now);
@@ -306,10 +328,37 @@ impl<W: World> PluginCore<W> {
             warn!(
                 plugin,
                 "plugin keeps failing, pausing calls for {} s: meanwhile, operations that need the plugin are handled \
-                 as if it had failed; if tenants are configured, their clients are not affected by this pause",
+                 as if it had failed; access checks and filters for the clients of tenants continue",
                 pause.as_secs()
             );
         }
+    }
+
+    /// Counts a failed call for a login, and logs if this pauses the plugin. Returns whether it is the
+    /// first recent fault for the login.
+    fn update_login_breaker(
+        &self,
+        login: Login<'_>,
+        tenant: Option<&str>,
+        admission: Admission,
+        now: Instant,
+    ) -> bool {
+        let fault = self
+            .login_breakers
+            .record_failure(login, tenant, admission, now);
+        if let ClientFault::Paused(pause) = fault
+            && self.fault_log.try_acquire(now)
+        {
+            warn!(
+                plugin = &*self.context.name,
+                username = logged_id(login.username),
+                address = login.address.map(tracing::field::display),
+                "plugin keeps failing for a user at one address, pausing calls for these clients for {} s: \
+                 meanwhile, their requests to the plugin fail",
+                pause.as_secs()
+            );
+        }
+        fault == ClientFault::First
     }
 
     /// Counts a failed call for a tenant, and logs if this pauses the plugin.
@@ -522,6 +571,10 @@ impl<W: World> PluginCore<W> {
                 breaker_state = *state;
             }
         }
+        // Behind a proxy, a whole fleet can have the same user name and address.
+        if self.login_breakers.has_paused(Instant::now()) {
+            breaker_state = BreakerState::Open;
+        }
         PluginStatus {
             version: self.component.manifest.version.clone(),
             sha256: self.component.sha256,
@@ -549,12 +602,14 @@ struct CircuitBreakerAdmissions<'c> {
     /// How the call was let through by the circuit breaker that several clients share: the breaker
     /// of the caller's tenant, or the breaker for all calls that belong to no tenant.
     shared: Admission,
+    /// Login of the client, and how the circuit breaker of that login has let the call through.
+    login: Option<(Login<'c>, Admission)>,
     /// ID of the client that caused the call, and how that client's own circuit breaker has let the
     /// call through.
     client: Option<(&'c str, Admission)>,
 }
 
-/// Shortens a client ID for the log.
+/// Shortens a client ID or user name for the log.
 fn logged_id(client_id: &str) -> &str {
     const MAX_BYTES: usize = 256;
     &client_id[..client_id.floor_char_boundary(MAX_BYTES)]

@@ -229,6 +229,12 @@ async fn denials_are_not_faults() {
     }
     assert_eq!(fault_count(&plugin, FaultKind::Trap), 5);
     assert_eq!(plugin.status().breaker_state, BreakerState::Open);
+
+    // All those clients had the same user name and address.
+    let mut request = connect();
+    request.username = Some("alice".into());
+    as_auth(&plugin).authenticate(&request).await;
+    assert_eq!(fault_count(&plugin, FaultKind::Trap), 6);
 }
 
 /// Loads a plugin with one instance and a deadline of 200 ms.

@@ -254,6 +254,29 @@ fn the_breaker_opens_after_five_faults() {
 }
 
 #[test]
+fn faults_for_one_user_with_changing_client_ids_pause_only_that_user() {
+    let test_host = TestHost::new();
+    let plugin = test_host.load(&Guest::acl("unreachable"));
+    let ask = |number: u32, username: &str| {
+        let principal = Principal::new(format!("client-{number}"), Some(username.into()));
+        as_acl(&plugin).authorize(&principal, &publish("a"));
+        fault_count(&plugin, FaultKind::Trap)
+    };
+    let faults = (0..20).map(|number| ask(number, "broken")).max();
+    let faults = faults.expect("20 calls");
+    assert!((5..20).contains(&faults), "{faults}");
+    let status = plugin.status();
+    assert_eq!(status.breaker_state, BreakerState::Open);
+    assert!(!status.is_paused_outside_tenants);
+    assert_eq!(ask(20, "other"), faults + 1, "other users reach the plugin");
+
+    for number in 21..24 {
+        ask(number, &format!("user-{number}"));
+    }
+    assert!(plugin.status().is_paused_outside_tenants);
+}
+
+#[test]
 fn faults_for_one_client_pause_only_that_client() {
     let test_host = TestHost::new();
     let plugin = test_host.load(&Guest::filter(
