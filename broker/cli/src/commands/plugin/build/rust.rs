@@ -10,6 +10,8 @@ use serde_json::Value;
 
 use crate::error::{Context, Error, Result, bail, format_err};
 
+const INSTALL: &str = "install Rust with `curl -sSf https://sh.rustup.rs | sh`";
+
 /// Targets for plugins. The first is preferred, because its components import no WASI, so they are smaller and load in all
 /// versions of Dunlin.
 const TARGETS: [&str; 2] = ["wasm32-unknown-unknown", "wasm32-wasip2"];
@@ -79,9 +81,8 @@ impl Toolchain {
                 .current_dir(directory)
                 .args(arguments)
                 .output();
-            let output = output.map_err(|error| {
-                format_err!("cannot run rustc: {error}; install Rust from https://rustup.rs")
-            })?;
+            let output =
+                output.map_err(|error| format_err!("cannot run rustc: {error}; {INSTALL}"))?;
             Ok::<_, Error>(String::from_utf8_lossy(&output.stdout).into_owned())
         };
         let sysroot = PathBuf::from(ask(&["--print", "sysroot"])?.trim());
@@ -91,10 +92,7 @@ impl Toolchain {
         let tools = sysroot.join("lib/rustlib").join(host).join("bin");
         let linker = tools.join(format!("wasm-component-ld{}", env::consts::EXE_SUFFIX));
         if !linker.is_file() {
-            bail!(
-                "{} not found; install Rust from https://rustup.rs",
-                linker.display()
-            );
+            bail!("{} not found; {INSTALL}", linker.display());
         }
         let other_rust = env::var_os("WASM_RUST").map(|rust| PathBuf::from(rust).join("usr"));
         let libraries = format!("lib/{}-linux-gnu", env::consts::ARCH);

@@ -8,7 +8,7 @@ use super::project::{Kind, Project};
 use super::tool;
 use crate::error::{Context, Result, bail};
 
-const INSTALL: &str = "install Node.js 20.20 or newer with npm from https://nodejs.org";
+const INSTALL: &str = "install Node.js 20.20 or newer and npm with `sudo snap install node --classic` or `brew install node`, or from https://nodejs.org";
 
 const NPM: &str = if cfg!(windows) { "npm.cmd" } else { "npm" };
 

@@ -10,7 +10,7 @@ use crate::commands::plugin::build::project::Project;
 use crate::commands::plugin::build::tool::run;
 use crate::error::{Context, Result, format_err};
 
-const INSTALL: &str = "install Go 1.25 or later from https://go.dev/dl";
+const INSTALL: &str = "install Go 1.25 or later with `sudo snap install go --classic` or `brew install go`, or from https://go.dev/dl";
 
 /// Go module that the generated bindings of the SDK import.
 const BINDINGS_MODULE: &str = "go.bytecodealliance.org/pkg";
