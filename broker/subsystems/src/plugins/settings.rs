@@ -2,8 +2,8 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD_NO_PAD;
-use dunlin_config::FreeformTable;
 use dunlin_config::schema::text_file::read_secret_file;
+use dunlin_config::{FreeformTable, PluginLimits};
 use dunlin_plugins::{
     Grants, KeySetSettings, KeySource, LimitSettings, OnFailure, PluginSettings, TlsFiles,
 };
@@ -37,9 +37,7 @@ pub fn plugin_settings(
             .map(key_set)
             .collect::<Result<_, _>>()?,
         limits: LimitSettings {
-            memory_bytes: limits
-                .memory
-                .map(|size| usize::try_from(size.0).unwrap_or(usize::MAX)),
+            memory_bytes: configured_memory(limits),
             deadline: *limits.deadline,
             instances: limits.instances.map(|instances| instances as usize),
             ..LimitSettings::default()
@@ -53,6 +51,16 @@ pub fn plugin_settings(
         cases: wanted.cases.clone(),
         ..PluginSettings::new(&wanted.path)
     })
+}
+
+/// Returns `None` for the default limit, which the plugin's manifest may raise.
+fn configured_memory(limits: &PluginLimits) -> Option<usize> {
+    let bytes = limits.memory.0;
+    if bytes == PluginLimits::default().memory.0 {
+        None
+    } else {
+        Some(usize::try_from(bytes).unwrap_or(usize::MAX))
+    }
 }
 
 /// Converts the configuration of a connector into [`PluginSettings`].
@@ -177,5 +185,13 @@ mod tests {
                 format!("from {min} to {max}")
             );
         }
+    }
+
+    #[test]
+    fn only_the_default_memory_limit_is_left_to_the_manifest() {
+        let mut limits = PluginLimits::default();
+        assert_eq!(configured_memory(&limits), None);
+        limits.memory.0 = 8 << 20;
+        assert_eq!(configured_memory(&limits), Some(8 << 20));
     }
 }
