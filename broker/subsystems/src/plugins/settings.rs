@@ -157,6 +157,8 @@ mod tests {
     use dunlin_config::schema::scalar::Scalar;
     use dunlin_plugins::Limits;
 
+    use super::{PluginLimits, configured_memory};
+
     /// The configuration repeats the ranges, because it is also built without the host.
     #[test]
     fn configuration_has_the_ranges_of_the_host() {
