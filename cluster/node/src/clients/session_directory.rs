@@ -37,6 +37,9 @@ pub(crate) struct SessionDirectory {
     /// Clone of the table in the cluster state, with which it shares most of its memory. Only the thread that applies
     /// the metadata log changes it.
     sessions: RwLock<SessionTable>,
+    /// Sessions that have ended on this node, until the metadata log says so too. They can't just be removed from
+    /// `sessions`, because the next clone would bring them back.
+    ending: DashMap<ClientHash, PersistentSession, RandomState>,
     /// Number of changes of `sessions` after which it is replaced with a new clone.
     changes_until_sharing: AtomicUsize,
     /// Bridges and webhooks that run on this node, with or without a persistent session.
@@ -95,7 +98,15 @@ impl SessionDirectory {
     }
 
     pub fn session(&self, client: ClientHash) -> Option<PersistentSession> {
-        self.sessions.read().get(client)
+        // `ending` is read first, because a session leaves it only after it has left `sessions`.
+        let ending = self.ending.get(&client).map(|session| *session);
+        let logged = self.sessions.read().get(client);
+        logged.filter(|session| Some(*session) != ending)
+    }
+
+    /// Hides a session that has ended on this node, before the metadata log removes it.
+    pub fn hide(&self, client: ClientHash, session: PersistentSession) {
+        self.ending.insert(client, session);
     }
 
     pub fn insert(&self, client: ClientHash, session: PersistentSession) {
@@ -104,10 +115,13 @@ impl SessionDirectory {
     }
 
     pub fn remove(&self, client: ClientHash, session: PersistentSession) {
-        if self.session(client) == Some(session) {
+        let logged = self.sessions.read().get(client);
+        if logged == Some(session) {
             self.sessions.write().remove(client);
             self.count_change();
         }
+        self.ending
+            .remove_if(&client, |_, ending| *ending == session);
     }
 
     fn count_change(&self) {
@@ -119,6 +133,9 @@ impl SessionDirectory {
     /// Replaces all sessions with those of the cluster state, without copying them.
     pub fn share_sessions(&self, sessions: &SessionTable) {
         self.replace_sessions(sessions.clone());
+        // A snapshot ends sessions without calls of `remove`.
+        self.ending
+            .retain(|client, ending| sessions.get(*client) == Some(*ending));
         let changes = 1 + sessions.len() / SESSIONS_PER_UNSHARED_CHANGE;
         self.changes_until_sharing.store(changes, Ordering::Relaxed);
     }
@@ -324,6 +341,26 @@ mod tests {
         directory.remove(client(1), session(1, 1));
         assert_eq!(directory.session(client(1)), None);
         assert!(table.iter().eq([(client(2), session(2, 2))]));
+    }
+
+    #[test]
+    fn a_session_that_has_ended_here_stays_hidden_while_the_state_has_it() {
+        let mut table = SessionTable::default();
+        table.insert(client(1), session(1, 1));
+        let directory = SessionDirectory::default();
+        directory.share_sessions(&table);
+        directory.hide(client(1), session(1, 1));
+        directory.share_sessions(&table);
+        assert_eq!(directory.session(client(1)), None);
+
+        directory.remove(client(1), session(1, 1));
+        assert!(directory.ending.is_empty());
+        directory.insert(client(1), session(1, 2));
+        assert_eq!(directory.session(client(1)), Some(session(1, 2)));
+
+        directory.hide(client(1), session(1, 2));
+        directory.share_sessions(&SessionTable::default());
+        assert!(directory.ending.is_empty());
     }
 
     #[test]

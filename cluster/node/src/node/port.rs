@@ -129,7 +129,7 @@ impl ports::Cluster for Node {
         {
             // The ended session is forgotten before the metadata log is updated. Otherwise, the client's next session
             // would be mistaken for the ended one until the update.
-            sessions.remove(client, session);
+            sessions.hide(client, session);
             let generation = session.generation;
             let end = Command::EndSession { client, generation };
             self.metadata.propose_detached(end);
