@@ -38,7 +38,7 @@ jobs:
       - uses: actions/cache@v5
         with:
           path: ~/.cache/dunlin-tests
-          key: ${{ matrix.part }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.ci/setup', 'sdk/**', 'broker/cli/src/commands/plugin/**', 'broker/server/tests/cluster/reference.rs') }}
+          key: ${{ matrix.part }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.ci/setup', 'sdk/**', 'broker/tools/cli/src/commands/plugin/**', 'broker/tests/cluster/reference.rs') }}
           restore-keys: ${{ matrix.part }}-
       - run: .ci/run ${{ matrix.part }}
         env:

@@ -442,9 +442,9 @@ fn included_connectors_pass_their_cases() {
     let cache = directory.path().join("compiled");
     dunlin_testkit::plugin_code::provide(&cache);
     let test_host = TestHost::with_code_cache(Some(cache.clone()));
-    let plugins = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let plugins = Path::new(env!("CARGO_MANIFEST_DIR")).join("../builtin");
     for name in ["influx", "kafka", "postgres"] {
-        let mut settings = PluginSettings::new(plugins.join(format!("dist/{name}.wasm")));
+        let mut settings = PluginSettings::new(plugins.join(format!("../dist/{name}.wasm")));
         let config = fs::read(plugins.join(name).join("config.json")).expect("readable");
         settings.config = serde_json::from_slice(&config).expect("JSON");
         // Test cases only reach their recorded servers.

@@ -1,0 +1,106 @@
+//! Compiles a Python project with componentize-py.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use dunlin_config::schema::text_file::read_text;
+
+use super::project::{Kind, Project};
+use super::tool;
+use crate::error::{Context, Result};
+
+/// Script that installs the pinned componentize-py and the project's dependencies.
+const INSTALLER: &str = include_str!("../../../../../../../sdk/python/install.py");
+
+/// Python program that runs componentize-py. Its launcher in `.venv` stops working when the project is moved.
+const COMPILER: &str = "import componentize_py; componentize_py.script()";
+
+const INSTALL_PYTHON: &str = "install Python 3.11 or newer from https://www.python.org/downloads, \
+                              or on Debian and Ubuntu run: sudo apt install python3 python3-venv";
+
+const SYSTEM_PYTHON: &str = if cfg!(windows) { "python" } else { "python3" };
+
+/// Path of the interpreter within a virtual environment.
+const VENV_PYTHON: &str = if cfg!(windows) {
+    "Scripts/python.exe"
+} else {
+    "bin/python"
+};
+
+/// Compiles the project, and returns the component.
+///
+/// # Errors
+/// Python is missing, a package cannot be installed, or importing the plugin fails.
+pub(super) fn compile(project: &Project) -> Result<Vec<u8>> {
+    let venv = project.directory.join(".venv");
+    create_venv(&venv)?;
+    install_packages(project, &venv)?;
+
+    let module = match project.kind {
+        Kind::Auth => "dunlin._component.auth",
+        Kind::Acl => "dunlin._component.acl",
+    };
+    let output = project.build.join("component.wasm");
+    let mut compiler = python_in(&venv, &project.directory);
+    compiler
+        .args(["-c", COMPILER, "--quiet", "--world", "plugin", "--wit-path"])
+        .arg(project.build.join("wit"))
+        .args(["componentize", module])
+        .args(["--python-path", ".", "--python-path", "sdk", "--output"])
+        .arg(&output);
+    // A backtrace of the compiler itself would bury the exception of the plugin.
+    compiler.env("RUST_LIB_BACKTRACE", "0");
+    tool::run(&mut compiler, INSTALL_PYTHON).context("cannot compile the plugin")?;
+    fs::read(&output).with_context(|| format!("cannot read {}", output.display()))
+}
+
+/// Creates the virtual environment, unless it has an interpreter.
+fn create_venv(venv: &Path) -> Result<()> {
+    if venv.join(VENV_PYTHON).is_file() {
+        return Ok(());
+    }
+    // The installer adds pip, and names the package for it if this Python has none.
+    let mut python = Command::new(SYSTEM_PYTHON);
+    python.args(["-I", "-m", "venv", "--clear", "--without-pip"]);
+    python.arg(venv);
+    tool::run(&mut python, INSTALL_PYTHON)
+        .with_context(|| format!("cannot create {}", venv.display()))
+}
+
+/// Runs the installer, unless it has already succeeded with the same inputs.
+fn install_packages(project: &Project, venv: &Path) -> Result<()> {
+    let path = project.directory.join("pyproject.toml");
+    let pyproject = read_text(&path).context(path.display())?;
+    let inputs = format!("{INSTALLER}{pyproject}");
+    let record = venv.join("dunlin-inputs");
+    if fs::read_to_string(&record).is_ok_and(|recorded| recorded == inputs) {
+        return Ok(());
+    }
+
+    eprintln!("Installing componentize-py and dependencies in .venv");
+    // A failed installation may already have replaced some packages.
+    write(&record, "")?;
+    // Python only reads TOML in UTF-8 without a byte order mark.
+    let decoded = project.build.join("pyproject.toml");
+    write(&decoded, &pyproject)?;
+    let script = project.build.join("install.py");
+    write(&script, INSTALLER)?;
+    let mut installer = python_in(venv, &project.directory);
+    installer.arg(script).arg(decoded);
+    tool::run(&mut installer, INSTALL_PYTHON).context("cannot install the packages in .venv")?;
+    write(&record, &inputs)
+}
+
+/// Returns a command for the interpreter of a virtual environment, which ignores the user's own modules.
+fn python_in(venv: &Path, directory: &Path) -> Command {
+    let mut python = Command::new(venv.join(VENV_PYTHON));
+    // componentize-py finds the dependencies through `VIRTUAL_ENV`.
+    python.env("VIRTUAL_ENV", venv);
+    python.current_dir(directory).arg("-I");
+    python
+}
+
+fn write(path: &Path, text: &str) -> Result<()> {
+    fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
+}
