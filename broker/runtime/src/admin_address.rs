@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use dunlin_admin::Startup;
 use dunlin_config::LoadedConfig;
-use dunlin_subsystems::{local_nodes, node_identity};
+use dunlin_process::{local_nodes, node_identity};
 
 use crate::error::Error;
 

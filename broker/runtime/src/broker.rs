@@ -4,15 +4,16 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use dunlin_admin::{Admin, ReloadRequest};
+use dunlin_cluster_runtime::Failover;
 use dunlin_config::LoadedConfig;
-use dunlin_membership::Failover;
-use dunlin_subsystems::housekeeping::system_topics::SystemTopics;
-use dunlin_subsystems::logging::LogHandle;
-use dunlin_subsystems::process::pid_file::PidFile;
-use dunlin_subsystems::process::supervisor::Supervisor;
-use dunlin_subsystems::storage::StoreThreads;
+use dunlin_data_dir::storage::StoreThreads;
+use dunlin_process::logging::LogHandle;
+use dunlin_process::pid_file::PidFile;
+use dunlin_process::supervisor::Supervisor;
 use dunlin_time::Clock;
 use tokio::sync::mpsc;
+
+use crate::housekeeping::system_topics::SystemTopics;
 
 /// Status text that the process supervisor shows for a running broker.
 pub const READY_STATUS: &str = "ready for clients";

@@ -9,12 +9,12 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use dunlin_config::{ConfigRequest, ConfigSource, LoadedConfig, StoreKind};
+use dunlin_data_dir::storage::restore::wait_until_unlocked;
+use dunlin_listeners::InheritedSockets;
+use dunlin_process::node_identity;
+use dunlin_process::signals::Signals;
 use dunlin_router::Router;
 use dunlin_store::Preload;
-use dunlin_subsystems::listeners::InheritedSockets;
-use dunlin_subsystems::node_identity;
-use dunlin_subsystems::process::signals::Signals;
-use dunlin_subsystems::storage::restore::wait_until_unlocked;
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::Notify;
 

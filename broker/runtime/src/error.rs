@@ -4,18 +4,18 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use dunlin_bridge_runner::BridgeError;
+use dunlin_cluster_runtime::ClusterError;
 use dunlin_config::{FallbackError, InvalidConfig};
-use dunlin_membership::ClusterError;
-use dunlin_subsystems::bans::file::BansError;
-use dunlin_subsystems::bridges::BridgeError;
-use dunlin_subsystems::catalog::file::CatalogError;
-use dunlin_subsystems::logging::LogError;
-use dunlin_subsystems::partitions::PartitioningChange;
-use dunlin_subsystems::plugins::PluginError;
-use dunlin_subsystems::referenced_files::SetupError;
-use dunlin_subsystems::storage::error::StorageError;
-use dunlin_subsystems::telemetry::TelemetryError;
-use dunlin_subsystems::wiring::{AdminTlsError, ListenerError};
+use dunlin_control::partitions::PartitioningChange;
+use dunlin_data_dir::storage::error::StorageError;
+use dunlin_listeners::{AdminTlsError, ListenerError};
+use dunlin_managed::bans::file::BansError;
+use dunlin_managed::catalog::file::CatalogError;
+use dunlin_plugin_loader::plugins::PluginError;
+use dunlin_preflight::SetupError;
+use dunlin_process::logging::LogError;
+use dunlin_telemetry::TelemetryError;
 
 /// Reason why a broker cannot start, refuses a reload, or has ended. The message is meant for operators.
 #[derive(Debug, thiserror::Error)]

@@ -1,7 +1,7 @@
 //! Choice of the configuration at startup, and `--fallback-config`.
 
 use dunlin_config::{AcceptedConfig, ConfigRequest, FileCopies, LoadedConfig};
-use dunlin_subsystems::referenced_files::check_referenced_files;
+use dunlin_preflight::check_referenced_files;
 use tokio::task::spawn_blocking;
 
 use crate::error::Error;

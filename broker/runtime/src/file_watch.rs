@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use dunlin_config::{ConfigRequest, LoadedConfig, referenced_files};
+use dunlin_managed::uploads::Uploads;
 use dunlin_router::Ticks;
-use dunlin_subsystems::uploads::Uploads;
 
 /// Interval at which the configuration files are checked for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

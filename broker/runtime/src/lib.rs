@@ -19,11 +19,13 @@
 //!  serve  embedded                  the two ways to run a broker
 //!  main_loop                        waits for signals, changed files and requests of the API
 //!  start  reload  shutdown          the steps of a broker's life
+//!  housekeeping                     periodic tasks: expiry, memory, disk space and `$SYS` topics
 //!  broker                           the parts of a running broker
 //!  admin_address  fallback  file_watch  parent  error
 //! ```
 //!
-//! The parts themselves are in `dunlin-subsystems`, `dunlin-membership` and `dunlin-admin`. Start reading at `start`.
+//! The parts themselves are in other crates, such as `dunlin-listeners`, `dunlin-data-dir` and `dunlin-admin`.
+//! Start reading at `start`.
 
 mod admin_address;
 mod broker;
@@ -31,6 +33,7 @@ mod embedded;
 mod error;
 mod fallback;
 mod file_watch;
+mod housekeeping;
 mod main_loop;
 mod parent;
 mod reload;

@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use dunlin_admin::{Admin, exchange_conditions};
+use dunlin_bridge_runner::Bridges;
 use dunlin_config::ConfigRequest;
+use dunlin_data_dir::storage::clock;
+use dunlin_process::signals::{SignalRequest, Signals};
 use dunlin_router::Ticks;
-use dunlin_subsystems::bridges::Bridges;
-use dunlin_subsystems::housekeeping;
-use dunlin_subsystems::process::signals::{SignalRequest, Signals};
-use dunlin_subsystems::storage::clock;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 
 use crate::broker::Broker;
 use crate::error::Error;
 use crate::file_watch::{FileWatch, until_valid};
+use crate::housekeeping;
 use crate::parent::Parent;
 use crate::reload::{Trigger, apply_managed_settings, reload};
 use crate::shutdown::shut_down;

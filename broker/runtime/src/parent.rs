@@ -5,16 +5,16 @@ use std::path::PathBuf;
 use std::sync::mpsc;
 use std::thread::Builder;
 
+use dunlin_cluster_runtime::{ParentSocket, ParentTables};
 use dunlin_config::{ConfigRequest, ConfigSnapshot, FileCopies, LoadedConfig};
-use dunlin_membership::{ParentSocket, ParentTables};
+use dunlin_data_dir::storage::standby;
 use dunlin_os::signal::request_stop;
 use dunlin_os::socket::LocalStream;
 use dunlin_os::supervisor::attach_to_parent;
+use dunlin_process::instance_channel::{InstanceStart, LOADED, ToInstance};
+use dunlin_process::logging::LogHandle;
+use dunlin_process::usage;
 use dunlin_store::Preload;
-use dunlin_subsystems::logging::LogHandle;
-use dunlin_subsystems::process::instance_channel::{InstanceStart, LOADED, ToInstance};
-use dunlin_subsystems::process::usage;
-use dunlin_subsystems::storage::standby;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 

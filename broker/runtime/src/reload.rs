@@ -2,14 +2,14 @@
 
 use dunlin_admin::{Admin, ReloadError, ReloadRequest, Reloaded};
 use dunlin_config::managed::ManagedSettings;
+use dunlin_config::wiring::configure_tenants;
 use dunlin_config::{AcceptedConfig, LoadedConfig};
-use dunlin_control::ReviewCompletion;
-use dunlin_subsystems::catalog::leftovers;
-use dunlin_subsystems::feeds::wait_for_feeds;
-use dunlin_subsystems::logging::LogHandle;
-use dunlin_subsystems::referenced_files::load_referenced_files;
-use dunlin_subsystems::wiring::{configure_tenants, load_admin_tls};
-use dunlin_subsystems::{bridges, partitions};
+use dunlin_control::{ReviewCompletion, partitions};
+use dunlin_listeners::load_admin_tls;
+use dunlin_managed::catalog::leftovers;
+use dunlin_managed::feeds::wait_for_feeds;
+use dunlin_preflight::load_referenced_files;
+use dunlin_process::logging::LogHandle;
 use tokio::task::spawn_local;
 
 use crate::broker::{Broker, READY_STATUS};
@@ -148,7 +148,8 @@ fn audit(broker: &Broker, trigger: &Trigger, reloaded: Option<&Reloaded>) {
         Trigger::Internal if has_changes => "changed file",
         Trigger::Internal | Trigger::Request(_) => return,
     };
-    broker.admin.audit.record_reload(cause, reloaded);
+    let changes = reloaded.map(Reloaded::summary);
+    broker.admin.audit.record_reload(cause, changes.as_deref());
 }
 
 /// Logs and sends the result of a reload. For an accepted reload, first waits until the new access rules apply to all
@@ -201,7 +202,7 @@ async fn apply(
     );
     let (prepared, staged) = {
         let listeners = listeners.borrow();
-        let prepared = bridges::prepare(
+        let prepared = dunlin_bridge_runner::prepare(
             config,
             &plugins,
             &files,

@@ -2,21 +2,20 @@
 
 use std::rc::Rc;
 
-use dunlin_config::{Config, ConfigRequest, FileCopies};
-use dunlin_membership::{ClusterError, is_store_copier_process, run_store_copier_process};
+use dunlin_cluster_runtime::{ClusterError, is_store_copier_process, run_store_copier_process};
+use dunlin_config::{Config, ConfigRequest, FileCopies, machine, wiring};
+use dunlin_listeners::InheritedSockets;
+use dunlin_managed::catalog::file::with_stored_settings;
+use dunlin_process::logging::{self, LogHandle};
+use dunlin_process::signals::Signals;
+use dunlin_process::supervisor::Supervisor;
 use dunlin_store::Preload;
-use dunlin_subsystems::catalog::file::with_stored_settings;
-use dunlin_subsystems::listeners::InheritedSockets;
-use dunlin_subsystems::logging::{self, LogHandle};
-use dunlin_subsystems::process::signals::Signals;
-use dunlin_subsystems::process::supervisor::Supervisor;
-use dunlin_subsystems::process::{allocator, machine};
-use dunlin_subsystems::{housekeeping, wiring};
 use tokio::runtime::{Builder, LocalOptions};
 
 use crate::error::Error;
 use crate::fallback::InitialConfig;
 use crate::file_watch::FileWatch;
+use crate::housekeeping;
 use crate::parent::Parent;
 
 /// Runs a broker until it is stopped, usually by a signal.
@@ -51,7 +50,7 @@ fn adapt_allocator(config: &Config) {
     let partitionings = partitioned.filter_map(|(_, system)| system.partitioning().ok());
     let partitions = partitionings.map(|partitioning| u64::from(partitioning.count()));
     let limit = wiring::effective_limits(config).memory_bytes;
-    allocator::adapt_to_limit(limit, partitions.sum());
+    dunlin_allocator::adapt_to_limit(limit, partitions.sum());
 }
 
 /// Runs a process that serves the sessions of another node, with the configuration of the node that has started it.

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use dunlin_admin::{Admin, close_audit_trail};
 use dunlin_codec::ReasonCode;
+use dunlin_control::drain;
+use dunlin_process::signals::Signals;
 use dunlin_router::Router;
-use dunlin_subsystems::clients::drain;
-use dunlin_subsystems::process::signals::Signals;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::broker::Broker;

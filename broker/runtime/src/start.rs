@@ -10,18 +10,16 @@ mod settings;
 use std::rc::Rc;
 
 use dunlin_admin::{ActiveConfig, Admin, AdminTokens, Startup, StartupStage};
+use dunlin_cluster_runtime::prepare_data_dir;
 use dunlin_config::{Config, ConfigRequest};
 use dunlin_control::sessions::load_before_expiry;
-use dunlin_membership::prepare_data_dir;
+use dunlin_data_dir::storage::restore::{complete_interrupted_restore, load_remaining_sessions};
+use dunlin_listeners::{InheritedSockets, load_admin_tls};
+use dunlin_process::logging::LogHandle;
+use dunlin_process::supervisor::Supervisor;
+use dunlin_process::usage::resident_memory_bytes;
+use dunlin_process::version;
 use dunlin_store::Preload;
-use dunlin_subsystems::housekeeping::system_topics::SystemTopics;
-use dunlin_subsystems::listeners::InheritedSockets;
-use dunlin_subsystems::logging::LogHandle;
-use dunlin_subsystems::process::supervisor::Supervisor;
-use dunlin_subsystems::process::usage::resident_memory_bytes;
-use dunlin_subsystems::storage::restore::{complete_interrupted_restore, load_remaining_sessions};
-use dunlin_subsystems::version;
-use dunlin_subsystems::wiring::load_admin_tls;
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 
@@ -33,6 +31,7 @@ use crate::admin_address::open_admin;
 use crate::broker::{Broker, READY_STATUS};
 use crate::error::Error;
 use crate::fallback::{self, InitialConfig};
+use crate::housekeeping::system_topics::SystemTopics;
 
 /// Maximum number of reload requests from the API that are queued.
 const MAX_QUEUED_RELOADS: usize = 4;

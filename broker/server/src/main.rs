@@ -2,17 +2,17 @@
 
 use std::process::ExitCode;
 
-use dunlin_subsystems::process;
+use dunlin_allocator::Allocator;
 
 // Small messages are allocated and freed all the time. mimalloc halves what that costs.
 #[global_allocator]
-static ALLOCATOR: process::allocator::Allocator = process::allocator::Allocator;
+static ALLOCATOR: Allocator = Allocator;
 
 fn main() -> ExitCode {
     // Disable huge pages first, because this doesn't affect memory that is already in use.
-    process::allocator::allow_large_pages(false);
+    dunlin_allocator::allow_large_pages(false);
     #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
-    process::static_resolver::use_builtin_resolvers();
+    dunlin_process::static_resolver::use_builtin_resolvers();
     let command = dunlin_cli::parse_arguments().into_command();
     match dunlin_cli::run(command, dunlin_runtime::run) {
         Ok(()) => ExitCode::SUCCESS,

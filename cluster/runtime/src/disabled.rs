@@ -9,22 +9,23 @@ use std::sync::Arc;
 
 use dunlin_api::cluster::Cluster as ClusterStatus;
 use dunlin_api::scrub::ScrubPass;
+use dunlin_bridge_runner::internal_connections::ConnectorFactory;
+use dunlin_bridge_runner::placement::BridgePlacement;
 use dunlin_catalog::SharedLog;
 use dunlin_config::{Config, LoadedConfig};
 use dunlin_connection::SessionLocator;
+use dunlin_data_dir::ports::{
+    ClusterFiles, ClusterStores, LocalReplica, RepairedAndRemaining, ServedStore,
+};
+use dunlin_data_dir::storage::Storage;
 use dunlin_journal::FormatVersion;
+use dunlin_listeners::InheritedSockets;
 use dunlin_log::DiskState;
 use dunlin_net::ByteStream;
+use dunlin_os::blocking::LocalFuture;
 use dunlin_queues::{Feeds, SingleNode, supervise};
 use dunlin_router::{Dispatch, Router};
 use dunlin_service::{Call, Dispatcher, Request};
-use dunlin_subsystems::internal_connections::ConnectorFactory;
-use dunlin_subsystems::listeners::InheritedSockets;
-use dunlin_subsystems::ports::{
-    BridgePlacement, ClusterFiles, ClusterStores, LocalFuture, LocalReplica, RepairedAndRemaining,
-    ServedStore,
-};
-use dunlin_subsystems::storage::Storage;
 use dunlin_time::Clock;
 use prometheus::proto::MetricFamily;
 

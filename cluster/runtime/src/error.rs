@@ -67,7 +67,7 @@ pub enum ClusterError {
     #[error("cannot copy sessions back from the node that took them over: {0}")]
     CopyBack(io::Error),
     #[error(transparent)]
-    Listener(#[from] dunlin_subsystems::wiring::ListenerError),
+    Listener(#[from] dunlin_listeners::ListenerError),
     /// Message of the child process that copies the sessions back.
     #[error("{0}")]
     Copier(String),

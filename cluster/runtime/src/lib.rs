@@ -2,8 +2,8 @@
 //! processes of failovers, and carries out the commands of operators.
 //!
 //! Raft, links, routing and the rules of failover are not implemented here, but in `dunlin-node`, `dunlin-peer` and
-//! `dunlin-failover`. The parts in `dunlin-subsystems` don't depend on this crate: [`Cluster`] implements the traits in
-//! [`dunlin_subsystems::ports`] for them.
+//! `dunlin-failover`. The parts of the broker don't depend on this crate: [`Cluster`] implements
+//! [`dunlin_data_dir::ports`] and [`dunlin_bridge_runner::placement`] for them.
 //!
 //! ```text
 //!  uploads         fetches and serves the files of managed settings

@@ -4,8 +4,8 @@ use std::io;
 
 use dunlin_config::managed::ManagedSettings;
 use dunlin_control::{Peers, fetch_uploads, serve_uploads};
+use dunlin_managed::uploads::{UploadError, Uploads};
 use dunlin_service::{Call, Request};
-use dunlin_subsystems::uploads::{UploadError, Uploads};
 
 use crate::{Cluster, Member};
 

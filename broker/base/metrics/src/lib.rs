@@ -284,6 +284,17 @@ impl Registry {
     }
 }
 
+/// Counters that add up to the number of dropped messages. Messages in the queue of a session that ended are not
+/// included.
+pub const DROP_COUNTERS: &[Counter] = &[
+    Counter::DroppedQueueFull,
+    Counter::DroppedExpired,
+    Counter::DroppedTooLarge,
+    Counter::DroppedByNode,
+    Counter::DroppedMemory,
+    Counter::DroppedDamaged,
+];
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,7 +6,7 @@
 //!  file  directory  lock  private  memory_file  runtime_directory    storage
 //!  socket  listener  unix_socket  inherited                          network
 //!  machine  process  clock                                           resources
-//!  signal  supervisor  service  terminal                             control of the process
+//!  signal  supervisor  service  terminal  blocking                   control of the process
 //!  linux  shared_memory  macos  windows                              calls that only one system has
 //! ```
 //!
@@ -14,6 +14,7 @@
 //! rely on. Start reading at [`directory`] and [`file`](mod@file).
 #![deny(unsafe_code)]
 
+pub mod blocking;
 pub mod clock;
 pub mod directory;
 pub mod file;

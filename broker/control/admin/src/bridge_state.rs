@@ -1,11 +1,11 @@
 //! State of a bridge or webhook together with its queue in this broker.
 
 use dunlin_bridge::BlockingMessage;
+use dunlin_bridge_runner::BridgeStats;
 use dunlin_codec::Qos;
 use dunlin_config::remote_systems::local_client_id;
 use dunlin_router::admission::Verdict;
 use dunlin_router::{BRIDGE_CLIENT_ID_PREFIX, QueueUsage, Session, WhenFull};
-use dunlin_subsystems::bridges::BridgeStats;
 use dunlin_text::display::{format_bytes, format_thousands};
 use dunlin_text::timestamps::format_utc;
 

@@ -1,6 +1,5 @@
 //! State and handles of the running broker, which API handlers use.
 
-pub mod audit;
 mod broker;
 pub mod census;
 mod config;
@@ -15,7 +14,6 @@ mod token_updates;
 pub(crate) mod tokens;
 pub mod trends;
 
-pub use audit::AuditTrail;
 pub use broker::Admin;
 pub use config::{ActiveConfig, ReloadError, ReloadRequest};
 pub use live_stats::{Counts, Flood, LiveStats};

@@ -2,9 +2,9 @@
 
 use std::time::SystemTime;
 
+use dunlin_data_dir::storage::BacklogSpace;
 use dunlin_journal::Amount;
 use dunlin_router::{Router, Session};
-use dunlin_subsystems::storage::BacklogSpace;
 use dunlin_text::timestamps::unix_millis;
 
 use crate::context::Admin;

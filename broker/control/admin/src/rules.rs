@@ -3,8 +3,8 @@
 use dunlin_api::rules::{RulePreview, RuleTrial};
 use dunlin_config::managed::ManagedSettings;
 use dunlin_config::{AdminRole, StoreKind};
-use dunlin_subsystems::process::blocking::in_background;
-use dunlin_subsystems::rule_preview;
+use dunlin_os::blocking::in_background;
+use dunlin_plugin_loader::rule_preview;
 use tokio::sync::Mutex;
 
 use crate::call::Call;

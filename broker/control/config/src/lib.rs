@@ -7,6 +7,7 @@
 //! several keys. All errors are reported at once.
 //!
 //! ```text
+//!  wiring  machine                     the settings of other crates · the resources behind "auto"
 //!  diff  effective  print  reference   compare and display a configuration
 //!  managed  shared_values              settings from the admin API · settings that all nodes should agree on
 //!  fallback  snapshot                  copies of an accepted configuration
@@ -30,6 +31,7 @@ mod fallback;
 pub mod file;
 mod flat;
 pub mod load;
+pub mod machine;
 pub mod managed;
 mod managed_feeds;
 pub mod mosquitto;
@@ -44,6 +46,7 @@ pub mod schema;
 mod sections;
 mod shared_values;
 mod snapshot;
+pub mod wiring;
 
 pub use broker::{
     Config, PluginSchemas, SessionsConfig, SharedStrategy, StoreKind, StreamKeySource, SysConfig,

@@ -6,6 +6,8 @@
 //!  readiness                         checks that a returning node could start, before it takes its sessions back
 //!  uploads                           distributes plugins and other uploaded files
 //!  tenant_data                       deletes the sessions and messages of a tenant
+//!  drain                             disconnects clients gradually
+//!  partitions  message_limits        refuse a change of partitions · a message of the API or a plugin
 //!  client_gate                       holds new clients back until the node has the current catalog
 //!  policies                          passes users and rules to the listeners
 //!  review  session_terms  sessions   applies them to existing sessions
@@ -14,6 +16,9 @@
 #![allow(async_fn_in_trait, reason = "the futures stay on one thread")]
 
 mod client_gate;
+pub mod drain;
+pub mod message_limits;
+pub mod partitions;
 mod policies;
 mod readiness;
 mod review;

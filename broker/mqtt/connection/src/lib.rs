@@ -17,6 +17,7 @@
 //! Each module uses only modules below it or to its left:
 //!
 //! ```text
+//!  topic_history                recent values and rates of topics, from the samples of the workers
 //!  connect                      accept, authenticate, attach to a session, or relay to another node
 //!  connection                   one turn: read, handle packets, deliver, write; close
 //!  publisher · subscriber       messages from the client · messages to the client
@@ -59,6 +60,7 @@ mod session_locator;
 mod spans;
 mod stored_tenants;
 mod subscriber;
+pub mod topic_history;
 mod will_rules;
 mod worker;
 

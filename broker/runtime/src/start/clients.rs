@@ -3,15 +3,14 @@
 use std::time::Duration;
 
 use dunlin_admin::{Startup, StartupStage};
+use dunlin_cluster_runtime::{ClusterError, StartupWaitReason};
 use dunlin_config::LoadedConfig;
 use dunlin_config::managed::ManagedSettings;
-use dunlin_control::{StartOptions, StartSteps, start_node};
-use dunlin_membership::{ClusterError, StartupWaitReason};
-use dunlin_subsystems::catalog::deletions;
-use dunlin_subsystems::feeds::wait_for_feeds;
-use dunlin_subsystems::partitions;
-use dunlin_subsystems::process::pid_file::PidFile;
-use dunlin_subsystems::wiring::configure_tenants;
+use dunlin_config::wiring::configure_tenants;
+use dunlin_control::{StartOptions, StartSteps, partitions, start_node};
+use dunlin_managed::catalog::deletions;
+use dunlin_managed::feeds::wait_for_feeds;
+use dunlin_process::pid_file::PidFile;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, timeout_at};
 

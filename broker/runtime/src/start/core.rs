@@ -6,21 +6,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_admin::{Startup, StartupStage};
+use dunlin_cluster_runtime::{Cluster, MetadataPreload};
 use dunlin_config::{LoadedConfig, mosquitto};
+use dunlin_connection::topic_history::TopicHistory;
 use dunlin_connection::{SessionLocator, Traces};
 use dunlin_control::ClientGate;
-use dunlin_membership::{Cluster, MetadataPreload};
+use dunlin_data_dir::storage::restore::{Restored, restore};
+use dunlin_data_dir::storage::{Storage, StoreThreads};
+use dunlin_managed::feeds::Declarations;
+use dunlin_managed::uploads::Uploads;
 use dunlin_metrics::{Registry, WorkerCounters};
+use dunlin_process::node_identity;
+use dunlin_process::workers::{Heartbeat, Workers};
 use dunlin_router::{Dispatch, Router};
 use dunlin_store::Preload;
-use dunlin_subsystems::feeds::Declarations;
-use dunlin_subsystems::node_identity;
-use dunlin_subsystems::process::workers::{Heartbeat, Workers};
-use dunlin_subsystems::storage::restore::{Restored, restore};
-use dunlin_subsystems::storage::{Storage, StoreThreads};
-use dunlin_subsystems::telemetry::{self, Collector, Resource};
-use dunlin_subsystems::topic_history::TopicHistory;
-use dunlin_subsystems::uploads::Uploads;
+use dunlin_telemetry::{Collector, Resource};
 use dunlin_time::Clock;
 
 use crate::error::Error;
@@ -101,7 +101,7 @@ impl Core {
                 service_name: loaded.config.opentelemetry.service_name.clone(),
                 node_name: node_identity::node_name(&loaded.config),
             };
-            telemetry::start_export(collector, resource, clock, counters.clone())
+            dunlin_telemetry::start_export(collector, resource, clock, counters.clone())
         });
         let (workers, heartbeats) = Workers::start(
             &router,

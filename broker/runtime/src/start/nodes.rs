@@ -5,9 +5,9 @@ use std::rc::Rc;
 
 use dunlin_admin::Startup;
 use dunlin_config::LoadedConfig;
+use dunlin_data_dir::backup::LocalStore;
 use dunlin_net::AcceptedConnection;
 use dunlin_service::Dispatcher;
-use dunlin_subsystems::backup::LocalStore;
 
 use super::core::Core;
 use super::parts::Parts;

@@ -5,31 +5,29 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use dunlin_admin::{
-    ActiveConfig, Admin, AdminTokens, AuditTrail, LiveStats, MqttEndpoint, Startup,
-};
+use dunlin_admin::{ActiveConfig, Admin, AdminTokens, LiveStats, MqttEndpoint, Startup};
+use dunlin_audit::AuditTrail;
+use dunlin_bridge_runner::Bridges;
+use dunlin_bridge_runner::internal_connections::ConnectorFactory;
 use dunlin_catalog::{CatalogStore, Kind};
+use dunlin_cluster_runtime::Failover;
 use dunlin_config::{Config, LoadedConfig};
 use dunlin_connection::Admissions;
-use dunlin_membership::Failover;
-use dunlin_subsystems::bans::store::BanStore;
-use dunlin_subsystems::bridges::Bridges;
-use dunlin_subsystems::catalog::file::{self, CatalogError, Opened};
-use dunlin_subsystems::disk_watch::DiskWatch;
-use dunlin_subsystems::feeds::Declarations;
-use dunlin_subsystems::internal_connections::ConnectorFactory;
-use dunlin_subsystems::listeners::{
+use dunlin_data_dir::disk_watch::DiskWatch;
+use dunlin_data_dir::scrub::Scrubber;
+use dunlin_data_dir::storage::StoreThreads;
+use dunlin_data_dir::storage::clock::apply_downtime_to_expiry;
+use dunlin_data_dir::storage::damaged::LossNotice;
+use dunlin_listeners::{
     AcceptLimits, AcceptorState, HandshakeLimiter, InheritedSockets, Listeners,
 };
-use dunlin_subsystems::node_identity;
-use dunlin_subsystems::plugins::Plugins;
-use dunlin_subsystems::process::accept_thread;
-use dunlin_subsystems::process::usage::CpuUsage;
-use dunlin_subsystems::process::workers::Workers;
-use dunlin_subsystems::scrub::Scrubber;
-use dunlin_subsystems::storage::StoreThreads;
-use dunlin_subsystems::storage::clock::apply_downtime_to_expiry;
-use dunlin_subsystems::storage::damaged::LossNotice;
+use dunlin_managed::bans::store::BanStore;
+use dunlin_managed::catalog::file::{self, CatalogError, Opened};
+use dunlin_managed::feeds::Declarations;
+use dunlin_plugin_loader::plugins::Plugins;
+use dunlin_process::usage::CpuUsage;
+use dunlin_process::workers::Workers;
+use dunlin_process::{accept_thread, node_identity};
 use tokio::task::spawn_local;
 
 use super::core::Core;

@@ -1,12 +1,11 @@
 //! Parts of a configuration that a starting node loads before it serves clients with them.
 
+use dunlin_bridge_runner::PreparedSystem;
 use dunlin_config::Config;
-use dunlin_subsystems::bridges::{self, PreparedSystem};
-use dunlin_subsystems::listeners::StagedListeners;
-use dunlin_subsystems::plugins::Plugins;
-use dunlin_subsystems::process::pid_file::PidFile;
-use dunlin_subsystems::referenced_files::load_referenced_files;
-use dunlin_subsystems::wiring::AccessFiles;
+use dunlin_listeners::{AccessFiles, StagedListeners};
+use dunlin_plugin_loader::plugins::Plugins;
+use dunlin_preflight::load_referenced_files;
+use dunlin_process::pid_file::PidFile;
 
 use super::parts::Parts;
 use crate::error::Error;
@@ -22,7 +21,7 @@ impl Prepared {
     pub async fn load(parts: &Parts, config: &Config) -> Result<Self, Error> {
         let (plugins, files) = load_referenced_files(config, &parts.listeners).await?;
         let generation = parts.listeners.borrow().generation() + 1;
-        let systems = bridges::prepare(
+        let systems = dunlin_bridge_runner::prepare(
             config,
             &plugins,
             &files,

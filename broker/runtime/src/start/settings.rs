@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use dunlin_config::LoadedConfig;
-use dunlin_subsystems::catalog::file::with_stored_settings;
-use dunlin_subsystems::node_identity::is_clustered;
-use dunlin_subsystems::uploads::Uploads;
+use dunlin_managed::catalog::file::with_stored_settings;
+use dunlin_managed::uploads::Uploads;
+use dunlin_process::node_identity::is_clustered;
 use tokio::time::{Instant, sleep};
 
 use super::parts::Parts;

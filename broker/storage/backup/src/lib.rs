@@ -10,7 +10,7 @@
 //! the backup is restored: [`Merge`] selects one copy of each session and retained message, delivers the messages that
 //! were on their way between nodes, and writes a new log.
 //!
-//! This crate uses no network and no clock. `dunlin-subsystems` collects the files from the nodes of a cluster.
+//! This crate uses no network and no clock. `dunlin-data-dir` collects the files from the nodes of a cluster.
 //!
 //! Start reading in `file.rs` for the format, and in `merge.rs` for the reason why a backup of running nodes is
 //! complete.

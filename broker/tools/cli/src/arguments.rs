@@ -58,7 +58,7 @@ pub use self::service::ServiceCommand;
 pub use self::sign_ins::SignInsCommand;
 pub use self::template::{ResultKind, SampleOptions, TemplateCommand, TemplateTest};
 pub use self::tenants::TenantsCommand;
-use dunlin_subsystems::version;
+use dunlin_process::version;
 
 /// Command line of `dunlin`.
 #[derive(Clone, Debug, PartialEq, Parser)]

@@ -62,7 +62,7 @@ pub fn run<E: std::error::Error + 'static>(
             Err(error) => Err(Error::new(error)),
         },
         #[cfg(all(feature = "cluster", target_os = "linux"))]
-        Command::Witness => dunlin_membership::run_exit_notifier().map_err(Error::new),
+        Command::Witness => dunlin_cluster_runtime::run_exit_notifier().map_err(Error::new),
         Command::Completions { shell } => help::completions(shell),
         Command::Man => help::manual(),
         Command::Serve(options) => {

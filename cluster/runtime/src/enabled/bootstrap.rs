@@ -3,7 +3,7 @@
 use dunlin_config::Config;
 use dunlin_node::JoinToken;
 use dunlin_os::machine;
-use dunlin_subsystems::node_identity::directory;
+use dunlin_process::node_identity::directory;
 
 use crate::error::CommandError;
 

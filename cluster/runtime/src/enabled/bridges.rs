@@ -2,7 +2,8 @@
 
 use std::future::pending;
 
-use dunlin_subsystems::ports::{BridgePlacement, LocalFuture};
+use dunlin_bridge_runner::placement::BridgePlacement;
+use dunlin_os::blocking::LocalFuture;
 
 use super::membership::Cluster;
 

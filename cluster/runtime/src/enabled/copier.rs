@@ -17,18 +17,18 @@ use std::time::Duration;
 
 use dunlin_config::{ByteSize, Config, ConfigSnapshot, LoadedConfig, StoreKind};
 use dunlin_control::{Readiness, keep_checking};
+use dunlin_data_dir::disk_watch::DiskWatch;
+use dunlin_data_dir::storage::restore::restore;
 use dunlin_failover::{
     CheckDepth, FailoverCoordinator, ReturnStep, Returning, StoreCheck, repair_returned_log,
 };
+use dunlin_managed::uploads::Uploads;
 use dunlin_node::{ClusterView, FailoverRecord, Node};
 use dunlin_os::machine;
+use dunlin_process::instance_channel::{COPIER_VARIABLE, LOADED};
+use dunlin_process::node_identity::directory;
+use dunlin_process::signals::Signals;
 use dunlin_store::Preload;
-use dunlin_subsystems::disk_watch::DiskWatch;
-use dunlin_subsystems::node_identity::directory;
-use dunlin_subsystems::process::instance_channel::{COPIER_VARIABLE, LOADED};
-use dunlin_subsystems::process::signals::Signals;
-use dunlin_subsystems::storage::restore::restore;
-use dunlin_subsystems::uploads::Uploads;
 use rustix::process::{Signal, set_parent_process_death_signal};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};

@@ -3,16 +3,16 @@
 use std::io;
 
 use dunlin_config::{LoadedConfig, StoreKind};
+use dunlin_data_dir::storage::repair::mark_unrepairable;
+use dunlin_data_dir::storage::version;
 use dunlin_failover::{RemainingDamage, needs_repair, remaining_damage};
+use dunlin_listeners::InheritedSockets;
 use dunlin_log::Directory;
 use dunlin_node::{
     FailoverRecord, archive_removed_node_data, complete_failback, has_log, is_member,
 };
+use dunlin_process::node_identity::directory;
 use dunlin_store::Preload;
-use dunlin_subsystems::listeners::InheritedSockets;
-use dunlin_subsystems::node_identity::directory;
-use dunlin_subsystems::storage::repair::mark_unrepairable;
-use dunlin_subsystems::storage::version;
 use tokio::task::spawn_blocking;
 
 use super::returning::{repair_store, take_store_back};

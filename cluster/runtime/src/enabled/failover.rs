@@ -8,8 +8,8 @@ use dunlin_config::{Config, ConfigSnapshot, LoadedConfig, StoreKind};
 use dunlin_failover::{FailoverCoordinator, SessionMove};
 use dunlin_net::ByteStream;
 use dunlin_node::Node;
+use dunlin_process::node_identity::directory;
 use dunlin_router::Router;
-use dunlin_subsystems::node_identity::directory;
 use tokio::task::spawn_local;
 use tokio::time::Instant;
 

@@ -10,9 +10,7 @@ use std::rc::Rc;
 use dunlin_config::ConfigSnapshot;
 use dunlin_failover::StandbyState;
 use dunlin_os::linux::ProcessMemory;
-use dunlin_subsystems::process::instance_channel::{
-    COPIER_VARIABLE, InstanceStart, LOADED, ToInstance,
-};
+use dunlin_process::instance_channel::{COPIER_VARIABLE, InstanceStart, LOADED, ToInstance};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};

@@ -8,10 +8,10 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::Builder;
 use std::time::Duration;
 
+use dunlin_data_dir::storage::standby;
 use dunlin_node::MetadataPreload;
+use dunlin_process::instance_channel::LOADED;
 use dunlin_store::Preload;
-use dunlin_subsystems::process::instance_channel::LOADED;
-use dunlin_subsystems::storage::standby;
 use tokio::sync::oneshot;
 
 /// Interval at which new entries are read from the metadata log.

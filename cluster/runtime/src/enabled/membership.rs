@@ -6,9 +6,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use dunlin_api::cluster::Cluster as ClusterStatus;
+use dunlin_bridge_runner::internal_connections::ConnectorFactory;
 use dunlin_catalog::SharedLog;
 use dunlin_config::{Config, LoadedConfig};
 use dunlin_connection::SessionLocator;
+use dunlin_data_dir::storage::Storage;
 use dunlin_failover::{Failback, fail_back_unless_ready};
 use dunlin_journal::FormatVersion;
 use dunlin_log::DiskState;
@@ -19,8 +21,6 @@ use dunlin_node::{
 use dunlin_queues::{Feeds, SingleNode, supervise};
 use dunlin_router::{Dispatch, Router};
 use dunlin_service::{Call, Dispatcher, Request};
-use dunlin_subsystems::internal_connections::ConnectorFactory;
-use dunlin_subsystems::storage::Storage;
 use dunlin_time::Clock;
 use prometheus::proto::MetricFamily;
 use tokio::task::spawn_local;

@@ -1,9 +1,10 @@
 //! Describes the nodes of the cluster for the API and the dashboard.
 
-use dunlin_api::cluster::{self as api, Log, NodeQueue, RoundTrip};
+use dunlin_api::cluster as api;
+use dunlin_api::cluster::{Log, NodeQueue, RoundTrip};
 use dunlin_node::{ClusterHealth, Node, NodeId, add_names_to_node_ids};
+use dunlin_process::version;
 use dunlin_router::Router;
-use dunlin_subsystems::version;
 
 use crate::view::ClusterNodes;
 

@@ -4,13 +4,13 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use dunlin_bridge_runner::internal_connections::ConnectorFactory;
 use dunlin_config::Config;
 use dunlin_net::AcceptedConnection;
 use dunlin_node::{
     NODE_LISTENER, Node, PEER_RECEIVE_MAXIMUM, exchange_queues, serve_moves, serve_peers,
 };
 use dunlin_router::{Dispatch, Router};
-use dunlin_subsystems::internal_connections::ConnectorFactory;
 use tokio::net::UnixStream;
 use tokio::task::spawn_local;
 

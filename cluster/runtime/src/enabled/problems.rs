@@ -11,7 +11,7 @@ use dunlin_node::{
 };
 use dunlin_os::linux::ProcessMemory;
 use dunlin_os::machine;
-use dunlin_subsystems::process::usage;
+use dunlin_process::usage;
 use sha2::{Digest, Sha256};
 
 use crate::view::LocalNodeHealth;

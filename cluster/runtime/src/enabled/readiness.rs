@@ -8,11 +8,11 @@ use dunlin_catalog::files::{FILE, Selection};
 use dunlin_config::managed::ManagedSettings;
 use dunlin_config::{Config, ConfigSnapshot, LoadedConfig};
 use dunlin_control::ReadinessChecks;
+use dunlin_managed::catalog::file::{self, CatalogError};
+use dunlin_managed::uploads::Uploads;
 use dunlin_node::Node;
-use dunlin_subsystems::catalog::file::{self, CatalogError};
-use dunlin_subsystems::process::blocking::in_background;
-use dunlin_subsystems::referenced_files::{SetupError, check_referenced_files};
-use dunlin_subsystems::uploads::Uploads;
+use dunlin_os::blocking::in_background;
+use dunlin_preflight::{SetupError, check_referenced_files};
 
 use super::instances::Instances;
 use super::membership::Cluster;

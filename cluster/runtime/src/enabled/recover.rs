@@ -11,7 +11,7 @@ use dunlin_backup::{BackupPart, Locations, Merge, MergeSummary, Source, Staging}
 use dunlin_config::{Config, StoreKind};
 use dunlin_log::{Directory, Disk, EndState};
 use dunlin_node::StoreId;
-use dunlin_subsystems::node_identity::directory;
+use dunlin_process::node_identity::directory;
 use dunlin_text::timestamps::unix_millis;
 
 use super::bootstrap::instructions;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dunlin_config::LoadedConfig;
 use dunlin_node::{Node, has_instance_setting_changed, retire};
-use dunlin_subsystems::logging;
+use dunlin_process::logging;
 
 use crate::error::ClusterError;
 

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dunlin_config::Config;
+use dunlin_data_dir::storage::repair::mark_unrepairable;
 use dunlin_failover::{CheckDepth, StoreCheck, check_before_serving, check_own_store, own_store};
 use dunlin_log::{Directory, Disk};
 use dunlin_node::{FailoverDirectories, Node, StoreId};
 use dunlin_replication::serve_copy;
-use dunlin_subsystems::storage::repair::mark_unrepairable;
 use tokio::sync::{oneshot, watch};
 
 use super::problems::report_startup_wait;

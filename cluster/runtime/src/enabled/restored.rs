@@ -2,17 +2,16 @@
 //!
 //! A client that connects before the node with its session has joined gets a new session, which then replaces the old one.
 
-use std::fs;
-use std::io;
 use std::path::Path;
 use std::time::Duration;
+use std::{fs, io};
 
 use dunlin_backup::{BackupPart, PART_FILE};
 use dunlin_catalog::files::Selection;
 use dunlin_config::Config;
+use dunlin_managed::catalog::file;
 use dunlin_node::{DataBeforeJoining, MemberStatus, Node};
 use dunlin_router::Router;
-use dunlin_subsystems::catalog::file;
 use tokio::time::sleep;
 
 use crate::view::StartupWaitReason;

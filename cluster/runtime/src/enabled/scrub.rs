@@ -4,9 +4,10 @@ use std::io;
 use std::path::Path;
 
 use dunlin_api::scrub::ScrubPass;
+use dunlin_data_dir::ports::{ClusterFiles, LocalReplica, RepairedAndRemaining};
 use dunlin_log::Directory;
 use dunlin_node::{FailoverDirectories, StoreId, replica_directory};
-use dunlin_subsystems::ports::{ClusterFiles, LocalFuture, LocalReplica, RepairedAndRemaining};
+use dunlin_os::blocking::LocalFuture;
 
 use super::membership::Cluster;
 

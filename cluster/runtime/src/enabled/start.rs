@@ -9,9 +9,9 @@ use dunlin_failover::{CheckDepth, StoreCheck};
 use dunlin_journal::FormatVersion;
 use dunlin_net::with_ipv4_fallback;
 use dunlin_node::{MetadataPreload, Node, Settings, Versions, record_instance};
+use dunlin_process::node_identity::{directory, node_name};
+use dunlin_process::version;
 use dunlin_router::Router;
-use dunlin_subsystems::node_identity::{directory, node_name};
-use dunlin_subsystems::version;
 use dunlin_time::Clock;
 use tokio::task::spawn_local;
 

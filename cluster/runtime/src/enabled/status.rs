@@ -5,7 +5,7 @@ use dunlin_api::cluster::{
 };
 use dunlin_failover::removal_obstacles;
 use dunlin_node::{ClusterHealth, Node, add_names_to_node_ids};
-use dunlin_subsystems::version;
+use dunlin_process::version;
 use dunlin_text::timestamps::unix_seconds;
 
 /// Returns the state of the cluster from the perspective of this node. `None` if the broker is

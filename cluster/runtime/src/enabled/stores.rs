@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_backup::Locations;
+use dunlin_data_dir::ports::{ClusterStores, ServedStore};
 use dunlin_node::{ClusterState, MemberStatus, Node, StoreId};
 use dunlin_service::{Call, Request};
-use dunlin_subsystems::ports::{ClusterStores, ServedStore};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 

@@ -4,18 +4,17 @@
 use std::collections::BTreeMap;
 
 use dunlin_api::access::{Access, AccessChanged, RuleRecord};
-use dunlin_catalog::Catalog;
-use dunlin_catalog::CommitError;
+use dunlin_audit::notes;
 use dunlin_catalog::edit::{Edit, EditError};
 use dunlin_catalog::rules::describe_rule;
+use dunlin_catalog::{Catalog, CommitError};
+use dunlin_managed::catalog::leftovers;
 use dunlin_queues::FeedId;
-use dunlin_subsystems::catalog::leftovers;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
 use crate::call::Call;
 use crate::context::Admin;
-use crate::context::audit::notes;
 use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::{self, Reply};
 use crate::peers::request::NodeRequest;

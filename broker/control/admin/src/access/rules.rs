@@ -8,7 +8,7 @@ use dunlin_catalog::Catalog;
 use dunlin_catalog::edit::Edit;
 use dunlin_catalog::rules::rule_record;
 use dunlin_config::AdminRole;
-use dunlin_subsystems::wiring::listeners_with_acl_file;
+use dunlin_listeners::listeners_with_acl_file;
 use hyper::StatusCode;
 
 use super::change::{self, VERSION};

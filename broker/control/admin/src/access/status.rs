@@ -6,7 +6,7 @@ use std::sync::Arc;
 use dunlin_api::access::Access;
 use dunlin_auth::{AccessPolicy, AllowAnonymous};
 use dunlin_catalog::Catalog;
-use dunlin_subsystems::catalog::leftovers;
+use dunlin_managed::catalog::leftovers;
 
 use super::tenant_checks;
 use super::user_limits::count_own_users;

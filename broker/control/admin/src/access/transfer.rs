@@ -11,7 +11,7 @@ use dunlin_catalog::Catalog;
 use dunlin_catalog::edit::{Edit, MAX_USERS, MAX_USERS_PER_IMPORT, check_hash, check_user_name};
 use dunlin_catalog::superusers::Superusers;
 use dunlin_config::AdminRole;
-use dunlin_subsystems::catalog::leftovers;
+use dunlin_managed::catalog::leftovers;
 use dunlin_topic::tenant;
 
 use super::change::{self, VERSION};

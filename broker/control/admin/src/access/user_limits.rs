@@ -2,7 +2,7 @@
 
 use dunlin_catalog::Catalog;
 use dunlin_catalog::edit::{MAX_USERS, MAX_USERS_PER_IMPORT};
-use dunlin_subsystems::wiring;
+use dunlin_config::wiring;
 use hyper::StatusCode;
 use tokio::task::spawn_blocking;
 

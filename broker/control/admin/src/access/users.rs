@@ -10,7 +10,7 @@ use dunlin_catalog::Catalog;
 use dunlin_catalog::edit::{Edit, MAX_HASH_BYTES, MAX_PASSWORD_BYTES, check_hash};
 use dunlin_catalog::rules::DEFAULT_DENY_TOPIC;
 use dunlin_config::AdminRole;
-use dunlin_subsystems::catalog::leftovers;
+use dunlin_managed::catalog::leftovers;
 use dunlin_topic::tenant;
 use hyper::StatusCode;
 use serde_json::Value;

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use dunlin_audit::notes;
 use hyper::body::{Body as _, Incoming};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, StatusCode};
@@ -12,7 +13,6 @@ use super::table::ROUTES;
 use crate::audit::requests::AuditedRequest;
 use crate::call::Call;
 use crate::context::Admin;
-use crate::context::audit::notes;
 use crate::http::guard::{Caller, Refusal};
 use crate::http::parameter::ParameterType;
 use crate::http::query;
@@ -20,7 +20,8 @@ use crate::http::reply::{self, Answer, Reply};
 use crate::peers::replies::{NodeReplies, NodeReply};
 use crate::peers::request::NodeRequest;
 use crate::route::Route;
-use crate::tenant_scope::{self, shares::Slots};
+use crate::tenant_scope;
+use crate::tenant_scope::shares::Slots;
 
 /// Changes and other requests with a body. They hold memory, and changes continue after their connection has closed.
 static TENANT_CHANGES: Slots = Slots::new("unfinished changes", 64);

@@ -1,6 +1,6 @@
 //! `openapi.json`, generated from the routes and from the types of their requests and responses.
 
-use dunlin_subsystems::version;
+use dunlin_process::version;
 use schemars::generate::SchemaSettings;
 use schemars::transform::{RecursiveTransform, Transform};
 use schemars::{Schema, SchemaGenerator};

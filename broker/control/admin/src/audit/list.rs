@@ -4,12 +4,12 @@ use std::io;
 use std::time::Duration;
 
 use dunlin_api::audit::{AuditPage, KINDS};
+use dunlin_audit::search::{Search, parse_cursor};
 use dunlin_config::AdminRole;
 use hyper::StatusCode;
 use tokio::time::timeout;
 
 use crate::call::Call;
-use crate::context::audit::search::{Search, parse_cursor};
 use crate::exchange::audit as exchange;
 use crate::http::parameter::{LIMIT, Parameter, ParameterType};
 use crate::http::reply::{self, Answer};

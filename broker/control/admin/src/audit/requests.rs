@@ -1,19 +1,19 @@
 //! Decides which API requests get an audit entry, and what it says.
 
 use bytes::Bytes;
+use dunlin_audit::entry::{self, CHANGE, EXPORT, MAX_TEXT_BYTES, REFUSED, SIGN_IN};
 use dunlin_text::percent;
 use http_body_util::BodyExt;
 use hyper::StatusCode;
 use serde_json::Value;
 
 use crate::call::Call;
-use crate::context::AuditTrail;
-use crate::context::audit::entry::{self, CHANGE, EXPORT, MAX_TEXT_BYTES, REFUSED, SIGN_IN};
 use crate::exchange::audit as exchange;
 use crate::http::body::Body;
 use crate::http::guard::Caller;
 use crate::http::reply::Reply;
 use crate::route::Route;
+use dunlin_audit::AuditTrail;
 
 /// Kinds of the POST routes that are neither changes nor exports, with `None` for checks and previews.
 pub const OTHER_KINDS: &[(&str, Option<&str>)] = &[
@@ -63,7 +63,13 @@ impl AuditedRequest<'_> {
             return;
         };
         let details = self.details(reply, notes).await;
-        let entry = entry::new(kind, Some(self.caller), &self.describe(), status, &details);
+        let entry = entry::new(
+            kind,
+            Some(self.caller.for_audit()),
+            &self.describe(),
+            status,
+            &details,
+        );
         if trail.record(entry) {
             trail.flush().await;
         }
@@ -78,7 +84,7 @@ impl AuditedRequest<'_> {
         if names_this_node && self.route.path == "cluster/remove/{member}" && !self.caller.is_node {
             admin.audit.record(entry::new(
                 CHANGE,
-                Some(self.caller),
+                Some(self.caller.for_audit()),
                 &self.describe(),
                 StatusCode::ACCEPTED,
                 "the node was asked to remove itself",

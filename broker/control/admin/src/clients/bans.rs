@@ -10,7 +10,7 @@ use std::time::Duration;
 use dunlin_api::bans::{BanSet, Bans, Request, Told};
 use dunlin_catalog::CommitError;
 use dunlin_connection::{Ban, BanTarget};
-use dunlin_subsystems::bans::record::to_record;
+use dunlin_managed::bans::record::to_record;
 use dunlin_text::percent::encode;
 use dunlin_time::ClockReading;
 use hyper::StatusCode;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dunlin_api::clients::{Client, Clients};
+use dunlin_control::sessions;
 use dunlin_router::{ClientInfo, Listing, Router, Session};
-use dunlin_subsystems::clients::sessions;
 use serde_json::json;
 use tokio::task::yield_now;
 

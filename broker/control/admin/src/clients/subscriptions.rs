@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dunlin_api::clients::{Subscription, Subscriptions};
+use dunlin_control::sessions;
 use dunlin_router::{Listing, Router, Session};
-use dunlin_subsystems::clients::sessions;
 use dunlin_topic::SubscriptionBuf;
 use tokio::task::yield_now;
 

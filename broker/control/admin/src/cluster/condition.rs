@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use dunlin_membership::{Failover, LocalNodeHealth};
+use dunlin_cluster_runtime::{Failover, LocalNodeHealth};
 use dunlin_os::machine;
 
 use crate::context::Admin;

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use dunlin_api::Nothing;
 use dunlin_api::cluster::{Node, Nodes, Shed};
+use dunlin_config::wiring;
+use dunlin_control::drain;
 use dunlin_metrics::Counter;
+use dunlin_process::usage::resident_memory_bytes;
+use dunlin_process::version;
 use dunlin_router::Listing;
-use dunlin_subsystems::clients::drain;
-use dunlin_subsystems::process::usage::resident_memory_bytes;
-use dunlin_subsystems::{version, wiring};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

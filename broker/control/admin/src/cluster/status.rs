@@ -2,8 +2,8 @@
 
 use dunlin_api::Nothing;
 use dunlin_api::cluster::{Cluster, Token};
+use dunlin_cluster_runtime::{ClusterCommand, CommandError, MAX_TOKEN_NODES};
 use dunlin_config::AdminRole;
-use dunlin_membership::{ClusterCommand, CommandError, MAX_TOKEN_NODES};
 use hyper::StatusCode;
 
 use crate::call::Call;

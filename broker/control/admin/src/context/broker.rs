@@ -8,25 +8,25 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use dunlin_api::overview::Problem;
+use dunlin_bridge_runner::Bridges;
 use dunlin_catalog::CatalogStore;
+use dunlin_cluster_runtime::{Cluster, OtherNodesCapacity};
 use dunlin_config::LoadedConfig;
+use dunlin_connection::topic_history::TopicHistory;
 use dunlin_connection::{Admissions, Traces, stored_tenants};
-use dunlin_membership::{Cluster, OtherNodesCapacity};
+use dunlin_data_dir::disk_watch::DiskWatch;
+use dunlin_data_dir::scrub::Scrubber;
+use dunlin_data_dir::storage::Storage;
+use dunlin_data_dir::storage::damaged::LossNotice;
+use dunlin_listeners::{Listeners, configured_tenants};
+use dunlin_managed::bans::store::BanStore;
+use dunlin_managed::feeds::Declarations;
+use dunlin_managed::uploads::Uploads;
+use dunlin_process::usage::CpuUsage;
 use dunlin_router::{Dispatch, MemoryPressure, Router, ServiceState};
-use dunlin_subsystems::bans::store::BanStore;
-use dunlin_subsystems::bridges::Bridges;
-use dunlin_subsystems::disk_watch::DiskWatch;
-use dunlin_subsystems::feeds::Declarations;
-use dunlin_subsystems::listeners::Listeners;
-use dunlin_subsystems::process::usage::CpuUsage;
-use dunlin_subsystems::scrub::Scrubber;
-use dunlin_subsystems::storage::Storage;
-use dunlin_subsystems::storage::damaged::LossNotice;
-use dunlin_subsystems::topic_history::TopicHistory;
-use dunlin_subsystems::uploads::Uploads;
-use dunlin_subsystems::wiring::configured_tenants;
 
-use super::{ActiveConfig, AdminTls, AdminTokens, AuditTrail, LiveStats, MqttEndpoint};
+use super::{ActiveConfig, AdminTls, AdminTokens, LiveStats, MqttEndpoint};
+use dunlin_audit::AuditTrail;
 
 /// State and handles that the admin server needs from the broker.
 pub struct Admin {

@@ -4,8 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use dunlin_config::effective::RunningConfig;
-use dunlin_config::{Config, ConfigRequest, LoadedConfig};
-use dunlin_subsystems::wiring;
+use dunlin_config::{Config, ConfigRequest, LoadedConfig, wiring};
 use hyper::StatusCode;
 use tokio::sync::{Mutex, mpsc, oneshot};
 

@@ -7,9 +7,8 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use dunlin_api::overview::{BrokerEvent, Figures, Sample};
-use dunlin_metrics::{Counter, HistogramSnapshot, Registry, Timing};
-use dunlin_subsystems::backup::BackupSchedule;
-use dunlin_subsystems::housekeeping::system_topics::DROP_COUNTERS;
+use dunlin_data_dir::backup::BackupSchedule;
+use dunlin_metrics::{Counter, DROP_COUNTERS, HistogramSnapshot, Registry, Timing};
 use dunlin_text::timestamps::unix_millis;
 use tokio::sync::broadcast;
 use tokio::time::Instant;

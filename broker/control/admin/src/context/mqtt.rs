@@ -10,22 +10,21 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use dunlin_audit::AuditTrail;
 use dunlin_auth::{AccessPolicy, AllowAnonymous};
 use dunlin_codec::ReasonCode;
-use dunlin_config::{Config, ListenerConfig};
+use dunlin_config::{Config, ListenerConfig, wiring};
 use dunlin_connection::{
     Admissions, ConnectionLimits, ListenerAdmissions, ListenerContext, NewConnection,
 };
 use dunlin_net::{AcceptedConnection, Transport};
 use dunlin_os::socket::{self, AsyncLocalStream};
+use dunlin_process::workers::Workers;
 use dunlin_router::Router;
 use dunlin_session::ServerOptions;
-use dunlin_subsystems::process::workers::Workers;
-use dunlin_subsystems::wiring;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 
-use super::audit::AuditTrail;
 use super::mqtt_login::{TenantLogins, TokenAuthenticator, revoked_users};
 use crate::http::client_stream::ClientStream;
 use crate::http::credentials::Credentials;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use dunlin_audit::AuditTrail;
 use dunlin_auth::{
     Authenticator, AuthenticatorOutcome, BoxFuture, ConnectRequest, Denial, Grant, GrantedRules,
     Permission,
@@ -14,7 +15,6 @@ use dunlin_topic::tenant;
 use hyper::StatusCode;
 use parking_lot::Mutex;
 
-use super::audit::AuditTrail;
 use crate::http::credentials::{Credentials, Identity};
 use crate::http::guard::Caller;
 use crate::oidc::secrets::digest;
@@ -87,7 +87,7 @@ impl TokenAuthenticator {
                 is_node: false,
             };
             self.audit.record_refusal(
-                &caller,
+                caller.for_audit(),
                 REQUEST,
                 StatusCode::FORBIDDEN,
                 "MQTT needs the role read",

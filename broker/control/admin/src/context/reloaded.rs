@@ -2,7 +2,7 @@
 
 use dunlin_config::effective::RunningConfig;
 use dunlin_config::{Config, SettingChange};
-use dunlin_subsystems::plugins::{PluginStats, Plugins};
+use dunlin_plugin_loader::plugins::{PluginStats, Plugins};
 
 /// Changes of a reload, each as `limits.connections: 10 -> 20`.
 #[derive(Debug, Default)]
@@ -39,6 +39,13 @@ impl Reloaded {
             pending_restart: lines(&pending),
             plugins: changed_plugins(&old.stats(), &new.stats()),
         }
+    }
+
+    /// Returns all changes in one line.
+    pub fn summary(&self) -> String {
+        [&self.live[..], &self.restart[..], &self.plugins[..]]
+            .concat()
+            .join("; ")
     }
 }
 

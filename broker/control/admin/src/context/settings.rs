@@ -2,10 +2,10 @@
 
 use dunlin_config::managed::ManagedSettings;
 use dunlin_config::{LoadedConfig, PluginSchemas};
-use dunlin_subsystems::partitions;
-use dunlin_subsystems::plugins::Plugins;
-use dunlin_subsystems::process::blocking::in_background;
-use dunlin_subsystems::referenced_files::{check_loaded_files, review_referenced_files};
+use dunlin_control::partitions;
+use dunlin_os::blocking::in_background;
+use dunlin_plugin_loader::plugins::Plugins;
+use dunlin_preflight::{check_loaded_files, review_referenced_files};
 
 use super::broker::Admin;
 use crate::peers::request::BoxError;

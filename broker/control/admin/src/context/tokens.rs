@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dunlin_catalog::sign_ins::SignIns;
 use dunlin_config::{AdminRole, AdminToken, Config, OidcConfig, Secret, StoreKind};
-use dunlin_subsystems::local_token::LocalToken;
+use dunlin_process::local_token::LocalToken;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 

@@ -4,8 +4,9 @@ use std::io;
 use std::time::Duration;
 
 use dunlin_api::Anything;
+use dunlin_audit::store::{Batch, Progress};
+use dunlin_cluster_runtime::Cluster;
 use dunlin_config::AdminRole;
-use dunlin_membership::Cluster;
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -14,12 +15,12 @@ use tokio::time::timeout;
 use super::rounds::{Ask, Data, Exchange, Merged, TIMEOUT};
 use super::schedule::Policy;
 use crate::call::Call;
-use crate::context::audit::store::{Batch, Progress};
-use crate::context::{Admin, AuditTrail};
+use crate::context::Admin;
 use crate::http::reply::{self, Answer, Reply};
 use crate::http::request_body::BodyLimits;
 use crate::peers::request::NodeRequest;
 use crate::route::Route;
+use dunlin_audit::AuditTrail;
 
 pub const PATH: &str = "audit/exchange";
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dunlin_membership::Cluster;
+use dunlin_cluster_runtime::Cluster;
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};

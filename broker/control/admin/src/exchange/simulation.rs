@@ -8,6 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_api::audit::AuditEntry;
+use dunlin_audit::budget::Budget;
+use dunlin_audit::entry::format_id;
+use dunlin_audit::store::{Batch, Progress, Store};
 use dunlin_log::MemoryDisk;
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::{Instant, sleep};
@@ -15,11 +18,8 @@ use tokio::time::{Instant, sleep};
 use super::rounds::{Ask, Data, Exchange, Merged, Network};
 use super::schedule::{Members, Peer, Policy};
 use super::{audit, history};
-use crate::context::AuditTrail;
-use crate::context::audit::budget::Budget;
-use crate::context::audit::entry::format_id;
-use crate::context::audit::store::{Batch, Progress, Store};
 use crate::context::records::{Export, Point, Records};
+use dunlin_audit::AuditTrail;
 
 const NODES: u64 = 4;
 const TRAIL_BYTES: u64 = 16 << 20;

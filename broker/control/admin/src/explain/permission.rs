@@ -7,9 +7,9 @@ use dunlin_api::explain::{Excerpt, Step};
 use dunlin_auth::{AccessRequest, Action, Decision, Explanation};
 use dunlin_codec::{Publish, Qos};
 use dunlin_connection::{PermittedPublish, PublishRefusal, check_publish};
+use dunlin_control::message_limits::refusal_on_full_disk;
 use dunlin_router::Router;
 use dunlin_router::admission::{ResourceShortageDecisionInputs, Shortage, Verdict, decide};
-use dunlin_subsystems::message_limits::refusal_on_full_disk;
 use dunlin_text::display::{capitalize, format_bytes};
 use dunlin_topic::{TopicName, tenant};
 

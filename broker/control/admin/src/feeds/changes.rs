@@ -5,12 +5,11 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use dunlin_api::feeds::{ChangedSetting, Unconfirmed};
-
 use dunlin_catalog::Catalog;
 use dunlin_catalog::edit::Edit;
+use dunlin_control::partitions;
 use dunlin_queues::{Definition, FeedId, ManageError, Settings};
 use dunlin_router::{Retention, WhenFull};
-use dunlin_subsystems::partitions;
 use hyper::StatusCode;
 use serde_json::Value;
 

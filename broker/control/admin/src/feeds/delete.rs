@@ -4,9 +4,9 @@ use dunlin_api::clients::Purged;
 use dunlin_api::feeds::Deleted;
 use dunlin_catalog::edit::Edit;
 use dunlin_config::AdminRole;
+use dunlin_managed::catalog::deletions;
 use dunlin_queues::FeedKind::{self, Queue, Stream};
 use dunlin_queues::ManageError;
-use dunlin_subsystems::catalog::deletions;
 
 use super::request::{failure, feed_id_from_path, refuse_configured, stored_messages};
 use crate::access::change;

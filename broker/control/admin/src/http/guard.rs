@@ -36,6 +36,17 @@ pub struct Caller {
     pub is_node: bool,
 }
 
+impl Caller {
+    pub fn for_audit(&self) -> dunlin_audit::entry::Caller<'_> {
+        dunlin_audit::entry::Caller {
+            name: self.name.as_deref(),
+            role: self.role,
+            tenant: self.tenant.as_deref(),
+            address: self.address,
+        }
+    }
+}
+
 /// Reason for rejecting a request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {

@@ -6,12 +6,12 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use dunlin_api::messages::{MAX_REPLY_TIMEOUT_MS, Publish, Published};
 use dunlin_codec::{PropertiesBuf, Property, Qos, ReasonCode};
+use dunlin_config::wiring::tenant_quotas;
 use dunlin_connection::PublishRefusal;
+use dunlin_control::message_limits::{MessageLimits, refusal_on_full_disk};
 use dunlin_metrics::Counter;
 use dunlin_router::Publication;
 use dunlin_session::MessageParts;
-use dunlin_subsystems::message_limits::{MessageLimits, refusal_on_full_disk};
-use dunlin_subsystems::wiring::tenant_quotas;
 use hyper::StatusCode;
 
 use super::publisher::publish_as_operator;

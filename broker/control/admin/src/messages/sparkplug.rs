@@ -5,10 +5,10 @@ use std::collections::HashMap;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use dunlin_api::messages::{Payload, Sparkplug, SparkplugMetric};
+use dunlin_plugin_loader::births::certificate_topic;
 use dunlin_router::Router;
 use dunlin_sdk::sparkplug::{self, Birth};
 use dunlin_sdk::template::Value;
-use dunlin_subsystems::births::certificate_topic;
 use dunlin_topic::TopicName;
 use serde_json::json;
 

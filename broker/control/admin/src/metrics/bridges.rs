@@ -1,7 +1,7 @@
 //! Metrics of bridges and webhooks.
 
 use dunlin_bridge::TrafficSnapshot;
-use dunlin_subsystems::bridges::BridgeStats;
+use dunlin_bridge_runner::BridgeStats;
 use dunlin_text::prometheus::{histogram_metric, metric_family};
 use prometheus::proto::{MetricFamily, MetricType};
 

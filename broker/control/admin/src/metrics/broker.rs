@@ -1,11 +1,10 @@
 //! Counters and gauges of the whole broker.
 
 use dunlin_metrics::Counter;
+use dunlin_process::usage::resident_memory_bytes;
 use dunlin_router::Listing;
-use dunlin_subsystems::process::usage::resident_memory_bytes;
 
-use super::MetricSample;
-use super::store;
+use super::{MetricSample, store};
 use crate::context::Admin;
 use crate::forecast::seconds_since;
 use crate::overview::census;

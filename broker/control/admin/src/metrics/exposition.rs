@@ -1,7 +1,7 @@
 //! `/metrics` in Prometheus' text format. The counters of all workers are summed at each scrape.
 //! `broker/docs/generate` lists all metrics in the manual, with their help texts.
 
-use dunlin_subsystems::version;
+use dunlin_process::version;
 use hyper::StatusCode;
 use prometheus::proto::MetricFamily;
 use prometheus::{Encoder, TextEncoder};

@@ -1,7 +1,7 @@
 //! Metrics of the configured limits and their usage.
 
-use dunlin_subsystems::process::usage::resident_memory_bytes;
-use dunlin_subsystems::wiring;
+use dunlin_config::wiring;
+use dunlin_process::usage::resident_memory_bytes;
 use prometheus::proto::MetricFamily;
 
 use super::families::family;

@@ -1,6 +1,6 @@
 //! Metrics of plugins.
 
-use dunlin_subsystems::plugins::PluginStats;
+use dunlin_plugin_loader::plugins::PluginStats;
 use dunlin_text::prometheus::{histogram_metric, metric_family};
 use prometheus::proto::{MetricFamily, MetricType};
 

@@ -1,7 +1,7 @@
 //! `stats`: current counters and gauges of a node.
 
 use dunlin_api::operations::Stats;
-use dunlin_subsystems::version;
+use dunlin_process::version;
 use serde_json::Value;
 
 use super::MetricSample;

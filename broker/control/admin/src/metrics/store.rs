@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dunlin_subsystems::storage::Storage;
+use dunlin_data_dir::storage::Storage;
 
 use super::MetricSample;
 

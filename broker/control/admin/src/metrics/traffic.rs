@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use dunlin_data_dir::storage::Storage;
 use dunlin_metrics::{DisconnectReason, Timing};
-use dunlin_subsystems::storage::Storage;
 use dunlin_text::prometheus::{histogram_metric, metric_family};
 use dunlin_text::timestamps::unix_seconds;
 use prometheus::proto::{MetricFamily, MetricType};

@@ -3,8 +3,8 @@
 use dunlin_backup::BANS_ENTRY;
 use dunlin_catalog::Catalog;
 use dunlin_config::AdminRole;
-use dunlin_subsystems::backup::{Backup, CatalogEntry, LocalStore};
-use dunlin_subsystems::process::blocking::in_background;
+use dunlin_data_dir::backup::{Backup, CatalogEntry, LocalStore};
+use dunlin_os::blocking::in_background;
 
 use crate::call::Call;
 use crate::context::Admin;

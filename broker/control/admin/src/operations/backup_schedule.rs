@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use dunlin_api::cluster::Member;
 use dunlin_api::operations::Stats;
-use dunlin_subsystems::backup::{BackupDirectory, SavedBackup};
+use dunlin_data_dir::backup::{BackupDirectory, SavedBackup};
 use tokio::time::sleep;
 
 use super::backup::{ManagedState, begin};

@@ -2,15 +2,14 @@
 
 use dunlin_api::overview::Problem;
 use dunlin_codec::Qos;
+use dunlin_control::partitions;
 use dunlin_queues::{FeedKind, FeedStatus, QueueSettings, Settings};
 use dunlin_router::admission::{Shortage, Verdict};
-use dunlin_subsystems::partitions;
 use dunlin_text::display::{capitalize, format_thousands};
 
 use crate::context::Admin;
 use crate::feed_state::{self, limit_of_queue, oldest_age_seconds};
-use crate::forecast;
-use crate::verdicts;
+use crate::{forecast, verdicts};
 
 /// Age of the oldest message above which a queue without consumers is reported. Longer than a restart of the consumers.
 const MIN_UNATTENDED_SECONDS: u64 = 60;

@@ -1,9 +1,9 @@
 //! `overview`: summary of the whole broker.
 
 use dunlin_api::overview::{NodeClients, Overview, Summary};
+use dunlin_process::usage::resident_memory_bytes;
+use dunlin_process::version;
 use dunlin_router::Listing;
-use dunlin_subsystems::process::usage::resident_memory_bytes;
-use dunlin_subsystems::version;
 
 use super::merge::merge_overviews;
 use super::{census, members, problems};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dunlin_membership::{Cluster, Member};
+use dunlin_cluster_runtime::{Cluster, Member};
 use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};

@@ -4,8 +4,8 @@ use std::error::Error;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dunlin_cluster_runtime::{Cluster, Member};
 use dunlin_config::AdminRole;
-use dunlin_membership::{Cluster, Member};
 use dunlin_text::percent::encode;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;

@@ -9,8 +9,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use dunlin_net::{ByteStream, Stream, with_ipv4_fallback};
+use dunlin_process::accept_thread;
 use dunlin_service::ApiCaller;
-use dunlin_subsystems::process::accept_thread;
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;

@@ -148,7 +148,7 @@ async fn authenticate(
 async fn metrics(admin: &Rc<Admin>, caller: &Caller) -> Reply {
     if let Err(refusal) = tenant_scope::check_route(caller, false) {
         admin.audit.record_refusal(
-            caller,
+            caller.for_audit(),
             "GET /metrics",
             refusal.status(),
             "metrics are closed to tenants",

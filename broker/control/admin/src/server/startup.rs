@@ -5,29 +5,28 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use dunlin_config::{AdminRole, AdminToken, Config, StoreKind};
-use dunlin_membership::{
+use dunlin_cluster_runtime::{
     Cluster, CopierRequests, StartupWaitReason, WaitAnswer, WaitRequest, leader_metric,
 };
+use dunlin_config::{AdminRole, AdminToken, Config, StoreKind};
+use dunlin_data_dir::storage::RestoreProgress;
+use dunlin_process::local_token;
 use dunlin_router::Router;
-use dunlin_subsystems::local_token;
-use dunlin_subsystems::storage::RestoreProgress;
 use hyper::{HeaderMap, Method};
 use tokio::task::spawn_local;
 
 use super::health;
 use super::probes::{Health, Probes};
 use super::waiting_tokens::WaitingTokens;
-use crate::audit;
 use crate::clients::bans;
 use crate::context::{Admin, AdminTls};
-use crate::exchange;
 use crate::http::credentials::Credentials;
 use crate::http::guard;
 use crate::http::reply::Reply;
 use crate::metrics::exposition;
 use crate::operations::backup_schedule;
 use crate::overview::{alarm_checks, sampling};
+use crate::{audit, exchange};
 
 /// State of the broker's startup. The admin server uses it to answer requests until the broker is ready.
 pub struct Startup {

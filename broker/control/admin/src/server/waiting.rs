@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dunlin_api::audit::AuditEntry;
-use dunlin_membership::WaitRequest;
+use dunlin_audit::entry::{self, CHANGE};
+use dunlin_cluster_runtime::WaitRequest;
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
 use tokio::task::spawn_local;
@@ -15,7 +16,6 @@ use tokio::time::{sleep, timeout};
 use super::startup::Startup;
 use crate::api::dispatch;
 use crate::audit::requests::AuditedRequest;
-use crate::context::audit::entry::{self, CHANGE};
 use crate::http::guard::{self, Caller};
 use crate::http::reply::{self, Reply};
 
@@ -79,7 +79,13 @@ pub async fn handle(
         audited.log(status);
         // Failed attempts are only logged, because nothing would bound their number.
         if !status.is_client_error() {
-            let entry = entry::new(CHANGE, Some(&caller), &format!("POST {path}"), status, "");
+            let entry = entry::new(
+                CHANGE,
+                Some(caller.for_audit()),
+                &format!("POST {path}"),
+                status,
+                "",
+            );
             spawn_local(record_after_start(startup.clone(), entry));
         }
     }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use dunlin_config::{AdminRole, AdminToken, Config};
-use dunlin_subsystems::local_token::{self, LocalToken};
+use dunlin_process::local_token::{self, LocalToken};
 
 use crate::context::tokens::CREATED_TOKEN;
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use dunlin_api::settings::SettingsChanged;
+use dunlin_audit::notes;
 use dunlin_catalog::objects::ObjectChanges;
 use dunlin_catalog::plan::{Mode, Plan, Wanted};
 use dunlin_catalog::settings::{Revision, SettingsHistory};
@@ -20,7 +21,6 @@ use super::status::wait_until_applied;
 use crate::access::change::{commit_failure, requested_version};
 use crate::call::Call;
 use crate::context::Admin;
-use crate::context::audit::notes;
 use crate::http::guard::Refusal;
 use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::{self, Answer};

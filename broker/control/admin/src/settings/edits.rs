@@ -3,6 +3,7 @@
 use std::cell::Cell;
 
 use dunlin_api::settings::{SettingsChanged, SettingsEdit, SettingsRollback};
+use dunlin_audit::notes;
 use dunlin_catalog::Catalog;
 use dunlin_catalog::objects::LISTS;
 use dunlin_catalog::plan::Wanted;
@@ -14,7 +15,6 @@ use super::change::{change, check_values};
 use super::check::{expect_writable, refusal};
 use super::parsed_edit::{Edit, ParsedEdit};
 use crate::call::Call;
-use crate::context::audit::notes;
 use crate::http::reply::{self, Answer};
 
 pub async fn edit(call: &Call, request: SettingsEdit) -> Answer<SettingsChanged> {

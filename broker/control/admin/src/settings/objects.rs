@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use dunlin_api::feeds::Unconfirmed;
+use dunlin_audit::notes;
 use dunlin_catalog::Catalog;
 use dunlin_catalog::edit::Edit;
 use dunlin_catalog::plan::{Mode, Plan};
@@ -17,7 +18,6 @@ use crate::access::change::audit;
 use crate::access::rules::warnings_for_new_rule;
 use crate::access::status::Scope;
 use crate::call::Call;
-use crate::context::audit::notes;
 use crate::feeds::changes::Transition;
 use crate::feeds::declare::{expect_declarable, wait_until_in_effect};
 use crate::feeds::request::stored_messages;

@@ -1,7 +1,7 @@
 //! Warnings about changes of the plugins that restrict access. Release 0.4.0 asked for no confirmation, so scripts give none.
 
 use dunlin_config::managed::{ManagedSettings, SettingKey};
-use dunlin_subsystems::plugins::Plugins;
+use dunlin_plugin_loader::plugins::Plugins;
 
 /// Classes of the plugins that decide about access, each with the effect of having none.
 const CLASSES: [(&str, &str); 2] = [

@@ -6,8 +6,8 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use dunlin_api::settings::{Upload, Uploaded};
 use dunlin_config::managed::{ManagedSettings, UPLOAD_PREFIX};
-use dunlin_subsystems::process::blocking::in_background;
-use dunlin_subsystems::uploads::MAX_UPLOAD_BYTES;
+use dunlin_managed::uploads::MAX_UPLOAD_BYTES;
+use dunlin_os::blocking::in_background;
 use hyper::StatusCode;
 
 use super::check::expect_writable;

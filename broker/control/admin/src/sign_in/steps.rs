@@ -174,7 +174,7 @@ async fn store_sign_in(
         "subject {:?}, {} {:?}",
         person.subject, person.role.claim, person.role.value
     );
-    admin.audit.record_sign_in(&caller, &details);
+    admin.audit.record_sign_in(caller.for_audit(), &details);
     Ok(token)
 }
 

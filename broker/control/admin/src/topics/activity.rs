@@ -3,7 +3,7 @@
 use std::ops::Bound;
 
 use dunlin_api::topics::TopicValue;
-use dunlin_subsystems::topic_history::Rate;
+use dunlin_connection::topic_history::Rate;
 use serde::{Deserialize, Serialize};
 use tokio::task::yield_now;
 

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 
 use dunlin_api::topics::{Topic, TopicValue, Topics};
+use dunlin_connection::topic_history::Rate;
 use dunlin_session::Message;
-use dunlin_subsystems::topic_history::Rate;
 use dunlin_text::percent::encode;
 use dunlin_topic::{TopicFilter, TopicName, tenant};
 use tokio::task::yield_now;

@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use dunlin_subsystems::topic_history::Rate;
+use dunlin_connection::topic_history::Rate;
 
 use super::selection::Selection;
 

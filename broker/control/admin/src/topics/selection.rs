@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use dunlin_subsystems::topic_history::Rate;
+use dunlin_connection::topic_history::Rate;
 use dunlin_topic::{TopicFilter, TopicName, tenant};
 
 /// Values of the parameter `sort`.

@@ -1,8 +1,8 @@
 //! Values and rates of topics in the format of the API.
 
 use dunlin_api::topics::TopicValue;
+use dunlin_connection::topic_history::RecentValue;
 use dunlin_session::Message;
-use dunlin_subsystems::topic_history::RecentValue;
 use dunlin_time::ClockReading;
 
 use crate::messages::payload::payload_excerpt;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use dunlin_membership::MAX_TOKEN_NODES;
+use dunlin_cluster_runtime::MAX_TOKEN_NODES;
 
 use super::api::ApiOptions;
 use super::serve::ServeOptions;

@@ -9,7 +9,7 @@ use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dunlin_subsystems::local_nodes;
+use dunlin_process::local_nodes;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
 

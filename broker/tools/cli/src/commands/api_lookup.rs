@@ -8,7 +8,7 @@ use dunlin_config::{
     InvalidConfig, Secret, StoreKind,
 };
 use dunlin_os::{directory, private};
-use dunlin_subsystems::local_token;
+use dunlin_process::local_token;
 
 use crate::arguments::{ApiOptions, CONFIG_VARIABLE};
 use crate::commands::api_connection::find_responsive_local_admin_address;

@@ -10,13 +10,13 @@ use dunlin_backup::{
     complete_interrupted_restore, verify,
 };
 use dunlin_catalog::files::Selection;
+use dunlin_data_dir::backup::CatalogEntry;
+use dunlin_data_dir::storage::repair::{describe_lost_end, explain};
 use dunlin_log::{Directory, Disk, LogEnd, inspect, is_segment};
-use dunlin_subsystems::backup::CatalogEntry;
-use dunlin_subsystems::bans::file as bans_file;
-use dunlin_subsystems::catalog::file as catalog_file;
-use dunlin_subsystems::storage::repair::{describe_lost_end, explain};
-use dunlin_subsystems::uploads::Uploads;
-use dunlin_subsystems::version;
+use dunlin_managed::bans::file as bans_file;
+use dunlin_managed::catalog::file as catalog_file;
+use dunlin_managed::uploads::Uploads;
+use dunlin_process::version;
 use dunlin_text::display::format_bytes;
 use dunlin_text::timestamps::unix_millis;
 use serde_json::json;

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use dunlin_api::cluster::Nodes;
-use dunlin_subsystems::version;
+use dunlin_process::version;
 use dunlin_text::timestamps::{format_utc, unix_millis};
 use serde::Serialize;
 use serde_json::{Map, Value, json};

@@ -10,19 +10,19 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use dunlin_auth::AccessPolicy;
-use dunlin_config::{ConfigRequest, ConfigSource};
-use dunlin_subsystems::catalog;
-use dunlin_subsystems::logging::log_warnings_to_stderr;
-use dunlin_subsystems::node_identity::is_clustered;
-use dunlin_subsystems::process::machine;
-use dunlin_subsystems::referenced_files::check_referenced_files;
-use dunlin_subsystems::wiring::has_logins;
+use dunlin_config::{ConfigRequest, ConfigSource, machine};
+use dunlin_listeners::has_logins;
+use dunlin_managed::catalog;
+use dunlin_preflight::check_referenced_files;
+use dunlin_process::logging::log_warnings_to_stderr;
+use dunlin_process::node_identity::is_clustered;
 
 use crate::arguments::ServeOptions;
 use crate::commands::api_lookup::installed_config;
 use crate::commands::output::print;
 use crate::commands::owner::become_owner;
 use crate::error::{Context, Result, bail};
+
 pub use report::{Findings, describe_limits, report};
 
 /// Runs `dunlin check`. Without options, it checks the configuration of the installed service, if

@@ -7,8 +7,8 @@ mod remove;
 use std::time::SystemTime;
 
 use dunlin_api::cluster::{Cluster, Member, Token};
+use dunlin_cluster_runtime::{Recovery, init, recover};
 use dunlin_config::{Config, ConfigSource};
-use dunlin_membership::{Recovery, init, recover};
 use dunlin_text::display::{node_label, split_instance_name};
 use dunlin_text::percent::encode;
 use dunlin_text::timestamps::unix_seconds;

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use dunlin_subsystems::local_token::FoundTokens;
+use dunlin_process::local_token::FoundTokens;
 
 use crate::error::{Result, bail, format_err};
 

@@ -15,7 +15,7 @@ use dunlin_config::mosquitto::stored_state::{BridgeSession, StoredState};
 use dunlin_config::mosquitto::{dynamic_security, lines};
 use dunlin_config::print::to_toml_with_addresses;
 use dunlin_config::schema::text_file::describe_read_error;
-use dunlin_subsystems::logging::log_warnings_to_stderr;
+use dunlin_process::logging::log_warnings_to_stderr;
 use dunlin_text::printable::printable;
 
 use crate::arguments::ImportOptions;

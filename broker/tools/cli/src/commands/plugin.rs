@@ -9,7 +9,7 @@ mod package;
 mod pod;
 mod shadows;
 
-use dunlin_subsystems::plugins;
+use dunlin_plugin_loader::plugins;
 
 use super::output;
 use crate::arguments::PluginCommand;

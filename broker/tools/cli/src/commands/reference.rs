@@ -2,10 +2,9 @@
 
 use std::io::{self, IsTerminal};
 
-use dunlin_config::Config;
 use dunlin_config::reference::{KeyReference, markdown, needs_restart, rows};
 use dunlin_config::schema::diagnostic::closest_match;
-use dunlin_subsystems::process::machine;
+use dunlin_config::{Config, machine};
 
 use super::check::describe_limits;
 use super::output::print;

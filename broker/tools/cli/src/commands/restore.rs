@@ -11,8 +11,8 @@ use dunlin_backup::{ACCESS_ENTRY, Archive, BANS_ENTRY, BackupPart, Merge, PART_F
 use dunlin_catalog::{Catalog, json};
 use dunlin_config::StoreKind;
 use dunlin_log::{Directory, Disk, ProtectedFile, replace_file};
+use dunlin_managed::uploads::{Uploads, backup_entry_name};
 use dunlin_os::file::is_regular;
-use dunlin_subsystems::uploads::{Uploads, backup_entry_name};
 use dunlin_text::printable::printable;
 use dunlin_text::timestamps::{format_utc, unix_millis};
 

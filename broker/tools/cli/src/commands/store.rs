@@ -9,10 +9,10 @@ use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use dunlin_data_dir::storage::repair::{advice, describe_lost_end, explain};
 use dunlin_log::{Directory, EndState, LogEnd, RecoveryProgress};
+use dunlin_managed::documents;
 use dunlin_store::{StoreContents, inspect};
-use dunlin_subsystems::documents;
-use dunlin_subsystems::storage::repair::{advice, describe_lost_end, explain};
 use dunlin_time::Clock;
 
 use crate::arguments::StoreCommand;

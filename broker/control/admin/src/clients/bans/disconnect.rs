@@ -7,8 +7,8 @@ use std::sync::Arc;
 use dunlin_auth::network_of;
 use dunlin_codec::ReasonCode;
 use dunlin_connection::BanTarget;
+use dunlin_control::sessions;
 use dunlin_router::{Session, is_feed_client_id, revoke};
-use dunlin_subsystems::clients::sessions;
 
 use crate::context::Admin;
 

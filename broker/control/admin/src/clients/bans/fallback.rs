@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use dunlin_api::bans::Bans;
-use dunlin_subsystems::bans::record::from_record;
+use dunlin_managed::bans::record::from_record;
 use tokio::time::timeout;
 
 use crate::context::Admin;

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use dunlin_api::tenants::{TenantDeleted, Tenants};
 use dunlin_catalog::edit::Edit;
 use dunlin_config::AdminRole;
-use dunlin_subsystems::catalog::leftovers;
+use dunlin_managed::catalog::leftovers;
 use dunlin_topic::tenant;
 use hyper::StatusCode;
 

@@ -1,7 +1,7 @@
 //! Checks that the queues of connectors and webhooks fit into memory, if there is no store on disk.
 
+use dunlin_config::wiring::system_queue_limits;
 use dunlin_config::{Config, MachineResources, StoreKind};
-use dunlin_subsystems::wiring::system_queue_limits;
 use dunlin_text::display::format_bytes;
 
 /// Factor by which the memory use of a queue of small messages exceeds its `queued_bytes`.

@@ -12,8 +12,8 @@ use dunlin_config::managed::{
     ManagedSettings, SettingKey, for_each_file, format_toml, parse_toml, parse_value,
 };
 use dunlin_config::schema::text_file::{read_secret_file, read_text_up_to};
+use dunlin_managed::uploads::MAX_UPLOAD_BYTES;
 use dunlin_os::file::STANDARD_INPUT;
-use dunlin_subsystems::uploads::MAX_UPLOAD_BYTES;
 use serde_json::{Map, Value, json};
 
 use crate::commands::api_client::ApiClient;

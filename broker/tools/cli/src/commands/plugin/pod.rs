@@ -6,8 +6,8 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use dunlin_config::{AcceptedConfig, Config, FileCopies};
-use dunlin_subsystems::logging::log_warnings_to_stderr;
-use dunlin_subsystems::referenced_files::check_referenced_files;
+use dunlin_preflight::check_referenced_files;
+use dunlin_process::logging::log_warnings_to_stderr;
 
 use super::image::{CASES_FILE, COMPONENT_FILE};
 use crate::arguments::{PodStep, ServeOptions};

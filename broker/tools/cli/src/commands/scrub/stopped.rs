@@ -9,8 +9,8 @@ use std::time::SystemTime;
 
 use dunlin_api::scrub::{NodeScrub, ScrubPass};
 use dunlin_log::{Directory, OpenError, Scrub, segment_name, segment_numbers};
+use dunlin_managed::documents;
 use dunlin_store::inspect;
-use dunlin_subsystems::documents;
 use dunlin_text::timestamps::unix_millis;
 
 use crate::error::{Context, Result, format_err};

@@ -4,9 +4,9 @@ use std::io;
 use std::path::Path;
 
 use dunlin_backup::complete_interrupted_restore;
+use dunlin_data_dir::storage::repair::{CopyRole, Repair};
 use dunlin_log::Directory;
-use dunlin_subsystems::documents;
-use dunlin_subsystems::storage::repair::{CopyRole, Repair};
+use dunlin_managed::documents;
 
 use crate::commands::output::print;
 use crate::commands::owner::become_owner;

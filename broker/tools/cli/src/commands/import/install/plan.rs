@@ -7,7 +7,7 @@ use dunlin_config::mosquitto::lines;
 use dunlin_config::mosquitto::stored_state::StoredState;
 use dunlin_config::print::to_toml_with_addresses;
 use dunlin_config::{Config, Diagnostic, ListenAddress, LogDestination, load};
-use dunlin_subsystems::referenced_files::check_referenced_files;
+use dunlin_preflight::check_referenced_files;
 use dunlin_text::printable::printable;
 
 use super::copies::Copies;
