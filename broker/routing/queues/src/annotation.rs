@@ -13,10 +13,12 @@ pub const OFFSET_PROPERTY: &str = "offset";
 /// User Property with the index of the partition to which the offset of a message belongs.
 pub const PARTITION_PROPERTY: &str = "partition";
 
-/// User Property with the time at which a message of a stream was accepted, in microseconds since 1970.
+/// User Property with the time at which a message of a stream was accepted, in microseconds since 1970. Its precision
+/// is a millisecond.
 pub const TIME_PROPERTY: &str = "ts";
 
-/// User Property with the key of a stream's message, as in EMQX.
+/// User Property with the key of a stream's message, as in EMQX. For a tenant's reader, the client ID of a publisher
+/// outside the tenant is empty.
 const KEY_PROPERTY: &str = "key";
 
 /// Capacity above which a buffer is freed after use.

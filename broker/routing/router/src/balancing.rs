@@ -3,6 +3,10 @@
 //! A message is assigned to a member when it is published, which is cheap and works as long as all members keep up. If
 //! a member falls behind, its shared subscription is marked as uneven, and the [`Balancer`] checks the subscription
 //! until nothing is left to move.
+//!
+//! A stored QoS 2 message moves neither to a clean session with QoS 2 nor to its node, unless its own session ends,
+//! because it could not be sent again after a crash. Members that may read all topics of the filter are preferred, and
+//! waiting messages only move to another node that has such a member.
 
 mod donor;
 mod unassigned;

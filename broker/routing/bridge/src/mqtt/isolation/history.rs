@@ -1,4 +1,7 @@
-//! Results of earlier trials by topic.
+//! Results of earlier trials by topic. They are only in memory, so a restarted bridge collects them again.
+//!
+//! While a topic counts as forbidden, one closed connection is enough to skip a message on it, and its QoS 0 messages
+//! are skipped without being sent.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::BuildHasher;
