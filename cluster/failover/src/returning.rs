@@ -2,6 +2,10 @@
 //!
 //! The node stays down and receives the log like any follower, into its outdated log. Once it has caught up, it loads
 //! the log and follows it. The instance keeps the store as long as the node reports a reason why it is not ready.
+//!
+//! If the instance has lost its data, for example in a rollback of `data_dir`, and the returning node has the only
+//! current replica, the node takes its store back from that replica. A node whose copy has missed a whole failover
+//! restarts before it serves that copy, so that its streams continue after a gap.
 
 use dunlin_meta::Incarnation;
 use dunlin_node::{ClusterView, FailoverRecord};

@@ -1,4 +1,7 @@
 //! Limits the space that replicas take on a disk that has less free space than `limits.disk_reserve`.
+//!
+//! Such a disk only has the replicas that `cluster.min_copies` needs. They take up to half of the remaining space, so
+//! that consumers can drain their queues. A new or outdated replica must fit into an eighth.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

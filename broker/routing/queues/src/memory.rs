@@ -2,6 +2,9 @@
 //!
 //! Each queue and each reader has an equal share, so none can starve the others. A message that exceeds the share first
 //! waits for its turn at a common [pool](LargePool).
+//!
+//! After its share has shrunk, a queue can keep twice as much. A stalled reader gives up its messages from the pool,
+//! and gets them again later.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

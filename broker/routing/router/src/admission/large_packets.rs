@@ -6,6 +6,9 @@
 //!
 //! An accepted message, from another node, a bridge or the disk, can't be refused, and waits only for a limited time. Two
 //! nodes whose memory is full of messages for each other would otherwise wait forever.
+//!
+//! Packets get their turns in the order of arrival, but one that has room passes those that don't. The messages of an
+//! ended session need no reservation, because they go to other members of its shared subscriptions one page at a time.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
