@@ -1,4 +1,6 @@
 //! Moves the session store of a process that stops on purpose: to a follower, or back to the node that it belongs to.
+//!
+//! A node that stops while it runs failover instances lets them hand over first.
 
 use std::time::Duration;
 

@@ -1,4 +1,8 @@
 //! Decides when this node takes over the session store of a node that is down.
+//!
+//! The instance first only loads the replica, and joins after `cluster.takeover`. If the owner has exited, it waits as
+//! long again as loading took, up to a second, so that a node that restarts at once keeps its sessions. Further
+//! followers take their turns later.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,8 @@
 //! Decides which failover instances on this machine must start or end, and which replicas are no longer needed.
+//!
+//! Each copy is reused, also that of a returning node or an ending instance. A replica is deleted once it has been
+//! unused for two leases of its owner in one Raft term, and the leader has then granted a lease. Until then, an entry
+//! that names this node as a follower could still be committed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

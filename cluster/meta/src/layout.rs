@@ -14,6 +14,13 @@
 //! Frames between nodes (`frames` in `dunlin-node`) are declared in the same way. Before sending
 //! a newer frame, check [`Versioned::introduced_in`](crate::wire::Versioned) against the cluster
 //! version, and send older frames if it is too high.
+//!
+//! # Versions
+//!
+//! A node can't join or come up if its supported versions exclude the cluster's, and the software version in the hello
+//! refuses links to earlier releases. A new cluster starts with the newest version, and a broker without a cluster
+//! writes the newest format. A store keeps its format until its node knows the cluster version, so a refused node can
+//! go back to an earlier release.
 
 use crate::ids::ClusterIdentity;
 use crate::proposal::{Command, MAX_BATCH_BYTES, Proposal};

@@ -1,4 +1,10 @@
 //! Places declared queues and streams on nodes, in the same way as bridges.
+//!
+//! A host records its topics in the metadata once they are committed, and withdraws a topic before it unsubscribes. A
+//! starting node that gets no report from the host relies on its routes only for these topics, because a crash before
+//! the commit would lose the messages that were queued for it. Nodes accept replicas during this wait, because the
+//! commit can need them. Before cluster version 6, the routes of a queue count at once, and those of a stream once its
+//! name is recorded.
 
 use std::io;
 use std::sync::Arc;

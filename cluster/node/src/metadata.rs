@@ -1,5 +1,8 @@
 //! Replication of the metadata log with Raft, this node's proposals for it, and the resulting cluster
 //! state.
+//!
+//! Each data directory gets a random node ID, which is never reused. A node without peers logs no sessions or
+//! subscriptions until another one joins.
 
 pub(crate) mod consensus;
 pub(crate) mod deleted_stores;

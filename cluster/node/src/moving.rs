@@ -24,6 +24,27 @@
 //!
 //! Declared queues, streams and partitions also move to even out the load, as `shares.rs` and `spreading.rs` decide. Their
 //! consumers only wait for the end of the backlog, because `precopy.rs` transfers the rest before the move.
+//!
+//! # Merging and deciding
+//!
+//! A batch has up to 256 sessions. Their relays pause between two packets, and the originals stop delivering, but still
+//! queue. The target removes duplicates by their IDs, and stores the original's queue in front. It also removes QoS 0
+//! messages that the original has missed, and that would now be out of order.
+//!
+//! Target and source each propose `MoveSessions` for their own store, and the first entry wins. Both are refused if any
+//! store has restarted during the move. The source skips its proposal if it already knows that all sessions have moved.
+//!
+//! The loser deletes its sessions. `SetCopies` lists them, so this also happens after a crash. Their messages then
+//! count in `dunlin_messages_dropped_session_ended_total`, although the winner has them. A node that stops or is
+//! removed before it knows the winner only closes the paused connections, and leaves the sessions to the next process
+//! of its store.
+//!
+//! # Shared subscriptions
+//!
+//! Such a message goes to only one copy. Both stay members, because either can be deleted. The loser passes its
+//! messages on, and the target sorts such messages by acceptance time. Those in both stores lose their mark as shared,
+//! so that the loser only passes on what the winner lacks. After a crash, shared messages can stay with an ending
+//! session.
 
 mod backlogs;
 mod flush;

@@ -2,6 +2,24 @@
 //!
 //! A recovery passes the [`Stage`]s in their order. In each one, the caller gathers the facts, calls [`decide`], and
 //! executes the [`Step`] with a [`Repair`](crate::Repair).
+//!
+//! # Rules
+//!
+//! The longest current log wins, because each had all acknowledged changes. An owner verifies its own file before it
+//! shortens a replica.
+//!
+//! Data is only given up when every node with a copy has answered or was removed. All of them may be waiting for a lost
+//! node, so waiting nodes serve reads and can propose its removal.
+//!
+//! A damaged segment that no current copy has begun is then cut off if one of these copies reaches its mark, because
+//! nothing in it was acknowledged. Unreadable sectors behind all current ends count as a torn write, unless they
+//! precede the mark or no other current copy reaches its mark. In both cases, a damaged copy also counts if its end is
+//! known and the local log is valid up to that end.
+//!
+//! The end of a damaged copy is known if its mark is exact. After a reboot, it is the end of the last valid batch
+//! behind the damage, provided that this batch reaches the mark and only zeros follow it. The other node sends its
+//! unreadable sectors as zeros. Before cluster version 6, a damaged copy can't report its mark, so after a power
+//! failure it can't repair an unreadable end of another copy.
 
 use dunlin_log::{EndState, LogEnd};
 

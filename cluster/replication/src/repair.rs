@@ -1,4 +1,18 @@
 //! Repairs a copy of a log with the data of other copies. [`recovery`] decides which steps run.
+//!
+//! A repair fetches a file, and takes the batches that are only valid there. If both files are damaged, it tries
+//! combinations of their sectors. Only invalid bytes change, so an interruption is harmless.
+//!
+//! An outdated copy may have another history, so it is only used up to the last common header or batch. Each opening of
+//! a log starts a marked segment, inside which histories can't fork, so a segment with the same header is used if it
+//! closes each gap. The file `headers` keeps this evidence for backlog files through compaction. Without it, a backlog
+//! file from before the copy's oldest segment is still used, because it was committed, unless a header shows a fork. If
+//! the local header is lost, the next one identifies the segment, provided that the same opening has created both:
+//! their tags then come from the same seed.
+//!
+//! Lost data is never replaced by zeros, because they look like unused space. Read errors may be temporary, so a copy
+//! that is not in use only overwrites a block that it can restore completely. Bytes behind the local mark and the known
+//! end of another current copy need not be restored.
 
 mod frame;
 mod remote;

@@ -1,5 +1,11 @@
 //! Sending side of log replication: first the part of the log that the follower is missing, then
 //! each batch as it is written.
+//!
+//! A follower's timeout measures a lack of progress. It grows with the segments of a commit, up to 3.2 s, and starts
+//! again with each confirmation. It doesn't run while the owner syncs its own disk.
+//!
+//! A replica deletes no segment until it has caught up, and a promotion discards segments behind a gap. Streams carry
+//! the store's incarnation, so a previous owner can't change the replica.
 
 mod align;
 #[cfg(test)]

@@ -1,4 +1,11 @@
 //! The stream of one request, at either end.
+//!
+//! Frames have the encoding of the metadata log. A receiver waits without a limit only where the other node's next step
+//! has none, such as the load of a replica in a handover. Replication and the links of queues and streams keep their
+//! own batched frames in a call.
+//!
+//! Until a process knows that the cluster has version 6, it sends the form of `version_5.rs`. The called node
+//! recognizes the form by the first byte of the frame, and replies in the same form.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;

@@ -1,4 +1,8 @@
 //! Passes the calls of other nodes to their handlers.
+//!
+//! A process registers each handler as soon as it can serve the request: those for repairs and uploads first, because
+//! two starting nodes may need each other's files. A call without a handler waits for a limited time. Once a process
+//! has registered all its handlers, it closes other calls at once.
 
 use std::io;
 use std::rc::Rc;

@@ -1,5 +1,9 @@
 //! Manual bans. `ban/DIGEST/PIECE` has a piece of the target and its [`StoredBan`]. `ban-removals` has the versions of
 //! removed bans.
+//!
+//! The catalog has the versions of the latest removals, and the highest of all others, so an outdated copy restores no
+//! ban. It also records the last version that has changed more than bans and sign-ins. Later versions recompile
+//! nothing, and don't conflict with `?version=`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,11 @@
 //! Finds the records that cannot be used.
+//!
+//! A record that a stricter release finds invalid is logged, and blocks no start and no change, so that it can be
+//! deleted. It never widens access: the user can't log in, and the rule allows nothing, or denies all topics if it may
+//! be a `deny` rule.
+//!
+//! An invalid edit of `access.json` stops the start. So does any invalid record in a file without an intact `.copy`,
+//! because operators delete the copy when they edit.
 
 use dunlin_auth::PasswordHash;
 use dunlin_config::parse_feed;

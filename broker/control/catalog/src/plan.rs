@@ -1,4 +1,8 @@
 //! Decides which edits turn the queues, streams and rules of a catalog into the wanted ones.
+//!
+//! These edits are in the same change as the settings. From cluster version 6, a version of the settings records its
+//! own edits, and a rollback undoes only those. Nodes of 0.4.0 would leave pieces of such a version behind when they
+//! forget it, so a node drops these records before it imports its catalog into a cluster.
 
 use std::collections::BTreeSet;
 

@@ -2,6 +2,13 @@
 //!
 //! A message stays in the store until a consumer has acknowledged it or it is a dead letter. Leases are only in memory: after a
 //! crash, all stored messages are delivered again, in their order.
+//!
+//! The log records consumption and failures, and one record replaces a message by its dead letter. A key passes to its
+//! next message when the removal of the previous one is durable, because a failover could otherwise reorder them.
+//!
+//! A retry is a new PUBLISH, because MQTT 5 forbids retransmissions on a live connection (MQTT-4.4.0-1). A resumed
+//! session gets new packets too, so deliveries have QoS 1 at most. A message that a `$share/` member rejects becomes a
+//! dead letter at once (MQTT-4.8.2-6).
 
 mod consumer;
 mod dead_letters;

@@ -3,6 +3,9 @@
 //! A partition is a session that subscribes to all topics of its owner, and accepts only its share of the messages. That
 //! share depends on nothing but the message and the session's client ID, such as `$queue.jobs:3of18:topic`. So all nodes,
 //! both sides of a move and a restore agree on it, whatever their configurations say.
+//!
+//! Stored sessions take precedence over the configuration. Routes in the cluster's metadata name the partition, so a
+//! publisher's node sends each message to one node.
 
 mod key;
 

@@ -1,4 +1,7 @@
 //! Decision which stored sessions are loaded before the first client, and which later.
+//!
+//! A store with more than 10,000 sessions postpones those without a will, queued messages, stream positions or shared
+//! subscriptions, unless they have many, long or common filters.
 
 use std::collections::{BTreeMap, HashSet};
 

@@ -2,6 +2,18 @@
 //!
 //! A process is *busy* for a short time after [`Ticks::note_activity`], and *idle* otherwise. Code that changes the input
 //! of a periodic task notes activity after the change. A task that waits for a timeout notes activity in each round.
+//!
+//! | Source | Activity |
+//! |---|---|
+//! | Clients, bridges, other nodes | A new connection, a turn of one, a published batch, a new timer of a session |
+//! | Operators | A reload, a shutdown, an API request that changes something |
+//! | Resources | Memory pressure, growth by 1 MiB, a disk that becomes full or free, a failover instance |
+//! | Cluster | An applied entry, another leader, a changed link or condition, a slow disk, a member that isn't ready |
+//! | Watchdog | Each check, so that the workers report progress before the next one |
+//!
+//! All periods start at the origin of the process's clock, so tasks share their wake-ups. In an idle process, workers
+//! and the session copy sleep for five seconds. The measurement of memory from half of `limits.memory`, the reports of
+//! tenants in a cluster, and the retention of streams keep their intervals.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};

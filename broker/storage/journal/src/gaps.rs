@@ -7,6 +7,10 @@
 //!  number   0  1  2 ┊ 3                 4
 //!  offset   0  1  2 ┊ 1767225600000000  1767225600000001
 //! ```
+//!
+//! The next offset is the time in microseconds, which lost messages can't have reached. Only the stream's host applies
+//! gaps. Moves and restores also leave gaps for damaged messages. Before cluster version 5, the stream is renumbered
+//! instead.
 
 use std::ops::Range;
 

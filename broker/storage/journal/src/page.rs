@@ -1,4 +1,7 @@
 //! Reference to messages of a backlog in a file.
+//!
+//! Each page of a queue or stream records its bytes per tenant, so that a start needs no reads. Pages of release 0.3.0
+//! count towards no quota.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;

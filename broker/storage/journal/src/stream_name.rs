@@ -1,4 +1,7 @@
 //! Names of the streams that have existed, whose offsets a new stream must not use again.
+//!
+//! Both the stores and the cluster's metadata remember them: the metadata outlasts a lost store, and stores are in
+//! backups.
 
 /// Hash of the name of a stream. A new stream whose name was used before starts at a high offset, to avoid the offsets
 /// of its predecessor. A hash collision is harmless: it only makes a stream with an unused name start there, too.

@@ -7,6 +7,11 @@
 //!
 //! The slot at byte 512 is overwritten after each commit. The one at byte 0 only changes together with a sync, so it
 //! survives a power failure that tears the other one.
+//!
+//! The mark is written after each sync and before the acknowledgement, and is synced for each new segment and at a
+//! clean stop. It names the machine's boot and its own inode. So it is exact after the crash of a process, a lower
+//! limit after a power failure, and recognizable when it is copied. File system snapshots keep the inode. In a cluster,
+//! copies have no mark until the store's owner has been up in cluster version 5 or later.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
 //! A commit between the sync of its batches and their replication.
+//!
+//! The thread that finishes last completes the commit: the log's after its sync, or the one that reads the last
+//! follower's response. The log's thread sleeps until the next commit can be due, and then waits for the followers
+//! itself if they are still behind.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};

@@ -1,6 +1,9 @@
 //! The open file of the newest segment, which is written again if it loses its name.
 //!
 //! Writes and syncs of a deleted file succeed, but no replica can fetch its data, and it is gone when the process ends.
+//!
+//! So each commit first checks the name, and copies the open file back if it is gone. A repair does the same, because
+//! commits may be waiting for a replica.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
 //! Decides when the next commit starts. Decision 077 explains the design.
+//!
+//! The first record that may share a commit waits for the commit delay, unless no commit has started for twice that
+//! time. While commits follow each other, the next deadline is set in advance, so that few records wake the log only to
+//! set it.
 
 use std::time::{Duration, Instant};
 

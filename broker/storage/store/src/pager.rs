@@ -11,6 +11,20 @@
 //! Only the pager removes messages from a backlog or changes its pages, so a backlog's existing messages and pages stay
 //! the same while the pager has unlocked the journal, unless the session ends. The exception is `prepend.rs`, for
 //! backlogs that are not being loaded.
+//!
+//! # Pages and files
+//!
+//! A page has up to 256 KiB, and a file about 4 MiB. Sessions share files, so a message for many is in a file once.
+//! Until a file is written, its pages are unreadable, but not damaged. Readers of a damaged page wait for its repair.
+//! Copies of a page list share their chunks, so compaction and moves process them outside the store's locks.
+//!
+//! Small pages are merged, and files that are less than half used are rewritten. Writing a file delays later commits by
+//! two syncs, so sweeps and the deletion of a tenant keep at most three rewritten files waiting in the log.
+//!
+//! The record for loading a page has no payloads, so its file stays until compaction has passed that record, and a
+//! start reads such pages again. A backlog that moves by pages keeps its files until the move ends.
+//!
+//! The pager tells the router which queues are full, so that messages need no shared counter for the disk budget.
 
 mod budget;
 mod budget_state;

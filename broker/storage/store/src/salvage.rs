@@ -4,6 +4,13 @@
 //!  records and gaps ──▶ replay ──▶ sessions with their parts ──▶ rebuild ──▶ new log
 //!  copy of sessions ──────╯                        backlog files ───╯
 //! ```
+//!
+//! Damage costs the batches that it touches. These have at most 4 KiB or one record, but those of earlier releases stay
+//! large until compaction. One wrong bit in a page's list is corrected if all its messages then have valid checksums. A
+//! backlog file to which no session refers is only set aside.
+//!
+//! A repaired copy only outranks the other copies of a cluster if its node has asked them in vain. Otherwise, its batch
+//! positions start again, and it has no end mark.
 
 mod numbering;
 mod pages;

@@ -12,6 +12,9 @@
 //!
 //! All nodes with the same list of members choose the same coordinator for a client ID, see
 //! `coordinator.rs`.
+//!
+//! A connection owns its ID before it is attached to its session, so that a newer one can close it at any time. A node
+//! that was marked as down owns no IDs.
 
 mod responses;
 #[cfg(test)]

@@ -3,6 +3,9 @@
 //! The coordinator of a client ID depends on which nodes are up. After each change, every node
 //! reports the client IDs that it owns to their coordinators. A coordinator grants no claims before
 //! it has the reports of all nodes that are up.
+//!
+//! A report names the members for which it is valid, and nodes only cooperate while their reports name the same
+//! members.
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,7 @@
 //! Decides when the store of a removed node disconnects a client, so that the client's session can move.
+//!
+//! A relay can't pause long enough for a backlog above 128 MiB. Its client is disconnected for the move, unless it is
+//! catching up.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

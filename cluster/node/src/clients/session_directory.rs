@@ -1,4 +1,7 @@
 //! Lookup of persistent sessions and of the nodes that serve them.
+//!
+//! Threads that accept clients read a clone of the session locations, which follows each change and is renewed after
+//! one change per 1,024 sessions. With a new clone after each entry, every entry would copy the list of all pages.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

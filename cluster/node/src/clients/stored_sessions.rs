@@ -1,5 +1,12 @@
 //! Persistent sessions in this node's session store, compared with those in the metadata log when
 //! the node comes up.
+//!
+//! Postponed sessions are compared without loading them. Those that have ended or moved are deleted, and those with a
+//! subscription that has no route are loaded. So outdated, restored and joining stores need no rule of their own.
+//!
+//! The other routes aren't announced again. Before a node announces any change of a filter, it loads the sessions with
+//! that filter, so that their route is never removed or lowered. If a second node joins before the first has loaded its
+//! sessions, the metadata thread loads the rest.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;

@@ -9,6 +9,18 @@
 //! Wills of persistent sessions are in the session store, whose owner publishes them. Decision 028 explains the design.
 //! The disconnect event of a connection is handled like a second will, even if the session is persistent (decision
 //! 075).
+//!
+//! A will has one backup node, or two if at least three other nodes are up. A node that loses its links to all backup
+//! nodes adds another, because they may discard their backups. They don't know the added node, so an adopted will is
+//! removed from all nodes.
+//!
+//! Contact to the cluster is confirmed when all other nodes have responded. After a second, the backup nodes and a
+//! renewed lease suffice. A node that is cut off gets neither. The backups are removed when the published will is
+//! durable. If a node fails before its CONNACK reaches a relayed client, the CONNECT is repeated, and the first will is
+//! published.
+//!
+//! A persistent session's will stays in the store until other nodes have it or it is queued for them. With QoS 2, it
+//! leaves in the record that queues it. It is dropped if the client has started a new session elsewhere.
 
 mod backup_nodes;
 mod backups;

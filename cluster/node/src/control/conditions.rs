@@ -1,4 +1,6 @@
 //! Exchange of [`NodeCondition`]s, [`NodeMemory`] and reports of damage between nodes.
+//!
+//! Damage and memory use are reported after a change, on a new link, and every five seconds.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -1,4 +1,7 @@
 //! Renewal of a node's certificate.
+//!
+//! A node whose certificate is invalid by its own clock uses the time at which it got it, and renews it by the
+//! cluster's time. Certificates from the future are accepted, because none are issued in advance.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

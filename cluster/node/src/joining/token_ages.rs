@@ -1,4 +1,6 @@
 //! Ages of join tokens by elapsed time, which no change of a system clock affects.
+//!
+//! A token is revoked after 24 hours, so that no clock revives it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};

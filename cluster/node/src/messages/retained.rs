@@ -10,6 +10,15 @@
 //!
 //! The metadata log contains the state of each node. If two nodes have different messages for a
 //! topic, the newer one wins. Messages that only this node has are sent to the others.
+//!
+//! The first comparison, of the topics below `$`, is with one regular node that has all messages, and an instance
+//! prefers its parent. The responses also give the process a floor for its stamps. An instance later compares only the
+//! topics that it has, the messages that name its store or that all nodes record, and those below `$`. Other nodes
+//! never count it as complete.
+//!
+//! A process needs the full copy if no regular node has all messages, if 90 % of `limits.retained_messages` or
+//! `limits.retained_bytes` is used, or if Sparkplug births are retained below a mount point. An instance checks this
+//! each second, and also starts the full copy when fetches have failed for 5 seconds. Readers then wait for the copy.
 
 mod comparison;
 mod copy;

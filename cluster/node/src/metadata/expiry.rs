@@ -2,7 +2,25 @@
 //!
 //! A lease that this leader has granted began before its last contact to the node. A lease of an earlier leader began
 //! before a majority of the voters last heard from that leader. Each node therefore tells a new leader when it last
-//! heard from an earlier one. Decision 070 contains the proof.
+//! heard from an earlier one.
+//!
+//! The leader waits for the announced lease plus 5 %, at least plus 0.5 seconds, and for 10 seconds without an
+//! announcement. The entry `Expire` names this duration, and is refused if a longer one precedes it. The leader renews
+//! nothing for that node afterwards. A successor first commits an entry of its own, so `Expire` is applied by then, or
+//! lost for good. The entry is never part of a batch, which could reach a leader that has renewed the lease.
+//!
+//! # Proof
+//!
+//! Let *B* be the latest time at which a voter of any majority heard from, or was, an earlier leader. A lease starts at
+//! its request, at time *t*, and a majority has accepted heartbeats that were sent after *t*. The two majorities share
+//! a voter. If the voters have changed by more than one step, a leader in between was elected after *t* by this same
+//! argument, and every later majority has heard from it or a successor. That voter accepted the heartbeat before it
+//! reported, because a node in the new term rejects earlier leaders. So *t* ≤ *B*.
+//!
+//! The new leader counts each lease from *B*, or from its own later contact. Reports are durations, so clocks need not
+//! agree, and delays only make *B* later. Without a majority of reports, as during a change of voters and after
+//! restarts, it counts from its election. After an election or its own stall, it marks no node as down for half of the
+//! usual time, so that working nodes can reach it.
 
 #[cfg(test)]
 mod tests;

@@ -8,6 +8,8 @@
 //!
 //! Only nodes that serve clients send reports. A node that gets one while it serves no clients goes down, whatever its
 //! links. Without a report, longer timeouts select the node by its number of links.
+//!
+//! A node that is too overloaded to open a link in time is treated like one behind a broken network.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

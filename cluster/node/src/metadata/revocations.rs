@@ -2,6 +2,9 @@
 //!
 //! Other nodes take over the stores and client IDs of a removed member at once, so it must have stopped serving by
 //! then.
+//!
+//! The leader stops renewing the lease, and waits until it has expired or is released. A planned removal is refused and
+//! repeated meanwhile, so that it delays no other command, and its entry checks the copies again.
 
 use std::collections::BTreeMap;
 use std::time::Instant;

@@ -1,4 +1,7 @@
 //! Transfer of snapshots of the cluster state between nodes.
+//!
+//! The leader sends no entries to a node while its snapshot is in transit. They could overtake the chunks, and their
+//! rejection would start another snapshot.
 
 use std::iter::Peekable;
 

@@ -1,4 +1,6 @@
 //! Choice of the cluster members that vote in Raft.
+//!
+//! One, three or five nodes vote. The others are learners, and replace voters that are down for 5 minutes.
 
 use dunlin_meta::{ClusterState, MemberStatus, NodeId};
 

@@ -1,4 +1,8 @@
 //! Transfer of a backlog by pages. The target fetches it in parts, after the messages that the source has in memory.
+//!
+//! Marks in files can't be cleared, so the messages of shared subscriptions stay behind, and the original passes them
+//! on when it is deleted. They wait while any queue for another node has a backlog. They don't count towards a used-up
+//! `limits.disk`, so that other sessions lose nothing, and the disk use can exceed that limit by their size.
 
 use std::sync::Arc;
 use std::time::Duration;

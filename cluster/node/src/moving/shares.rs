@@ -1,6 +1,9 @@
 //! Decides which queues, streams and partitions a store should take from others.
 //!
 //! The partitions of each owner are spread first, because owners differ in their load. Then the totals are evened out.
+//!
+//! A store takes sessions from one that has at least two more, and gives away one at a time. The store of a removed
+//! node serves all nodes at once, but a move with more than 1 MiB of messages runs alone.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;

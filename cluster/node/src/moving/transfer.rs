@@ -1,4 +1,8 @@
 //! Decides whether a session fits into a move, and how its backlog is transferred.
+//!
+//! A backlog moves by pages, unless it fits into a quarter of `limits.memory` and there is a reason to load it with the
+//! queue: it is no longer than a queue in memory, so a file and a commit would take longer; its session has shared
+//! subscriptions, whose messages can only be sorted in memory; or the target has no room in `limits.disk`.
 
 use dunlin_router::{BacklogTransfer, Router, Session, is_feed_client_id};
 

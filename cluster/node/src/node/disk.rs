@@ -1,4 +1,7 @@
 //! Reports and status of a node with a slow disk. They don't need the metadata thread, which may wait for that disk.
+//!
+//! The kept status has only the numbers of sessions and filters, because a clone of the state would keep each page that
+//! changes later.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,5 +1,8 @@
 //! Release of the IDs of offline clients with a persistent session, so that their coordinators keep nothing for them.
-//! Decision 018 explains when that is safe.
+//!
+//! The metadata log leads to such a session, so its ID needs no owner. The release waits until all nodes that are up
+//! have applied the session's log entry: a node that hasn't would accept a clean start without ending the session. A
+//! client with a delayed will, or with messages in the queues for other nodes, keeps its ID.
 
 use std::sync::Arc;
 use std::time::Duration;

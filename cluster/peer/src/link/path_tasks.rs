@@ -1,6 +1,9 @@
 //! Tasks that open, accept and run the connections of message paths, each on the thread of its path.
 //!
 //! The node that sends messages on a path opens its connection, and ends the link if the connection fails.
+//!
+//! A worker connects from its own UDP port. Without a response, it also tries from the listening port, so that
+//! firewalls need no new rules.
 
 use std::future::poll_fn;
 use std::pin::pin;

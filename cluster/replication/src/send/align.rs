@@ -1,4 +1,7 @@
 //! Finds the part of a replica that matches the local log, so that only the rest is sent.
+//!
+//! Each segment header has a random number, so equal headers imply equal history. Only the newest common segment has to
+//! be compared.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,5 +1,9 @@
-//! Lets a node and its failover instances use one copy of the cluster's filters and session locations. Decision 100
-//! describes it.
+//! Lets a node and its failover instances use one copy of the cluster's filters and session locations.
+//!
+//! Whether a command is refused depends on the rows of all stores, so an instance needs them all. A node that starts
+//! one writes them into sealed memory, the *image*, which both processes map. Each compares its rows with the image in
+//! the background, the instance once it serves. Until then, it has the copy from its snapshot. The node writes a new
+//! image when a quarter of the rows differ, and drops it when the last instance has exited.
 
 use std::io::{self, Read};
 use std::os::unix::net::UnixStream;

@@ -1,4 +1,7 @@
 //! Disk cache for compiled plugin code.
+//!
+//! wasmtime doesn't verify cached machine code, so only private files with a valid checksum are loaded. If others can
+//! access the directory, it is made private, and the plugins are compiled again.
 
 mod eviction;
 mod turn;

@@ -1,4 +1,6 @@
 //! Limits that a plugin asks for in its manifest.
+//!
+//! The instance that returns the manifest gets the largest memory that a manifest can ask for.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! Running call to a plugin instance: its time limit, and whether the plugin may use its imports.
+//!
+//! The deadline of an inline call counts CPU time, because the system may suspend a worker. It is checked each
+//! millisecond, and the second check interrupts.
 
 use std::time::{Duration, Instant};
 

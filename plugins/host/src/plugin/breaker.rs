@@ -9,6 +9,10 @@
 //!                                                       |  probe fails
 //!                                                       +--> Open, for twice as long
 //! ```
+//!
+//! Clients are refused while the breaker is open, so only the plugin's own faults count. The answer `unavailable` is no
+//! fault. Clients control the timing and size of requests, so faults don't count if all instances are busy, a request
+//! needs a quarter of the memory, or a filter fails on a large payload.
 
 use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering},

@@ -7,6 +7,9 @@
 //!
 //! Many devices get a new client ID for each connection. A second set of these breakers therefore
 //! identifies clients by their [`Login`], and lies between the first set and the shared breaker.
+//!
+//! A pause of a login shows in the metrics, because a fleet behind a proxy can share one. A pause of a single client
+//! doesn't.
 
 use std::{
     collections::HashMap,

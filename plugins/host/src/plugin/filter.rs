@@ -1,4 +1,8 @@
 //! Filter plugins, which pass, change or drop published messages.
+//!
+//! If a filter fails, messages pass by default only on its `observed_topics`. `derives_messages` isn't enough, because
+//! a plugin may derive some messages and check others. A filter with `configures_topics` describes itself again once it
+//! is configured, because a new export would need new worlds.
 
 use dunlin_auth::{FilterOutcome, Principal, PublishFilter, PublishedMessage, Replacement};
 use dunlin_topic::TopicName;

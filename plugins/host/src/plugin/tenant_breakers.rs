@@ -4,6 +4,9 @@
 //! A tenant gets its breaker with its first fault. If the plugin fails for everybody, a thousand
 //! breakers would admit a thousand times as many calls as one, so the tenants also share a budget
 //! of faults per second. The budget only stops tenants whose latest call has failed.
+//!
+//! Logins belong to no tenant, because anybody can claim its names. Five failing tenants can use up the budget. With
+//! 1,000 tenants, a looping plugin costs 3 s at once, and then up to a third of a core.
 
 use std::{
     collections::BTreeMap,

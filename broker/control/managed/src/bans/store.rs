@@ -1,6 +1,9 @@
 //! Keeps the ban table of this node and the bans in the catalog equal.
 //!
 //! A change applies to the table first, and is [pending](Catalog::is_ban_pending) until [`BanStore::commit`] succeeds.
+//!
+//! Changes of a ban are ordered by a version. If the commit fails, the reachable nodes get the request, keep the change
+//! in `bans.json`, and retry. The first node on which a temporary ban ends removes it.
 
 use std::cell::RefCell;
 use std::collections::HashSet;

@@ -1,4 +1,6 @@
 //! Keeps a connection open whose client has an idle timeout that is too short for the listener's PING frames.
+//!
+//! quinn can't send a PING on request, so such a client gets MAX_DATA frames.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! Connection IDs and stateless reset tokens that let a restarted broker end the connections of its predecessor.
+//!
+//! The key derives from the certificate's key, the host name and the address, so a broker can't reset the connections
+//! of another one.
 
 use std::io;
 use std::net::SocketAddr;

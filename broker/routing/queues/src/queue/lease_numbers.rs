@@ -2,6 +2,8 @@
 //!
 //! Some libraries send the PUBACK for a message of a lost connection on their next connection. That connection can have
 //! another session, client ID and node, so only the queue can prevent the packet ID from being reused for another message.
+//!
+//! A PUBACK from before a restart of the host matches a given message with a chance of 1 in 65,535.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -2,6 +2,8 @@
 //!
 //! Pages never change: the store replaces them. So the move itself can name each page that is still in the backlog by
 //! its number, and only has to transfer the others.
+//!
+//! Until then, the files belong to no backlog. After a failure, they are unused and get deleted.
 
 use std::collections::HashMap;
 use std::io;

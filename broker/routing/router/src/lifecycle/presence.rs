@@ -14,6 +14,10 @@
 //! The state "online" is on all disks before the connect event is published, and stays until the disconnect event is
 //! durable. A crash between two steps can therefore repeat a disconnect, but not lose it. The messages that rules
 //! derive are published within that time, too.
+//!
+//! If no backup survives, the client's next connection or a slow scan ends the retained state. The scan skips client
+//! IDs that have an owner, so a node whose claim hasn't led to a connection checks that client itself. A connect that
+//! may not be durable is repeated before its disconnect.
 
 use std::cell::RefCell;
 use std::iter::{once, repeat};

@@ -3,6 +3,9 @@
 //! The node that adopts a connection of a failed node publishes its disconnect, without knowing which events have
 //! arrived. The failed node's last events may even arrive after that disconnect, because they wait in the socket of
 //! another thread.
+//!
+//! Each node passes an adopted disconnect on only if its retained state says "online". Shared subscriptions and queued
+//! events aren't checked, because one node's state says nothing about them.
 
 use dunlin_session::MessageParts;
 use dunlin_topic::TopicName;

@@ -1,4 +1,7 @@
 //! The share of queues that stays in memory, and requests to load the rest.
+//!
+//! A persistent queue defers new messages from 6 to 8 MiB on. That of an offline client defers at once if the stored
+//! messages exceed an eighth of `limits.memory`, but at least 8 and at most 256 MiB.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -1,6 +1,9 @@
 //! Requests for the retained messages of other nodes, while this node lacks some (decision 097).
 //!
 //! The node gets all new retained messages. One fetch therefore makes a topic filter complete for all later readers.
+//!
+//! Fetched filters are remembered for a minute. They are forgotten when a message is missed, or another node changes
+//! its state.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};

@@ -4,6 +4,10 @@
 //! A returning node finds such a connection when the later state replaces its "online". The node may be unable to publish
 //! yet, so it retains the event on a topic of its own, where the event survives a crash. Subscribers and other
 //! nodes don't get this retained message.
+//!
+//! That topic is `$SYS/clients/ID/SEQ/late`. Until a node has seen all stores synchronized, its connects name the last
+//! certain state in `previous_seq`, which shows what they have overlooked. Rules skip a late event, because their
+//! results would be outdated.
 
 use std::borrow::Cow;
 use std::num::NonZeroU16;

@@ -1,4 +1,12 @@
 //! Decides which retained messages this node records in its store. Decision 087 explains the design.
+//!
+//! The publisher's node records a message. Other nodes keep it in memory with the ID of that store. A node that has a
+//! record of the topic also records the new message, so that its disk never has an outdated value, and deletes the
+//! record once the other store must have synced.
+//!
+//! Every node records the states of clients, and messages with an expiry, which must age during a downtime. A starting
+//! node records the messages that name its own store, which heals a store that was rolled back. A message that several
+//! stores have, for example after a restore, stays in them until it is replaced.
 
 use std::num::NonZeroU16;
 

@@ -1,4 +1,17 @@
 //! Loading of stored sessions while the broker already serves clients. Decision 098 explains the design.
+//!
+//! Locking a client ID in the directory loads its session, and planning a message loads the sessions that may match. A
+//! worker may wait for the load of one other session, which reads no disk. The main thread loads the rest in steps, and
+//! frees the index. Tasks that need all sessions, such as lists and the deletion of a tenant, run the same steps first.
+//! Those that only concern connections, wills or queued messages skip postponed sessions.
+//!
+//! A failover instance doesn't load the rest. Once an hour, it loads the sessions that expire within two hours. A
+//! reload loads all. Postponed sessions count towards limits, quotas and metrics. An expired one can't be resumed, but
+//! is counted until it is loaded.
+//!
+//! A session gets all changes of users and rules while it is loaded, before a client or message can reach it. The node
+//! that answers an operator's change first loads all its sessions. Other nodes and instances check the stored
+//! identities five seconds later, and load only the sessions of deleted users, which ends them.
 
 use std::sync::Arc;
 use std::time::Duration;

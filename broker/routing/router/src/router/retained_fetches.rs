@@ -1,4 +1,15 @@
 //! Retained messages on demand: the interfaces for readers, and for the cluster that fetches (decision 097).
+//!
+//! | Reader | While the process lacks messages |
+//! |---|---|
+//! | SUBSCRIBE, also of bridges | Fetches after the permission check and before the subscription. Later packets wait |
+//! | SUBSCRIBE of a closing connection | Subscribes at once, so that the will doesn't wait. Its scan fetches |
+//! | A scan that was paused while its node was down | Fetches before it continues |
+//! | `retained` and `topics` in the API | Fetch, or respond with 503 after 10 seconds. Instances have no API |
+//! | Presence, Sparkplug births, quotas of tenants | Read topics below `$`, which are complete |
+//! | Deletion of a tenant | Reads topics below `$`. Before the node has them, it fetches or fails |
+//! | Backups, adoption, handover | Read what the stores have. Regular nodes adopt what an instance lacks |
+//! | Limits, metrics and counts | Count the messages of the process |
 
 use std::pin::Pin;
 use std::task::Context;

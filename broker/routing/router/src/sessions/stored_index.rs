@@ -1,4 +1,7 @@
 //! Compact index that finds stored sessions by client ID and by topic, while they aren't loaded.
+//!
+//! Its keys are the hashes of client IDs, and of each filter's levels before the first wildcard. It is built while
+//! another thread restores the retained messages.
 
 use std::hash::BuildHasher;
 

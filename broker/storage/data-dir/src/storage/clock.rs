@@ -1,4 +1,8 @@
 //! Continues the broker's clock from one process to the next. Decision 082 explains the design.
+//!
+//! A pause of up to 10 minutes is added to the clock. An idle store records its time every 5 minutes, so that its
+//! restart is such a pause. A longer one ages the earlier data after `clock_grace`, less any correction of the system
+//! clock.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,8 @@
 //! `sessions.copy`, from which a repair takes the sessions whose records are lost.
 //!
 //! The file consists of checksummed [`Records`]: the version of Dunlin, and then those of a [`SessionCopy`].
+//!
+//! Each start replaces the file, so that its session numbers never name another client.
 
 use std::fs;
 use std::io::{self, BufWriter, ErrorKind, Write};

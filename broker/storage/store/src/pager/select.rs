@@ -1,4 +1,7 @@
 //! Loads the messages that a declared queue chooses from its backlog, and moves loaded messages back into the backlog.
+//!
+//! To take messages out of a page, the store splits it with bit masks, and rewrites no payload. Before store format 5,
+//! a queue only looks as far as its share of the memory.
 
 use std::ops::Range;
 use std::sync::Arc;

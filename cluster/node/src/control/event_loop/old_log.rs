@@ -3,6 +3,8 @@
 //! Such a log refuses this node's `Up` proposal, so the node serves no clients and proposes no commands. Members that
 //! are down, or whose store has failed over, can't declare newer versions. So the leader raises the version without
 //! their consent.
+//!
+//! A node stops instead if a node of the previous release is connected, which couldn't read the entry `ForceVersion`.
 
 use std::time::{Duration, Instant};
 

@@ -3,6 +3,9 @@
 //! A node is *quiet* if it has been idle for some seconds, and only heartbeats and leases pass through its thread. It then
 //! postpones its ticks, and runs them when it wakes, before it handles any event. So Raft counts the same ticks as on a
 //! busy node. Activity anywhere in the process ends the sleep.
+//!
+//! The leader sleeps until its next heartbeat, and a follower until one is overdue. A missing link, a late renewal or a
+//! lease below 5 seconds prevents this.
 
 use std::sync::mpsc::RecvTimeoutError;
 use std::task::Waker;

@@ -1,4 +1,8 @@
 //! Retained messages of stores that no node serves, which come from their replicas (decision 087).
+//!
+//! If no node has all messages and a store is unserved, a node with a current replica reads only the retained messages
+//! from it, and then *covers* the store. Other nodes compare with that node, and cover the store too. A replica is left
+//! to the takeover if it is damaged, or if its end mark doesn't show that it is complete.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

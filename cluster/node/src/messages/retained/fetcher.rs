@@ -1,4 +1,7 @@
 //! Fetches the retained messages that readers wait for from a node that has all (decision 097).
+//!
+//! A request has up to 512 filters, a response about 64 KiB, and four requests are in flight. Another node is asked
+//! after 2 seconds.
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,8 @@
 //! Reliable transfer of retained messages to nodes that lack them, one page at a time.
+//!
+//! A node that adopts the messages of a lost store offers them to the regular nodes, and the tombstones also to
+//! instances. An unacknowledged message may have reached only this node, and no longer names the store whose instance
+//! would spread it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};

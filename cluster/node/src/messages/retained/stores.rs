@@ -1,4 +1,8 @@
 //! Keeps retained messages on disk when their session store is lost or about to be deleted.
+//!
+//! All nodes record the messages of a store that is deleted or stays unserved. The store of a removed node passes its
+//! messages to one other store first. A node with a full disk only records them once it has room, or if no other store
+//! can take them from a removed node.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;

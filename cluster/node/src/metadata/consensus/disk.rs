@@ -3,6 +3,11 @@
 //! A record contains either a hard state with new entries, or a part of a snapshot: its start with
 //! the metadata, a chunk, or its end. A snapshot without an end is ignored. New entries can lie between the chunks of a
 //! large snapshot, which is written in steps so that Raft keeps running.
+//!
+//! A snapshot is due when the log since the last one has outgrown that snapshot. It is encoded from a copy-on-write
+//! clone of the state. Up to 16 MiB, its steps are 100 ms apart, so that a client waits for few of their syncs. A node
+//! that installs a received snapshot or repairs its log writes all steps at once. A restarted node keeps its log, and
+//! only needs a snapshot if it has missed entries that the leader no longer has in memory.
 
 #[cfg(test)]
 mod tests;

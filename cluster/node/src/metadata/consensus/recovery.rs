@@ -6,6 +6,17 @@
 //! | Votes or campaigns | All voters have reported their logs, and none is better than the candidate's |
 //!
 //! Decision 080 explains why this is safe.
+//!
+//! A log is in doubt if it is damaged, shortened or copied, or lacks an entry that a heartbeat names. The file
+//! `outdated` records this until the node has applied a newly requested commit index.
+//!
+//! A node that follows a leader retracts its confirmations, and doesn't vote in that term. If the leader ignores the
+//! retraction, the node causes an election after 3 seconds. Without a leader, it adopts the highest term of all voters.
+//! A sole voter asks all members, and a learner with a better log leads until the voter has it. A sole member starts a
+//! new log.
+//!
+//! An invalid write behind the end mark causes doubt for at most 5 seconds. It was only confirmed if the mark has also
+//! missed an update, and a cluster must survive a power failure from which one machine doesn't return.
 
 use std::collections::BTreeMap;
 

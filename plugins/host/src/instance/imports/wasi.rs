@@ -3,6 +3,14 @@
 //! Plugins get clocks, random numbers, and output that goes to the log. They get no arguments,
 //! variables, files or sockets, so grants remain their only way out. All functions are available in
 //! every phase, because language runtimes use them while they start.
+//!
+//! Each interface is defined once, and wasmtime links it for all versions 0.2.x. Every other WASI function that a
+//! component imports is a trap. Nearly all of those are methods of files and sockets.
+//!
+//! Random numbers need no grant, because runtimes seed their hash tables with them. The host can't interrupt a plugin
+//! during a function of the host, so writes, random bytes and lists of pollables have small limits. A fault contains
+//! the plugin's standard error only in test cases, because other faults become reasons for refusals, and plugins may
+//! print secrets.
 
 mod cli;
 mod clocks;

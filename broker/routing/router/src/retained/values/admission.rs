@@ -1,4 +1,8 @@
 //! Checks of the limits for retained messages.
+//!
+//! While this process lacks messages, one for an unknown topic may be a replacement, so it is accepted until the
+//! process is over `limits.memory`. If it is refused, the topic is only cleared at `limits.retained_bytes`, as on a
+//! complete node. Such a topic can be cleared until the tombstones reach what clearing all topics would give.
 
 use dunlin_session::{Message, MessageParts};
 use dunlin_topic::TopicName;
