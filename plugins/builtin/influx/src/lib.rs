@@ -1,5 +1,5 @@
 //! Connector that writes messages to InfluxDB 1, 2 or 3 or to VictoriaMetrics, as line protocol over
-//! HTTP. It cannot receive messages. `broker/docs/guides/influx.md` describes the configuration.
+//! HTTP. It cannot receive messages. `broker/docs/reference/plugins/influx.md` describes the configuration.
 //!
 //! This file divides batches into requests. `point` converts messages, `response` interprets the
 //! answers of the `endpoint`, and `delivery` finds the points that a server refuses.

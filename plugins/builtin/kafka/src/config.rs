@@ -1,4 +1,4 @@
-//! Configuration of the plugin. `broker/docs/guides/kafka.md` and `schema.json` describe the options.
+//! Configuration of the plugin. `broker/docs/reference/plugins/kafka.md` and `schema.json` describe the options.
 
 use std::{collections::BTreeMap, time::Duration};
 
