@@ -43,7 +43,7 @@ queues: [] # work queues, such as [{ name: jobs, topics: ["jobs/#"], max_bytes: 
 streams: [] # stored history, such as [{ name: history, topics: ["sensors/#"], max_age: 7d }]
 
 # Your own plugins, as images from `dunlin plugin package`. Each needs an entry with its name in config.plugins or
-# config.connectors, without `path`. See operate/kubernetes-plugins.md.
+# config.connectors, without `path`. See operate/kubernetes-settings.md#plugins.
 pluginImages: {} # such as { auth: "registry.example/auth@sha256:DIGEST" }
 
 config: {} # keys from `dunlin config reference`, such as { limits: { packet_size: 256 KiB } }

@@ -29,7 +29,7 @@ groups:
           summary: "The disk of {{ $labels.instance }} is stalled"
           description: >-
             Writes or syncs keep taking more than a second. Check the volume and its I/O limits. See "Slow disks" in the
-            manual (operate/slow-disks.md).
+            manual (operate/storage.md#slow-disks).
       - alert: DunlinFilesDamaged
         expr: dunlin_scrub_damaged_files{job="dunlin"} > 0
         for: 5m
@@ -37,7 +37,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has damaged files that are not repaired"
           description: >-
-            Start all nodes that are down, and run `dunlin store scrub`. See "Scrubbing" in the manual (operate/scrub.md).
+            Start all nodes that are down, and run `dunlin store scrub`. See "Scrubbing" in the manual (operate/damage.md#scrubbing).
       - alert: DunlinDiskUnreliable
         expr: >-
           increase(dunlin_scrub_repaired_files_total{job="dunlin"}[1h]) > 0
