@@ -1,11 +1,12 @@
-//! Rules for the structure of the source code: within a crate, files never import each other in a
-//! cycle, and some names stay in their own files.
+//! Rules for the structure of the source code: crates use only what their folder allows, the files of a crate never
+//! import each other in a cycle, and some names stay in their own files.
 
+mod groups;
 mod imports;
 mod source;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use imports::Imports;
 use source::Crate;
@@ -13,16 +14,9 @@ use source::Crate;
 /// Reads all crates of the workspace.
 fn crates() -> Vec<Crate> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let mut folders: Vec<PathBuf> = ["broker", "cluster", "plugins", "benches"]
+    let crates: Vec<Crate> = groups::packages()
         .iter()
-        .flat_map(|group| std::fs::read_dir(root.join(group)).expect("a folder"))
-        .map(|entry| entry.expect("an entry").path())
-        .chain([root.join("sdk")])
-        .filter(|folder| folder.join("Cargo.toml").exists())
-        .collect();
-    folders.sort();
-    let crates: Vec<Crate> = folders
-        .iter()
+        .map(|package| root.join(&package.folder))
         .flat_map(|folder| ["src/lib.rs", "src/main.rs"].map(|file| folder.join(file)))
         .filter(|file| file.exists())
         .map(|file| Crate::read(&root, &file))
