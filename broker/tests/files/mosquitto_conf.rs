@@ -122,3 +122,22 @@ fn check_warns_about_users_without_patterns() {
         "{warnings}"
     );
 }
+
+#[test]
+fn an_sqlite_store_is_refused_with_advice() {
+    let directory = tempfile::tempdir().expect("temporary directory");
+    for name in ["mosquitto.sqlite3", "mosquitto.db"] {
+        let header = b"SQLite format 3\0\x10\0\x02\x02\0";
+        fs::write(directory.path().join(name), header).expect("write file");
+        let output = Command::new(binary())
+            .args(["import-mosquitto", name])
+            .current_dir(&directory)
+            .output()
+            .expect("start process");
+        assert!(!output.status.success());
+        let error = String::from_utf8(output.stderr).expect("UTF-8 text");
+        let cause = format!("{name} is an SQLite database");
+        assert!(error.contains(&cause), "{error}");
+        assert!(error.contains("mosquitto.md#versions"), "{error}");
+    }
+}

@@ -10,11 +10,18 @@ use std::collections::BTreeMap;
 /// First bytes of every `mosquitto.db`.
 pub const MAGIC: &[u8; 15] = b"\x00\xb5\x00mosquitto db";
 
+/// First bytes of every SQLite database, such as the `mosquitto.sqlite3` of Mosquitto 2.1.
+const SQLITE_MAGIC: &[u8] = b"SQLite format 3\0";
+
 /// Reason why a mosquitto.db cannot be read. The message continues a sentence that begins with the file's name.
 #[derive(Debug, thiserror::Error)]
 pub enum DatabaseError {
     #[error("is not a mosquitto.db")]
     Format,
+    #[error(
+        "is an SQLite database, and Mosquitto's SQLite store can't be imported; see start/migrate-from-mosquitto.md#versions in the manual"
+    )]
+    Sqlite,
     #[error(
         "has the unsupported version {0}; start and stop Mosquitto 2.0 with it to convert it to version 6"
     )]
@@ -95,11 +102,23 @@ pub enum DeliveryState {
     AwaitingPubrel,
 }
 
+/// Checks that a file is not Mosquitto's SQLite store.
+///
+/// # Errors
+/// The file is an SQLite database.
+pub fn refuse_sqlite(file: &[u8]) -> Result<(), DatabaseError> {
+    if file.starts_with(SQLITE_MAGIC) {
+        return Err(DatabaseError::Sqlite);
+    }
+    Ok(())
+}
+
 /// Parses a `mosquitto.db`.
 ///
 /// # Errors
 /// The file is damaged or has an unsupported version. The error suggests a fix.
 pub fn read(file: &[u8]) -> Result<Database<'_>, DatabaseError> {
+    refuse_sqlite(file)?;
     let header = file.strip_prefix(MAGIC).ok_or(DatabaseError::Format)?;
     let mut rest = ByteReader(header);
     let version = rest.skip(4).and_then(|()| rest.u32());
@@ -309,5 +328,11 @@ mod tests {
             .to_string();
         assert!(error.contains("version 3; start and stop"), "{error}");
         assert!(read(b"# mosquitto.conf").is_err());
+    }
+
+    #[test]
+    fn an_sqlite_store_is_recognized() {
+        let error = read(b"SQLite format 3\0\x10\0").expect_err("not a mosquitto.db");
+        assert!(matches!(error, DatabaseError::Sqlite), "{error}");
     }
 }

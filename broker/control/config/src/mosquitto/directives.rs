@@ -3,7 +3,7 @@
 //! Each file contains the directives for one part of the configuration, with the functions for those
 //! that need more than setting one key.
 
-mod access;
+pub(super) mod access;
 mod bridge;
 mod broker;
 mod directive;

@@ -3,7 +3,7 @@
 use dunlin_auth::is_invisible;
 
 use super::arguments::{ArgumentKind, MISSING_VALUE, parse_value};
-use super::directives::{self, Directive, Treatment, persistence};
+use super::directives::{self, Directive, Treatment, access, persistence};
 use super::lines::Line;
 use super::translation::finish::finish;
 use super::translation::{Scope, Translation};
@@ -27,6 +27,7 @@ pub fn translate(lines: &[Line], ports: &[u16]) -> RawConfig {
             translation.report_error(line, text);
         }
     }
+    access::finish(&mut translation, lines);
     persistence::finish(&mut translation, lines);
     finish(translation, ports)
 }

@@ -43,6 +43,8 @@ pub struct Translation {
     pub retain_available: Option<Node>,
     /// Mosquitto plugins loaded by the lines converted so far.
     pub plugins: Vec<BuiltInPlugin>,
+    /// Error message for the latest line that loads a plugin, if that line was refused.
+    pub plugin_refusal: Option<&'static str>,
     /// Last line with the directive `persistence_file`.
     pub persistence_file: Option<Line>,
 }
@@ -53,10 +55,19 @@ pub struct BuiltInPlugin {
     /// Name by which `plugin_use` refers to the plugin. Plugins without a name apply to all
     /// listeners or, with `per_listener_settings`, to the listener above the line.
     pub name: Option<String>,
+    /// Line that loads the plugin, if its directive is `global_plugin`.
+    pub global_line: Option<Line>,
     /// Configuration key that replaces the plugin.
     pub key: &'static str,
     /// Password or ACL file of the plugin.
     pub file: Option<Node>,
+}
+
+impl BuiltInPlugin {
+    /// Returns Mosquitto's directive for the same kind of file: `password_file` or `acl_file`.
+    pub fn directive(&self) -> &'static str {
+        self.key.trim_start_matches("access.")
+    }
 }
 
 impl Translation {
@@ -73,6 +84,7 @@ impl Translation {
             first_access_line: None,
             retain_available: None,
             plugins: Vec::new(),
+            plugin_refusal: None,
             persistence_file: None,
         }
     }
@@ -178,6 +190,11 @@ impl Translation {
     /// refuse a later change of its scope.
     pub fn note_access_line(&mut self, line: &Line) {
         self.first_access_line.get_or_insert_with(|| line.clone());
+    }
+
+    /// Returns whether access settings apply only to the listener above them.
+    pub fn is_per_listener(&self) -> bool {
+        self.per_listener
     }
 
     /// Sets whether access settings apply only to the listener above them.

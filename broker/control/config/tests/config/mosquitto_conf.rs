@@ -4,6 +4,7 @@ mod defaults;
 mod errors;
 mod includes;
 mod listeners;
+mod plugins;
 mod settings;
 
 use std::fs;

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use dunlin_auth::DecodedText;
 use dunlin_config::load;
 use dunlin_config::mosquitto::stored_state::{BridgeSession, StoredState};
-use dunlin_config::mosquitto::{dynamic_security, lines};
+use dunlin_config::mosquitto::{database, dynamic_security, lines};
 use dunlin_config::print::to_toml_with_addresses;
 use dunlin_config::schema::text_file::describe_read_error;
 use dunlin_process::logging::log_warnings_to_stderr;
@@ -58,6 +58,7 @@ fn import_text(file: &Path) -> Result<String> {
     let bytes = fs::read(file)
         .map_err(|error| describe_read_error(&error))
         .context(file.display())?;
+    database::refuse_sqlite(&bytes).map_err(|why| format_err!("{} {why}", file.display()))?;
     let decoded = DecodedText::decode(&bytes);
     let decoded = decoded
         .with_context(|| format!("{}: is not a text file; save it as UTF-8", file.display()))?;

@@ -23,6 +23,17 @@ const DYNAMIC_SECURITY_UNSUPPORTED: &str = "dynamic security is not supported; r
 /// Error message for directives that load or configure mosquitto-go-auth.
 const GO_AUTH_UNSUPPORTED: &str = "mosquitto-go-auth is not supported; remove it and use the plugin auth-postgres or auth-redis, \
      see guides/database-users.md in the manual";
+/// Error message for directives that load or configure Mosquitto's plugin persist-sqlite.
+const SQLITE_UNSUPPORTED: &str = "Mosquitto's SQLite store can't be imported; replace the plugin and its options with \
+     `persistence true`, and see start/migrate-from-mosquitto.md#versions in the manual";
+/// Error message for directives that load or configure Mosquitto's plugin sparkplug-aware.
+const SPARKPLUG_UNSUPPORTED: &str = "Mosquitto's Sparkplug plugin is not supported; remove it and use the plugin sparkplug, see \
+     guides/sparkplug.md in the manual";
+/// Error message for a password or ACL file plugin whose option is missing.
+const MISSING_FILE: &str = "has no file; add plugin_opt_password_file or plugin_opt_acl_file";
+
+/// Options of Mosquitto's plugin persist-sqlite.
+const SQLITE_OPTIONS: &[&str] = &["db_file", "flush_period", "page_size", "sync"];
 
 /// Prefixes of the options of mosquitto-go-auth that the guide to its replacements covers.
 const GO_AUTH_OPTIONS: &[&str] = &[
@@ -78,7 +89,7 @@ pub const DIRECTIVES: &[Directive] = table! {
         "plugin_opt_*" => Handler(refuse_option),
     }
     Global {
-        "global_plugin" => Handler(refuse_global_plugin),
+        "global_plugin" => Handler(translate_global_plugin),
     }
     Listener {
         "listener_allow_anonymous" => Key("access.allow_anonymous", Bool),
@@ -92,6 +103,38 @@ pub const DIRECTIVES: &[Directive] = table! {
     }
 };
 
+/// Refuses each `global_plugin` that isn't equivalent to a single file for all listeners. Call it after all `lines` were
+/// processed.
+///
+/// Mosquitto asks a global plugin in addition to the other files of a listener. In Dunlin, one file would replace the other,
+/// which could allow what the replaced one denies.
+pub fn finish(translation: &mut Translation, lines: &[Line]) {
+    let plugins = std::mem::take(&mut translation.plugins);
+    for plugin in &plugins {
+        let Some(line) = &plugin.global_line else {
+            continue;
+        };
+        let directive = plugin.directive();
+        let of_same_kind = plugins.iter().filter(|other| other.key == plugin.key);
+        let has_other_file =
+            of_same_kind.count() > 1 || lines.iter().any(|other| other.name == directive);
+        if translation.is_per_listener() {
+            let text = format!(
+                "can't be combined with `per_listener_settings true`; remove it and its option, and give each listener \
+                 one {directive}"
+            );
+            translation.report_error(line, text);
+        } else if has_other_file {
+            let text = format!(
+                "can't be combined with another {directive}; merge the files, and load only the result"
+            );
+            translation.report_error(line, text);
+        } else if plugin.file.is_none() {
+            translation.report_error(line, MISSING_FILE);
+        }
+    }
+}
+
 /// Handles Mosquitto's directive `per_listener_settings true | false`. Must precede all lines whose
 /// meaning it changes.
 fn per_listener_settings(translation: &mut Translation, line: &Line) -> Result<(), String> {
@@ -100,66 +143,83 @@ fn per_listener_settings(translation: &mut Translation, line: &Line) -> Result<(
 
 /// Handles Mosquitto's directives `plugin file` and `auth_plugin file`.
 fn translate_plugin(translation: &mut Translation, line: &Line) -> Result<(), String> {
-    load_built_in(translation, None, &line.argument)
+    let plugin = find_built_in(translation, &line.argument)?;
+    translation.plugins.push(plugin);
+    Ok(())
 }
 
-/// Refuses Mosquitto's directive `global_plugin file`.
-fn refuse_global_plugin(_: &mut Translation, line: &Line) -> Result<(), String> {
-    Err(unsupported_message(FilePath::new(&line.argument)).into())
+/// Handles Mosquitto's directive `global_plugin file`. Without `per_listener_settings`, it means the same as `plugin`.
+fn translate_global_plugin(translation: &mut Translation, line: &Line) -> Result<(), String> {
+    let mut plugin = find_built_in(translation, &line.argument)?;
+    plugin.global_line = Some(line.clone());
+    translation.plugins.push(plugin);
+    Ok(())
 }
 
 /// Handles Mosquitto's directive `plugin_load name file`.
 fn translate_plugin_load(translation: &mut Translation, line: &Line) -> Result<(), String> {
     let named = line.argument.split_once([' ', '\t']);
     let (name, file) = named.ok_or("needs a name and a file")?;
-    load_built_in(translation, Some(name.into()), file.trim())
+    let mut plugin = find_built_in(translation, file.trim())?;
+    plugin.name = Some(name.into());
+    translation.plugins.push(plugin);
+    Ok(())
 }
 
 /// Refuses Mosquitto's directives `auth_opt_NAME value` and `plugin_opt_NAME value`.
-fn refuse_option(_: &mut Translation, line: &Line) -> Result<(), String> {
+fn refuse_option(translation: &mut Translation, line: &Line) -> Result<(), String> {
     let (_, name) = line.name.split_once("_opt_").unwrap_or_default();
-    if GO_AUTH_OPTIONS.iter().any(|start| name.starts_with(start)) {
-        Err(GO_AUTH_UNSUPPORTED.into())
-    } else {
-        Err(PLUGINS_UNSUPPORTED.into())
-    }
+    let message = match translation.plugin_refusal {
+        Some(message) if message != PLUGINS_UNSUPPORTED => message,
+        // The operator may have removed only the line that loads the plugin.
+        None if SQLITE_OPTIONS.contains(&name) => SQLITE_UNSUPPORTED,
+        _ if GO_AUTH_OPTIONS.iter().any(|start| name.starts_with(start)) => GO_AUTH_UNSUPPORTED,
+        _ => PLUGINS_UNSUPPORTED,
+    };
+    Err(message.into())
 }
 
 fn unsupported_message(plugin: &FilePath) -> &'static str {
-    if plugin.ends_with("mosquitto_dynamic_security.so") {
-        DYNAMIC_SECURITY_UNSUPPORTED
-    } else if plugin.to_string_lossy().ends_with("go-auth.so") {
-        GO_AUTH_UNSUPPORTED
-    } else {
-        PLUGINS_UNSUPPORTED
+    let name = plugin.file_stem().unwrap_or_default().to_string_lossy();
+    match &*name {
+        "mosquitto_dynamic_security" => DYNAMIC_SECURITY_UNSUPPORTED,
+        "mosquitto_persist_sqlite" => SQLITE_UNSUPPORTED,
+        "mosquitto_sparkplug_aware" => SPARKPLUG_UNSUPPORTED,
+        name if name.ends_with("go-auth") => GO_AUTH_UNSUPPORTED,
+        _ => PLUGINS_UNSUPPORTED,
     }
 }
 
-fn load_built_in(
-    translation: &mut Translation,
-    name: Option<String>,
-    file: &str,
-) -> Result<(), String> {
-    let wanted = FilePath::new(file).file_name();
+/// Returns the replacement for the plugin in `file`. Remembers a refusal, which also applies to the options below the line.
+fn find_built_in(translation: &mut Translation, file: &str) -> Result<BuiltInPlugin, &'static str> {
+    let file = FilePath::new(file);
     let built_in = BUILT_IN
         .iter()
-        .find(|(plugin, _)| wanted == Some(plugin.as_ref()));
-    let (_, key) = built_in.ok_or_else(|| unsupported_message(FilePath::new(file)))?;
-    translation.plugins.push(BuiltInPlugin {
-        name,
+        .find(|(plugin, _)| file.file_name() == Some(plugin.as_ref()));
+    let Some((_, key)) = built_in else {
+        let message = unsupported_message(file);
+        translation.plugin_refusal = Some(message);
+        return Err(message);
+    };
+    translation.plugin_refusal = None;
+    Ok(BuiltInPlugin {
+        name: None,
+        global_line: None,
         key,
         file: None,
-    });
-    Ok(())
+    })
 }
 
 /// Handles Mosquitto's directives `plugin_opt_password_file file` and `plugin_opt_acl_file file`.
 fn plugin_file_option(translation: &mut Translation, line: &Line) -> Result<(), String> {
-    let plugin = translation.plugins.last_mut().ok_or(PLUGINS_UNSUPPORTED)?;
+    let plugin = translation
+        .plugins
+        .last_mut()
+        .filter(|plugin| line.name.ends_with(plugin.directive()))
+        .ok_or(PLUGINS_UNSUPPORTED)?;
     let file = line.node(Value::Text(line.argument.clone()));
-    if plugin.name.is_some() {
-        plugin.file = Some(file);
-    } else {
+    plugin.file = Some(file.clone());
+    if plugin.name.is_none() {
         let key = plugin.key;
         translation.table(Security, line)?.set(key, file);
     }
@@ -175,7 +235,7 @@ fn plugin_use(translation: &mut Translation, line: &Line) -> Result<(), String> 
         .find(wanted)
         .ok_or(PLUGINS_UNSUPPORTED)?;
     let (key, file) = (plugin.key, plugin.file.clone());
-    let file = file.ok_or("has no file; add plugin_opt_password_file or plugin_opt_acl_file")?;
+    let file = file.ok_or(MISSING_FILE)?;
     translation.listener_for(line).set(key, file);
     Ok(())
 }
