@@ -4,6 +4,7 @@ pub(crate) mod acl;
 pub(crate) mod auth;
 pub(crate) mod auth_convert;
 pub(crate) mod breaker;
+mod breakers;
 pub(crate) mod bridge;
 pub(crate) mod bridge_convert;
 pub(crate) mod client;

@@ -14,8 +14,9 @@ use crate::{
     },
     fault::{Fault, FaultKind},
     instance::world,
+    plugin::breakers::Caller,
     plugin::client::{ClientView, MAX_USER_PROPERTIES, user_properties},
-    plugin::plugin_core::{Caller, GuestError, PluginCore, TimeLimit},
+    plugin::plugin_core::{GuestError, PluginCore, TimeLimit},
     qos::contract_qos,
 };
 

@@ -21,8 +21,9 @@ use crate::{
     instance::state::InstanceState,
     instance::world,
     plugin::auth_convert::{CheckedOutcome, RequestView, check_outcome},
+    plugin::breakers::Caller,
     plugin::client_breakers::Login,
-    plugin::plugin_core::{Caller, GuestError, PluginCore, PluginError, TimeLimit},
+    plugin::plugin_core::{GuestError, PluginCore, PluginError, TimeLimit},
 };
 
 /// Number of times that a plugin may answer `continue` in one enhanced authentication. Plugins keep

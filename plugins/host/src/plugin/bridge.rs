@@ -12,8 +12,9 @@ use crate::{
     instance::sparkplug_payloads::SparkplugPayloads,
     instance::state::InstanceState,
     instance::world,
+    plugin::breakers::Caller,
     plugin::bridge_convert::{MessageView, convert_output, guest_bytes},
-    plugin::plugin_core::{Caller, GuestError, PluginCore, PluginError, TimeLimit},
+    plugin::plugin_core::{GuestError, PluginCore, PluginError, TimeLimit},
 };
 
 /// Plugin that changes, adds or drops messages of a bridge (WIT world `bridge-plugin`).

@@ -16,8 +16,9 @@ use crate::{
     component::manifest::TopicSet,
     fault::{Fault, FaultKind, shorten},
     instance::{sparkplug_payloads::SparkplugPayloads, state::InstanceState, world},
+    plugin::breakers::Caller,
     plugin::client::{ClientView, MAX_USER_PROPERTIES, user_properties},
-    plugin::plugin_core::{Caller, GuestError, PluginCore, PluginError, TimeLimit},
+    plugin::plugin_core::{GuestError, PluginCore, PluginError, TimeLimit},
     qos::contract_qos,
 };
 

@@ -5,7 +5,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use dunlin_auth::Principal;
 use dunlin_metrics::HistogramSnapshot;
 use dunlin_plugin_services::{Cancellation, MetricValue, RateLimiter, Response};
 use tracing::warn;
@@ -19,9 +18,7 @@ use crate::{
         Instance, InstanceFactory, World, context::PluginContext, pool::Pool, state::InstanceState,
         ticker::Ticker,
     },
-    plugin::breaker::{Admission, Breaker},
-    plugin::client_breakers::{ClientBreakers, ClientFault, Login},
-    plugin::tenant_breakers::TenantBreakers,
+    plugin::breakers::{Breakers, Caller, logged_id},
 };
 
 /// Loaded plugin, with everything that plugins of all classes have in common. `W` is its WIT world.
@@ -34,11 +31,7 @@ pub(crate) struct PluginCore<W: World> {
     /// Configuration of the plugin as JSON text.
     config: String,
     pool: Pool<W>,
-    /// Breaker for all calls that belong to no tenant.
-    breaker: Breaker,
-    tenant_breakers: TenantBreakers,
-    client_breakers: ClientBreakers,
-    login_breakers: ClientBreakers,
+    breakers: Breakers,
     faults: FaultCounts,
     fault_log: RateLimiter,
 }
@@ -68,8 +61,8 @@ pub struct PluginStatus {
     /// `true` if the component was compiled while the plugin was loaded, `false` if its machine
     /// code came from the cache.
     pub was_compiled: bool,
-    /// State of the circuit breakers, without those of single clients: open if one is open, and
-    /// closed if all are closed.
+    /// State of the circuit breakers, without those of single client IDs: open if one is open or a login
+    /// is paused, and closed if all are closed.
     pub breaker_state: BreakerState,
     /// Tenants for which the plugin is paused, sorted by name.
     pub paused_tenants: Vec<String>,
@@ -94,27 +87,6 @@ pub struct PluginStatus {
     pub busy_time: Duration,
     /// Histogram of call durations.
     pub call_durations: HistogramSnapshot,
-}
-
-/// Origin of a call, which selects its circuit breakers. The default is the broker itself.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Caller<'c> {
-    pub(crate) client_id: Option<&'c str>,
-    pub(crate) login: Option<Login<'c>>,
-    pub(crate) tenant: Option<&'c str>,
-}
-
-impl<'c> Caller<'c> {
-    /// Identifies an authenticated client, by its client ID, login and tenant, as the origin of a
-    /// plugin call.
-    pub(crate) fn of(principal: &'c Principal) -> Self {
-        let address = principal.details().and_then(|details| details.address);
-        Caller {
-            client_id: Some(principal.client_id()),
-            login: Login::new(principal.username(), address),
-            tenant: principal.tenant(),
-        }
-    }
 }
 
 /// Reason why a plugin returned no valid answer.
@@ -200,16 +172,13 @@ impl<W: World> PluginCore<W> {
         let first = factory.create(&ticker, &context, &limits, &config, None)?;
         Ok(PluginCore {
             pool: Pool::new(limits.instances, first),
+            breakers: Breakers::new(&context.name),
             ticker,
             context,
             limits,
             component,
             factory,
             config,
-            breaker: Breaker::default(),
-            tenant_breakers: TenantBreakers::default(),
-            client_breakers: ClientBreakers::default(),
-            login_breakers: ClientBreakers::default(),
             faults: FaultCounts::default(),
             fault_log: RateLimiter::new(),
         })
@@ -224,7 +193,7 @@ impl<W: World> PluginCore<W> {
         ask: impl FnOnce(&mut Store<InstanceState>, &W::Guest) -> Result<T, GuestError>,
     ) -> TimedAnswer<T> {
         let called_at = Instant::now();
-        let Some(admissions) = self.admit(caller, called_at) else {
+        let Some(admissions) = self.breakers.admit(caller, called_at) else {
             return TimedAnswer {
                 answer: Err(PluginError::BreakerOpen),
                 cpu_time: Duration::ZERO,
@@ -233,154 +202,20 @@ impl<W: World> PluginCore<W> {
         let (answer, cpu_time) = self.call_instance(caller.client_id, called_at, time, ask);
         let answer = answer.map_err(|fault| time.mark_oversized_if_request_was_large(fault));
         match &answer {
-            Ok(_) => {
-                match caller.tenant {
-                    Some(tenant) => self
-                        .tenant_breakers
-                        .record_success(tenant, admissions.shared),
-                    None => self.breaker.record_success(admissions.shared),
-                }
-                if let Some((client_id, admission)) = admissions.client {
-                    self.client_breakers.record_success(client_id, admission);
-                }
-                if let Some((login, admission)) = admissions.login {
-                    self.login_breakers.record_success(login, admission);
-                }
-            }
+            Ok(_) => self.breakers.record_success(admissions),
             Err(fault) => {
                 self.record_fault(fault, caller.client_id);
-                self.update_breakers(fault.kind, caller.tenant, admissions);
+                self.breakers.record_failure(
+                    fault.kind,
+                    admissions,
+                    &self.fault_log,
+                    Instant::now(),
+                );
             }
         }
         TimedAnswer {
             answer: answer.map_err(PluginError::Fault),
             cpu_time,
-        }
-    }
-
-    /// Asks the circuit breakers whether a call may run. Asks the client's breaker first, so that a
-    /// paused client doesn't use up the probe of the shared breaker.
-    fn admit<'c>(&self, caller: Caller<'c>, now: Instant) -> Option<CircuitBreakerAdmissions<'c>> {
-        let client = match caller.client_id {
-            Some(id) => Some((id, self.client_breakers.admit(id, now)?)),
-            None => None,
-        };
-        let login = match caller.login {
-            Some(login) => Some((login, self.login_breakers.admit(login, now)?)),
-            None => None,
-        };
-        let shared = match caller.tenant {
-            Some(tenant) => self.tenant_breakers.admit(tenant, now)?,
-            None => self.breaker.admit(now)?,
-        };
-        Some(CircuitBreakerAdmissions {
-            shared,
-            login,
-            client,
-        })
-    }
-
-    /// Counts a failed call for the circuit breakers, and logs if one of them opens.
-    fn update_breakers(
-        &self,
-        kind: FaultKind,
-        tenant: Option<&str>,
-        admissions: CircuitBreakerAdmissions<'_>,
-    ) {
-        if matches!(kind, FaultKind::Busy | FaultKind::Oversized) {
-            return;
-        }
-        let (plugin, now) = (&*self.context.name, Instant::now());
-        let mut is_first = true;
-        // A failure to create an instance doesn't count for the client's breaker, because no client
-        // can cause it.
-        let client = admissions.client.filter(|_| kind != FaultKind::Configure);
-        if let Some((client_id, admission)) = client {
-            let fault = self
-                .client_breakers
-                .record_failure(client_id, tenant, admission, now);
-            if let ClientFault::Paused(pause) = fault
-                && self.fault_log.try_acquire(now)
-            {
-                warn!(
-                    plugin,
-                    client_id = logged_id(client_id),
-                    "plugin keeps failing for a client, pausing calls for this client for {} s: \
-                     meanwhile, its requests to the plugin fail",
-                    pause.as_secs()
-                );
-            }
-            is_first = fault == ClientFault::First;
-        }
-        if let Some((login, admission)) = admissions.login
-            && kind != FaultKind::Configure
-            && (is_first || admission == Admission::Probe)
-        {
-            is_first = self.update_login_breaker(login, tenant, admission, now);
-        }
-        let counts_for_shared = is_first || admissions.shared == Admission::Probe;
-        let shared = counts_for_shared.then_some(admissions.shared);
-        if let Some(tenant) = tenant {
-            self.update_tenant_breaker(tenant, shared, now);
-        } else if let Some(admission) = shared
-            && let Some(pause) = self.breaker.record_failure(admission, now)
-        {
-            warn!(
-                plugin,
-                "plugin keeps failing, pausing calls for {} s: meanwhile, operations that need the plugin are handled \
-                 as if it had failed; access checks and filters for the clients of tenants continue",
-                pause.as_secs()
-            );
-        }
-    }
-
-    /// Counts a failed call for a login, and logs if this pauses the plugin. Returns whether it is the
-    /// first recent fault for the login.
-    fn update_login_breaker(
-        &self,
-        login: Login<'_>,
-        tenant: Option<&str>,
-        admission: Admission,
-        now: Instant,
-    ) -> bool {
-        let fault = self
-            .login_breakers
-            .record_failure(login, tenant, admission, now);
-        if let ClientFault::Paused(pause) = fault
-            && self.fault_log.try_acquire(now)
-        {
-            warn!(
-                plugin = &*self.context.name,
-                username = logged_id(login.username),
-                address = login.address.map(tracing::field::display),
-                "plugin keeps failing for a user at one address, pausing calls for these clients for {} s: \
-                 meanwhile, their requests to the plugin fail",
-                pause.as_secs()
-            );
-        }
-        fault == ClientFault::First
-    }
-
-    /// Counts a failed call for a tenant, and logs if this pauses the plugin.
-    fn update_tenant_breaker(&self, tenant: &str, admission: Option<Admission>, now: Instant) {
-        let plugin = &*self.context.name;
-        let fault = self.tenant_breakers.record_failure(tenant, admission, now);
-        if let Some(pause) = fault.pause {
-            warn!(
-                plugin,
-                tenant,
-                "plugin keeps failing for a tenant, pausing calls for this tenant for {} s: meanwhile, operations of \
-                 the tenant's clients that need the plugin (such as logins, access checks or message filtering) are \
-                 handled as if it had failed",
-                pause.as_secs()
-            );
-        }
-        if fault.exhausts_budget {
-            warn!(
-                plugin,
-                "plugin keeps failing for many tenants: for up to 1 s, it is not called for tenants whose latest call \
-                 failed, and their operations that need the plugin are handled as if it had failed again"
-            );
         }
     }
 
@@ -558,31 +393,20 @@ impl<W: World> PluginCore<W> {
 
     /// Returns whether a call that belongs to no tenant would be rejected now.
     pub(crate) fn rejects_calls(&self) -> bool {
-        self.breaker.rejects_calls(Instant::now())
+        self.breakers.rejects_calls(Instant::now())
     }
 
     pub(crate) fn status(&self) -> PluginStatus {
         let stats = self.pool.stats();
-        let outside_tenants = self.breaker.state();
-        let paused = self.tenant_breakers.paused(Instant::now());
-        let mut breaker_state = outside_tenants;
-        for (_, state) in &paused {
-            if breaker_state != BreakerState::Open {
-                breaker_state = *state;
-            }
-        }
-        // Behind a proxy, a whole fleet can have the same user name and address.
-        if self.login_breakers.has_paused(Instant::now()) {
-            breaker_state = BreakerState::Open;
-        }
+        let breakers = self.breakers.status(Instant::now());
         PluginStatus {
             version: self.component.manifest.version.clone(),
             sha256: self.component.sha256,
             class: W::CLASS,
             was_compiled: self.component.was_compiled,
-            breaker_state,
-            paused_tenants: paused.into_iter().map(|(name, _)| name).collect(),
-            is_paused_outside_tenants: outside_tenants != BreakerState::Closed,
+            breaker_state: breakers.state,
+            paused_tenants: breakers.paused_tenants,
+            is_paused_outside_tenants: breakers.is_paused_outside_tenants,
             key_set_failure: self.context.key_sets.fetch_failure(),
             calls: stats.call_durations.count(),
             busy_time: Duration::from_secs_f64(stats.call_durations.sum_seconds()),
@@ -594,25 +418,6 @@ impl<W: World> PluginCore<W> {
             metrics: self.context.metrics.snapshot(),
         }
     }
-}
-
-/// How each circuit breaker has let one plugin call through: as an ordinary call, or as a probe
-/// after a pause.
-struct CircuitBreakerAdmissions<'c> {
-    /// How the call was let through by the circuit breaker that several clients share: the breaker
-    /// of the caller's tenant, or the breaker for all calls that belong to no tenant.
-    shared: Admission,
-    /// Login of the client, and how the circuit breaker of that login has let the call through.
-    login: Option<(Login<'c>, Admission)>,
-    /// ID of the client that caused the call, and how that client's own circuit breaker has let the
-    /// call through.
-    client: Option<(&'c str, Admission)>,
-}
-
-/// Shortens a client ID or user name for the log.
-fn logged_id(client_id: &str) -> &str {
-    const MAX_BYTES: usize = 256;
-    &client_id[..client_id.floor_char_boundary(MAX_BYTES)]
 }
 
 /// Result of calling a plugin for a test case.
