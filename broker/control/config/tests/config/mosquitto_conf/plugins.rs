@@ -60,7 +60,7 @@ fn a_global_plugin_is_refused_if_its_file_would_not_apply_everywhere() {
         ),
         (
             format!("{GLOBAL_ACL}per_listener_settings true"),
-            "give each listener one acl_file",
+            "must come before plugin_opt_acl_file",
         ),
         (format!("{GLOBAL_ACL}acl_file b"), "another acl_file"),
         (format!("{GLOBAL_ACL}{named}"), "another acl_file"),
