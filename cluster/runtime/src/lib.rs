@@ -34,4 +34,4 @@ pub use metadata_preload::MetadataPreload;
 pub use view::{
     ClusterCommand, LocalNodeHealth, OtherNodesCapacity, Recovery, StartupWaitReason, leader_metric,
 };
-pub use wait_requests::{CopierCall, CopierRequests, WaitAnswer, WaitRequest};
+pub use wait_requests::{CopierCall, CopierRequests, WaitAnswer, WaitError, WaitRequest};

@@ -31,8 +31,26 @@ pub enum WaitRequest {
     Remove(String),
 }
 
-/// Body of the response to a [`WaitRequest`], or an error message for the operator.
-pub type WaitAnswer = Result<Value, String>;
+/// Reason why a [`WaitRequest`] has failed.
+#[derive(Debug, Serialize, Deserialize, thiserror::Error)]
+pub enum WaitError {
+    #[error("this node is still connecting to the cluster")]
+    Connecting,
+    #[error("this node is stopping")]
+    Stopping,
+    #[error(
+        "{0} is running or not yet marked as down, and a starting node can only remove lost nodes"
+    )]
+    NotLost(String),
+    #[error("the cluster has not responded in time, see `dunlin cluster status`")]
+    Timeout,
+    /// The removal has failed. Contains only the message, because the error may come from another process.
+    #[error("{0}")]
+    Removal(String),
+}
+
+/// Body of the response to a [`WaitRequest`], or the reason why there is none.
+pub type WaitAnswer = Result<Value, WaitError>;
 
 /// Operator request for the child process that fetches this node's store at startup, with the channel for the answer.
 pub type CopierCall = (WaitRequest, oneshot::Sender<WaitAnswer>);
@@ -48,7 +66,7 @@ impl WaitRequest {
         status: Option<dunlin_api::cluster::Cluster>,
         execute: impl AsyncFnOnce(ClusterCommand<'_>) -> Result<(), E>,
     ) -> WaitAnswer {
-        let status = status.ok_or("this node is stopping")?;
+        let status = status.ok_or(WaitError::Stopping)?;
         let WaitRequest::Remove(name) = self else {
             return Ok(json!(status));
         };
@@ -58,14 +76,11 @@ impl WaitRequest {
         if let Some(member) = members.find(|member| member.name == *name || member.id == *name)
             && (member.status != "down" || member.this || member.round_trip_us.is_some())
         {
-            return Err(format!(
-                "{name} is running or not yet marked as down, and a starting node can only remove lost nodes"
-            ));
+            return Err(WaitError::NotLost(name.clone()));
         }
         let removed = timeout(REMOVAL_TIMEOUT, execute(ClusterCommand::Remove(name))).await;
-        let removed = removed
-            .map_err(|_| "the cluster has not responded in time, see `dunlin cluster status`")?;
-        removed.map_err(|error| error.to_string())?;
+        let removed = removed.map_err(|_| WaitError::Timeout)?;
+        removed.map_err(|error| WaitError::Removal(error.to_string()))?;
         Ok(json!(Nothing {}))
     }
 }

@@ -358,13 +358,18 @@ impl Process {
             tenant_deletion::data(&broker)
                 .delete(erase_on_all_nodes)
                 .await
+                .map_err(|error| error.to_string())
         })
     }
 
     /// Runs this node's part of one pass of [`Process::delete_tenant`].
     pub fn erase_tenant(&self) -> Response<Result<TenantDeleted, String>> {
         let broker = self.broker.clone();
-        self.request(async move { tenant_deletion::erase(&broker).await })
+        self.request(async move {
+            tenant_deletion::erase(&broker)
+                .await
+                .map_err(|error| error.to_string())
+        })
     }
 
     /// Looks for data of the leaving tenant.

@@ -4,6 +4,7 @@ mod install;
 mod output;
 
 use std::ffi::OsString;
+use std::fmt::Display;
 use std::io::{self, Write};
 use std::panic::catch_unwind;
 use std::path::Path;
@@ -40,11 +41,11 @@ struct Job {
 ///
 /// # Errors
 /// The service manager has not started this process.
-pub fn run(
+pub fn run<E: Display + 'static>(
     log: &'static Path,
-    work: impl Fn() -> Result<(), String> + Send + Sync + std::panic::RefUnwindSafe + 'static,
+    work: impl Fn() -> Result<(), E> + Send + Sync + std::panic::RefUnwindSafe + 'static,
 ) -> io::Result<()> {
-    let work = Box::new(work);
+    let work = Box::new(move || work().map_err(|error| error.to_string()));
     JOB.get_or_init(|| Job { log, work });
     windows_service::service_dispatcher::start(NAME, call_run_job).map_err(into_io)
 }

@@ -4,7 +4,7 @@ pub(crate) mod authentication;
 mod certificate_username;
 mod combination;
 mod explanation;
-mod granted_rules;
+pub(crate) mod granted_rules;
 mod logins;
 mod plugin_names;
 mod sources;

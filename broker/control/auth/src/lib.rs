@@ -58,6 +58,7 @@ mod rules;
 mod tenancy;
 
 pub use access::authentication::{AuthExchange, AuthOutcome};
+pub use access::granted_rules::MountError;
 pub use access::{AccessPolicy, AllowAnonymous, CertificateUsername};
 pub use acl::{AclFile, AclRule, RuleAccess, RuleClients};
 pub use advice::{looks_like_all_users, mount_point_advice, placeholder_advice};
@@ -82,7 +83,7 @@ pub use password::{
     SaltPosition, UserList, delete_user, generate_password, hash_password, set_password,
 };
 pub use principal::{Principal, PrincipalDetails, SUPERUSER_ATTRIBUTE};
-pub use recheck::Recheck;
+pub use recheck::{InvalidRecheckInterval, Recheck};
 pub use request::{
     AccessRequest, AccessResponse, Action, Coverage, Decision, RequestedSubscription, Validity,
 };

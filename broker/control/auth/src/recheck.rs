@@ -18,6 +18,11 @@ pub struct Recheck {
     pub interval: Duration,
 }
 
+/// The `$recheck` attribute of a grant is not an interval.
+#[derive(Debug, thiserror::Error)]
+#[error("the attribute {ATTRIBUTE} must be a positive number of seconds")]
+pub struct InvalidRecheckInterval;
+
 impl Recheck {
     /// Records which plugin must check a client's login again periodically, by appending `plugin` to the grant's
     /// `$recheck` attribute. That attribute contains the interval in seconds. Does nothing if the grant lacks it.
@@ -27,13 +32,9 @@ impl Recheck {
     pub fn add_plugin_name_to_recheck_attribute(
         grant: &mut Grant,
         plugin: &str,
-    ) -> Result<(), String> {
+    ) -> Result<(), InvalidRecheckInterval> {
         for (_, value) in grant.attributes.iter_mut().filter(|it| it.0 == ATTRIBUTE) {
-            let Ok(seconds) = value.parse::<NonZeroU32>() else {
-                return Err(format!(
-                    "the attribute {ATTRIBUTE} must be a positive number of seconds"
-                ));
-            };
+            let seconds: NonZeroU32 = value.parse().map_err(|_| InvalidRecheckInterval)?;
             *value = format!("{seconds} {plugin}");
         }
         Ok(())

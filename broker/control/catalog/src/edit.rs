@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_api::feeds::Patch;
-use dunlin_auth::PasswordHash;
+use dunlin_auth::{InvalidHash, PasswordHash};
 use dunlin_config::parse_feed;
 use dunlin_queues::FeedId;
 use dunlin_topic::tenant;
@@ -95,6 +95,29 @@ pub enum EditError {
     /// The user, rule, queue or stream exists already, or a limit is reached.
     #[error("{0}")]
     Conflict(String),
+}
+
+/// Reason why a text is not the name of a user. The message continues a sentence that starts with "the name".
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NameError {
+    #[error("must have 1 to {MAX_NAME_BYTES} bytes")]
+    Length,
+    #[error("must not contain control characters")]
+    ControlCharacter,
+    #[error("must not begin or end with a space")]
+    OuterSpace,
+    #[error("must not be . or ..")]
+    DotSegment,
+}
+
+/// Reason why a text is not the password hash of a managed user. Contains no part of the text.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UserHashError {
+    #[error("must be a text of at most {MAX_HASH_BYTES} bytes")]
+    TooLong,
+    /// The message leaves out the advice, which only applies to password files.
+    #[error("{}", .0.problem())]
+    Malformed(InvalidHash),
 }
 
 impl Edit {
@@ -218,15 +241,15 @@ impl RuleRemoval {
 /// Checks the name of a new user.
 ///
 /// # Errors
-/// The name is invalid. The error text continues a sentence that starts with "the name".
-pub fn check_user_name(name: &str) -> Result<(), String> {
+/// The name is invalid.
+pub fn check_user_name(name: &str) -> Result<(), NameError> {
     check_name(name)?;
     if name.trim() != name {
-        return Err("must not begin or end with a space".into());
+        return Err(NameError::OuterSpace);
     }
     // Browsers remove these segments from the path of a request, so the dashboard could not delete such a user.
     if matches!(name, "." | "..") {
-        return Err("must not be . or ..".into());
+        return Err(NameError::DotSegment);
     }
     Ok(())
 }
@@ -234,16 +257,13 @@ pub fn check_user_name(name: &str) -> Result<(), String> {
 /// Checks the password hash of a user.
 ///
 /// # Errors
-/// The hash is invalid. The error contains no part of it.
-pub fn check_hash(hash: &str) -> Result<(), String> {
+/// The hash is invalid.
+pub fn check_hash(hash: &str) -> Result<(), UserHashError> {
     if hash.len() > MAX_HASH_BYTES {
-        return Err(format!("must be a text of at most {MAX_HASH_BYTES} bytes"));
+        return Err(UserHashError::TooLong);
     }
-    PasswordHash::parse(hash).map(drop).map_err(|problem| {
-        // Drop the part of the error after the semicolon, because its advice only applies to password files.
-        let problem = problem.to_string();
-        problem.split(';').next().unwrap_or_default().into()
-    })
+    PasswordHash::parse(hash).map_err(UserHashError::Malformed)?;
+    Ok(())
 }
 
 fn check_new_user(catalog: &Catalog, name: &str) -> Result<(), EditError> {
@@ -403,11 +423,11 @@ pub(crate) fn check_rule(rule: &RuleRecord) -> Result<(), String> {
     Err(format!("topic: {problem}"))
 }
 
-fn check_name(name: &str) -> Result<(), String> {
+fn check_name(name: &str) -> Result<(), NameError> {
     if name.is_empty() || name.len() > MAX_NAME_BYTES {
-        Err(format!("must have 1 to {MAX_NAME_BYTES} bytes"))
+        Err(NameError::Length)
     } else if name.contains(char::is_control) {
-        Err("must not contain control characters".into())
+        Err(NameError::ControlCharacter)
     } else {
         Ok(())
     }

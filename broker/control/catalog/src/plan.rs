@@ -12,11 +12,28 @@ use dunlin_queues::FeedId;
 use serde_json::{Value, json};
 
 use crate::catalog::Catalog;
-use crate::edit::{Edit, check_rule, create_rules};
+use crate::edit::{Edit, EditError, check_rule, create_rules};
 use crate::feeds::{self, FeedSettings};
 use crate::objects::{ACL, FeedChange, ObjectChanges, Objects, list_of};
 use crate::rules::{DEFAULT_DENY_TOPIC, RuleRecord, describe_rule};
 use crate::settings::Revision;
+
+/// Reason why a [`Plan`] can't be applied. The message names the object by its key in the settings.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PlanError {
+    /// A queue or stream can't be declared or changed.
+    #[error("{key}: {1}", key = key_of(.0))]
+    Feed(FeedId, EditError),
+    /// A new rule is invalid.
+    #[error("{ACL}: {rule:?}: {1}", rule = describe_rule(.0))]
+    InvalidRule(Box<RuleRecord>, EditError),
+    /// A new rule exists already, or a limit for rules is reached.
+    #[error("{ACL}: {0}")]
+    RuleConflict(EditError),
+    /// An object can't be removed.
+    #[error(transparent)]
+    Removal(EditError),
+}
 
 /// Objects that an operator asks for. The default changes nothing.
 #[derive(Clone, Default)]
@@ -161,20 +178,21 @@ impl Plan {
     /// Adds the change to a version that is being prepared.
     ///
     /// # Errors
-    /// An object is invalid, or a limit is reached. The text is for the operator.
-    pub fn apply_to(&self, next: &mut Catalog) -> Result<(), String> {
+    /// An object is invalid, or a limit is reached.
+    pub fn apply_to(&self, next: &mut Catalog) -> Result<(), PlanError> {
         for edit in &self.edits {
             edit.apply_to(next).map_err(|error| match edit {
-                Edit::SetFeed { id, .. } => format!("{}: {error}", key_of(id)),
-                _ => error.to_string(),
+                Edit::SetFeed { id, .. } => PlanError::Feed(id.clone(), error),
+                _ => PlanError::Removal(error),
             })?;
         }
         // The errors of `create_rules` don't name the rule.
         for rule in &self.changes.added_rules {
-            check_rule(rule)
-                .map_err(|error| format!("{ACL}: {:?}: {error}", describe_rule(rule)))?;
+            check_rule(rule).map_err(|error| {
+                PlanError::InvalidRule(Box::new(rule.clone()), EditError::Invalid(error))
+            })?;
         }
-        create_rules(next, &self.changes.added_rules).map_err(|error| format!("{ACL}: {error}"))
+        create_rules(next, &self.changes.added_rules).map_err(PlanError::RuleConflict)
     }
 
     fn set_feed(&mut self, id: &FeedId, old: Option<&FeedSettings>, new: &FeedSettings) {

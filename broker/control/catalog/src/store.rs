@@ -8,6 +8,7 @@
 //! record of tenants, and all other changes except bans and sign-ins visit all sessions, in the background.
 
 use std::cell::{Cell, RefCell};
+use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,10 +32,10 @@ const CONFLICT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of invalid records that are logged for one version.
 const MAX_LOGGED_PROBLEMS: usize = 10;
 
-/// Storage of the catalog on the disk of this node. Errors are messages for the operator.
+/// Storage of the catalog on the disk of this node.
 pub trait LocalLog {
-    /// Makes `catalog` durable. After an error, the previous one is still stored.
-    fn save(&self, catalog: Catalog) -> LocalFuture<'_, Result<(), String>>;
+    /// Makes `catalog` durable. After an error, the previous one is still stored. The error names the file.
+    fn save(&self, catalog: Catalog) -> LocalFuture<'_, io::Result<()>>;
 
     /// Keeps the stored catalog for the operator, because the next one doesn't continue it.
     fn set_aside(&self) -> LocalFuture<'_, ()>;
@@ -264,7 +265,7 @@ impl CatalogStore {
             local
                 .save(next.clone())
                 .await
-                .map_err(CommitError::Storage)?;
+                .map_err(|error| CommitError::Storage(error.to_string()))?;
             self.install(&next, false);
         }
         Ok(())
@@ -375,7 +376,7 @@ impl CatalogStore {
                 && !has_failed
             {
                 tracing::warn!(
-                    error,
+                    error = error.to_string(),
                     "cannot write the managed users and rules to this node's access.json, retrying; they are in \
                      effect, and are stored in the cluster's metadata log"
                 );

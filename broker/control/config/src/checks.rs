@@ -38,7 +38,7 @@ pub fn check(config: &Config, checker: &mut Checker<'_>) {
         }
     }
     if let Err(problem) = config.opentelemetry.traces_url() {
-        checker.report_error("opentelemetry.endpoint", problem);
+        checker.report_error("opentelemetry.endpoint", &problem.to_string());
     }
 }
 

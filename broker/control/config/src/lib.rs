@@ -74,7 +74,7 @@ pub use sections::listener::{
 pub use sections::logging::{LogDestination, LogFormat, LogLevel, LoggingConfig};
 pub use sections::managed::ManagedConfig;
 pub use sections::oidc::{OidcConfig, OidcRole};
-pub use sections::opentelemetry::{OpenTelemetryConfig, OtlpProtocol};
+pub use sections::opentelemetry::{InvalidEndpoint, OpenTelemetryConfig, OtlpProtocol};
 pub use sections::outbound_proxy::OutboundProxyConfig;
 pub use sections::plugin::{KeySetConfig, OnFailure, PluginConfig, PluginGrants, PluginLimits};
 pub use sections::plugin_tls::PluginTls;
@@ -88,7 +88,7 @@ pub use crate::remote_systems::connector::ConnectorConfig;
 pub use crate::remote_systems::mqtt::{
     BridgeConfig, BridgeDirection, BridgeStart, BridgeTls, BridgeTopic,
 };
-pub use crate::remote_systems::webhook::WebhookConfig;
+pub use crate::remote_systems::webhook::{PreviewError, WebhookConfig};
 pub use crate::schema::address::ListenAddress;
 pub use crate::schema::collection::{Auto, Override};
 pub use crate::schema::diagnostic::{Diagnostic, InvalidConfig};

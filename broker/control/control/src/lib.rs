@@ -34,7 +34,7 @@ pub use readiness::{Readiness, ReadinessChecks, keep_checking};
 pub use review::{ReviewCompletion, SessionReview};
 pub use session_terms::SessionTerms;
 pub use start::{LOST_NODES_DELAY, StartOptions, StartSteps, start_node};
-pub use tenant_data::TenantData;
+pub use tenant_data::{DeleteError, EraseError, TenantData};
 pub use uploads::{
     MAX_UPLOAD_BYTES, Peers, UploadStore, fetch_uploads, files_lack_majority, serve_uploads,
 };

@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use dunlin_api::tenants::{DeletedMessages, TenantDeleted};
 use dunlin_codec::{Qos, ReasonCode};
-use dunlin_queues::{FeedId, Feeds};
+use dunlin_queues::{FeedId, Feeds, ManageError};
 use dunlin_router::{Dispatch, Publication, Revocation, Router, Session, revoke_if};
-use dunlin_topic::{TopicFilter, TopicName, tenant};
+use dunlin_topic::{TopicError, TopicFilter, TopicName, tenant};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -30,7 +30,6 @@ const PAUSE_BETWEEN_PASSES: Duration = Duration::from_millis(300);
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// Interval of the checks whether all sessions have ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const DISK_TIMEOUT_ERROR: &str = "timeout while writing to data_dir";
 /// Name of the entry in `queues_and_streams` with which a node reports that it still has messages for other nodes.
 /// Unlike a new field, an entry also makes a requesting node of release 0.4.0 repeat the pass.
 const UNDELIVERED: &str = "the queues between nodes";
@@ -41,6 +40,38 @@ pub struct TenantData<'a> {
     pub router: &'a Router,
     pub dispatch: &'a RefCell<Dispatch>,
     pub feeds: &'a Feeds,
+}
+
+/// Reason why the deletion of a tenant is incomplete. `E` is the error of a request to all nodes.
+#[derive(Debug, thiserror::Error)]
+pub enum DeleteError<E> {
+    #[error("{0}")]
+    Node(E),
+    #[error(transparent)]
+    Erase(#[from] EraseError),
+    #[error("messages are still on their way to another node")]
+    Undelivered,
+    #[error(
+        "new messages keep arriving on its topics, from a bridge, a plugin or a client outside the tenants"
+    )]
+    NewMessages,
+}
+
+/// Reason why this node cannot finish its step in the deletion of a tenant.
+#[derive(Debug, thiserror::Error)]
+pub enum EraseError {
+    #[error("{0} sessions have not ended yet")]
+    SessionsRemain(u64),
+    #[error("{0}: {1}")]
+    Feed(FeedId, ManageError),
+    #[error("this node is still copying retained messages from other nodes")]
+    CopyingRetained,
+    #[error("another node has not confirmed the deletion of retained messages")]
+    RetainedUnconfirmed,
+    #[error(transparent)]
+    Topic(#[from] TopicError),
+    #[error("timeout while writing to data_dir")]
+    DiskTimeout,
 }
 
 /// Result of one deletion pass over all nodes.
@@ -56,19 +87,21 @@ impl TenantData<'_> {
     ///
     /// # Errors
     /// A node has failed or doesn't take its messages, or new messages keep arriving.
-    pub async fn delete(
+    pub async fn delete<E>(
         &self,
-        erase_on_all_nodes: impl AsyncFn() -> Result<Vec<TenantDeleted>, String>,
-    ) -> Result<TenantDeleted, String> {
-        let first = self.complete_pass(erase_on_all_nodes().await?).await?;
+        erase_on_all_nodes: impl AsyncFn() -> Result<Vec<TenantDeleted>, E>,
+    ) -> Result<TenantDeleted, DeleteError<E>> {
+        let parts = erase_on_all_nodes().await.map_err(DeleteError::Node)?;
+        let first = self.complete_pass(parts).await?;
         let mut total = first.found;
         let mut was_delivered = first.is_delivered;
         let mut has_timed_out = !first.is_delivered;
         for _ in 1..MAX_PASSES {
             sleep(PAUSE_BETWEEN_PASSES).await;
+            let parts = erase_on_all_nodes().await.map_err(DeleteError::Node)?;
             // Don't count the messages that repeated passes find in queues and streams. Most are not the tenant's data,
             // but the disconnect events and empty retained messages that the previous pass has caused.
-            let pass = self.complete_pass(erase_on_all_nodes().await?).await?;
+            let pass = self.complete_pass(parts).await?;
             total.sessions += pass.found.sessions;
             total.retained_messages += pass.found.retained_messages;
             // An empty pass only counts after a complete delivery, because it misses messages that are on their way.
@@ -78,13 +111,13 @@ impl TenantData<'_> {
             if !pass.is_delivered {
                 // The operator waits, so only one delivery may time out.
                 if has_timed_out {
-                    return Err("messages are still on their way to another node".into());
+                    return Err(DeleteError::Undelivered);
                 }
                 has_timed_out = true;
             }
             was_delivered = pass.is_delivered;
         }
-        Err("new messages keep arriving on its topics, from a bridge, a plugin or a client outside the tenants".into())
+        Err(DeleteError::NewMessages)
     }
 
     /// Ends the sessions on this node, deletes the messages in its queues and streams, and waits until the other nodes
@@ -92,7 +125,7 @@ impl TenantData<'_> {
     ///
     /// # Errors
     /// A session doesn't end, or a queue or stream stays unavailable.
-    pub async fn erase_on_this_node(&self) -> Result<TenantDeleted, String> {
+    pub async fn erase_on_this_node(&self) -> Result<TenantDeleted, EraseError> {
         // One deadline for all steps, so that this node replies while the requesting node still waits.
         let deadline = Instant::now() + TIMEOUT;
         let sessions = self.end_sessions(deadline).await?;
@@ -116,17 +149,17 @@ impl TenantData<'_> {
     ///
     /// # Errors
     /// The disk is too slow.
-    pub async fn commit(&self) -> Result<(), String> {
+    pub async fn commit(&self) -> Result<(), EraseError> {
         let committed = self
             .router
             .commit_now(self.router.last_recorded_log_position());
         timeout(TIMEOUT, committed)
             .await
-            .map_err(|_| DISK_TIMEOUT_ERROR.into())
+            .map_err(|_| EraseError::DiskTimeout)
     }
 
     /// Adds up the results of all nodes, and deletes what belongs to no single node.
-    async fn complete_pass(&self, parts: Vec<TenantDeleted>) -> Result<Pass, String> {
+    async fn complete_pass(&self, parts: Vec<TenantDeleted>) -> Result<Pass, EraseError> {
         let mut total = TenantDeleted::default();
         let mut feeds = BTreeMap::<String, u64>::new();
         for part in parts {
@@ -179,12 +212,12 @@ impl TenantData<'_> {
         &self,
         ids: &[FeedId],
         deadline: Instant,
-    ) -> Result<Vec<DeletedMessages>, String> {
+    ) -> Result<Vec<DeletedMessages>, EraseError> {
         let counts = self
             .feeds
             .delete_messages_of_tenant(ids, self.name, deadline)
             .await
-            .map_err(|(id, error)| format!("{id}: {error}"))?;
+            .map_err(|(id, error)| EraseError::Feed(id, error))?;
         let deleted = counts.into_iter().map(|(id, messages)| DeletedMessages {
             name: id.to_string(),
             messages,
@@ -193,13 +226,13 @@ impl TenantData<'_> {
     }
 
     /// Clears the retained messages of the tenant on all nodes, and returns their number.
-    async fn clear_retained_messages(&self) -> Result<u64, String> {
+    async fn clear_retained_messages(&self) -> Result<u64, EraseError> {
         // Scan the topics of all tenants, because no narrower filter matches all topics that start with `$tenant/NAME:$`.
         let filter = format!("{}#", tenant::PREFIX);
-        let filter = TopicFilter::new(&filter).map_err(|error| error.to_string())?;
+        let filter = TopicFilter::new(&filter)?;
         if let Some(fetch) = self.router.fetch_retained(filter) {
             let fetched = timeout(TIMEOUT, fetch).await;
-            fetched.map_err(|_| "this node is still copying retained messages from other nodes")?;
+            fetched.map_err(|_| EraseError::CopyingRetained)?;
         }
         let mut cleared = 0;
         let mut from = None;
@@ -221,15 +254,14 @@ impl TenantData<'_> {
         self.dispatch.borrow_mut().flush();
         if let Some(acks) = acks {
             let confirmed = timeout(TIMEOUT, acks.wait()).await;
-            confirmed
-                .map_err(|_| "another node has not confirmed the deletion of retained messages")?;
+            confirmed.map_err(|_| EraseError::RetainedUnconfirmed)?;
         }
         self.commit().await?;
         Ok(cleared)
     }
 
     /// Ends the sessions of the tenant without their wills, and returns their number.
-    async fn end_sessions(&self, deadline: Instant) -> Result<u64, String> {
+    async fn end_sessions(&self, deadline: Instant) -> Result<u64, EraseError> {
         let router = self.router;
         let mut ended = 0;
         loop {
@@ -253,15 +285,15 @@ impl TenantData<'_> {
                 return Ok(ended);
             }
             if Instant::now() >= deadline {
-                return Err(format!("{left} sessions have not ended yet"));
+                return Err(EraseError::SessionsRemain(left));
             }
             sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Clears a retained message. Publishes with QoS 0, so that a full queue cannot refuse the empty message.
-    async fn clear(&self, topic: &str) -> Result<(), String> {
-        let topic = TopicName::new_bounded(topic, usize::MAX).map_err(|error| error.to_string())?;
+    async fn clear(&self, topic: &str) -> Result<(), EraseError> {
+        let topic = TopicName::new_bounded(topic, usize::MAX)?;
         let deadline = Instant::now() + TIMEOUT;
         while Instant::now() < deadline {
             let empty = Publication::from_server(topic, Qos::AtMostOnce, true, &[]);
@@ -273,7 +305,7 @@ impl TenantData<'_> {
             }
             sleep(POLL_INTERVAL).await;
         }
-        Err(DISK_TIMEOUT_ERROR.into())
+        Err(EraseError::DiskTimeout)
     }
 }
 

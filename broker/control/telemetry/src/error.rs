@@ -7,7 +7,7 @@ use dunlin_net::client::TlsConfigError;
 #[derive(Debug, thiserror::Error)]
 pub enum TelemetryError {
     #[error("opentelemetry.endpoint: {0}")]
-    Endpoint(&'static str),
+    Endpoint(dunlin_config::InvalidEndpoint),
     #[error("opentelemetry.authorities: {0}")]
     Authorities(#[from] TlsConfigError),
     #[error("opentelemetry.headers.{0}: {1}")]

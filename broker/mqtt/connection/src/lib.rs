@@ -64,7 +64,9 @@ pub mod topic_history;
 mod will_rules;
 mod worker;
 
-pub use admission::bans::{Ban, BanList, BanRules, BanTarget, MAX_BANS, TooManyBans};
+pub use admission::bans::{
+    Ban, BanList, BanRules, BanTarget, InvalidBanTarget, MAX_BANS, TooManyBans,
+};
 pub use admission::{Admission, AdmissionError, AdmissionLimits, Admissions, ListenerAdmissions};
 pub use client::incidents::{TAKEOVER_EVENT, THROTTLED_EVENT};
 pub use client::publish_check::{PermittedPublish, RefusedPublish, check_publish};

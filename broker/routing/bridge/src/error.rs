@@ -11,7 +11,7 @@ pub enum SettingsError {
     #[error("{0}")]
     Invalid(&'static str),
     #[error("dead_letter_topic is invalid: it {0}")]
-    DeadLetterTopic(&'static str),
+    DeadLetterTopic(InvalidDeadLetterTopic),
     #[error("topic {0:?}: {1}")]
     Topic(String, TopicError),
     #[error("address {0:?} is not host:port")]
@@ -23,6 +23,15 @@ pub enum SettingsError {
     /// The HTTP requests of a webhook cannot be built from its URL, headers, templates or CA certificates.
     #[error("{0}")]
     Request(String),
+}
+
+/// Reason why dead letters cannot be published on a topic.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidDeadLetterTopic {
+    #[error("needs a topic name without wildcards, such as \"dead-letters/cloud\"")]
+    NotAName,
+    #[error("must not begin with $SYS/, which is reserved for the broker")]
+    Reserved,
 }
 
 /// Reason why a message cannot be passed on.

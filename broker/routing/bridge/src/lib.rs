@@ -50,7 +50,7 @@ pub use connector::plugin::{
 pub use connector::settings::{ConnectorSettings, PluginSlot};
 pub use dunlin_codec::{PropertiesBuf, Qos, Version};
 pub use dunlin_net::client::TlsSettings;
-pub use error::{MessageError, SettingsError};
+pub use error::{InvalidDeadLetterTopic, MessageError, SettingsError};
 pub use mqtt::settings::{BridgeSettings, StartMode};
 pub use session::dead_letters::check_dead_letter_topic;
 pub use system::blocking::{BlockingMessage, SkipOutcome};

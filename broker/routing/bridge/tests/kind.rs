@@ -57,15 +57,15 @@ struct Shelf {
 
 impl BatchProtocol for Shelf {
     type Request = Vec<String>;
+    type Error = std::string::FromUtf8Error;
 
     fn address(&self) -> String {
         "memory".into()
     }
 
-    fn encode(&mut self, messages: &[TransitMessage]) -> Result<Vec<String>, String> {
+    fn encode(&mut self, messages: &[TransitMessage]) -> Result<Vec<String>, Self::Error> {
         let payloads = messages.iter().map(|message| message.payload.clone());
-        let texts: Result<_, _> = payloads.map(String::from_utf8).collect();
-        texts.map_err(|error| error.to_string())
+        payloads.map(String::from_utf8).collect()
     }
 
     fn send(&mut self, request: &Vec<String>) -> PendingOutcome {

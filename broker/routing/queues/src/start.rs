@@ -53,17 +53,13 @@ impl Starts {
     /// Checks that the starts make sense for a stream with this number of partitions.
     ///
     /// # Errors
-    /// Returns the cause and the fix.
-    pub fn check(&self, partitions: u16) -> Result<(), &'static str> {
+    /// One offset is given for several partitions, or a partition doesn't exist.
+    pub fn check(&self, partitions: u16) -> Result<(), InvalidStart> {
         if partitions > 1 && matches!(self.common, Start::Offset(1..)) {
-            return Err(
-                "each partition of this stream has its own offsets: append PARTITION:OFFSET to a start for the others, as in `earliest,0:17,3:42`",
-            );
+            return Err(InvalidStart::SINGLE_OFFSET);
         }
         if self.offsets.keys().any(|index| *index >= partitions) {
-            return Err(
-                "the start names a partition that this stream doesn't have: the first one is 0",
-            );
+            return Err(InvalidStart::UNKNOWN_PARTITION);
         }
         Ok(())
     }
@@ -97,7 +93,7 @@ impl FromStr for Starts {
     }
 }
 
-/// Text that is not a [`Start`]. Contains the cause and the fix.
+/// Text that is not a [`Start`], or a start that doesn't fit its stream. Contains the cause and the fix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidStart(pub &'static str);
@@ -106,6 +102,11 @@ impl InvalidStart {
     const OFFSETS: Self = Self(
         "after the start in a stream, each comma must be followed by PARTITION:OFFSET, as in `earliest,0:17,3:42`",
     );
+    const SINGLE_OFFSET: Self = Self(
+        "each partition of this stream has its own offsets: append PARTITION:OFFSET to a start for the others, as in `earliest,0:17,3:42`",
+    );
+    const UNKNOWN_PARTITION: Self =
+        Self("the start names a partition that this stream doesn't have: the first one is 0");
     const UNKNOWN: Self = Self(
         "the start in a stream must be `earliest`, `latest`, `last`, a time ago such as `1h`, \
                                `offset:N`, a date or time such as `2026-01-01` or `2026-01-01T12:00:00Z`, or microseconds \

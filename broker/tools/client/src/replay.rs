@@ -9,6 +9,8 @@ use dunlin_topic::{TopicFilter, TopicName};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+use crate::Failure;
+
 /// User Property with the offset of a message in its stream.
 const OFFSET_PROPERTY: &str = "offset";
 
@@ -57,8 +59,8 @@ impl Replay {
     pub fn new(
         options: &ReplayOptions,
         filters: &[String],
-        find_stream: impl Fn(&str) -> Result<String, String>,
-    ) -> Result<Self, String> {
+        find_stream: impl Fn(&str) -> Result<String, Failure>,
+    ) -> Result<Self, Failure> {
         let reading = |stream, filter| StreamSubscription {
             stream,
             filter,
@@ -73,9 +75,9 @@ impl Replay {
                 .iter()
                 .any(|it| filter.starts_with(it))
             {
-                return Err(format!(
+                return Err(Failure::new(format!(
                     "--since and --stream need a plain topic filter, not {filter}"
-                ));
+                )));
             }
             let stream = options
                 .stream

@@ -89,7 +89,7 @@ impl Subscribe {
     /// If the connection or all subscriptions fail, or the time limit of the option `-W` expires.
     pub fn run(
         self,
-        find_stream: impl Fn(StreamSearch<'_>) -> Result<String, String>,
+        find_stream: impl Fn(StreamSearch<'_>) -> Result<String, Failure>,
     ) -> Result<(), Failure> {
         let quiet = self.connect.quiet;
         self.subscribe(find_stream)
@@ -98,7 +98,7 @@ impl Subscribe {
 
     fn subscribe(
         mut self,
-        find_stream: impl Fn(StreamSearch<'_>) -> Result<String, String>,
+        find_stream: impl Fn(StreamSearch<'_>) -> Result<String, Failure>,
     ) -> Result<(), Failure> {
         let commands = ["connect", "subscribe", "unsubscribe", "will"];
         self.connect.properties.check(&commands)?;

@@ -44,7 +44,7 @@ use super::replication::receive_replica;
 use super::{commands, removal, repair, start, status, waiting};
 use crate::error::ClusterError;
 use crate::view::{LocalNodeHealth, StartupWaitReason};
-use crate::wait_requests::{WaitAnswer, WaitRequest};
+use crate::wait_requests::{WaitAnswer, WaitError, WaitRequest};
 
 /// Interval at which the copier checks whether the failback is complete. Clients wait meanwhile.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -144,7 +144,7 @@ async fn serve_parent(
 }
 
 async fn answer(member: Option<&Arc<Node>>, request: &WaitRequest) -> WaitAnswer {
-    let node = member.ok_or("this node is still connecting to the cluster")?;
+    let node = member.ok_or(WaitError::Connecting)?;
     let status = status::status(node, true).await;
     request
         .answer(status, async |command| {

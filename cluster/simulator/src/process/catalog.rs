@@ -124,7 +124,7 @@ struct SimulatedLog {
 }
 
 impl LocalLog for SimulatedLog {
-    fn save(&self, catalog: Catalog) -> LocalFuture<'_, Result<(), String>> {
+    fn save(&self, catalog: Catalog) -> LocalFuture<'_, io::Result<()>> {
         Box::pin(async move {
             let environment = &self.machine.environment;
             sleep(SAVE_TIME + self.machine.hardware.sync_time.get()).await;
@@ -137,7 +137,7 @@ impl LocalLog for SimulatedLog {
                 self.files.borrow_mut().compact();
             }
             self.disk.restart();
-            saved.map_err(|error| error.to_string())
+            saved
         })
     }
 

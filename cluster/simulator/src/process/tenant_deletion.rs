@@ -1,7 +1,7 @@
 //! The steps of the deletion of a tenant in a simulated process.
 
 use dunlin_api::tenants::TenantDeleted;
-use dunlin_control::TenantData;
+use dunlin_control::{EraseError, TenantData};
 use dunlin_topic::{TopicFilter, tenant};
 
 use super::broker::Broker;
@@ -18,7 +18,7 @@ pub fn data(broker: &Broker) -> TenantData<'_> {
 }
 
 /// Runs one node's part of a pass.
-pub async fn erase(broker: &Broker) -> Result<TenantDeleted, String> {
+pub async fn erase(broker: &Broker) -> Result<TenantDeleted, EraseError> {
     let data = data(broker);
     let deleted = data.erase_on_this_node().await?;
     data.commit().await?;

@@ -145,7 +145,7 @@ impl AuthPlugin {
                     let mut outcome = ask_with_cause(store, guest, &request, reply.as_ref())?;
                     if let CheckedOutcome::Granted(grant) = &mut outcome {
                         Recheck::add_plugin_name_to_recheck_attribute(grant, &core.context.name)
-                            .map_err(GuestError::InvalidAnswer)?;
+                            .map_err(|error| GuestError::InvalidAnswer(error.to_string()))?;
                     }
                     Ok(outcome)
                 });

@@ -164,8 +164,9 @@ fn validate(call: &Call, records: UserRecords) -> Answer<Hashes> {
     for (index, user) in records.users.into_iter().enumerate() {
         let invalid =
             |field, what: &str| reply::bad_request(&format!("users[{index}].{field}: {what}"));
-        check_user_name(&user.name).map_err(|what| invalid("name", &what))?;
-        check_hash(&user.password_hash).map_err(|what| invalid("password_hash", &what))?;
+        check_user_name(&user.name).map_err(|what| invalid("name", &what.to_string()))?;
+        check_hash(&user.password_hash)
+            .map_err(|what| invalid("password_hash", &what.to_string()))?;
         own.check(&user.name)?;
         tenant_checks::check_hash_cost(&call.caller, &user.password_hash)
             .map_err(|what| invalid("password_hash", &what))?;

@@ -318,6 +318,7 @@ async fn new_hash(call: &Call, password: Option<Value>, given: Option<Value>) ->
     let problem = match (password, given) {
         (Some(password), None) => return hash(password).await,
         (None, Some(Value::String(text))) => match check_hash(&text)
+            .map_err(|error| error.to_string())
             .and_then(|()| tenant_checks::check_hash_cost(&call.caller, &text))
         {
             Ok(()) => return Ok(text),

@@ -145,7 +145,8 @@ fn merge_bans(answers: NodeReplies) -> Answer<Bans> {
 }
 
 async fn add(call: &Call, request: Request) -> Answer<BanSet> {
-    let target = BanTarget::parse(&request.kind, &request.value).map_err(reply::bad_request)?;
+    let target = BanTarget::parse(&request.kind, &request.value)
+        .map_err(|error| reply::bad_request(&error.to_string()))?;
     check_change(call, &target).await?;
     let admin = &call.admin;
     let forwarded = NodeRequest::post(&call.caller, "/api/v1/bans".into(), &json!(request));

@@ -156,7 +156,7 @@ async fn open(call: &Call, id: &FeedId) -> Answer<HistoryReader> {
         for positions in [&starts, &ends] {
             positions
                 .check(partitioning.count())
-                .map_err(reply::bad_request)?;
+                .map_err(|error| reply::bad_request(error.0))?;
         }
     }
     let now_ms = call.admin.router.system_ms();

@@ -60,7 +60,7 @@ pub async fn handle(
     let reply = match timeout(TIMEOUT, startup.ask_member(question)).await {
         Ok(answer) => match answer? {
             Ok(body) => reply::json(&body),
-            Err(error) => reply::conflict(&error),
+            Err(error) => reply::conflict(&error.to_string()),
         },
         Err(_) => reply::error(
             StatusCode::GATEWAY_TIMEOUT,

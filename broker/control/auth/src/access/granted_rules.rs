@@ -5,20 +5,31 @@ use std::sync::atomic::Ordering;
 use dunlin_topic::MountPoint;
 
 use super::AccessPolicy;
-use crate::{Grant, GrantedRules, mount_point_advice, placeholder_advice};
+use crate::{Grant, GrantedRules, InvalidFilter, mount_point_advice, placeholder_advice};
+
+/// Reason why the rules of a login can't be applied behind a mount point. Each variant starts with the mount point.
+#[derive(Debug, thiserror::Error)]
+pub enum MountError {
+    #[error(
+        "cannot apply the login's rules behind the mount point `{0}`: remove `%c` and `%u` from it"
+    )]
+    Placeholder(String),
+    #[error("cannot apply the login's rules behind the mount point `{0}`: {1}")]
+    Filter(String, InvalidFilter),
+}
 
 impl AccessPolicy {
     /// Adds a client's mount point to the rules of its grant if they are [relative](GrantedRules::is_relative). Logs the
     /// first rule that can't work, once for each policy.
     ///
     /// # Errors
-    /// The rules can't be applied behind this mount point, so the client must be refused. The text is for operators.
+    /// The rules can't be applied behind this mount point, so the client must be refused.
     pub fn mount_granted_rules(
         &self,
         grant: &mut Grant,
         mount_point: &MountPoint,
         client_id: &str,
-    ) -> Result<(), String> {
+    ) -> Result<(), MountError> {
         let Some(rules) = &mut grant.rules else {
             return Ok(());
         };
@@ -28,13 +39,11 @@ impl AccessPolicy {
             None => mount_point.as_str(),
         };
         if rules.is_relative() && !prefix.is_empty() {
-            let problem =
-                || format!("cannot apply the login's rules behind the mount point `{prefix}`");
             if prefix.contains("%c") || prefix.contains("%u") {
-                return Err(format!("{}: remove `%c` and `%u` from it", problem()));
+                return Err(MountError::Placeholder(prefix.into()));
             }
             let mounted = rules.with_mount_point(prefix, client_id);
-            *rules = mounted.map_err(|error| format!("{}: {error}", problem()))?;
+            *rules = mounted.map_err(|error| MountError::Filter(prefix.into(), error))?;
         }
         if !self.has_warned_of_granted_rule.load(Ordering::Relaxed)
             && let Some(advice) = advice_for(rules, prefix)
@@ -80,7 +89,10 @@ mod tests {
     use crate::Permission::{self, Deny, Read, ReadWrite, Write};
     use crate::{AccessRequest, Action, Decision, Principal, PrincipalDetails};
 
-    fn mounted(rules: &[(Permission, &str)], mount_point: &MountPoint) -> Result<Grant, String> {
+    fn mounted(
+        rules: &[(Permission, &str)],
+        mount_point: &MountPoint,
+    ) -> Result<Grant, MountError> {
         let mut grant = Grant {
             rules: GrantedRules::new_relative(rules.iter().copied()).ok(),
             ..Grant::default()

@@ -78,8 +78,8 @@ impl RemoteSystems {
         for (path, system) in self.iter() {
             check_name(system.name(), &earlier, &path, checker);
             let topic = system.dead_letter_topic();
-            if let Some(Err(text)) = topic.map(|topic| check_dead_letter_topic(topic)) {
-                checker.report_error(&format!("{path}.dead_letter_topic"), text);
+            if let Some(Err(error)) = topic.map(|topic| check_dead_letter_topic(topic)) {
+                checker.report_error(&format!("{path}.dead_letter_topic"), &error.to_string());
             }
             if let Err(error) = system.partitioning() {
                 checker.report_error(&format!("{path}.{}", error.key), &error.problem);

@@ -21,6 +21,7 @@ use crate::sections::feeds::InvalidFeed;
 use crate::sections::limits::WhenFull;
 
 pub use config::WebhookConfig;
+pub use preview::PreviewError;
 
 impl SystemConfig for WebhookConfig {
     fn kind(&self) -> &'static str {

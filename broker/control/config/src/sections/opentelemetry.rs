@@ -40,23 +40,31 @@ section! {
     }
 }
 
+/// Reason why `opentelemetry.endpoint` is not the URL of a collector. Doesn't contain the URL.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidEndpoint {
+    #[error("must be a URL without a query, such as \"http://localhost:4318\"")]
+    Malformed,
+    #[error("must not contain credentials; use opentelemetry.headers")]
+    Credentials,
+}
+
 impl OpenTelemetryConfig {
     /// Returns the URL to which traces are sent, or `None` if the export is disabled.
     ///
     /// # Errors
-    /// `endpoint` is not the URL of a collector. The error message doesn't contain the URL.
-    pub fn traces_url(&self) -> Result<Option<Uri>, &'static str> {
-        const EXPECTED: &str = "must be a URL without a query, such as \"http://localhost:4318\"";
+    /// `endpoint` is not the URL of a collector.
+    pub fn traces_url(&self) -> Result<Option<Uri>, InvalidEndpoint> {
         let Some(endpoint) = &self.endpoint else {
             return Ok(None);
         };
         let base = endpoint.trim_end_matches('/').trim_end_matches(TRACES_PATH);
         let url: Uri = format!("{base}{TRACES_PATH}")
             .parse()
-            .map_err(|_| EXPECTED)?;
-        let authority = url.authority().ok_or(EXPECTED)?;
+            .map_err(|_| InvalidEndpoint::Malformed)?;
+        let authority = url.authority().ok_or(InvalidEndpoint::Malformed)?;
         if authority.as_str().contains('@') {
-            return Err("must not contain credentials; use opentelemetry.headers");
+            return Err(InvalidEndpoint::Credentials);
         }
         let has_valid_port =
             authority.as_str() == authority.host() || url.port_u16().is_some_and(|port| port > 0);
@@ -67,7 +75,7 @@ impl OpenTelemetryConfig {
         if is_valid {
             Ok(Some(url))
         } else {
-            Err(EXPECTED)
+            Err(InvalidEndpoint::Malformed)
         }
     }
 }
@@ -76,7 +84,7 @@ impl OpenTelemetryConfig {
 mod tests {
     use super::*;
 
-    fn traces_url(endpoint: &str) -> Result<String, &'static str> {
+    fn traces_url(endpoint: &str) -> Result<String, InvalidEndpoint> {
         let config = OpenTelemetryConfig {
             endpoint: Some(endpoint.into()),
             ..Default::default()

@@ -164,7 +164,7 @@ impl DataDirLog {
 }
 
 impl LocalLog for DataDirLog {
-    fn save(&self, catalog: Catalog) -> LocalFuture<'_, Result<(), String>> {
+    fn save(&self, catalog: Catalog) -> LocalFuture<'_, io::Result<()>> {
         Box::pin(async move {
             let saved = self.run(|files| files.save(catalog)).await;
             if saved.is_ok() {
@@ -172,7 +172,10 @@ impl LocalLog for DataDirLog {
                 let files = self.files.clone();
                 spawn_blocking(move || files.lock().compact());
             }
-            saved.map_err(|error| format!("cannot write {}: {error}", self.path.display()))
+            saved.map_err(|error| {
+                let message = format!("cannot write {}: {error}", self.path.display());
+                io::Error::new(error.kind(), message)
+            })
         })
     }
 

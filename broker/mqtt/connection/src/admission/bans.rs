@@ -49,31 +49,44 @@ pub enum BanTarget {
     Device(Box<str>, IpAddr),
 }
 
+/// Reason why a kind and a value are not a [`BanTarget`]. The message starts with the invalid argument.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidBanTarget {
+    #[error("kind: must be client, user, address or device")]
+    UnknownKind,
+    #[error("value: missing")]
+    MissingValue,
+    #[error("value: not an IP address; example: 192.0.2.7")]
+    Address,
+    #[error("value: not a client ID with an address; example: pump@192.0.2.7")]
+    Device,
+}
+
 impl BanTarget {
     /// Parses the target of a ban, for example a `value` with the user name for the `kind` "user".
     ///
     /// # Errors
-    /// Returns a message that says which argument is invalid.
-    pub fn parse(kind: &str, value: &str) -> Result<Self, &'static str> {
+    /// The kind is unknown, or the value doesn't fit it.
+    pub fn parse(kind: &str, value: &str) -> Result<Self, InvalidBanTarget> {
         let address = |text: &str| {
             let address = text.strip_suffix(NETWORK_SUFFIX).unwrap_or(text).parse();
             address.map(|address: IpAddr| address.to_canonical())
         };
         match (kind, value) {
-            (_, "") => Err("value: missing"),
+            (_, "") => Err(InvalidBanTarget::MissingValue),
             ("client", id) => Ok(BanTarget::Client(id.into())),
             ("user", name) => Ok(BanTarget::User(name.into())),
             ("address", text) => address(text)
                 .map(BanTarget::Address)
-                .map_err(|_| "value: not an IP address; example: 192.0.2.7"),
+                .map_err(|_| InvalidBanTarget::Address),
             ("device", text) => text
                 .rsplit_once('@')
                 .and_then(|(id, from)| {
                     let network = network_of(address(from).ok()?);
                     Some(BanTarget::Device(id.into(), network))
                 })
-                .ok_or("value: not a client ID with an address; example: pump@192.0.2.7"),
-            _ => Err("kind: must be client, user, address or device"),
+                .ok_or(InvalidBanTarget::Device),
+            _ => Err(InvalidBanTarget::UnknownKind),
         }
     }
 

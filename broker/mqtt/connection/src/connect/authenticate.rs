@@ -466,8 +466,8 @@ fn mount_granted_rules(
 ) -> Result<(), Refusal> {
     let mount_point = &negotiated.options().mount_point;
     let mounted = access.mount_granted_rules(grant, mount_point, &request.client_id);
-    mounted.map_err(|details| Refusal {
-        details: Some(details),
+    mounted.map_err(|error| Refusal {
+        details: Some(error.to_string()),
         ..Refusal::new(negotiated, denial_failure(&Denial::NotAuthorized))
     })
 }

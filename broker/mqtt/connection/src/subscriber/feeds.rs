@@ -98,7 +98,7 @@ pub(super) fn check(
     {
         starts
             .check(stream.partitioning.count())
-            .map_err(|cause| (ReasonCode::TopicFilterInvalid, cause))?;
+            .map_err(|InvalidStart(cause)| (ReasonCode::TopicFilterInvalid, cause))?;
     }
     Ok(Some(Consumption { address, start }))
 }

@@ -140,7 +140,7 @@ impl<P: BatchProtocol> Lane<P> {
         messages.retain(|message| {
             let checked = shared.protocol.check(message);
             checked
-                .inspect_err(|error| shared.drop_or_dead_letter(now, message, error))
+                .inspect_err(|error| shared.drop_or_dead_letter(now, message, &error.to_string()))
                 .is_ok()
         });
         let mut starts = Vec::new();
@@ -163,7 +163,7 @@ impl<P: BatchProtocol> Lane<P> {
         }
         match shared.protocol.encode(&messages) {
             Ok(request) => self.batches.push_front(Batch { messages, request }),
-            Err(error) => self.on_rejected(shared, now, messages, &error, true),
+            Err(error) => self.on_rejected(shared, now, messages, &error.to_string(), true),
         }
     }
 

@@ -1,5 +1,6 @@
 //! Interface to the protocols of remote systems that receive messages in batches.
 
+use std::fmt::Display;
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -11,6 +12,8 @@ use crate::system::mapper::TransitMessage;
 pub trait BatchProtocol: Send + 'static {
     /// An encoded batch of messages. If its delivery fails, the same request is sent again.
     type Request: Send;
+    /// Reason why messages cannot be encoded, which is written to the log and to their dead letters.
+    type Error: Display;
 
     /// Returns the address of the remote system for the log, without secrets.
     fn address(&self) -> String;
@@ -19,7 +22,7 @@ pub trait BatchProtocol: Send + 'static {
     ///
     /// # Errors
     /// The message can never be sent. It is skipped, and the rest of its batch stays together.
-    fn check(&self, _message: &TransitMessage) -> Result<(), String> {
+    fn check(&self, _message: &TransitMessage) -> Result<(), Self::Error> {
         Ok(())
     }
 
@@ -32,7 +35,7 @@ pub trait BatchProtocol: Send + 'static {
     ///
     /// # Errors
     /// The messages cannot be encoded. The batch is split, and single messages that fail are skipped.
-    fn encode(&mut self, messages: &[TransitMessage]) -> Result<Self::Request, String>;
+    fn encode(&mut self, messages: &[TransitMessage]) -> Result<Self::Request, Self::Error>;
 
     /// Sends a request without blocking. At most [`concurrency`](crate::BatchSettings::concurrency) requests are open.
     /// Runs in a tokio runtime with I/O and time enabled.

@@ -20,6 +20,7 @@ use foldhash::fast::RandomState;
 
 use super::skip_log::SkipLog;
 use crate::client::connection::Connection;
+use crate::error::InvalidDeadLetterTopic;
 use crate::system::kind::{LogEvent, SystemId};
 use crate::system::life_cycle::Context;
 use crate::system::mapper::{MessageOrigin, TransitMessage};
@@ -57,11 +58,11 @@ const MAX_REASON_CHARS: usize = 1024;
 ///
 /// # Errors
 /// Clients can't publish on this topic.
-pub fn check_dead_letter_topic(topic: &str) -> Result<(), &'static str> {
+pub fn check_dead_letter_topic(topic: &str) -> Result<(), InvalidDeadLetterTopic> {
     if TopicName::new(topic).is_err() {
-        Err("needs a topic name without wildcards, such as \"dead-letters/cloud\"")
+        Err(InvalidDeadLetterTopic::NotAName)
     } else if topic.starts_with("$SYS/") {
-        Err("must not begin with $SYS/, which is reserved for the broker")
+        Err(InvalidDeadLetterTopic::Reserved)
     } else {
         Ok(())
     }

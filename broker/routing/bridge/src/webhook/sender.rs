@@ -80,6 +80,7 @@ impl HttpSender {
 
 impl BatchProtocol for HttpSender {
     type Request = Request;
+    type Error = String;
 
     /// Returns scheme, host and port of the web server.
     fn address(&self) -> String {

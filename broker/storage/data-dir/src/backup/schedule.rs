@@ -1,5 +1,6 @@
 //! Decides when a scheduled backup is due. It uses the monotonic clock, so changes of the system clock have no effect.
 
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -57,7 +58,7 @@ impl BackupSchedule {
     }
 
     /// Notes the result of an attempt of this node.
-    pub fn record_attempt(&mut self, result: Result<SavedBackup, String>, now: Instant) {
+    pub fn record_attempt(&mut self, result: Result<SavedBackup, impl Display>, now: Instant) {
         self.is_running = false;
         match result {
             Ok(backup) => {
@@ -70,7 +71,7 @@ impl BackupSchedule {
                 let doubled = self.failure.as_ref().map(|last| last.retry_delay * 2);
                 let retry_delay = doubled.unwrap_or(FIRST_RETRY_DELAY).min(MAX_RETRY_DELAY);
                 self.failure = Some(Failure {
-                    error,
+                    error: error.to_string(),
                     at: now,
                     retry_delay,
                 });
@@ -157,7 +158,7 @@ mod tests {
             ..BackupSchedule::default()
         };
         for delay in [10, 20, 40, 80, 160, 320, 640, 1280, 1800, 1800] {
-            schedule.record_attempt(Err("full".into()), now);
+            schedule.record_attempt(Err("full"), now);
             assert!(!schedule.is_retry_due(now + second * (delay - 1)));
             now += second * delay;
             assert!(schedule.is_retry_due(now));

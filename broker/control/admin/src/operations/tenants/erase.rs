@@ -11,7 +11,10 @@ use crate::context::Admin;
 pub async fn erase_tenant_on_this_node(admin: &Admin, name: &str) -> Result<TenantDeleted, String> {
     let data = data_of(admin, name);
     let bans = lift_bans(admin, name);
-    let mut deleted = data.erase_on_this_node().await?;
+    let mut deleted = data
+        .erase_on_this_node()
+        .await
+        .map_err(|error| error.to_string())?;
     deleted.bans = bans;
     admin.topic_history.forget_tenant(name);
     admin.router.metrics().incidents().forget(|incident| {
@@ -20,7 +23,7 @@ pub async fn erase_tenant_on_this_node(admin: &Admin, name: &str) -> Result<Tena
         incident.client_id.as_deref().and_then(tenant::of) == Some(name)
             || user.is_some_and(|user| is_user_of(admin, user, name))
     });
-    data.commit().await?;
+    data.commit().await.map_err(|error| error.to_string())?;
     if deleted.bans > 0 {
         admin
             .bans

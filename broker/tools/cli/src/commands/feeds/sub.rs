@@ -28,7 +28,7 @@ pub fn sub(options: SubOptions) -> Result<(), Failure> {
     };
     options
         .subscribe
-        .run(|search| find_stream(&api, search).map_err(|error| error.to_string()))
+        .run(|search| find_stream(&api, search).map_err(Failure::from))
 }
 
 /// Returns the stream that covers a filter. If several do, returns the one with the oldest message.

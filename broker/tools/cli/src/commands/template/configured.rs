@@ -11,7 +11,7 @@ use super::sample::Sample;
 use crate::arguments::ServeOptions;
 use crate::commands::api_lookup::installed_config;
 use crate::commands::output::{names, print_line};
-use crate::error::{Context, Error, Result, bail, format_err};
+use crate::error::{Context, Result, bail, format_err};
 
 /// Prints the request of a webhook.
 pub fn webhook(config: Option<&Path>, name: &str, sample: &Sample<'_>) -> Result<()> {
@@ -19,7 +19,7 @@ pub fn webhook(config: Option<&Path>, name: &str, sample: &Sample<'_>) -> Result
     let webhook = find_by_name(&systems.webhooks, "webhook", name, |it| &it.name)?;
     warn_about_route(&webhook.topics, webhook.map.as_deref(), sample);
     let message = sample.to_webhook_message(webhook.qos)?;
-    print_line(webhook.preview(&message).map_err(Error::new)?)
+    print_line(webhook.preview(&message)?)
 }
 
 /// Prints the result of each setting of a connector that contains placeholders.
