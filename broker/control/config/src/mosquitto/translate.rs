@@ -27,7 +27,7 @@ pub fn translate(lines: &[Line], ports: &[u16]) -> RawConfig {
             translation.report_error(line, text);
         }
     }
-    access::finish(&mut translation, lines);
+    access::finish(&mut translation);
     persistence::finish(&mut translation, lines);
     finish(translation, ports)
 }
@@ -53,10 +53,13 @@ fn set_key(
     translation: &mut Translation,
     line: &Line,
     directive: &Directive,
-    key: &str,
+    key: &'static str,
     argument: ArgumentKind,
 ) -> Result<(), String> {
     let node = line.node(parse_value(line, argument)?);
+    if access::is_file_key(key) {
+        translation.note_access_file(directive.scope, line, key, node.value.clone());
+    }
     let table = translation.table(directive.scope, line)?;
     let earlier = table.get_path(key).map(|earlier| earlier.origin.clone());
     if directive.is_default(line) {

@@ -43,6 +43,8 @@ pub struct Translation {
     pub retain_available: Option<Node>,
     /// Mosquitto plugins loaded by the lines converted so far.
     pub plugins: Vec<BuiltInPlugin>,
+    /// Password and ACL files of the lines converted so far.
+    pub access_files: Vec<AccessFile>,
     /// Error message for the latest line that loads a plugin, if that line was refused.
     pub plugin_refusal: Option<&'static str>,
     /// Last line with the directive `persistence_file`.
@@ -61,6 +63,16 @@ pub struct BuiltInPlugin {
     pub key: &'static str,
     /// Password or ACL file of the plugin.
     pub file: Option<Node>,
+}
+
+/// Password or ACL file that a line puts into effect.
+#[derive(Debug)]
+pub struct AccessFile {
+    pub line: Line,
+    pub key: &'static str,
+    pub file: Value,
+    /// Origin of the only listener that uses the file.
+    pub listener: Option<Origin>,
 }
 
 impl BuiltInPlugin {
@@ -84,6 +96,7 @@ impl Translation {
             first_access_line: None,
             retain_available: None,
             plugins: Vec::new(),
+            access_files: Vec::new(),
             plugin_refusal: None,
             persistence_file: None,
         }
@@ -190,6 +203,18 @@ impl Translation {
     /// refuse a later change of its scope.
     pub fn note_access_line(&mut self, line: &Line) {
         self.first_access_line.get_or_insert_with(|| line.clone());
+    }
+
+    /// Records that the line sets `key` to a password or ACL file.
+    pub fn note_access_file(&mut self, scope: Scope, line: &Line, key: &'static str, file: Value) {
+        let is_for_listener = scope == Scope::Listener || self.per_listener;
+        let listener = is_for_listener.then(|| self.listener_for(line).origin.clone());
+        self.access_files.push(AccessFile {
+            line: line.clone(),
+            key,
+            file,
+            listener,
+        });
     }
 
     /// Returns whether access settings apply only to the listener above them.

@@ -11,7 +11,7 @@ use super::directive::{Directive, Treatment, table};
 use super::listener::PSK_UNSUPPORTED;
 use crate::mosquitto::arguments::{ArgumentKind, parse_bool};
 use crate::mosquitto::lines::Line;
-use crate::mosquitto::translation::{BuiltInPlugin, Scope, Translation};
+use crate::mosquitto::translation::{AccessFile, BuiltInPlugin, Scope, Translation};
 use crate::schema::tree::Value;
 
 /// Error message for directives that load or configure Mosquitto plugins.
@@ -103,34 +103,48 @@ pub const DIRECTIVES: &[Directive] = table! {
     }
 };
 
-/// Refuses each `global_plugin` that isn't equivalent to a single file for all listeners. Call it after all `lines` were
-/// processed.
-///
-/// Mosquitto asks a global plugin in addition to the other files of a listener. In Dunlin, one file would replace the other,
-/// which could allow what the replaced one denies.
-pub fn finish(translation: &mut Translation, lines: &[Line]) {
-    let plugins = std::mem::take(&mut translation.plugins);
-    for plugin in &plugins {
+/// Returns whether a configuration key names a password or ACL file.
+pub fn is_file_key(key: &str) -> bool {
+    BUILT_IN.iter().any(|(_, file_key)| *file_key == key)
+}
+
+/// Refuses the plugins that aren't equivalent to one file per listener. Call it after all lines were processed.
+pub fn finish(translation: &mut Translation) {
+    refuse_second_files(translation);
+    for plugin in std::mem::take(&mut translation.plugins) {
         let Some(line) = &plugin.global_line else {
             continue;
         };
-        let directive = plugin.directive();
-        let of_same_kind = plugins.iter().filter(|other| other.key == plugin.key);
-        let has_other_file =
-            of_same_kind.count() > 1 || lines.iter().any(|other| other.name == directive);
         if translation.is_per_listener() {
             let text = format!(
                 "can't be combined with `per_listener_settings true`; remove it and its option, and give each listener \
-                 one {directive}"
-            );
-            translation.report_error(line, text);
-        } else if has_other_file {
-            let text = format!(
-                "can't be combined with another {directive}; merge the files, and load only the result"
+                 one {}",
+                plugin.directive()
             );
             translation.report_error(line, text);
         } else if plugin.file.is_none() {
             translation.report_error(line, MISSING_FILE);
+        }
+    }
+}
+
+/// Mosquitto asks a plugin in addition to the other files of a listener. In Dunlin, one file would replace the other, which
+/// could allow what the replaced one denies.
+fn refuse_second_files(translation: &mut Translation) {
+    let is_plugin = |file: &AccessFile| file.line.name.starts_with("plugin_");
+    let files = std::mem::take(&mut translation.access_files);
+    for plugin in files.iter().filter(|file| is_plugin(file)) {
+        let shares_listener = |other: &AccessFile| match (&plugin.listener, &other.listener) {
+            (Some(own), Some(other)) => own == other,
+            _ => true,
+        };
+        let mut of_same_kind = files.iter().filter(|other| other.key == plugin.key);
+        if of_same_kind.any(|other| other.file != plugin.file && shares_listener(other)) {
+            let directive = plugin.key.trim_start_matches("access.");
+            let text = format!(
+                "can't be combined with another {directive}; merge the files, and load only the result"
+            );
+            translation.report_error(&plugin.line, text);
         }
     }
 }
@@ -221,6 +235,7 @@ fn plugin_file_option(translation: &mut Translation, line: &Line) -> Result<(), 
     plugin.file = Some(file.clone());
     if plugin.name.is_none() {
         let key = plugin.key;
+        translation.note_access_file(Security, line, key, file.value.clone());
         translation.table(Security, line)?.set(key, file);
     }
     Ok(())
@@ -236,6 +251,7 @@ fn plugin_use(translation: &mut Translation, line: &Line) -> Result<(), String> 
         .ok_or(PLUGINS_UNSUPPORTED)?;
     let (key, file) = (plugin.key, plugin.file.clone());
     let file = file.ok_or(MISSING_FILE)?;
+    translation.note_access_file(Listener, line, key, file.value.clone());
     translation.listener_for(line).set(key, file);
     Ok(())
 }

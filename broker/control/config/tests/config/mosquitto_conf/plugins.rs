@@ -75,3 +75,21 @@ fn a_global_plugin_is_refused_if_its_file_would_not_apply_everywhere() {
         assert!(errors.contains(advice), "{text}\n{errors}");
     }
 }
+
+#[test]
+fn a_listener_cannot_have_a_plugin_and_a_second_file_of_its_kind() {
+    let plugin = "plugin mosquitto_acl_file.so\nplugin_opt_acl_file a\n";
+    let named = "plugin_load own mosquitto_acl_file.so\nplugin_opt_acl_file a\n";
+    let per_listener = "per_listener_settings true\nlistener 1\n";
+    for text in [
+        format!("{plugin}acl_file b"),
+        format!("acl_file b\n{plugin}"),
+        format!("acl_file b\n{named}listener 1\nplugin_use own"),
+        format!("{per_listener}{plugin}acl_file b"),
+    ] {
+        let errors = load_errors(&text);
+        assert!(errors.contains("another acl_file"), "{text}\n{errors}");
+    }
+    load_valid(&format!("{plugin}acl_file a"));
+    load_valid(&format!("{per_listener}{plugin}listener 2\nacl_file b"));
+}
