@@ -1,21 +1,22 @@
 //! Event loop of the metadata thread.
 
 mod activity;
+mod events;
 mod frames;
 mod leases;
 mod links;
 mod old_log;
 mod sleep;
 mod store_check;
+mod view;
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
-use dunlin_log::DiskState;
-use dunlin_meta::{ClusterState, Command, Member, MemberStatus, NodeId};
-use dunlin_peer::{Channel, Transport};
+use dunlin_meta::{ClusterState, Member, MemberStatus, NodeId};
+use dunlin_peer::Transport;
 
 use crate::control::channel::ControlChannel;
 use crate::control::conditions::Conditions;
@@ -35,8 +36,6 @@ use crate::metadata::reachability::Reachability;
 use crate::metadata::roster::RosterFile;
 use crate::metadata::rounds::Rounds;
 use crate::metadata::slow_disks::SlowDisks;
-use crate::metadata::view::ClusterView;
-use crate::names::name_of_node;
 
 /// Maximum time for which a stopping node waits until the metadata log has marked it as down.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -44,10 +43,6 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of events that the metadata thread handles at once. The resulting log entries
 /// share one write to disk.
 const MAX_EVENTS_PER_ITERATION: usize = 256;
-
-/// Time without a Raft message after which the leader is no longer shown to operators. Learners
-/// keep their leader until they hear from another one.
-const MAX_LEADER_SILENCE: Duration = Duration::from_secs(4);
 
 const TICK: Duration = Duration::from_millis(TICK_MS);
 
@@ -335,159 +330,6 @@ impl Metadata {
         self.count_idle_tick();
     }
 
-    fn handle(&mut self, event: MetadataEvent, now: Instant) {
-        self.note_event(&event);
-        match event {
-            MetadataEvent::Frame(from, Channel::Control, frame) => {
-                if let Err(error) = self.receive_control(from, &frame, now) {
-                    tracing::warn!(node = %from, %error, "cannot decode a cluster control message from another node, ignoring it: update the older of the two nodes");
-                }
-            }
-            MetadataEvent::Frame(from, _, frame) => self.receive_bulk(from, &frame, now),
-            MetadataEvent::Connected(node) => {
-                self.reachability.connected(node);
-                self.conditions.schedule_resend_for_new_link();
-                self.consensus.send_heartbeats();
-                self.member.effects.connected(node);
-                let addresses = self.member.proposals.addresses();
-                let state = self.member.state_machine.state();
-                self.peer_info.connected(node, addresses, state);
-                self.member.schedule_applied_index_resend();
-            }
-            MetadataEvent::Disconnected(node) => {
-                self.reachability.disconnected(node);
-                self.member.stop_serving_if_removed();
-                self.slow_disks.record(node, DiskState::default(), now);
-                self.member.effects.wills.peer_disconnected(node);
-                self.peer_info.disconnected(node);
-                self.conditions.disconnected(node);
-                self.member.reports.diverged.remove(&node);
-                self.consensus.report_unreachable(node);
-                self.member.snapshots.disconnected(node);
-                self.member.snapshots.cancel();
-            }
-            // Changes of subscriptions are announced, and fetches sent, after all events are handled.
-            MetadataEvent::SubscriptionsChanged | MetadataEvent::RetainedFetchOrdered => {}
-            MetadataEvent::RetainedOfReplica(replica, messages) => {
-                self.member.retained_sync.add_replica(replica, messages);
-            }
-            MetadataEvent::SetDigests(digests) => self.member.digests = digests,
-            MetadataEvent::SetCondition(condition) => {
-                self.conditions.record(self.member.node_id(), condition);
-            }
-            MetadataEvent::SetDisk(disk) => {
-                self.slow_disks.record(self.member.node_id(), disk, now)
-            }
-            MetadataEvent::SetDamage(text) => {
-                let state = self.member.state_machine.state();
-                self.conditions.report_damage(text, state);
-            }
-            MetadataEvent::SetMemory(memory) => {
-                let state = self.member.state_machine.state();
-                self.conditions.report_memory(memory, state);
-            }
-            MetadataEvent::Command(command) => self.member.proposals.push(command, None),
-            MetadataEvent::Request(commands, reply) => self.member.request(commands, reply),
-            MetadataEvent::ProcessEnded(node, epoch) => {
-                // Another node may have got the exit notice earlier, and may already have marked the exited node as
-                // down.
-                if let Some(epoch) = epoch {
-                    let down = Command::Down { node, epoch };
-                    self.member.proposals.push(down, self.exits.add(node));
-                }
-                self.consensus.process_exited(node);
-                // Close the link to the exited node now, so that clients relayed to it needn't wait for a timeout. Skip
-                // this for a planned shutdown: that node closes its links itself.
-                let (member, directory) =
-                    (self.state().member(node), &self.member.effects.directory);
-                if !member.is_ok_and(|member| directory.has_shut_down_gracefully(member)) {
-                    self.transport.peer_exited(node);
-                }
-            }
-            MetadataEvent::WaitUntilLogged(reply) => {
-                self.member.barriers.reply_when_subscriptions_logged(reply)
-            }
-            MetadataEvent::GetView(reply) => {
-                // The caller may have stopped waiting, so errors are ignored.
-                let _ = reply.send(self.view(now));
-            }
-            MetadataEvent::AdoptTables(tables, reply) => {
-                self.member.adopt_tables(&tables);
-                // The caller may have stopped waiting, so errors are ignored.
-                let _ = reply.send(tables);
-            }
-            MetadataEvent::ReleaseMemory => dunlin_allocator::release_unused(),
-            MetadataEvent::TransferLeadership => self.transfer_leadership(),
-            MetadataEvent::AuthorityReplaced => {
-                let state = self.member.state_machine.state();
-                self.peer_info.announce_trust(state);
-            }
-            MetadataEvent::Repair {
-                is_log_damaged,
-                reply,
-            } => {
-                let state = self.member.state_machine.state();
-                if is_log_damaged && let Err(error) = self.consensus.rewrite_log(state) {
-                    self.failed = Some(error.into());
-                    return;
-                }
-                // The caller may have stopped waiting, so errors are ignored.
-                let _ = reply.send(self.roster.repair());
-            }
-            MetadataEvent::Activity => {}
-            MetadataEvent::ComeUp => self.finish_store_check(),
-            MetadataEvent::Stop => self.shut_down(now),
-        }
-    }
-
-    /// Transfers leadership of the metadata log to another voter. If this node is not the leader,
-    /// requests this from the leader.
-    fn transfer_leadership(&mut self) {
-        let me = self.member.node_id();
-        if !self.consensus.is_leader() {
-            self.consensus.request_leadership_transfer();
-        } else if let Some(other) = self.leader_tasks.successor(&self.consensus, &[me]) {
-            self.consensus.transfer_leadership(other);
-        }
-    }
-
-    fn view(&self, now: Instant) -> ClusterView {
-        let (state_machine, reports) = (&self.member.state_machine, &self.member.reports);
-        let is_recent = |at: Instant| now.saturating_duration_since(at) < MAX_LEADER_SILENCE;
-        let name =
-            |node: &NodeId| name_of_node(&node.to_string()).unwrap_or_else(|| node.to_string());
-        let awaited = self.consensus.awaited_nodes();
-        ClusterView {
-            me: self.member.node_id(),
-            hears_leader: self.consensus.is_leader()
-                || self.leader_contact.latest.is_some_and(is_recent),
-            conditions: self.conditions.by_node.clone(),
-            memory: self.conditions.memory.clone(),
-            stalled: self.slow_disks.stalled(),
-            damage: self.conditions.damage.clone(),
-            state: state_machine.share_state(),
-            leader: self.consensus.leader(),
-            term: self.consensus.term(),
-            voters: self.consensus.active_voters(),
-            applied: reports.applied.clone(),
-            clock_offsets_ms: self.peer_info.clock_offsets_ms.clone(),
-            diverged: reports.diverged.clone(),
-            deleted_stores: self
-                .member
-                .deleted_stores
-                .recent(self.member.now().monotonic),
-            proposal_count: self.member.proposals.count,
-            is_current: self.consensus.has_caught_up_since_start(),
-            awaited_for_recovery: awaited.map(|nodes| nodes.iter().map(name).collect()),
-            is_up: self.member.proposals.is_up,
-            is_partitioned: self.member.proposals.is_partitioned,
-            failover: state_machine.failover(),
-            has_full_replica: state_machine.has_full_replica(),
-            has_handed_over_retained: self.member.retained_sync.has_handed_over(),
-            awaited_replicas: self.member.awaited_replicas(),
-        }
-    }
-
     /// Adds a proposal to the next round if this node is the leader, and otherwise sends it to the leader.
     fn propose(&mut self, proposal: Vec<u8>, now: Instant) {
         if self.consensus.is_leader() {
@@ -521,20 +363,6 @@ impl Metadata {
                 .propose(proposal, &mut self.consensus, state, me, now);
         }
         self.consensus.run(&mut self.member)
-    }
-
-    /// Starts the shutdown of this node. Proposes to mark it as down, so that other nodes do not
-    /// have to wait for its lease to expire.
-    fn shut_down(&mut self, now: Instant) {
-        if self.consensus.is_leader() {
-            self.transfer_leadership();
-        }
-        let proposals = &mut self.member.proposals;
-        let (node, epoch) = (proposals.node_id(), proposals.epoch);
-        proposals.is_leaving = true;
-        proposals.push(Command::Down { node, epoch }, None);
-        self.member.stop_serving();
-        self.shutdown_deadline = Some(now + SHUTDOWN_TIMEOUT);
     }
 }
 
