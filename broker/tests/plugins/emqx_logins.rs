@@ -10,6 +10,7 @@ use dunlin_codec::{
     Will,
 };
 use dunlin_testkit::http::{HttpServer, ServerAction, response};
+use dunlin_testkit::managed::log_in_with;
 use dunlin_testkit::{Client, Daemon, LISTENER, id, properties};
 use serde_json::{Value, json};
 
@@ -36,20 +37,9 @@ fn fields(user: &str) -> Value {
     }
 }
 
-fn log_in(daemon: &Daemon, user: &str, password: &str) -> (Client, ReasonCode) {
-    daemon.ask(&Connect {
-        version: Version::Mqtt5,
-        client_id: user,
-        clean_start: true,
-        username: Some(user),
-        password: Some(password.as_bytes()),
-        ..Connect::default()
-    })
-}
-
 /// Checks the access of the users in [`fields`].
 fn check_access(daemon: &mut Daemon, password: impl Fn(&str) -> String) {
-    let (mut pump, reason) = log_in(daemon, "pump", &password("pump"));
+    let (mut pump, reason) = log_in_with(daemon, "pump", &password("pump"));
     assert_eq!(reason, ReasonCode::Success);
     for (topic, expected) in [
         ("north/config/pump", ReasonCode::NoMatchingSubscribers),
@@ -60,7 +50,7 @@ fn check_access(daemon: &mut Daemon, password: impl Fn(&str) -> String) {
         assert_eq!(outcome(&mut pump, topic), expected, "{topic}");
     }
     pump.subscribe("#", Qos::AtMostOnce);
-    let (mut admin, reason) = log_in(daemon, "admin", &password("admin"));
+    let (mut admin, reason) = log_in_with(daemon, "admin", &password("admin"));
     assert_eq!(reason, ReasonCode::Success);
     for topic in ["north/secret", "south/state", "north/config/lamp"] {
         assert_ne!(outcome(&mut admin, topic), ReasonCode::NotAuthorized);
@@ -70,7 +60,7 @@ fn check_access(daemon: &mut Daemon, password: impl Fn(&str) -> String) {
 
     check_conditions(daemon, &mut admin, &password("camera"));
 
-    let (_, reason) = log_in(daemon, "limited", &password("limited"));
+    let (_, reason) = log_in_with(daemon, "limited", &password("limited"));
     assert_eq!(reason, ReasonCode::ServerUnavailable);
     let line = daemon.expect_log("`zone` is not supported");
     assert!(line.contains("rule 1"), "{line}");
@@ -177,7 +167,7 @@ fn a_login_service_for_emqx_restricts_its_clients() {
     );
     let mut daemon = Daemon::start(&format!("{LISTENER}{}", plugin("auth-http", &settings)));
     check_access(&mut daemon, |_| "secret".into());
-    let (mut brief, reason) = log_in(&daemon, "brief", "secret");
+    let (mut brief, reason) = log_in_with(&daemon, "brief", "secret");
     assert_eq!(reason, ReasonCode::Success);
     brief.expect_end(ReasonCode::NotAuthorized);
 }
@@ -226,7 +216,7 @@ fn a_setting_frees_superusers_from_the_acl_file() {
     let daemon = Daemon::start(&format!("access.acl_file = {acl:?}\n{LISTENER}{plugin}"));
     let [mut backend, mut pump] = ["backend", "pump"].map(|user| {
         let claims = json!({"is_superuser": user == "backend", "exp": 4_102_444_800_u64});
-        log_in(&daemon, user, &token(&claims.to_string())).0
+        log_in_with(&daemon, user, &token(&claims.to_string())).0
     });
     backend.publish_retained("devices/pump/command", b"on", Qos::AtLeastOnce);
     assert_eq!(

@@ -7,8 +7,9 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use dunlin_codec::{Connect, ReasonCode, Version};
+use dunlin_codec::ReasonCode;
 use dunlin_testkit::http::{HttpServer, ServerAction, response};
+use dunlin_testkit::managed::log_in_with;
 use dunlin_testkit::{Client, Daemon, LISTENER, Program, binary, installed};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -105,16 +106,16 @@ fn check_auth(language: Language) {
     let settings = format!("grants.http = ['{origin}']\nconfig.url = '{origin}/login'");
     let mut daemon = project.serve(&settings);
 
-    let (_, reason) = log_in(&daemon, "pump", "wrong");
+    let (_, reason) = log_in_with(&daemon, "pump", "wrong");
     assert_eq!(reason, ReasonCode::BadUserNameOrPassword);
-    let (mut pump, reason) = log_in(&daemon, "pump", "secret");
+    let (mut pump, reason) = log_in_with(&daemon, "pump", "secret");
     assert_eq!(reason, ReasonCode::Success);
     check_topics(&mut pump);
 
-    let (_, reason) = log_in(&daemon, "broken", "secret");
+    let (_, reason) = log_in_with(&daemon, "broken", "secret");
     assert_eq!(reason, ReasonCode::ServerUnavailable);
     daemon.expect_log("this user breaks the plugin");
-    let (_, reason) = log_in(&daemon, "pump", "secret");
+    let (_, reason) = log_in_with(&daemon, "pump", "secret");
     assert_eq!(reason, ReasonCode::Success);
 }
 
@@ -135,17 +136,6 @@ fn check_topics(pump: &mut Client) {
         assert_eq!(outcome(pump, topic), expected, "{topic}");
     }
     assert_eq!(subscribed(pump, "news"), ReasonCode::GrantedQos1);
-}
-
-fn log_in(daemon: &Daemon, user: &str, password: &str) -> (Client, ReasonCode) {
-    daemon.ask(&Connect {
-        version: Version::Mqtt5,
-        client_id: user,
-        clean_start: true,
-        username: Some(user),
-        password: Some(password.as_bytes()),
-        ..Connect::default()
-    })
 }
 
 impl Language {
