@@ -135,10 +135,15 @@ impl SessionDirectory {
 
     /// Replaces all sessions with those of the cluster state, without copying them.
     pub fn share_sessions(&self, sessions: &SessionTable) {
-        self.replace_sessions(sessions.clone());
-        // A snapshot ends sessions without calls of `remove`.
+        self.share_table(sessions);
+        // A snapshot ends sessions without calls of `remove`, and `hide` may come just after `remove`.
         self.ending
             .retain(|client, ending| sessions.get(*client) == Some(*ending));
+        self.ending.shrink_to_fit();
+    }
+
+    fn share_table(&self, sessions: &SessionTable) {
+        self.replace_sessions(sessions.clone());
         let changes = 1 + sessions.len() / SESSIONS_PER_UNSHARED_CHANGE;
         self.changes_until_sharing.store(changes, Ordering::Relaxed);
     }
@@ -149,7 +154,8 @@ impl SessionDirectory {
     /// Sharing after every log entry would be slow, because the next change of the state copies its list of pages.
     pub fn share_sessions_if_due(&self, sessions: &SessionTable) {
         if self.changes_until_sharing.load(Ordering::Relaxed) == 0 {
-            self.share_sessions(sessions);
+            // `ending` isn't visited here: when a whole fleet expires, each entry would cost all sessions that still wait.
+            self.share_table(sessions);
         }
     }
 
