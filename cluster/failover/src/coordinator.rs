@@ -175,6 +175,13 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
         let instances = self.host.instances()?;
         let own = self.node.store_id();
         let mut replicas = self.host.replicas()?;
+        for store in upkeep.take_missing_replicas(view, &instances, &replicas) {
+            tracing::warn!(
+                %store,
+                "cannot serve the sessions that this node has inherited from a removed node, because their replica is \
+                 missing from data_dir; they stay unavailable"
+            );
+        }
         replicas.retain(|store| Some(*store) != own && !self.handovers.borrow().contains(store));
 
         let streams = self.node.replica_streams();

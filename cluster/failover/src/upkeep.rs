@@ -4,7 +4,7 @@
 //! unused for two leases of its owner in one Raft term, and the leader has then granted a lease. Until then, an entry
 //! that names this node as a follower could still be committed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dunlin_meta::{NodeId, Refusal, SessionStore, StoreId};
@@ -55,6 +55,8 @@ pub(crate) struct Upkeep {
     /// For each store that this node has taken over: the number of takeovers in a row, and when an instance last served
     /// the store.
     takeovers: BTreeMap<StoreId, (usize, Instant)>,
+    /// Inherited stores that [`Upkeep::take_missing_replicas`] has returned.
+    reported_missing: BTreeSet<StoreId>,
 }
 
 impl Upkeep {
@@ -157,6 +159,33 @@ impl Upkeep {
             }
         }
         tasks
+    }
+
+    /// Returns the stores that this node has inherited from removed nodes, but that are not among its `replicas`. Returns
+    /// each store only once.
+    pub fn take_missing_replicas(
+        &mut self,
+        view: &ClusterView,
+        instances: &[InstanceState],
+        replicas: &[StoreId],
+    ) -> Vec<StoreId> {
+        let state = &*view.state;
+        // An instance that is being added or retired may have the replica in its directory.
+        let are_members = instances
+            .iter()
+            .all(|instance| state.member(instance.id).is_ok());
+        if !(view.is_up && view.is_current && are_members) {
+            return Vec::new();
+        }
+        let own = state.member(view.me).ok().map(|member| member.store);
+        let mut missing = Vec::new();
+        for (id, store) in state.stores() {
+            let is_inherited = store.owner == view.me && Some(id) != own;
+            if is_inherited && !replicas.contains(&id) && self.reported_missing.insert(id) {
+                missing.push(id);
+            }
+        }
+        missing
     }
 
     /// Records that this node has taken over a store after a failure.
@@ -320,5 +349,26 @@ mod tests {
         }
         upkeep.poll(&view, &[], &[], now + CRASH_LOOP_INTERVAL);
         assert_eq!(upkeep.min_run_time(store), Duration::ZERO);
+    }
+
+    #[test]
+    fn a_missing_replica_of_an_inherited_store_is_reported_once() {
+        let store = StoreId::new(2).expect("not 0");
+        let mut state = three_nodes();
+        follow(&mut state, store, 2, 1);
+        let mut upkeep = Upkeep::default();
+        assert_eq!(
+            upkeep.take_missing_replicas(&view_of(&state, 1), &[], &[]),
+            []
+        );
+
+        let node = id(2);
+        let epoch = state.member(node).expect("a member").epoch;
+        apply_command(&mut state, 1, Command::Down { node, epoch });
+        apply_command(&mut state, 1, Command::Remove { node });
+        let view = view_of(&state, 1);
+        assert_eq!(upkeep.take_missing_replicas(&view, &[], &[store]), []);
+        assert_eq!(upkeep.take_missing_replicas(&view, &[], &[]), [store]);
+        assert_eq!(upkeep.take_missing_replicas(&view, &[], &[]), []);
     }
 }
