@@ -28,7 +28,7 @@ mod space;
 
 pub use frame::{ReplicationRequest, write_frame};
 pub use progress::Replication;
-pub use receive::{RepairCounts, ReplicaStreams};
+pub use receive::ReplicaStreams;
 pub use repair::{RemoteCopy, Repair, serve_copy};
 pub use send::ReplicaSender;
 pub use space::FullDiskSpaceShare;

@@ -26,15 +26,8 @@ pub struct ReplicaStreams {
     truncations: AtomicU64,
     /// Locks that keep streams and repairs from changing the end of a replica at the same time.
     writers: Mutex<BTreeMap<StoreId, Arc<tokio::sync::Mutex<()>>>>,
-    repairs: Mutex<RepairCounts>,
+    bytes_fetched_for_repairs: AtomicU64,
     reserve_use: ReserveUse,
-}
-
-/// Totals of the repairs in this process.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RepairCounts {
-    pub files: u64,
-    pub fetched_bytes: u64,
 }
 
 /// Latest known incarnation of a store, and a sender that ends the store's stream when it is dropped.
@@ -96,14 +89,14 @@ impl ReplicaStreams {
         self.reserve_use.release_deleted(store);
     }
 
-    pub fn count_repair(&self, files: u64, fetched_bytes: u64) {
-        let mut counts = self.repairs.lock();
-        counts.files += files;
-        counts.fetched_bytes += fetched_bytes;
+    pub fn count_repair(&self, fetched_bytes: u64) {
+        self.bytes_fetched_for_repairs
+            .fetch_add(fetched_bytes, Ordering::Relaxed);
     }
 
-    pub fn repair_counts(&self) -> RepairCounts {
-        *self.repairs.lock()
+    /// Returns the number of bytes that repairs in this process have fetched from other nodes.
+    pub fn bytes_fetched_for_repairs(&self) -> u64 {
+        self.bytes_fetched_for_repairs.load(Ordering::Relaxed)
     }
 
     /// Receives another node's log over a stream and writes it to the disk that `open` returns for the session store,

@@ -76,7 +76,8 @@ impl Handshake {
     /// Processes the client's first packet, which must be CONNECT.
     ///
     /// # Errors
-    /// The packet isn't CONNECT, or the server's options don't allow it. Refuse the client with [`Handshake::refuse`].
+    /// The packet isn't CONNECT, or the server's options don't allow it. Refuse the client with
+    /// [`Handshake::refuse_with_limit`].
     pub fn connect(self, packet: &Packet<'_>) -> Result<Negotiated, Failure> {
         let Packet::Connect(connect) = packet else {
             return Err(Failure::protocol(
@@ -117,12 +118,6 @@ impl Handshake {
             wants_problem_information: properties.request_problem_information(),
             options,
         })
-    }
-
-    /// Encodes the CONNACK that refuses a client with unknown Maximum Packet Size. Writes nothing if the client's MQTT
-    /// version has no return code for the failure [MQTT-3.2.2-6 of 3.1.1].
-    pub fn refuse(version: Version, failure: &Failure, out: &mut Vec<u8>) {
-        Handshake::refuse_with_limit(u32::MAX, version, failure, out);
     }
 
     /// Encodes the CONNACK that refuses a client. Omits the reason string if the packet would exceed

@@ -37,11 +37,6 @@ impl Histogram {
         self.longest_ns = self.longest_ns.max(latency_ns);
     }
 
-    /// Returns the number of recorded latencies.
-    pub fn len(&self) -> u64 {
-        self.total
-    }
-
     /// Returns whether no latencies were recorded.
     pub fn is_empty(&self) -> bool {
         self.total == 0

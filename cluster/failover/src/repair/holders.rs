@@ -141,9 +141,7 @@ impl<'a> NodesWithCopy<'a> {
     pub fn report(&self, repair: &Repair<'_, LinkStream>, was_damaged: bool) {
         let files = repair.changed().len() as u64;
         let bytes = repair.fetched_bytes();
-        self.node
-            .replica_streams()
-            .count_repair(if was_damaged { files } else { 0 }, bytes);
+        self.node.replica_streams().count_repair(bytes);
         let Some(file) = repair.changed().first().copied().map(segment_name) else {
             return;
         };

@@ -69,9 +69,7 @@ impl Cluster {
 
     /// Returns the number of bytes that repairs have fetched from other nodes.
     pub fn bytes_fetched_for_repairs(&self) -> u64 {
-        let counts = self
-            .node()
-            .map(|node| node.replica_streams().repair_counts());
-        counts.map_or(0, |counts| counts.fetched_bytes)
+        self.node()
+            .map_or(0, |node| node.replica_streams().bytes_fetched_for_repairs())
     }
 }

@@ -378,7 +378,12 @@ fn mqtt5_3_2_2_8_a_reason_unknown_to_connack_is_sent_as_0x80() {
         ReasonCode::KeepAliveTimeout,
     ] {
         let mut out = Vec::new();
-        Handshake::refuse(Version::Mqtt5, &Failure::new(reason, ""), &mut out);
+        Handshake::refuse_with_limit(
+            u32::MAX,
+            Version::Mqtt5,
+            &Failure::new(reason, ""),
+            &mut out,
+        );
         assert_eq!(out, b"\x20\x03\x00\x80\x00", "{reason:?}");
     }
 }

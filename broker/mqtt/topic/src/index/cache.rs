@@ -88,13 +88,6 @@ impl<T: Target> MatchCache<T> {
         }
     }
 
-    /// Removes all cached results.
-    pub fn clear(&mut self) {
-        self.slots.fill_with(|| None);
-        self.uncached = None;
-        self.bytes = 0;
-    }
-
     pub(super) fn hash(&self, topic: TopicName<'_>) -> u64 {
         self.hashing.hash_one(topic.as_str())
     }

@@ -60,13 +60,6 @@ fn new_result_replaces_old_one_of_same_topic() {
 }
 
 #[test]
-fn clear_removes_everything() {
-    let (_index, mut cache, counted) = outdated(CacheLimits::default());
-    cache.clear();
-    assert_eq!(Arc::strong_count(&counted), 1);
-}
-
-#[test]
 fn sweep_keeps_current_entries() {
     let (index, mut cache, counted) = outdated(CacheLimits::default());
     let topic = TopicName::new("a/b").expect("a valid name");
