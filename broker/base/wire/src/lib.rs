@@ -5,21 +5,13 @@
 #![forbid(unsafe_code)]
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Error for bytes that cannot be decoded, because they are corrupt or come from a newer version.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("cannot decode metadata: {0}")]
 pub struct DecodeError(pub &'static str);
-
-impl fmt::Display for DecodeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "cannot decode metadata: {}", self.0)
-    }
-}
-
-impl std::error::Error for DecodeError {}
 
 /// Type with a binary encoding of at least one byte.
 ///

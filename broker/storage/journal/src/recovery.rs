@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::fmt;
 
 use dunlin_session::MessageId;
 
@@ -12,16 +11,9 @@ use crate::{
 };
 
 /// A queue refers to a message that is not in the log, so a part of the log is missing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("message {0} is in a queue but not in the log")]
 pub struct MissingMessage(pub MessageId);
-
-impl fmt::Display for MissingMessage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "message {} is in a queue but not in the log", self.0)
-    }
-}
-
-impl std::error::Error for MissingMessage {}
 
 impl StoreState {
     /// Decodes a record that was read from the log segment `segment`, and applies its changes.

@@ -7,16 +7,21 @@ use std::sync::Arc;
 use crate::disk::is_unreadable;
 
 /// Reason why a log cannot be opened. Its files are unchanged, except possibly after [`OpenError::Disk`].
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// A disk operation failed, for example because the disk is full.
+    #[error("{operation}: {error}: {}, then start again", disk_advice(.error))]
     Disk {
         /// Description of the failed operation, with the name of the file.
         operation: String,
         /// Error of the operating system.
+        #[source]
         error: io::Error,
     },
     /// Data in a segment file is invalid, and an interrupted write cannot be the cause.
+    #[error(
+        "{file} is damaged at byte {offset}: {reason}; what was stored there and later may be lost"
+    )]
     Damaged {
         /// Name of the damaged file.
         file: String,
@@ -26,11 +31,15 @@ pub enum OpenError {
         reason: String,
     },
     /// A segment file of the log is missing.
+    #[error("{file} is missing")]
     Missing {
         /// Name of the missing file.
         file: String,
     },
     /// A segment file was written by a newer version of the program, whose format this version cannot read.
+    #[error(
+        "{file} has format version {version}, which this program doesn't know: start the newer program that wrote it"
+    )]
     Newer {
         /// Name of the file with the newer format.
         file: String,
@@ -38,6 +47,10 @@ pub enum OpenError {
         version: u32,
     },
     /// The caller of [`Log::open`](crate::Log::open) rejected a record.
+    #[error(
+        "{file}: cannot read the batch at byte {offset}: {reason}. Its checksum is valid, so a newer version \
+         probably wrote it: start that version, or restore the directory from a backup made before the update"
+    )]
     Refused {
         /// Name of the file that contains the record.
         file: String,
@@ -47,9 +60,21 @@ pub enum OpenError {
         reason: Box<dyn std::error::Error + Send + Sync>,
     },
     /// [`Options::segment_bytes`](crate::Options) exceeds [`MAX_SEGMENT_BYTES`](crate::MAX_SEGMENT_BYTES).
+    #[error("segments of {0} bytes are too large: choose at most {max}", max = crate::MAX_SEGMENT_BYTES)]
     SegmentBytes(u64),
     /// The caller cannot start a thread that it needs to read the log.
-    Thread(io::Error),
+    #[error(
+        "cannot start a thread to read the log: {0}: check the limits for threads and memory, then start again"
+    )]
+    Thread(#[source] io::Error),
+}
+
+fn disk_advice(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "free some space there",
+        io::ErrorKind::PermissionDenied => "make this process's user the owner of the files",
+        _ => "check the disk",
+    }
 }
 
 impl OpenError {
@@ -59,68 +84,6 @@ impl OpenError {
             OpenError::Damaged { .. } | OpenError::Missing { .. } => true,
             OpenError::Disk { error, .. } => is_unreadable(error),
             _ => false,
-        }
-    }
-}
-
-impl fmt::Display for OpenError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            OpenError::Disk { operation, error } => {
-                let advice = match error.kind() {
-                    io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-                        "free some space there"
-                    }
-                    io::ErrorKind::PermissionDenied => {
-                        "make this process's user the owner of the files"
-                    }
-                    _ => "check the disk",
-                };
-                write!(f, "{operation}: {error}: {advice}, then start again")
-            }
-            OpenError::Damaged {
-                file,
-                offset,
-                reason,
-            } => write!(
-                f,
-                "{file} is damaged at byte {offset}: {reason}; what was stored there and later may be lost"
-            ),
-            OpenError::Missing { file } => write!(f, "{file} is missing"),
-            OpenError::Newer { file, version } => write!(
-                f,
-                "{file} has format version {version}, which this program doesn't know: \
-                 start the newer program that wrote it"
-            ),
-            OpenError::Refused {
-                file,
-                offset,
-                reason,
-            } => write!(
-                f,
-                "{file}: cannot read the batch at byte {offset}: {reason}. Its checksum is valid, so a newer version \
-                 probably wrote it: start that version, or restore the directory from a backup made before the \
-                 update"
-            ),
-            OpenError::SegmentBytes(bytes) => write!(
-                f,
-                "segments of {bytes} bytes are too large: choose at most {}",
-                crate::MAX_SEGMENT_BYTES
-            ),
-            OpenError::Thread(error) => write!(
-                f,
-                "cannot start a thread to read the log: {error}: check the limits for threads and memory, then start \
-                 again"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for OpenError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            OpenError::Disk { error, .. } | OpenError::Thread(error) => Some(error),
-            _ => None,
         }
     }
 }

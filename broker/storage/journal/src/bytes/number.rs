@@ -1,18 +1,9 @@
 //! Basic encodings: variable-length integers with seven bits per byte, and strings preceded by their length.
 
-use std::fmt;
-
 /// Reason why a record cannot be decoded. The log has verified its checksum, so another version probably wrote it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("cannot decode a record: {0}")]
 pub struct RecordError(pub(crate) &'static str);
-
-impl fmt::Display for RecordError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "cannot decode a record: {}", self.0)
-    }
-}
-
-impl std::error::Error for RecordError {}
 
 pub(super) fn put_number(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {

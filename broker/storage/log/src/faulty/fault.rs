@@ -1,33 +1,18 @@
 //! Errors of a simulated disk.
 
 use std::error::Error;
-use std::fmt;
 use std::io;
 use std::sync::Arc;
 
 /// Error of all operations after the crash scheduled with [`FaultyDisk::crash_at`](crate::FaultyDisk::crash_at).
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("the disk crashed (simulated)")]
 pub struct SimulatedCrash;
 
 /// Error of the sync selected with [`FaultyDisk::fail_sync`](crate::FaultyDisk::fail_sync).
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("the sync failed (simulated)")]
 pub struct SimulatedSyncFailure;
-
-impl fmt::Display for SimulatedCrash {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the disk crashed (simulated)")
-    }
-}
-
-impl Error for SimulatedCrash {}
-
-impl fmt::Display for SimulatedSyncFailure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the sync failed (simulated)")
-    }
-}
-
-impl Error for SimulatedSyncFailure {}
 
 /// Whether a [`SimulatedCrash`] or [`SimulatedSyncFailure`] caused an error.
 pub fn is_simulated_fault(error: &(dyn Error + 'static)) -> bool {
