@@ -2,42 +2,36 @@
 //!
 //! ```text
 //!   Request -> PreparedRequest (valid?) -> AllowedOrigins (origin listed?)
-//!           -> CheckedResolver (addresses allowed?) -> TCP or tunnel, TLS -> Response
+//!           -> AddressGuard (addresses allowed?) -> TCP or tunnel, TLS -> Response
 //!           -> on a redirect, repeat with the next PreparedRequest, at most 5 times
 //! ```
 
 mod address;
 mod allowed_origins;
 mod connector;
+mod guard;
 mod message;
 mod prepared_request;
-mod resolve;
 mod sender;
 #[cfg(test)]
 mod tests;
-mod tls;
-mod transport;
 mod url;
 
 use std::sync::Arc;
 use std::time::Instant;
 
+use dunlin_http_client::ClientSettings;
+use dunlin_http_client::tcp::NameResolver;
 use dunlin_net::client::OutboundProxy;
-use ureq::Agent;
-use ureq::unversioned::transport::{Connector, TcpConnector};
 
 use crate::error::SettingsError;
-use crate::net::cancellation::Cancellation;
-use crate::net::lookup::{Lookup, system_lookup};
 use crate::net::tls::ClientTls;
 use allowed_origins::AllowedOrigins;
 pub use connector::ConnectorHttpClient;
+use guard::AddressGuard;
 pub use message::{HttpError, Request, Response};
 use prepared_request::MAX_BODY_BYTES;
-use resolve::CheckedResolver;
-use sender::{Redirects, Sender, agent_config};
-use tls::TlsConnector;
-use transport::TunnelConnector;
+use sender::{Redirects, Sender};
 use url::origin_of;
 pub(crate) use url::without_query;
 
@@ -68,7 +62,7 @@ impl HttpClient {
         tls: &ClientTls,
         proxy: Option<&OutboundProxy>,
     ) -> Result<Self, SettingsError> {
-        Self::with_lookup(origins, tls, proxy, system_lookup())
+        Self::with_resolver(origins, tls, proxy, NameResolver::default())
     }
 
     /// Creates a client for the origin of a URL that the operator has chosen, and that may therefore have a private
@@ -82,25 +76,23 @@ impl HttpClient {
         Self::new(&[format!("private:{origin}")], tls, proxy)
     }
 
-    fn with_lookup(
+    fn with_resolver(
         origins: &[String],
         tls: &ClientTls,
         proxy: Option<&OutboundProxy>,
-        lookup: Lookup,
+        names: NameResolver,
     ) -> Result<Self, SettingsError> {
-        let grants = Arc::new(AllowedOrigins::parse(origins)?);
-        let connector = TunnelConnector::new(proxy, Arc::clone(&lookup), Cancellation::new())
-            .chain(TcpConnector::default())
-            .chain(TlsConnector(tls.clone()));
-        let resolver =
-            CheckedResolver::new(Arc::clone(&grants), lookup, Cancellation::new(), proxy);
-        Ok(Self {
-            sender: Sender {
-                agent: Agent::with_parts(agent_config(), connector, resolver),
-                grants,
-                max_body_bytes: MAX_BODY_BYTES,
-            },
-        })
+        let guard = AddressGuard {
+            grants: Arc::new(AllowedOrigins::parse(origins)?),
+            is_for_connector: false,
+        };
+        let settings = ClientSettings {
+            names,
+            reset_ends_body: true,
+            ..ClientSettings::default()
+        };
+        let sender = Sender::new(guard, tls.clone(), proxy, MAX_BODY_BYTES, settings);
+        Ok(Self { sender })
     }
 
     /// Sends a request and waits for the response, blocking the thread.

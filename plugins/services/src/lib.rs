@@ -56,12 +56,12 @@
 //! - handle grants or plugin configuration: the host creates these types for each plugin, and loads
 //!   no plugin whose imports are not granted;
 //! - run asynchronously: the host calls blocking functions on separate threads;
-//! - support HTTP/2, cookies or compressed bodies;
+//! - open sockets or speak HTTP itself (see `dunlin-http-client`);
 //! - retry requests, because only the plugin knows whether a request is idempotent;
 //! - decrypt tokens (JWE) or use keys that a token contains or links to (`jwk`, `jku`, `x5u`);
 //! - issue tokens, hash passwords (see `dunlin-auth`) or generate random bytes.
 //!
-//! Start reading at `http.rs`, then `http/resolve.rs`, which rejects addresses that are not
+//! Start reading at `http.rs`, then `http/guard.rs`, which rejects addresses that are not
 //! allowed. For TCP, start at `tcp.rs`. For tokens, start at `keys.rs`, then `keys/token.rs`.
 #![forbid(unsafe_code)]
 
@@ -78,12 +78,13 @@ mod tcp;
 #[cfg(test)]
 mod test_server;
 
+pub use dunlin_http_client::Cancellation;
 pub use dunlin_net::client::OutboundProxy;
 pub use error::SettingsError;
 pub use http::{ConnectorHttpClient, HttpClient, HttpError, Request, Response};
 pub use keys::{KeySetSettings, KeySets, KeySource, TokenError};
 pub use metrics::{MetricValue, PluginMetrics};
-pub use net::{cancellation::Cancellation, error::TcpError, tls::ClientTls, tls::TlsFiles};
+pub use net::{error::TcpError, tls::ClientTls, tls::TlsFiles};
 pub use pbkdf2_hash::{InvalidPbkdf2Hash, Pbkdf2Hash};
 pub use rate_limiter::RateLimiter;
 pub use tcp::{TcpClient, TcpConnection, TcpGrants};

@@ -1,11 +1,8 @@
 //! Networking that the TCP and HTTP clients have in common.
 
-pub(crate) mod cancellation;
 mod certificate;
 pub(crate) mod error;
 pub(crate) mod forbidden;
-pub(crate) mod lookup;
-pub(crate) mod socket;
 pub(crate) mod tls;
 mod tls_error;
 pub(crate) mod tunnel;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use dunlin_http_client::tcp::NameResolver;
 use dunlin_net::client::{Authority, DirectHosts, Host};
 
-use crate::net::lookup::NameResolver;
 use crate::net::tunnel;
 use crate::test_server::{
     ServerAction, TEST_TIMEOUT, TestCa, TestServer, ok_response, redirect_response,

@@ -1,7 +1,7 @@
 //! TCP client for connectors and auth plugins, restricted to granted hosts and ports.
 //!
 //! ```text
-//!   host, port -> Patterns (granted?) -> NameResolver -> Socket (addresses forbidden?)
+//!   host, port -> Patterns (granted?) -> NameResolver (addresses forbidden?) -> Socket
 //!                 or a tunnel through the outbound proxy, which resolves the name
 //!              -> TcpConnection, with TLS after `start_tls`
 //! ```
@@ -12,16 +12,17 @@ mod patterns;
 mod tests;
 mod usage;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use dunlin_net::client::{Host, OutboundProxy};
+use dunlin_http_client::Cancellation;
+use dunlin_http_client::tcp::{NameResolver, Socket};
+use dunlin_net::client::{Authority, Host, OutboundProxy};
 
 use crate::error::SettingsError;
-use crate::net::cancellation::Cancellation;
 use crate::net::error::TcpError;
-use crate::net::lookup::{NameResolver, system_lookup};
-use crate::net::socket::Socket;
+use crate::net::forbidden::check_addresses;
 use crate::net::tls::ClientTls;
 use crate::net::tunnel;
 pub use connection::TcpConnection;
@@ -52,7 +53,7 @@ impl TcpGrants {
     pub fn new(patterns: &[String]) -> Result<Self, SettingsError> {
         Ok(Self {
             patterns: Patterns::parse(patterns)?,
-            names: NameResolver::new(system_lookup()),
+            names: NameResolver::default(),
         })
     }
 }
@@ -115,8 +116,13 @@ impl TcpClient {
         {
             Some(tunnel) => tunnel::connect(&tunnel, names, deadline, &self.cancellation)?,
             None => {
-                let addresses = names.addresses(&host, deadline, &self.cancellation)?;
-                Socket::connect(&addresses, port, deadline, &self.cancellation)?
+                let server = Authority {
+                    host: host.clone(),
+                    port,
+                };
+                let addresses = names.addresses(&server, deadline, &self.cancellation)?;
+                check_addresses(&Vec::from_iter(addresses.iter().map(SocketAddr::ip)))?;
+                Socket::connect(&addresses, deadline, &self.cancellation)?
             }
         };
         Ok(TcpConnection::new(socket, host, self.tls.clone(), lease))

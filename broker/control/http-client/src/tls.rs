@@ -1,139 +1,82 @@
-//! TLS connector for the HTTP client.
+//! TLS for `https` URLs.
 //!
-//! `ureq` has its own TLS support, but it creates a new TLS configuration for each request that has
-//! its own deadline, and all requests here have one. This connector creates the configuration once,
-//! so that TLS sessions can be resumed.
+//! `ureq` has its own TLS support, but it takes no rustls configuration, and creates a new one for each request that
+//! has its own deadline. With one configuration, TLS sessions can be resumed.
 
-use std::fmt;
-use std::io::{self, Read, Write};
+use std::io::{self, ErrorKind, Read, Write};
+use std::sync::Arc;
 
-use rustls::{ClientConnection, StreamOwned};
-use ureq::Error;
-use ureq::unversioned::transport::time::{Duration, Instant};
-use ureq::unversioned::transport::{
-    Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, Transport,
-    TransportAdapter,
-};
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ClientConnection};
 
-use super::url::Url;
-use crate::net::tls::ClientTls;
+use crate::error::Error;
+use crate::tcp::stream::Stream;
 
-/// Establishes TLS on connections to `https` origins.
-pub(super) struct TlsConnector(pub(super) ClientTls);
-
-impl TlsConnector {
-    fn handshake<In: Transport>(
-        &self,
-        details: &ConnectionDetails,
-        connection: In,
-    ) -> Result<TlsTransport, Error> {
-        let url = Url::parse(&details.uri.to_string()).map_err(Error::BadUri)?;
-        let mut session = self.0.session(&url.origin.host).map_err(io::Error::other)?;
-        let mut socket = TransportAdapter::new(connection.boxed(), details.current_time.clone());
-        socket.set_timeout(remaining(details));
-        let completed = session.complete_io(&mut socket);
-        completed.map_err(|error| unwrap_error(self.0.explain(error)))?;
-        let config = details.config;
-        Ok(TlsTransport {
-            buffers: LazyBuffers::new(config.input_buffer_size(), config.output_buffer_size()),
-            stream: StreamOwned::new(session, socket),
-        })
-    }
+/// TLS settings of a client.
+#[derive(Clone, Debug)]
+pub struct Tls {
+    pub config: Arc<ClientConfig>,
+    /// Name to send and to verify instead of the URL's host.
+    pub server_name: Option<ServerName<'static>>,
+    /// Whether a connection must end with `close_notify`. Otherwise, an attacker can truncate a body that has neither a
+    /// length nor chunks.
+    pub requires_close_notify: bool,
 }
 
-/// Returns the time left for the TLS handshake. `details.timeout` covers the TCP connection as
-/// well.
-fn remaining(details: &ConnectionDetails) -> NextTimeout {
-    let mut timeout = details.timeout;
-    if let (Duration::Exact(after), Instant::Exact(connect_start), Instant::Exact(now)) =
-        (timeout.after, details.now, (details.current_time)())
-    {
-        timeout.after =
-            Duration::Exact(after.saturating_sub(now.saturating_duration_since(connect_start)));
+impl Tls {
+    /// Creates settings that verify the URL's host, and don't require `close_notify`, which many servers omit.
+    pub fn new(config: Arc<ClientConfig>) -> Self {
+        Self {
+            config,
+            server_name: None,
+            requires_close_notify: false,
+        }
     }
-    timeout
-}
 
-impl<In: Transport> Connector<In> for TlsConnector {
-    type Out = Either<In, TlsTransport>;
-
-    fn connect(
-        &self,
-        details: &ConnectionDetails,
-        chained: Option<In>,
-    ) -> Result<Option<Self::Out>, Error> {
-        let Some(connection) = chained else {
-            return Ok(None);
+    pub(crate) fn handshake(&self, host: &str, stream: &mut Stream) -> Result<Session, Error> {
+        let name = match &self.server_name {
+            Some(name) => name.clone(),
+            None => ServerName::try_from(host.to_owned())
+                .map_err(|error| Error::Handshake(io::Error::other(error)))?,
         };
-        if details.needs_tls() {
-            self.handshake(details, connection).map(Either::B).map(Some)
-        } else {
-            Ok(Some(Either::A(connection)))
+        let mut connection = ClientConnection::new(Arc::clone(&self.config), name)
+            .map_err(|error| Error::Handshake(io::Error::other(error)))?;
+        match connection.complete_io(stream).map_err(Error::from) {
+            Ok(_) => Ok(Session {
+                connection,
+                requires_close_notify: self.requires_close_notify,
+            }),
+            Err(Error::Io(error)) => Err(Error::Handshake(error)),
+            Err(error) => Err(error),
         }
     }
 }
 
-/// TLS connection of the HTTP client.
-pub(super) struct TlsTransport {
-    buffers: LazyBuffers,
-    stream: StreamOwned<ClientConnection, TransportAdapter>,
+/// TLS state of a connection.
+pub(crate) struct Session {
+    connection: ClientConnection,
+    requires_close_notify: bool,
 }
 
-impl Transport for TlsTransport {
-    fn buffers(&mut self) -> &mut dyn Buffers {
-        &mut self.buffers
+impl Session {
+    pub(crate) fn write_all(&mut self, stream: &mut Stream, bytes: &[u8]) -> io::Result<()> {
+        let mut encrypted = rustls::Stream::new(&mut self.connection, stream);
+        encrypted.write_all(bytes)?;
+        // Only flushing reports an error of the last write.
+        encrypted.flush()
     }
 
-    fn transmit_output(&mut self, amount: usize, timeout: NextTimeout) -> Result<(), Error> {
-        self.stream.sock.set_timeout(timeout);
-        let output = &self.buffers.output()[..amount];
-        self.stream.write_all(output).map_err(unwrap_error)
-    }
-
-    fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, Error> {
-        self.stream.sock.set_timeout(timeout);
-        let read = self.stream.read(self.buffers.input_append_buf());
-        let amount = read.map_err(|error| match error.kind() {
-            // The connection was closed without `close_notify`, so an attacker may have truncated
-            // the response. Reporting an end of file here would mark the end of the body.
-            io::ErrorKind::UnexpectedEof => Error::from(io::Error::new(
-                io::ErrorKind::InvalidData,
-                "connection closed without close_notify",
-            )),
-            _ => unwrap_error(error),
-        })?;
-        self.buffers.input_appended(amount);
-        Ok(amount > 0)
-    }
-
-    fn is_open(&mut self) -> bool {
-        self.stream.sock.get_mut().is_open()
-    }
-
-    fn is_tls(&self) -> bool {
-        true
-    }
-}
-
-/// Extracts the `ureq` error that the TLS library has wrapped in an I/O error.
-fn unwrap_error(error: io::Error) -> Error {
-    match error.downcast::<Error>() {
-        Ok(inner) => inner,
-        Err(error) => Error::from(error),
-    }
-}
-
-impl fmt::Debug for TlsConnector {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("Tls").finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for TlsTransport {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let inner = self.stream.sock.inner();
-        out.debug_struct("TlsTransport")
-            .field("inner", inner)
-            .finish()
+    pub(crate) fn read(&mut self, stream: &mut Stream, buffer: &mut [u8]) -> io::Result<usize> {
+        match rustls::Stream::new(&mut self.connection, stream).read(buffer) {
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
+                if self.requires_close_notify {
+                    // `ureq` would take `UnexpectedEof` for the end of the body.
+                    let text = "connection closed without close_notify";
+                    return Err(io::Error::new(ErrorKind::InvalidData, text));
+                }
+                Ok(0)
+            }
+            result => result,
+        }
     }
 }

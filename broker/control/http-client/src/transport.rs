@@ -1,162 +1,208 @@
-//! Cancellable connections for the `ureq` crate, direct or through an outbound proxy.
+//! Resolver and connections for the `ureq` crate, which calls the resolver for each request, and the connector if no
+//! connection is idle.
 
+use std::fmt;
+use std::io::{self, ErrorKind, Read, Write};
 use std::net::SocketAddr;
-use std::time::Instant;
-use std::{fmt, io};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use dunlin_net::client::OutboundProxy;
-use dunlin_os::socket::PollFlags;
-use ureq::Error;
+use http::Uri;
+use ureq::config::Config;
+use ureq::unversioned::resolver::{ResolvedSocketAddrs, Resolver};
 use ureq::unversioned::transport::{
     Buffers, ConnectionDetails, Connector, LazyBuffers, NextTimeout, Transport,
 };
 
-use super::resolve::{deadline_of, denied};
-use super::url::Url;
-use crate::net::cancellation::Cancellation;
-use crate::net::error::TcpError;
-use crate::net::lookup::{Lookup, NameResolver};
-use crate::net::socket::Socket;
-use crate::net::tunnel;
+use crate::authorization;
+use crate::error::Error;
+use crate::route::{Route, host_without_brackets};
+use crate::settings::ClientSettings;
+use crate::tcp::socket::Socket;
+use crate::tcp::stream::Stream;
+use crate::tcp::tunnel::connect_tunnel;
+use crate::tls::Session;
 
-/// Opens the connections that need a proxy, and leaves the others to the next connector.
-pub(super) struct TunnelConnector {
-    proxy: Option<OutboundProxy>,
-    names: NameResolver,
-    cancellation: Cancellation,
+/// Maximum number of checked addresses to try per connection.
+const MAX_CHECKED_ADDRESSES: usize = 8;
+
+/// Resolver and connector of a client.
+#[derive(Clone)]
+pub(crate) struct Dialer(pub Arc<ClientSettings>);
+
+/// Connection to a server.
+pub(crate) struct Connection {
+    stream: Stream,
+    tls: Option<Session>,
+    buffers: LazyBuffers,
+    reset_ends_body: bool,
+    /// Whether the next write begins a request. `ureq` writes the header and the body separately.
+    is_between_requests: bool,
 }
 
-impl TunnelConnector {
-    pub(super) fn new(
-        proxy: Option<&OutboundProxy>,
-        lookup: Lookup,
-        cancellation: Cancellation,
-    ) -> Self {
-        Self {
-            proxy: proxy.cloned(),
-            names: NameResolver::new(lookup),
-            cancellation,
+impl Dialer {
+    /// Runs the address check, and returns the addresses that have passed it. Returns none if there is no check, or the
+    /// proxy resolves the host.
+    fn checked_addresses(&self, url: &Uri, deadline: Instant) -> Result<Vec<SocketAddr>, Error> {
+        let settings = &self.0;
+        let Some(check) = &settings.address_check else {
+            return Ok(Vec::new());
+        };
+        match Route::to(url, settings.proxy.as_ref())? {
+            Route::Proxied(tunnel) => {
+                check.check_proxied(url, &tunnel.target().host)?;
+                Ok(Vec::new())
+            }
+            Route::Direct(server) => {
+                let names = &settings.names;
+                let found = names.addresses(&server, deadline, &settings.cancellation)?;
+                check.check_direct(url, &Vec::from_iter(found.iter().map(SocketAddr::ip)))?;
+                Ok(found)
+            }
+        }
+    }
+
+    fn open(&self, details: &ConnectionDetails) -> Result<Connection, Error> {
+        let settings = &self.0;
+        let deadline = deadline_of(details.timeout);
+        let mut stream = Stream {
+            socket: self.open_socket(details, deadline)?,
+            deadline,
+            watchdog: settings.watchdog.clone(),
+        };
+        let tls = if details.needs_tls() {
+            let tls = settings.tls.as_ref().ok_or(Error::NoTls)?;
+            Some(tls.handshake(host_without_brackets(details.uri), &mut stream)?)
+        } else {
+            None
+        };
+        if let Some(watchdog) = &settings.watchdog {
+            watchdog.on_connected(stream.socket.server())?;
+        }
+        let config = details.config;
+        Ok(Connection {
+            stream,
+            tls,
+            buffers: LazyBuffers::new(config.input_buffer_size(), config.output_buffer_size()),
+            reset_ends_body: settings.reset_ends_body,
+            is_between_requests: true,
+        })
+    }
+
+    fn open_socket(&self, details: &ConnectionDetails, deadline: Instant) -> Result<Socket, Error> {
+        let names = &self.0.names;
+        let cancellation = &self.0.cancellation;
+        let addresses = match Route::to(details.uri, self.0.proxy.as_ref())? {
+            Route::Proxied(tunnel) => {
+                return connect_tunnel(&tunnel, names, deadline, cancellation);
+            }
+            // A second lookup could return addresses that have not been checked.
+            Route::Direct(_) if self.0.address_check.is_some() => details.addrs.to_vec(),
+            Route::Direct(server) => names.addresses(&server, deadline, cancellation)?,
+        };
+        let Some(timeout) = self.0.connect_timeout else {
+            return Socket::connect(&addresses, deadline, cancellation);
+        };
+        let limit = Instant::now() + timeout * addresses.len() as u32;
+        match Socket::connect(&addresses, limit.min(deadline), cancellation) {
+            Err(Error::TimedOut) if limit < deadline => {
+                let error = io::Error::new(ErrorKind::TimedOut, "connection timed out");
+                // Without an address, the error is `NoAddress`.
+                Err(Error::Connect(addresses[0], error))
+            }
+            result => result,
         }
     }
 }
 
-impl Connector for TunnelConnector {
-    type Out = SocketTransport;
+impl Resolver for Dialer {
+    fn resolve(
+        &self,
+        url: &Uri,
+        _: &Config,
+        timeout: NextTimeout,
+    ) -> Result<ResolvedSocketAddrs, ureq::Error> {
+        let checked = self.checked_addresses(url, deadline_of(timeout));
+        let checked = checked.map_err(Error::into_ureq)?;
+        let mut resolved = self.empty();
+        for address in checked.into_iter().take(MAX_CHECKED_ADDRESSES) {
+            resolved.push(address);
+        }
+        Ok(resolved)
+    }
+}
+
+impl Connector for Dialer {
+    type Out = Connection;
 
     fn connect(
         &self,
         details: &ConnectionDetails,
         _: Option<()>,
-    ) -> Result<Option<SocketTransport>, Error> {
-        let origin = Url::parse(&details.uri.to_string())
-            .map_err(Error::BadUri)?
-            .origin;
-        let Some(tunnel) = origin.tunnel(self.proxy.as_ref()) else {
-            return Ok(None);
-        };
-        let socket = tunnel::connect(
-            &tunnel,
-            &self.names,
-            deadline_of(details.timeout),
-            &self.cancellation,
-        );
-        SocketTransport::new(socket, details).map(Some)
+    ) -> Result<Option<Connection>, ureq::Error> {
+        self.open(details).map(Some).map_err(Error::into_ureq)
     }
 }
 
-impl fmt::Debug for TunnelConnector {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_tuple("TunnelConnector")
-            .field(&self.proxy)
-            .finish()
-    }
-}
-
-/// Opens a direct connection, unless the previous connector has opened a tunnel.
-#[derive(Debug)]
-pub(super) struct SocketConnector(pub(super) Cancellation);
-
-impl Connector<SocketTransport> for SocketConnector {
-    type Out = SocketTransport;
-
-    fn connect(
-        &self,
-        details: &ConnectionDetails,
-        tunnel: Option<SocketTransport>,
-    ) -> Result<Option<SocketTransport>, Error> {
-        if tunnel.is_some() {
-            return Ok(tunnel);
-        }
-        let port = details.addrs.first().ok_or(Error::HostNotFound)?.port();
-        let addresses: Vec<_> = details.addrs.iter().map(SocketAddr::ip).collect();
-        let socket = Socket::connect(&addresses, port, deadline_of(details.timeout), &self.0);
-        SocketTransport::new(socket, details).map(Some)
-    }
-}
-
-#[derive(Debug)]
-pub(super) struct SocketTransport {
-    socket: Socket,
-    buffers: LazyBuffers,
-}
-
-impl SocketTransport {
-    fn new(socket: Result<Socket, TcpError>, details: &ConnectionDetails) -> Result<Self, Error> {
-        let config = details.config;
-        Ok(Self {
-            socket: socket.map_err(|error| convert(error, details.timeout))?,
-            buffers: LazyBuffers::new(config.input_buffer_size(), config.output_buffer_size()),
-        })
-    }
-
-    fn write_output(&mut self, amount: usize, deadline: Instant) -> Result<(), TcpError> {
-        self.socket.check_cancellation()?;
-        let mut output = &self.buffers.output()[..amount];
-        while !output.is_empty() {
-            match self.socket.try_write(output)? {
-                Some(count) => output = &output[count..],
-                None => self.socket.wait(PollFlags::OUT, deadline)?,
-            }
-        }
-        Ok(())
-    }
-
-    fn read_input(&mut self, deadline: Instant) -> Result<bool, TcpError> {
-        loop {
-            self.socket.wait(PollFlags::IN, deadline)?;
-            if let Some(count) = self.socket.try_read(self.buffers.input_append_buf())? {
-                self.buffers.input_appended(count);
-                return Ok(count > 0);
-            }
-        }
-    }
-}
-
-impl Transport for SocketTransport {
+impl Transport for Connection {
     fn buffers(&mut self) -> &mut dyn Buffers {
         &mut self.buffers
     }
 
-    fn transmit_output(&mut self, amount: usize, timeout: NextTimeout) -> Result<(), Error> {
-        let written = self.write_output(amount, deadline_of(timeout));
-        written.map_err(|error| convert(error, timeout))
+    fn transmit_output(&mut self, amount: usize, timeout: NextTimeout) -> Result<(), ureq::Error> {
+        self.stream.deadline = deadline_of(timeout);
+        let output = &mut self.buffers.output()[..amount];
+        if std::mem::take(&mut self.is_between_requests) {
+            authorization::restore(output);
+        }
+        let written = match &mut self.tls {
+            Some(tls) => tls.write_all(&mut self.stream, output),
+            None => self.stream.write_all(output),
+        };
+        written.map_err(|error| Error::from(error).into_ureq())
     }
 
-    fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, Error> {
-        let read = self.read_input(deadline_of(timeout));
-        read.map_err(|error| convert(error, timeout))
+    fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, ureq::Error> {
+        self.stream.deadline = deadline_of(timeout);
+        self.is_between_requests = true;
+        let input = self.buffers.input_append_buf();
+        let read = match &mut self.tls {
+            Some(tls) => tls.read(&mut self.stream, input),
+            None => self.stream.read(input),
+        };
+        let amount = read.map_err(|error| match Error::from(error) {
+            // `ureq` ends a body if it can see that the error is a reset.
+            Error::Io(error) if self.reset_ends_body => ureq::Error::Io(error),
+            error => error.into_ureq(),
+        })?;
+        self.buffers.input_appended(amount);
+        Ok(amount > 0)
     }
 
     fn is_open(&mut self) -> bool {
         // Servers send nothing on an idle connection, unless they close it.
-        self.socket.try_read(&mut [0]) == Ok(None)
+        matches!(self.stream.socket.try_read(&mut [0]), Ok(None))
+    }
+
+    fn is_tls(&self) -> bool {
+        self.tls.is_some()
     }
 }
 
-fn convert(error: TcpError, timeout: NextTimeout) -> Error {
-    match error {
-        TcpError::NotGranted(why) => denied(why),
-        TcpError::TimedOut => Error::Timeout(timeout.reason),
-        TcpError::Failed(why) => io::Error::other(why).into(),
+/// Converts a timeout of the `ureq` crate, which may be infinite, to the deadline of one operation.
+fn deadline_of(timeout: NextTimeout) -> Instant {
+    const MAX_TIMEOUT: Duration = Duration::from_secs(86_400);
+    Instant::now() + MAX_TIMEOUT.min(*timeout.after)
+}
+
+impl fmt::Debug for Dialer {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("Dialer").finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for Connection {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "Connection({})", self.stream.socket.server())
     }
 }

@@ -1,22 +1,17 @@
 //! HTTP connection to an OpenTelemetry collector.
 
-use std::error::Error;
-use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::io::ErrorKind;
+use std::thread;
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use dunlin_config::{OpenTelemetryConfig, OtlpProtocol};
-use dunlin_net::client::{
-    ClientConfig, ReadWrite, TlsSettings, connect_tcp, connect_tls, tls_config,
-};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
-use hyper::{Request, Response, Uri};
-use hyper_util::rt::TokioIo;
+use dunlin_http_client::http::header::{CONTENT_TYPE, HOST, RETRY_AFTER};
+use dunlin_http_client::http::{HeaderMap, HeaderName, HeaderValue, Request, Response, Uri};
+use dunlin_http_client::{Cancellation, Client, ClientSettings, Error, Tls};
+use dunlin_net::client::{TlsFailure, TlsSettings, tls_config};
 use serde_json::Value;
-use tokio::task::spawn_local;
-use tokio::time::timeout;
+use tokio::sync::oneshot;
 
 use crate::error::TelemetryError;
 use crate::protobuf;
@@ -31,16 +26,13 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
 const JSON: &str = "application/json";
 const PROTOBUF: &str = "application/x-protobuf";
 
-type BoxError = Box<dyn Error + Send + Sync>;
-
-/// Collector that accepts OTLP over HTTP.
+/// Collector that accepts OTLP over HTTP. Dropping it cancels the open request.
 pub struct Collector {
     url: Uri,
     protocol: OtlpProtocol,
     headers: HeaderMap,
-    tls: Option<Arc<ClientConfig>>,
-    /// Connection of the last request, if it has succeeded.
-    connection: Option<SendRequest<Full<Bytes>>>,
+    client: Client,
+    cancellation: Cancellation,
 }
 
 /// Reason why a collector has not accepted a batch.
@@ -75,13 +67,21 @@ impl Collector {
             ..TlsSettings::default()
         };
         let tls = (url.scheme_str() == Some("https")).then(|| tls_config(&settings));
-        let tls = tls.transpose()?;
+        let cancellation = Cancellation::new();
+        let client = Client::new(ClientSettings {
+            tls: tls.transpose()?.map(Tls::new),
+            cancellation: cancellation.clone(),
+            adds_default_headers: false,
+            // The connection stays open until the collector closes it. A request that fails then is repeated.
+            max_idle_age: Duration::MAX,
+            ..ClientSettings::default()
+        });
         Ok(Some(Collector {
             url,
             protocol: config.protocol,
             headers: headers(config)?,
-            tls,
-            connection: None,
+            client,
+            cancellation,
         }))
     }
 
@@ -104,16 +104,12 @@ impl Collector {
     ///
     /// # Errors
     /// The collector is unreachable or has refused the batch.
-    pub async fn send(&mut self, body: Bytes) -> Result<Rejected, ExportError> {
-        let unreachable = |message| ExportError {
-            message,
+    pub async fn send(&self, body: Bytes) -> Result<Rejected, ExportError> {
+        let response = self.post(body).await.map_err(|error| ExportError {
+            message: describe(&error),
             is_temporary: true,
             retry_after: Duration::ZERO,
-        };
-        let response = timeout(REQUEST_TIMEOUT, self.post(body))
-            .await
-            .map_err(|_| unreachable(format!("no response within {REQUEST_TIMEOUT:?}")))?
-            .map_err(|error| unreachable(error.to_string()))?;
+        })?;
         let status = response.status();
         let advice = match (status.as_u16(), self.protocol) {
             (200..300, _) => return Ok(rejected(&response)),
@@ -129,42 +125,58 @@ impl Collector {
         })
     }
 
-    async fn post(&mut self, body: Bytes) -> Result<Response<Bytes>, BoxError> {
-        let mut connection = match self.connection.take().filter(|it| !it.is_closed()) {
-            Some(connection) => connection,
-            None => self.connect().await?,
-        };
+    /// Sends the request on its own thread. A runtime that stops would wait for one of its blocking threads.
+    async fn post(&self, body: Bytes) -> Result<Response<Bytes>, Error> {
         let content_type = match self.protocol {
             OtlpProtocol::Json => JSON,
             OtlpProtocol::Protobuf => PROTOBUF,
         };
-        let mut request = Request::post(self.url.path())
+        let mut request = Request::post(self.url.clone())
             .header(HOST, self.authority())
             .header(CONTENT_TYPE, content_type)
-            .body(Full::new(body))?;
+            .body(())
+            .map_err(|error| Error::Invalid(error.to_string()))?;
         request.headers_mut().extend(self.headers.clone());
-        connection.ready().await?;
-        let (head, body) = connection.send_request(request).await?.into_parts();
-        // Without the body, the status alone determines the outcome.
-        let body = Limited::new(body, MAX_BODY_BYTES).collect().await;
-        self.connection = body.is_ok().then_some(connection);
-        let body = body.map(|body| body.to_bytes()).unwrap_or_default();
-        Ok(Response::from_parts(head, body))
+        let client = self.client.clone();
+        let (sender, result) = oneshot::channel();
+        thread::Builder::new()
+            .name("dunlin-traces".into())
+            .spawn(move || {
+                // The broker may have stopped.
+                let _ = sender.send(exchange(&client, request, &body));
+            })?;
+        result.await.map_err(|_| Error::Cancelled)?
     }
+}
 
-    async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, BoxError> {
-        let host = self.url.host().unwrap_or_default().trim_matches(['[', ']']);
-        let default_port = if self.tls.is_some() { 443 } else { 80 };
-        let port = self.url.port_u16().unwrap_or(default_port);
-        let socket = connect_tcp(host, port, None, REQUEST_TIMEOUT).await?;
-        let stream: Box<dyn ReadWrite> = match &self.tls {
-            Some(tls) => connect_tls(socket, host, tls).await?,
-            None => Box::new(socket),
-        };
-        let (requests, connection) = http1::handshake(TokioIo::new(stream)).await?;
-        // This task ends with the connection. Its errors also make the request fail.
-        spawn_local(connection);
-        Ok(requests)
+impl Drop for Collector {
+    fn drop(&mut self) {
+        self.cancellation.cancel();
+    }
+}
+
+fn exchange(client: &Client, head: Request<()>, body: &[u8]) -> Result<Response<Bytes>, Error> {
+    let deadline = Instant::now() + REQUEST_TIMEOUT;
+    let response = client.send(head.map(|()| Some(body)), Some(deadline))?;
+    let (head, body) = response.into_parts();
+    let body = match body.read_at_most(MAX_BODY_BYTES) {
+        Err(Error::TimedOut) => return Err(Error::TimedOut),
+        // Without the body, the status alone determines the outcome.
+        body => body.unwrap_or_default(),
+    };
+    Ok(Response::from_parts(head, body.into()))
+}
+
+fn describe(error: &Error) -> String {
+    match error {
+        Error::TimedOut => format!("no response within {REQUEST_TIMEOUT:?}"),
+        Error::Handshake(error) if error.kind() == ErrorKind::UnexpectedEof => {
+            TlsFailure::NotTls.to_string()
+        }
+        Error::Handshake(error) => TlsFailure::from_io_error(error)
+            .unwrap_or_else(|| TlsFailure::Other(error.to_string()))
+            .to_string(),
+        error => error.to_string(),
     }
 }
 

@@ -4,7 +4,7 @@
 //!  workers ─▶ SpanBuffer ─▶ batch ─▶ OTLP as JSON or Protocol Buffers ─▶ POST /v1/traces
 //! ```
 //!
-//! The OpenTelemetry SDK isn't used: workers already create the spans, and its exporters would add a second HTTP client.
+//! The OpenTelemetry SDK isn't used: workers already create the spans, and its exporters would add another HTTP client.
 //! Start reading at [`start_export`].
 #![forbid(unsafe_code)]
 

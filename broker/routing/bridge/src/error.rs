@@ -20,7 +20,7 @@ pub enum SettingsError {
     ProxiedHost(String, InvalidProxiedHost),
     #[error(transparent)]
     Tls(#[from] TlsConfigError),
-    /// The HTTP requests of a webhook cannot be built from its URL, headers, templates or CA certificates.
+    /// The HTTP requests of a webhook cannot be built from its URL, headers or templates.
     #[error("{0}")]
     Request(String),
 }

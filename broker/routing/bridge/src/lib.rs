@@ -64,4 +64,7 @@ pub use system::status::{SkippedMessage, StatusSnapshot, SystemStatus, TrafficSn
 pub use system::{AnySettings, RemoteSystem, SystemSettings};
 pub use topics::{Direction, TopicRule};
 #[cfg(feature = "webhooks")]
-pub use webhook::settings::{BodyFormat, HttpMethod, WebhookSettings};
+pub use webhook::{
+    preview::PreviewError,
+    settings::{BodyFormat, HttpMethod, WebhookSettings},
+};

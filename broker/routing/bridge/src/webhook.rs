@@ -28,13 +28,12 @@ mod body;
 mod bulk;
 mod encoder;
 mod outcome;
-mod preview;
+pub(crate) mod preview;
 mod request;
 mod sender;
 pub(crate) mod settings;
 mod target;
 mod templates;
-mod tunnel;
 
 use std::sync::Arc;
 
@@ -64,7 +63,7 @@ impl SystemSettings for WebhookSettings {
     }
 
     fn prepare(&self, map: Arc<dyn Mapper>) -> Result<RemoteSystem, SettingsError> {
-        let sender = HttpSender::new(self).map_err(SettingsError::Request)?;
+        let sender = HttpSender::new(self)?;
         batch_system(KIND, &self.batches, sender, map)
     }
 }

@@ -1,8 +1,8 @@
 //! Implementations of all commands except `dunlin serve`.
 
 mod api_client;
-mod api_connection;
 mod api_endpoint;
+mod api_liveness;
 mod api_lookup;
 mod audit;
 mod backup;

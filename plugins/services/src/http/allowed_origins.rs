@@ -1,6 +1,6 @@
 //! Origins that a plugin may connect to.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
 use dunlin_net::client::Host;
 
@@ -84,15 +84,6 @@ impl AllowedOrigins {
 }
 
 impl AllowedAddresses {
-    /// Returns the allowed addresses, or `None` if they must be found by a DNS lookup.
-    pub(super) fn static_addresses(self) -> Option<Vec<IpAddr>> {
-        match self {
-            Self::Exactly(address) => Some(vec![address]),
-            Self::Loopback => Some(vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()]),
-            Self::Public | Self::Private => None,
-        }
-    }
-
     /// Returns whether the client may connect to this address.
     pub(super) fn permits(self, address: IpAddr) -> bool {
         match self {

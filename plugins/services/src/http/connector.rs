@@ -3,19 +3,14 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use dunlin_http_client::{Cancellation, ClientSettings};
 use dunlin_net::client::OutboundProxy;
-use ureq::Agent;
-use ureq::unversioned::transport::Connector;
 
 use super::allowed_origins::AllowedOrigins;
+use super::guard::AddressGuard;
 use super::message::{HttpError, Request, Response};
-use super::resolve::CheckedResolver;
-use super::sender::{Redirects, Sender, agent_config};
-use super::tls::TlsConnector;
-use super::transport::{SocketConnector, TunnelConnector};
+use super::sender::{Redirects, Sender};
 use crate::error::SettingsError;
-use crate::net::cancellation::Cancellation;
-use crate::net::lookup::system_lookup;
 use crate::net::tls::ClientTls;
 
 /// HTTP client of one connector instance.
@@ -37,21 +32,16 @@ impl ConnectorHttpClient {
         cancellation: Cancellation,
         proxy: Option<&OutboundProxy>,
     ) -> Result<Self, SettingsError> {
-        let grants = Arc::new(AllowedOrigins::parse(origins)?);
-        let resolver = CheckedResolver::new(
-            Arc::clone(&grants),
-            system_lookup(),
-            cancellation.clone(),
-            proxy,
-        );
-        let connector = TunnelConnector::new(proxy, system_lookup(), cancellation.clone())
-            .chain(SocketConnector(cancellation))
-            .chain(TlsConnector(tls));
-        Ok(Self(Sender {
-            agent: Agent::with_parts(agent_config(), connector, resolver),
-            grants,
-            max_body_bytes,
-        }))
+        let guard = AddressGuard {
+            grants: Arc::new(AllowedOrigins::parse(origins)?),
+            is_for_connector: true,
+        };
+        let settings = ClientSettings {
+            cancellation,
+            ..ClientSettings::default()
+        };
+        let sender = Sender::new(guard, tls, proxy, max_body_bytes, settings);
+        Ok(Self(sender))
     }
 
     /// Sends a request and waits for the response, blocking the thread.

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use ureq::http::header::{
+use dunlin_http_client::http::header::{
     AUTHORIZATION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_LOCATION, CONTENT_TYPE, COOKIE,
 };
-use ureq::http::{self, HeaderMap, HeaderName, HeaderValue, Method};
+use dunlin_http_client::http::{self, HeaderMap, HeaderName, HeaderValue, Method};
 
 use super::message::{HttpError, Request, Response};
 use super::url::Url;
@@ -65,13 +65,13 @@ impl PreparedRequest {
         })
     }
 
-    /// Converts the request to the type of the `ureq` crate.
-    pub(super) fn to_http(&self) -> Result<http::Request<&[u8]>, HttpError> {
+    /// Converts the request to the type of the `http` crate.
+    pub(super) fn to_http(&self) -> Result<http::Request<Option<&[u8]>>, HttpError> {
         let failed = |error: http::Error| HttpError::Failed(error.to_string());
         let mut request = http::Request::builder()
             .method(self.method.clone())
             .uri(self.url.to_string())
-            .body(self.body.as_slice())
+            .body(self.has_body().then_some(self.body.as_slice()))
             .map_err(failed)?;
         *request.headers_mut() = self.headers.clone();
         Ok(request)
@@ -79,7 +79,7 @@ impl PreparedRequest {
 
     /// Returns whether the request is sent with a body. `POST`, `PUT` and `PATCH` requests always
     /// are, because they need a `Content-Length` field even if the body is empty (RFC 9110, 8.6).
-    pub(super) fn has_body(&self) -> bool {
+    fn has_body(&self) -> bool {
         !self.body.is_empty() || matches!(self.method, Method::POST | Method::PUT | Method::PATCH)
     }
 

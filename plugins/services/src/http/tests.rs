@@ -2,12 +2,14 @@
 //!
 //! The client never gets an address of another machine, so that the tests connect to no other server
 //! even if a check is missing. Tests of these checks with such addresses are in `address.rs`,
-//! `allowed_origins.rs` and `resolve.rs`, and use no sockets.
+//! `allowed_origins.rs` and `guard.rs`, and use no sockets.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, mpsc};
 use std::time::Duration;
+
+use dunlin_http_client::tcp::Lookup;
 
 use super::*;
 use crate::test_server::{
@@ -30,7 +32,8 @@ fn trusting(origin: &str, authority: &TestCa) -> HttpClient {
 
 /// Creates a client for one origin with another resolver than that of the system.
 fn resolving(origin: &str, lookup: Lookup) -> HttpClient {
-    HttpClient::with_lookup(&[origin.to_owned()], &ClientTls::default(), None, lookup).unwrap()
+    let names = NameResolver::new(lookup);
+    HttpClient::with_resolver(&[origin.to_owned()], &ClientTls::default(), None, names).unwrap()
 }
 
 fn client_for(servers: &[&TestServer]) -> HttpClient {
@@ -167,11 +170,6 @@ fn other_origins_are_not_connected() {
         assert!(is_denied(send(&http, &get(&url))), "{url}");
     }
     assert_eq!(other.connections() + listed.connections(), 0);
-}
-
-#[test]
-fn proxies_from_the_environment_are_ignored() {
-    assert!(http(&[]).sender.agent.config().proxy().is_none());
 }
 
 #[test]

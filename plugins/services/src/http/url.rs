@@ -7,7 +7,7 @@
 use std::fmt;
 use std::net::Ipv6Addr;
 
-use dunlin_net::client::{Host, OutboundProxy, Tunnel};
+use dunlin_net::client::Host;
 
 /// Maximum length of a URL.
 pub(super) const MAX_URL_BYTES: usize = 8 << 10;
@@ -92,11 +92,6 @@ impl Origin {
             ));
         }
         Self::parse_authority(Scheme::parse(scheme)?, authority)
-    }
-
-    /// Returns the tunnel to the origin, or `None` if the origin is reached directly.
-    pub(super) fn tunnel(&self, proxy: Option<&OutboundProxy>) -> Option<Tunnel> {
-        proxy?.tunnel(&self.host, self.port)
     }
 
     fn parse_authority(scheme: Scheme, authority: &str) -> Result<Self, String> {

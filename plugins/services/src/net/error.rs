@@ -2,6 +2,8 @@
 
 use std::{fmt, io};
 
+use dunlin_http_client::{Denied, Error};
+
 /// Reason why an operation on a TCP connection failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TcpError {
@@ -20,6 +22,23 @@ pub enum TcpError {
 impl TcpError {
     pub(crate) fn failed(reason: impl fmt::Display) -> Self {
         Self::Failed(reason.to_string())
+    }
+}
+
+impl From<Denied> for TcpError {
+    fn from(denied: Denied) -> Self {
+        Self::NotGranted(denied.0)
+    }
+}
+
+impl From<Error> for TcpError {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Denied(denied) => denied.into(),
+            Error::TimedOut => Self::TimedOut,
+            Error::Cancelled => Self::failed("the connector is stopping"),
+            error => Self::failed(error),
+        }
     }
 }
 

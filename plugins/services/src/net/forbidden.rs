@@ -2,7 +2,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::error::TcpError;
+use dunlin_http_client::Denied;
+use dunlin_net::client::Host;
 
 const UNSPECIFIED: &str = "an unspecified address";
 const LINK_LOCAL: &str = "a link-local address";
@@ -13,15 +14,27 @@ const METADATA: &str = "the address of a cloud metadata service";
 ///
 /// # Errors
 /// If one of them is forbidden.
-pub(crate) fn check_addresses(addresses: &[IpAddr]) -> Result<(), TcpError> {
+pub(crate) fn check_addresses(addresses: &[IpAddr]) -> Result<(), Denied> {
     addresses
         .iter()
         .try_for_each(|address| match forbidden_kind(*address) {
             None => Ok(()),
-            Some(kind) => Err(TcpError::NotGranted(format!(
+            Some(kind) => Err(Denied(format!(
                 "{address} is {kind}, which is never allowed"
             ))),
         })
+}
+
+/// Checks a host that is reached through the outbound proxy. The proxy resolves names, so only the proxy can keep a name
+/// from leading to a forbidden address.
+///
+/// # Errors
+/// If the host is a forbidden address.
+pub(crate) fn check_proxied_host(host: &Host) -> Result<(), Denied> {
+    match host {
+        Host::Address(address) => check_addresses(&[*address]),
+        Host::Name(_) => Ok(()),
+    }
 }
 
 /// Describes a forbidden address. Returns `None` for other addresses, including private and

@@ -5,6 +5,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use dunlin_http_client::{Error, Tls};
 use dunlin_net::client::Host;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -119,13 +120,18 @@ impl ClientTls {
         }
     }
 
+    /// Returns the settings for an HTTP client, or `None` if no server is trusted.
+    pub(crate) fn for_http(&self) -> Option<Tls> {
+        Some(Tls {
+            config: self.config.clone()?,
+            server_name: self.server_name.clone(),
+            requires_close_notify: true,
+        })
+    }
+
     /// Starts a TLS session that only accepts a certificate for `host`, unless the settings name another one.
     pub(crate) fn session(&self, host: &Host) -> Result<ClientConnection, TcpError> {
-        let config = self.config.clone().ok_or_else(|| {
-            TcpError::failed(
-                "no trusted root certificates found; install the system's CA certificates",
-            )
-        })?;
+        let config = self.config.clone().ok_or(Error::NoTls)?;
         let name = match (&self.server_name, host) {
             (Some(name), _) => name.clone(),
             (None, Host::Address(address)) => ServerName::from(*address),

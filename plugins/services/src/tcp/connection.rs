@@ -4,13 +4,13 @@ use std::collections::VecDeque;
 use std::io::{self, BufRead, Write};
 use std::time::Instant;
 
+use dunlin_http_client::tcp::{Socket, if_ready};
 use dunlin_net::client::Host;
 use dunlin_os::socket::PollFlags;
 use rustls::ClientConnection;
 
 use super::usage::Lease;
 use crate::net::error::TcpError;
-use crate::net::socket::{Socket, if_ready};
 use crate::net::tls::ClientTls;
 
 /// Maximum amount of data per read from the socket.
@@ -187,7 +187,7 @@ impl TcpConnection {
     /// Waits until the socket is writable, or until it has received more data.
     fn wait_writable(&mut self, deadline: Instant) -> Result<(), TcpError> {
         if self.end.is_some() || !self.lease.has_room() {
-            return self.socket.wait(PollFlags::OUT, deadline);
+            return Ok(self.socket.wait(PollFlags::OUT, deadline)?);
         }
         self.socket.wait(PollFlags::OUT | PollFlags::IN, deadline)?;
         self.receive();
@@ -217,7 +217,7 @@ impl TcpConnection {
                     Some(Err(TcpError::Failed(format!("TLS: {error}"))))
                 }
             },
-            (Err(error), _) => Some(Err(error)),
+            (Err(error), _) => Some(Err(error.into())),
         };
         self.lease.set_buffered(self.incoming.len());
     }

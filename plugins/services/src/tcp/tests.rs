@@ -11,8 +11,9 @@ use std::time::Duration;
 
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
+use dunlin_http_client::tcp::Lookup;
+
 use super::*;
-use crate::net::lookup::Lookup;
 use crate::net::tls::TlsFiles;
 use crate::test_server::{TEST_TIMEOUT, TestCa};
 

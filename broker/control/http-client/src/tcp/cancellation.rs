@@ -6,10 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use dunlin_os::socket::{LocalStream, pair};
 use parking_lot::Mutex;
 
-use super::error::TcpError;
+use crate::error::Error;
 
-/// Signal that ends the current and all future operations of a connector instance. Clones share
-/// the signal.
+/// Signal that ends the current and all future operations of the clients that have it. Clones share the signal.
 #[derive(Clone, Debug, Default)]
 pub struct Cancellation(Arc<Signal>);
 
@@ -39,15 +38,15 @@ impl Cancellation {
     }
 
     /// Returns an error after cancellation.
-    pub(crate) fn check(&self) -> Result<(), TcpError> {
+    pub(crate) fn check(&self) -> Result<(), Error> {
         if self.is_cancelled() {
-            return Err(TcpError::failed("the connector is stopping"));
+            return Err(Error::Cancelled);
         }
         Ok(())
     }
 
     /// Returns a pipe that becomes readable on cancellation.
-    pub(crate) fn pipe(&self) -> Result<Arc<LocalStream>, TcpError> {
+    pub(crate) fn pipe(&self) -> Result<Arc<LocalStream>, Error> {
         let mut pipe = self.0.pipe.lock();
         // Checked under the lock, so that `cancel` closes every pipe that is created.
         self.check()?;

@@ -1,7 +1,7 @@
-//! Non-blocking TCP socket of a connector, whose waits end at a deadline or on cancellation.
+//! Non-blocking TCP socket, whose waits end at a deadline or on cancellation.
 
 use std::io::{self, Read, Write};
-use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -9,8 +9,7 @@ use dunlin_os::socket::{LocalStream, PollFlags, is_connecting, set_keepalive, wa
 use socket2::{Domain, Type};
 
 use super::cancellation::Cancellation;
-use super::error::TcpError;
-use super::forbidden::check_addresses;
+use crate::error::Error;
 
 /// Maximum number of addresses to try per connection.
 const MAX_ADDRESSES: usize = 16;
@@ -22,8 +21,9 @@ const KEEPALIVE_PROBES: u32 = 3;
 
 /// Connected socket.
 #[derive(Debug)]
-pub(crate) struct Socket {
+pub struct Socket {
     stream: TcpStream,
+    server: SocketAddr,
     cancellation: Cancellation,
     cancellation_pipe: Arc<LocalStream>,
 }
@@ -32,48 +32,34 @@ impl Socket {
     /// Connects to the first address that accepts the connection. Each address gets an equal share
     /// of the remaining time.
     ///
-    /// All direct connections of connectors start here, so none of them can reach a forbidden address.
-    pub(crate) fn connect(
-        addresses: &[IpAddr],
-        port: u16,
+    /// # Errors
+    /// No address accepts the connection.
+    pub fn connect(
+        addresses: &[SocketAddr],
         deadline: Instant,
         cancellation: &Cancellation,
-    ) -> Result<Self, TcpError> {
-        check_addresses(addresses)?;
-        Self::connect_unchecked(addresses, port, deadline, cancellation)
-    }
-
-    /// Like [`connect`](Self::connect), but for addresses that the operator has chosen, which are never forbidden.
-    pub(super) fn connect_unchecked(
-        addresses: &[IpAddr],
-        port: u16,
-        deadline: Instant,
-        cancellation: &Cancellation,
-    ) -> Result<Self, TcpError> {
+    ) -> Result<Self, Error> {
         let addresses = &addresses[..addresses.len().min(MAX_ADDRESSES)];
         let mut first_error = None;
-        for (index, address) in addresses.iter().enumerate() {
+        for (index, &address) in addresses.iter().enumerate() {
             let now = Instant::now();
             let share = deadline.saturating_duration_since(now) / (addresses.len() - index) as u32;
-            let address = SocketAddr::new(*address, port);
             let error = match Self::connect_to(address, now + share, cancellation) {
                 Ok(socket) => return Ok(socket),
-                Err(TcpError::Failed(why)) => {
-                    TcpError::Failed(format!("cannot connect to {address}: {why}"))
-                }
+                Err(Error::Io(error)) => Error::Connect(address, error),
                 Err(error) => error,
             };
             // The first address is the preferred one, so its error is the most useful.
             first_error.get_or_insert(error);
         }
-        Err(first_error.unwrap_or_else(|| TcpError::failed("the host has no address")))
+        Err(first_error.unwrap_or(Error::NoAddress))
     }
 
     fn connect_to(
         address: SocketAddr,
         deadline: Instant,
         cancellation: &Cancellation,
-    ) -> Result<Self, TcpError> {
+    ) -> Result<Self, Error> {
         let cancellation_pipe = cancellation.pipe()?;
         let socket = socket2::Socket::new(Domain::for_address(address), Type::STREAM, None)?;
         socket.set_nonblocking(true)?;
@@ -92,6 +78,7 @@ impl Socket {
         }
         let socket = Self {
             stream: socket.into(),
+            server: address,
             cancellation: cancellation.clone(),
             cancellation_pipe,
         };
@@ -109,44 +96,48 @@ impl Socket {
     }
 
     /// Waits until the socket is ready for one of the `events` or has failed.
-    pub(crate) fn wait(&self, events: PollFlags, deadline: Instant) -> Result<(), TcpError> {
+    pub fn wait(&self, events: PollFlags, deadline: Instant) -> Result<(), Error> {
         loop {
             self.check_cancellation()?;
             let remaining = deadline.saturating_duration_since(Instant::now());
             if remaining.is_zero() {
-                return Err(TcpError::TimedOut);
+                return Err(Error::TimedOut);
             }
-            if wait(&self.stream, events, &self.cancellation_pipe, remaining)
-                .map_err(TcpError::failed)?
-            {
+            if wait(&self.stream, events, &self.cancellation_pipe, remaining)? {
                 return Ok(());
             }
         }
     }
 
     /// Returns an error after cancellation.
-    pub(crate) fn check_cancellation(&self) -> Result<(), TcpError> {
+    pub fn check_cancellation(&self) -> Result<(), Error> {
         self.cancellation.check()
     }
 
     /// Reads data that has already arrived. Returns `None` if there is none, and 0 at the end of
     /// the stream.
-    pub(crate) fn try_read(&self, buffer: &mut [u8]) -> Result<Option<usize>, TcpError> {
+    pub fn try_read(&self, buffer: &mut [u8]) -> Result<Option<usize>, Error> {
         if_ready((&self.stream).read(buffer))
     }
 
     /// Writes as much as the system accepts without waiting. Returns `None` if its buffer is full.
-    pub(crate) fn try_write(&self, bytes: &[u8]) -> Result<Option<usize>, TcpError> {
+    pub fn try_write(&self, bytes: &[u8]) -> Result<Option<usize>, Error> {
         if_ready((&self.stream).write(bytes))
     }
 
-    pub(crate) fn stream(&self) -> &TcpStream {
+    /// Returns the address to which the socket is connected.
+    pub(crate) fn server(&self) -> SocketAddr {
+        self.server
+    }
+
+    /// Returns the non-blocking stream.
+    pub fn stream(&self) -> &TcpStream {
         &self.stream
     }
 }
 
 /// Converts the result of a non-blocking operation. Returns `None` if it has to be repeated.
-pub(crate) fn if_ready(result: io::Result<usize>) -> Result<Option<usize>, TcpError> {
+pub fn if_ready(result: io::Result<usize>) -> Result<Option<usize>, Error> {
     use io::ErrorKind::{Interrupted, WouldBlock};
     match result {
         Ok(count) => Ok(Some(count)),

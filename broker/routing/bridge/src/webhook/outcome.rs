@@ -3,12 +3,15 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use dunlin_net::client::TunnelError;
+use dunlin_http_client::Error;
 
 use crate::batches::protocol::Outcome;
 
 /// Maximum delay before a retry that the web server can request with the header Retry-After.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
+
+/// Error text for a request that has exceeded the setting `timeout`.
+const TIMEOUT: &str = "timeout: global";
 
 /// Interprets a status code and the header Retry-After (RFC 9110, sections 15 and 10.2.3). A date in Retry-After is
 /// ignored, so that the default delay applies. `url_or_headers_depend_on_message` is set if the URL or the headers
@@ -48,26 +51,25 @@ pub(crate) fn interpret(
 }
 
 /// Returns the outcome of a request that the HTTP client could not complete.
-pub(crate) fn failed(error: &ureq::Error) -> Outcome {
-    if let ureq::Error::Other(inner) = error
-        && inner.is::<TunnelError>()
-    {
-        return Outcome::Unreachable(inner.to_string());
-    }
-    let is_unreachable = match error {
-        ureq::Error::HostNotFound | ureq::Error::ConnectionFailed => true,
-        ureq::Error::Io(error) => matches!(
-            error.kind(),
-            ErrorKind::ConnectionRefused
+pub(crate) fn failed(error: &Error) -> Outcome {
+    match error {
+        Error::Tunnel(error) => {
+            let text = error.to_string();
+            Outcome::Unreachable(text.replace("(timed out)", &format!("({TIMEOUT})")))
+        }
+        Error::NoAddress => Outcome::Unreachable("host not found".into()),
+        Error::Connect(_, error) | Error::Resolve(_, error) | Error::Io(error) => {
+            let text = format!("io: {error}");
+            match error.kind() {
+                ErrorKind::ConnectionRefused
                 | ErrorKind::HostUnreachable
-                | ErrorKind::NetworkUnreachable
-        ),
-        _ => false,
-    };
-    if is_unreachable {
-        Outcome::Unreachable(error.to_string())
-    } else {
-        no_response(error.to_string())
+                | ErrorKind::NetworkUnreachable => Outcome::Unreachable(text),
+                _ => no_response(text),
+            }
+        }
+        Error::TimedOut => no_response(TIMEOUT.into()),
+        Error::Invalid(text) => no_response(text.clone()),
+        error => no_response(format!("io: {error}")),
     }
 }
 

@@ -1,17 +1,14 @@
 //! HTTP client with which a webhook sends batches of messages.
 
 use std::io::{self, Read};
-use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use dunlin_net::client::load_ca_certificates;
-use rustls::crypto::ring;
+use dunlin_http_client::http::header::{HeaderValue, RETRY_AFTER};
+use dunlin_http_client::http::{self, Method, Response};
+use dunlin_http_client::tcp::NameResolver;
+use dunlin_http_client::{Body, Cancellation, Client, ClientSettings, Tls};
+use dunlin_net::client::{OutboundProxy, TlsSettings, tls_config};
 use tokio::task::spawn_blocking;
-use ureq::config::Config;
-use ureq::http::header::{HeaderValue, RETRY_AFTER};
-use ureq::http::{self, Method, Response};
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
-use ureq::{Agent, Body};
 
 use super::bulk;
 use super::encoder::Encoder;
@@ -19,21 +16,18 @@ use super::outcome::{failed, interpret, no_response};
 use super::request::{IdempotencyKeys, Request};
 use super::settings::{BodyFormat, HttpMethod, WebhookSettings};
 use super::target::{IDEMPOTENCY_KEY, Target};
-use super::tunnel;
 use crate::batches::protocol::{BatchProtocol, Outcome, PendingOutcome};
+use crate::error::SettingsError;
 use crate::system::mapper::TransitMessage;
 
-/// Maximum size in bytes of the status line and headers of the web server's response.
-const MAX_HEAD_BYTES: usize = 64 << 10;
 /// Maximum number of bytes read from a response body. The body must be read before the connection can be reused.
 const MAX_BODY_BYTES: u64 = 64 << 10;
-/// Maximum idle time of a connection to the web server. Common servers close idle connections after 5 s, and requests
-/// sent at that moment fail.
-const MAX_IDLE_AGE: Duration = Duration::from_secs(4);
 
 /// HTTP client for the URL of a webhook. Dropping it cancels the open requests.
 pub(crate) struct HttpSender {
-    agent: Agent,
+    client: Client,
+    cancellation: Cancellation,
+    timeout: Duration,
     encoder: Encoder,
     method: Method,
     keys: IdempotencyKeys,
@@ -45,35 +39,43 @@ impl HttpSender {
     /// # Errors
     /// The URL, a header, a template or the timeout is invalid, or TLS files cannot be used. The error message contains no header
     /// values.
-    pub fn new(settings: &WebhookSettings) -> Result<Self, String> {
-        settings.check_timeout()?;
-        let encoder = Encoder::new(settings)?;
-        let config = Agent::config_builder()
-            .http_status_as_error(false)
-            // The default is a proxy from environment variables.
-            .proxy(None)
-            .max_redirects(0)
-            .max_redirects_will_error(false)
-            .timeout_global(Some(settings.timeout))
-            .user_agent(concat!("dunlin/", env!("CARGO_PKG_VERSION")))
-            .max_response_header_size(MAX_HEAD_BYTES)
-            .max_idle_connections(settings.batches.concurrency.into())
-            .max_idle_connections_per_host(settings.batches.concurrency.into())
-            .max_idle_age(MAX_IDLE_AGE);
-        let config: Config = if encoder.base.is_encrypted() {
-            config.tls_config(tls_config(settings)?).build()
+    pub fn new(settings: &WebhookSettings) -> Result<Self, SettingsError> {
+        settings.check_timeout().map_err(SettingsError::Request)?;
+        let encoder = Encoder::new(settings).map_err(SettingsError::Request)?;
+        let tls = if encoder.base.is_encrypted() {
+            Some(Tls::new(tls_config(&TlsSettings {
+                authorities: settings.authorities.clone(),
+                ..TlsSettings::default()
+            })?))
         } else {
-            config.build()
+            None
         };
+        if let Some(proxy) = &settings.proxy {
+            check_host(proxy, &encoder.base)?;
+        }
+        let concurrency = settings.batches.concurrency.into();
+        let cancellation = Cancellation::new();
+        let client = Client::new(ClientSettings {
+            tls,
+            proxy: settings.proxy.clone(),
+            cancellation: cancellation.clone(),
+            names: NameResolver::for_concurrent_requests(concurrency),
+            reset_ends_body: true,
+            max_idle_connections: concurrency,
+            max_idle_per_origin: concurrency,
+            ..ClientSettings::default()
+        });
         Ok(HttpSender {
-            agent: tunnel::agent(config, settings.proxy.as_ref(), &encoder.base)?,
+            client,
+            cancellation,
+            timeout: settings.timeout,
             encoder,
             method: match settings.method {
                 HttpMethod::Post => Method::POST,
                 HttpMethod::Put => Method::PUT,
                 HttpMethod::Patch => Method::PATCH,
             },
-            keys: IdempotencyKeys::new()?,
+            keys: IdempotencyKeys::new().map_err(SettingsError::Request)?,
         })
     }
 }
@@ -107,10 +109,19 @@ impl BatchProtocol for HttpSender {
 
     /// Sends the request on a thread for blocking calls.
     fn send(&mut self, request: &Request) -> PendingOutcome {
-        let (agent, method, request) = (self.agent.clone(), self.method.clone(), request.clone());
+        let client = self.client.clone();
+        let method = self.method.clone();
+        let request = request.clone();
+        let timeout = self.timeout;
         let url_or_headers_depend_on_message = self.encoder.url_or_headers_depend_on_message();
         let open = spawn_blocking(move || {
-            exchange(&agent, method, request, url_or_headers_depend_on_message)
+            exchange(
+                &client,
+                method,
+                request,
+                timeout,
+                url_or_headers_depend_on_message,
+            )
         });
         Box::pin(async {
             open.await
@@ -121,18 +132,19 @@ impl BatchProtocol for HttpSender {
 
 impl Drop for HttpSender {
     fn drop(&mut self) {
-        self.agent.clone().shutdown();
+        self.cancellation.cancel();
     }
 }
 
 fn exchange(
-    agent: &Agent,
+    client: &Client,
     method: Method,
     contents: Request,
+    timeout: Duration,
     url_or_headers_depend_on_message: bool,
 ) -> Outcome {
     let Target { url, headers } = contents.target;
-    let mut request = http::Request::new(&contents.body[..]);
+    let mut request = http::Request::new(Some(&contents.body[..]));
     *request.method_mut() = method;
     *request.uri_mut() = url;
     *request.headers_mut() = headers;
@@ -140,7 +152,7 @@ fn exchange(
         Ok(key) => request.headers_mut().insert(IDEMPOTENCY_KEY, key),
         Err(error) => return no_response(error.to_string()),
     };
-    match agent.run(request) {
+    match client.send(request, Some(Instant::now() + timeout)) {
         Ok(response) => read_response(
             response,
             contents.bulk_items,
@@ -155,9 +167,9 @@ fn read_response(
     bulk_items: Option<usize>,
     url_or_headers_depend_on_message: bool,
 ) -> Outcome {
-    let (head, mut body) = response.into_parts();
+    let (head, body) = response.into_parts();
     if let Some(count) = bulk_items.filter(|_| head.status.is_success()) {
-        return bulk::interpret(body.as_reader(), count);
+        return bulk::interpret(body, count);
     }
     let retry_after = head.headers.get(RETRY_AFTER);
     let retry_after = retry_after.and_then(|value| value.to_str().ok());
@@ -167,22 +179,74 @@ fn read_response(
         url_or_headers_depend_on_message,
     );
     // The status determines the outcome. The body is read only to reuse the connection.
-    let rest = io::copy(&mut body.as_reader().take(MAX_BODY_BYTES), &mut io::sink());
+    let rest = io::copy(&mut body.take(MAX_BODY_BYTES), &mut io::sink());
     if let Err(error) = rest {
         tracing::debug!(%error, "cannot read the response body of a webhook request");
     }
     outcome
 }
 
-fn tls_config(settings: &WebhookSettings) -> Result<TlsConfig, String> {
-    let authorities =
-        load_ca_certificates(&settings.authorities).map_err(|error| error.to_string())?;
-    let certificates: Vec<_> = authorities
-        .iter()
-        .map(|authority| Certificate::from_der(authority).to_owned())
-        .collect();
-    Ok(TlsConfig::builder()
-        .root_certs(RootCerts::new_with_certs(&certificates))
-        .unversioned_rustls_crypto_provider(Arc::new(ring::default_provider()))
-        .build())
+/// Checks that the host of the URL is reached directly, or can be sent to the proxy.
+fn check_host(proxy: &OutboundProxy, target: &Target) -> Result<(), SettingsError> {
+    let host = target.url.host().unwrap_or_default();
+    // The port doesn't affect the result.
+    match proxy.tunnel_to_configured_host(host, 0) {
+        Ok(_) => Ok(()),
+        Err(error) => Err(SettingsError::Request(format!(
+            "the url has the host {host:?}: {error}"
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_net::client::Authority;
+    use dunlin_testkit::http::{HttpServer, ServerAction, response};
+
+    use super::*;
+
+    /// Sends a request through a proxy that forwards nothing, and answers with these bytes. Returns the error.
+    fn error_after(answer: Vec<u8>, timeout_ms: u64) -> String {
+        let server = HttpServer::start(move |_| ServerAction::Stall(answer.clone()));
+        let proxy = OutboundProxy::new(Authority::of_proxy(&server.address.to_string()).unwrap());
+        let client = Client::new(ClientSettings {
+            proxy: Some(proxy),
+            ..ClientSettings::default()
+        });
+        let request = Request {
+            target: Target::new("https://far.test/secret", &[]).unwrap(),
+            bulk_items: None,
+            key: "1".into(),
+            body: Vec::new().into(),
+        };
+        let timeout = Duration::from_millis(timeout_ms);
+        let Outcome::Unreachable(error) = exchange(&client, Method::POST, request, timeout, false)
+        else {
+            panic!("the server must count as unreachable");
+        };
+        assert!(
+            error.contains("far.test:443 through the outbound proxy"),
+            "{error}"
+        );
+        error
+    }
+
+    #[test]
+    fn no_status_of_a_proxy_rejects_a_message() {
+        for (status, advice) in [
+            ("400", "allows CONNECT"),
+            ("403", "port 443"),
+            ("407", "password"),
+            ("502", "reach"),
+        ] {
+            let error = error_after(response(&format!("{status} No"), "", ""), 20_000);
+            assert!(error.contains(status) && error.contains(advice), "{error}");
+        }
+    }
+
+    #[test]
+    fn the_timeout_covers_the_answer_of_a_proxy() {
+        let error = error_after(b"HTTP/1.1 200 OK\r\n".to_vec(), 500);
+        assert!(error.contains("timeout"), "{error}");
+    }
 }

@@ -1,7 +1,7 @@
 //! URL and headers of webhook requests.
 
-use ureq::http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
-use ureq::http::uri::{Scheme, Uri};
+use dunlin_http_client::http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use dunlin_http_client::http::uri::{Scheme, Uri};
 
 /// Header by which the web server recognizes repeated requests.
 pub(crate) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");

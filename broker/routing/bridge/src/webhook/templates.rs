@@ -1,9 +1,9 @@
 //! Templates for the path, headers and body of webhook requests.
 
 use dunlin_codec::{Properties, Qos};
+use dunlin_http_client::http::header::{HeaderName, HeaderValue};
 use dunlin_sdk::template::{self, Escape, Fields, Input, ParseError, Segment, Template};
 use serde::de::IgnoredAny;
-use ureq::http::header::{HeaderName, HeaderValue};
 
 use super::settings::{BodyFormat, WebhookSettings};
 use super::target::{self, Target};

@@ -2,15 +2,17 @@
 
 use std::cell::Cell;
 use std::io::{self, BufRead, BufReader, Read};
+use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_http_client::http::header::{AUTHORIZATION, CONTENT_TYPE};
 use dunlin_text::percent::encode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::arguments::ApiOptions;
-use crate::commands::api_connection::ApiConnection;
 use crate::commands::api_endpoint::ApiEndpoint;
+use crate::commands::api_liveness::Liveness;
 use crate::commands::api_lookup::{BrokerLookup, find_broker};
 use crate::commands::credentials::Credentials;
 use crate::commands::response_body::ResponseBody;
@@ -21,11 +23,13 @@ use crate::error::{Error, Result, format_err};
 const STREAM_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a response in bytes.
 const RESPONSE_BYTES_MAX: u64 = 256 * 1024 * 1024;
+/// Maximum length of the path and query of a request.
+const PATH_BYTES_MAX: usize = 65_534;
 /// Maximum number of entries that the API returns for one request.
 const PAGE_MAX: usize = 1000;
 
 /// Reader for the body of a response.
-type BodyReader = BufReader<ResponseBody<BufReader<ApiConnection>>>;
+type BodyReader = BufReader<ResponseBody>;
 
 /// Client for the HTTP API of a broker, with its address and credentials.
 pub struct ApiClient {
@@ -264,10 +268,10 @@ impl ApiClient {
     /// # Errors
     /// The broker cannot be reached or returned an error.
     pub fn events(&self, path: &str) -> Result<impl Iterator<Item = Result<Value>>> {
-        let mut answer = self.stream("GET", path)?;
+        let answer = self.stream("GET", path)?;
         let mut name = String::new();
-        let connection = answer.get_mut().input.get_mut();
-        connection.set_liveness_check_timeout(Some(STREAM_PROBE_TIMEOUT));
+        let liveness = &answer.get_ref().liveness;
+        liveness.set_probe_timeout(Some(STREAM_PROBE_TIMEOUT));
         // A broker that exits sends no final HTTP chunk, so an unexpected EOF is a normal end of the event stream.
         let lines = answer.lines().take_while(
             |line| !matches!(line, Err(error) if error.kind() == io::ErrorKind::UnexpectedEof),
@@ -316,34 +320,23 @@ impl ApiClient {
         path: &str,
         body: Option<&Value>,
     ) -> Result<(String, BodyReader)> {
-        let mut stream = self.endpoint.connect()?;
-        let failed = |error| self.endpoint.explain_connection_failure(&error);
-        if method != "GET" {
-            // Probes the broker before sending a change. A frozen broker would apply the request when it resumes, long
-            // after the command has reported a failure.
-            if !self.has_answered.get() {
-                stream.probe().map_err(failed)?;
-            }
-            // The change itself may keep the broker from answering probes, for example by compiling a plugin.
-            stream.set_liveness_check_timeout(None);
+        if path.len() > PATH_BYTES_MAX {
+            return Err(self.path_too_long());
         }
-        let token = self.credentials.token();
-        let token = token.map(|token| format!("Authorization: Bearer {token}\r\n"));
+        let mut request = self.endpoint.request(method, path)?;
+        request = request.header(CONTENT_TYPE, "application/json");
+        if let Some(token) = self.credentials.token() {
+            // A token from a file may end with a line break.
+            let token = token.trim_end_matches(['\r', '\n']);
+            request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+        }
         let body = body.map_or(String::new(), Value::to_string);
-        let request = format!(
-            "{method} {path} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\nContent-Type: application/json\r\n\
-             Content-Length: {}\r\n{}\r\n{body}",
-            self.endpoint.address,
-            body.len(),
-            token.unwrap_or_default()
-        );
-        stream.send(&request).map_err(failed)?;
-        let mut answer = BufReader::new(stream);
-        let mut status = String::new();
-        answer.read_line(&mut status).map_err(failed)?;
-        let body = ResponseBody::after_headers(answer).map_err(failed)?;
+        let request = request.body(Some(body.as_bytes()))?;
+        let liveness = Arc::new(Liveness::new(method != "GET", self.has_answered.get()));
+        let (head, body) = self.endpoint.send(&request, liveness.clone())?.into_parts();
         self.has_answered.set(true);
-        Ok((status, BufReader::new(body)))
+        let status = format!("{:?} {}\r\n", head.version, head.status);
+        Ok((status, BufReader::new(ResponseBody { body, liveness })))
     }
 
     fn read_body(&self, answer: impl Read) -> Result<String> {
@@ -355,18 +348,23 @@ impl ApiClient {
     fn unexpected_response(&self, status: &str, text: &str) -> Error {
         let address = &self.endpoint.address;
         if status.contains(" 414") {
-            format_err!(
-                "the broker at {address} refused the request because its path is longer than \
-                 65,534 bytes. Characters other than ASCII letters and digits are encoded with \
-                 three bytes each"
-            )
+            self.path_too_long()
         } else if status.contains(" 503") {
             format_err!("the broker at {address} is not ready: {}", text.trim_end())
         } else if let Some(error) = error_of(&serde_json::from_str(text).unwrap_or_default()) {
             error
         } else {
-            format_err!("{address} is not a Dunlin broker: unexpected response {status:?}")
+            self.endpoint.not_a_broker(status)
         }
+    }
+
+    fn path_too_long(&self) -> Error {
+        let address = &self.endpoint.address;
+        format_err!(
+            "the broker at {address} refused the request because its path is longer than \
+             65,534 bytes. Characters other than ASCII letters and digits are encoded with \
+             three bytes each"
+        )
     }
 }
 

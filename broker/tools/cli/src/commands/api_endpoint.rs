@@ -1,5 +1,6 @@
 //! Address of the HTTP API, and the certificates that commands trust there.
 
+use std::fmt::Display;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -8,12 +9,18 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use dunlin_config::AdminConfig;
-use dunlin_net::client::{ClientConfig, TlsFailure, TlsSettings, pinning_tls_config, tls_config};
+use dunlin_http_client::http::header::{CONNECTION, HOST};
+use dunlin_http_client::http::uri::Authority;
+use dunlin_http_client::http::{Request, Response, Uri, request};
+use dunlin_http_client::{Body, Client, ClientSettings, Error as HttpError, Tls};
+use dunlin_net::client::{TlsFailure, TlsSettings, pinning_tls_config, tls_config};
 use rustls::pki_types::ServerName;
 
-use super::api_connection::ApiConnection;
+use super::api_liveness::Liveness;
 use crate::error::{Error, Result, bail, format_err};
 
+/// Time limit for establishing a connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time in which a broker loads a certificate that has just been configured or renewed.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(8);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -22,7 +29,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 pub struct ApiEndpoint {
     /// Address of the HTTP API as `HOST:PORT`.
     pub address: String,
-    tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
+    tls: Option<Tls>,
     /// Whether the trusted certificate is the one in the broker's configuration.
     is_configured: bool,
 }
@@ -67,34 +74,63 @@ impl ApiEndpoint {
 
     /// Returns the URL of the dashboard.
     pub fn url(&self) -> String {
-        let scheme = self.tls.as_ref().map_or("http", |_| "https");
-        format!("{scheme}://{}/", self.address)
+        format!("{}://{}/", self.scheme(), self.address)
     }
 
-    /// Opens a connection for one request.
+    /// Starts a request for an absolute path.
     ///
     /// # Errors
-    /// The broker cannot be reached or is not trusted.
-    pub fn connect(&self) -> Result<ApiConnection> {
-        let (address, begin) = (&self.address, Instant::now());
+    /// The address or the path is invalid.
+    pub fn request(&self, method: &str, path: &str) -> Result<request::Builder> {
+        let url = Uri::builder()
+            .scheme(self.scheme())
+            .authority(self.authority()?)
+            .path_and_query(path)
+            .build()?;
+        let request = Request::builder().method(method).uri(url);
+        Ok(request
+            .header(HOST, &self.address)
+            .header(CONNECTION, "close"))
+    }
+
+    /// Sends a request on a new connection.
+    ///
+    /// # Errors
+    /// The broker cannot be reached, is not trusted or doesn't respond.
+    pub fn send(
+        &self,
+        request: &Request<Option<&[u8]>>,
+        liveness: Arc<Liveness>,
+    ) -> Result<Response<Body>> {
+        let client = Client::new(ClientSettings {
+            tls: self.tls.clone(),
+            watchdog: Some(liveness),
+            connect_timeout: Some(CONNECT_TIMEOUT),
+            adds_default_headers: false,
+            ..ClientSettings::default()
+        });
+        let begin = Instant::now();
         loop {
-            let mut connection = ApiConnection::open(address).map_err(|error| {
-                format_err!("cannot connect to a broker at {address}: {error}; set its admin.address with --admin")
-            })?;
-            let Some((config, name)) = self.tls.clone() else {
-                return Ok(connection);
-            };
-            let Err(error) = connection.start_tls(config, name) else {
-                return Ok(connection);
+            let error = match client.send(request.clone(), None) {
+                Ok(response) => return Ok(response),
+                Err(HttpError::Handshake(error)) => error,
+                Err(error) => return Err(self.explain_request_failure(error)),
             };
             let failure = TlsFailure::from_io_error(&error)
                 .ok_or_else(|| self.explain_connection_failure(&error))?;
             if !self.is_configured || begin.elapsed() >= RELOAD_TIMEOUT {
+                let address = &self.address;
                 let advice = self.advice(&failure);
                 bail!("cannot connect to a broker at {address}: {failure}; {advice}");
             }
             sleep(RETRY_INTERVAL);
         }
+    }
+
+    /// Creates the error for a response that doesn't come from the HTTP API.
+    pub fn not_a_broker(&self, response: &str) -> Error {
+        let address = &self.address;
+        format_err!("{address} is not a Dunlin broker: unexpected response {response:?}")
     }
 
     /// Describes the failure of an established connection.
@@ -108,6 +144,45 @@ impl ApiEndpoint {
         } else {
             format_err!("lost the connection to the broker at {address}: {error}")
         }
+    }
+
+    fn explain_request_failure(&self, error: HttpError) -> Error {
+        match error {
+            HttpError::Resolve(_, error) | HttpError::Connect(_, error) => self.unreachable(error),
+            HttpError::NoAddress => self.unreachable(error),
+            HttpError::Truncated => self.not_a_broker(""),
+            HttpError::Invalid(problem) => self.not_a_broker(&problem),
+            error => self.explain_connection_failure(&error.into()),
+        }
+    }
+
+    fn unreachable(&self, cause: impl Display) -> Error {
+        let address = &self.address;
+        format_err!(
+            "cannot connect to a broker at {address}: {cause}; set its admin.address with --admin"
+        )
+    }
+
+    fn scheme(&self) -> &'static str {
+        self.tls.as_ref().map_or("http", |_| "https")
+    }
+
+    /// Converts the address to the form that URLs have. Unlike a URL, it must have a port, and no user name.
+    fn authority(&self) -> Result<Authority> {
+        let invalid = || self.unreachable("invalid socket address");
+        let (host, port) = self.address.rsplit_once(':').ok_or_else(invalid)?;
+        if port.parse::<u16>().is_err() {
+            return Err(self.unreachable("invalid port value"));
+        }
+        if host.contains('@') {
+            return Err(invalid());
+        }
+        let authority = if host.contains(':') && !host.starts_with('[') {
+            format!("[{host}]:{port}").parse()
+        } else {
+            self.address.parse()
+        };
+        authority.map_err(|_| invalid())
     }
 
     fn plain(address: String) -> Self {
@@ -125,7 +200,10 @@ impl ApiEndpoint {
             .map_err(|_| format_err!("--admin: {host:?} is not a host name or IP address"))?;
         let config = cafile.map_or_else(|| tls_config(&TlsSettings::default()), pinning_tls_config);
         Ok(Self {
-            tls: Some((config?, name)),
+            tls: Some(Tls {
+                server_name: Some(name),
+                ..Tls::new(config?)
+            }),
             ..Self::plain(format!("{host}:{port}"))
         })
     }

@@ -11,8 +11,8 @@ use dunlin_os::{directory, private};
 use dunlin_process::local_token;
 
 use crate::arguments::{ApiOptions, CONFIG_VARIABLE};
-use crate::commands::api_connection::find_responsive_local_admin_address;
 use crate::commands::api_endpoint::ApiEndpoint;
+use crate::commands::api_liveness::find_responsive_local_admin_address;
 use crate::commands::credentials::Credentials;
 use crate::error::{Context, Result, format_err};
 
