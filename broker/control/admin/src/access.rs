@@ -1,7 +1,7 @@
 //! Routes for users and access rules: managed ones, which operators can change, and those of the configured files.
 
 pub mod change;
-mod export;
+pub mod export;
 mod listing;
 pub mod rules;
 pub mod status;

@@ -1,7 +1,7 @@
 //! `audit`: the audit trail of the cluster. `requests` makes its entries, `crate::exchange` copies them between nodes, and
 //! `context::audit` stores them.
 
-mod list;
+pub mod list;
 pub mod requests;
 
 use std::rc::Rc;
@@ -11,7 +11,6 @@ use tokio::time::{sleep, timeout};
 
 use crate::context::Admin;
 use crate::exchange::audit as exchange;
-use crate::route::Route;
 
 /// Period in which repeats of a request share an entry.
 const REPEAT_PERIOD: Duration = Duration::from_secs(60);
@@ -21,10 +20,6 @@ const BATCH_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum time for which the shutdown waits for the last entries.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-
-pub fn routes() -> Vec<Route> {
-    vec![list::route(), exchange::route()]
-}
 
 /// Writes this node's entries, and exchanges entries with the other nodes. Returns only in a failover instance, which
 /// gets all its requests through other nodes.

@@ -3,6 +3,9 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use dunlin_api::ApiRequest;
+use dunlin_api::operation::Operation;
+use dunlin_api::parameter::Parameter;
 
 use crate::context::Admin;
 use crate::http::guard::Caller;
@@ -40,6 +43,15 @@ impl Call {
     /// Returns the maximum number of entries in the response: the parameter `limit`, or its default.
     pub fn limit(&self) -> usize {
         self.count("limit").unwrap_or(DEFAULT_LIMIT)
+    }
+
+    /// Returns a request with the same query parameters. `operation` is the one that this call has matched.
+    pub fn repeat<R>(&self, operation: Operation<(), R>) -> ApiRequest<(), R> {
+        let mut request = operation.request();
+        for Parameter { name, .. } in request.contract.parameters {
+            request = request.with_optional(name, self.text(name));
+        }
+        request
     }
 
     /// Returns the value of a Boolean parameter, or `None` if it is missing.

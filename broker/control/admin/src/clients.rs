@@ -4,7 +4,7 @@ pub mod bans;
 pub mod busiest;
 pub mod details;
 pub mod list;
-mod merge;
+pub mod merge;
 mod order;
 mod page;
 pub mod purge;

@@ -14,7 +14,7 @@ mod consuming;
 mod delivery;
 mod emqx;
 mod permission;
-mod recipients;
+pub mod recipients;
 mod storing;
 
 use dunlin_api::explain::{Explanation, Step};
@@ -25,57 +25,12 @@ use dunlin_topic::TopicName;
 use crate::bridge_state;
 use crate::call::Call;
 use crate::context::Admin;
-use crate::http::parameter::{NODE, Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
 use crate::peers::replies::{NodeReplies, NodeReply};
-use crate::route::Route;
 use client::Client;
 use recipients::PLACEHOLDER_PAYLOAD;
 
-const PARAMETERS: &[Parameter] = &[
-    Parameter::new("client", ParameterType::Text, "Client ID").required(),
-    Parameter::new(
-        "topic",
-        ParameterType::Topic,
-        "Topic name as the client uses it; with the action receive also `$queue/NAME` or `$stream/NAME`, which a topic may follow",
-    )
-    .required(),
-    Parameter::new(
-        "action",
-        ParameterType::OneOf(&["publish", "receive"]),
-        "Whether the client publishes the message or receives it; default publish",
-    ),
-    Parameter::new(
-        "user",
-        ParameterType::Text,
-        "Assume a client with this user name, instead of looking for a session",
-    ),
-    Parameter::new(
-        "listener",
-        ParameterType::Text,
-        "Assume a client on this listener; default with user: the first one",
-    ),
-    NODE,
-];
-
-pub fn routes() -> Vec<Route> {
-    let about = "Explain whether a message from or to a client would be delivered";
-    let about_recipients = "Clients, bridges, webhooks, queues and streams on one node that get a message, with the state of their queues";
-    let topic = Parameter::new(
-        "topic",
-        ParameterType::Topic,
-        "Topic name, with any mount point",
-    );
-    vec![
-        Route::get("explain", about, explain)
-            .with_parameters(PARAMETERS)
-            .on_all_nodes(best_reply),
-        Route::get("recipients", about_recipients, recipients::list)
-            .with_parameters(&[topic.required(), NODE]),
-    ]
-}
-
-async fn explain(call: &Call) -> Answer<Explanation> {
+pub async fn explain(call: &Call) -> Answer<Explanation> {
     let (Some(client_id), Some(topic)) = (call.text("client"), call.text("topic")) else {
         return Err(reply::bad_request("client and topic are required"));
     };
@@ -205,7 +160,7 @@ async fn explain_receiving(admin: &Admin, client: &Client, topic: &str) -> Vec<S
 
 /// Returns the reply of the node that has the client's session. If no node has the session, prefers the reply of a node
 /// that knows the client's names, and then of one that recently refused the client.
-fn best_reply(answers: NodeReplies) -> Answer<Explanation> {
+pub fn best_reply(answers: NodeReplies) -> Answer<Explanation> {
     let is_known = |it: &Explanation| it.steps.first().is_some_and(|step| step.passed);
     // `assumed` is `Some(false)` if the node has explained the client's real session, and not a hypothetical client.
     let has_session = |it: &Explanation| is_known(it) && it.assumed == Some(false);

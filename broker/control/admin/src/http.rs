@@ -4,7 +4,6 @@ pub mod body;
 pub mod client_stream;
 pub mod credentials;
 pub mod guard;
-pub mod parameter;
 pub mod query;
 pub mod reply;
 pub mod request_body;

@@ -10,18 +10,18 @@
 //!  api          table of routes, OpenAPI, requests to all nodes
 //!  access  clients  topics  messages  feeds  explain  rules  overview  cluster  operations  settings  metrics     handlers by topic
 //!  exchange     copies the history and the audit trail between nodes
-//!  route  call  types of routes and of the requests that match them
+//!  route  call  operations bound to handlers, and the requests that match them
 //!  bridge_state state and queue of each bridge and webhook
 //!  feed_state   state of the declared queues and streams on this node
 //!  queue_state  whether the queue of a client is full or drops messages
 //!  peers        requests to the API of other nodes
 //!  context      state of the running broker
-//!  http         responses, event streams, parameters, authentication
+//!  http         responses, event streams, query strings, authentication
 //! ```
 //!
-//! Each of these modules uses only modules below it. To add a route, add it to the `routes` of the module for its
-//! topic. The types that its handler takes and returns belong into `dunlin-api`; the OpenAPI description is generated
-//! from them.
+//! Each of these modules uses only modules below it. `dunlin-api` declares each operation with its path, role,
+//! parameters and types, and `api/table.rs` binds it to a handler. Routing, validation, permissions, the audit trail and
+//! the OpenAPI description follow from the declaration.
 //!
 //! The server starts before the broker has read its sessions and messages from the store. Until the broker is ready, it
 //! answers health checks, and serves the dashboard's files and the metrics of a node without a majority. Other requests

@@ -11,7 +11,7 @@ mod feeds;
 mod flood;
 pub mod history;
 mod members;
-mod merge;
+pub mod merge;
 mod problems;
 mod refusals;
 pub mod sampling;

@@ -1,8 +1,8 @@
 //! `rules/preview`: tries a rule on a message.
 
 use dunlin_api::rules::{RulePreview, RuleTrial};
+use dunlin_config::StoreKind;
 use dunlin_config::managed::ManagedSettings;
-use dunlin_config::{AdminRole, StoreKind};
 use dunlin_os::blocking::in_background;
 use dunlin_plugin_loader::rule_preview;
 use tokio::sync::Mutex;
@@ -10,10 +10,9 @@ use tokio::sync::Mutex;
 use crate::call::Call;
 use crate::http::reply::Answer;
 use crate::http::request_body::BodyLimits;
-use crate::route::Route;
 
 /// Limits of a rule together with its message: those of the settings that could contain the rule.
-const BODY_LIMITS: BodyLimits = BodyLimits {
+pub const BODY_LIMITS: BodyLimits = BodyLimits {
     bytes: ManagedSettings::MAX_BYTES,
     values: ManagedSettings::MAX_VALUES,
     objects: ManagedSettings::MAX_TABLES,
@@ -23,13 +22,7 @@ const BODY_LIMITS: BodyLimits = BodyLimits {
 /// Lets one preview run at a time. The limit of admin connections bounds those that wait.
 static TURN: Mutex<()> = Mutex::const_new(());
 
-pub fn routes() -> Vec<Route> {
-    let about = "Try a rule on a message, without publishing or changing anything";
-    let route = Route::post_json("rules/preview", about, preview).with_role(AdminRole::Admin);
-    vec![route.with_body_limits(BODY_LIMITS)]
-}
-
-async fn preview(call: &Call, trial: RuleTrial) -> Answer<RulePreview> {
+pub async fn preview(call: &Call, trial: RuleTrial) -> Answer<RulePreview> {
     let code_cache = {
         let running = call.admin.config.running();
         let config = &running.current.config;

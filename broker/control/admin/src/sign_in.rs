@@ -1,7 +1,5 @@
 //! Sign-in of people. A sign-in gives a bearer token, whose digest all nodes know from the catalog.
 
-mod current;
+pub mod current;
 pub mod steps;
 mod store;
-
-pub use current::routes;

@@ -4,6 +4,90 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::operation::{Operation, Role};
+use crate::parameter::{AFTER, LIMIT, NODE, Parameter, ParameterType};
+
+pub const STATUS: Operation<(), Access> = Operation::get(
+    "access",
+    "Version and number of managed users and rules, and the listeners to which they apply",
+)
+.open_to_tenants()
+.parameters(&[NODE, AWAITED_VERSION]);
+
+pub const USERS: Operation<(), Users> =
+    Operation::get("users", "Managed users and the users of password files")
+        .open_to_tenants()
+        .parameters(LIST_PARAMETERS);
+
+pub const CREATE_USER: Operation<NewUser, UserCreated> =
+    Operation::post("users", "Create a managed user")
+        .role(Role::Admin)
+        .open_to_tenants()
+        .parameters(&[VERSION])
+        .audit_request_fields(&["name"]);
+
+pub const SET_PASSWORD: Operation<NewPassword, AccessChanged> = Operation::post(
+    "users/{name}",
+    "Change the password of a managed user, whose clients stay connected",
+)
+.role(Role::Admin)
+.open_to_tenants()
+.parameters(&[VERSION]);
+
+pub const DELETE_USER: Operation<(), UserDeleted> = Operation::delete(
+    "users/{name}",
+    "Delete a managed user with its connections, sessions and managed rules",
+)
+.role(Role::Admin)
+.open_to_tenants()
+.parameters(&[VERSION]);
+
+pub const RULES: Operation<(), Rules> =
+    Operation::get("acl", "Managed rules and the rules of ACL files")
+        .open_to_tenants()
+        .parameters(LIST_PARAMETERS);
+
+pub const CREATE_RULE: Operation<RuleRecord, RuleCreated> =
+    Operation::post("acl", "Create a managed rule")
+        .role(Role::Admin)
+        .open_to_tenants()
+        .parameters(&[VERSION, CONFIRM])
+        .audit_request_fields(&["user", "clients", "access", "topic"]);
+
+pub const DELETE_RULE: Operation<(), AccessChanged> =
+    Operation::delete("acl/{rule}", "Delete a managed rule")
+        .role(Role::Admin)
+        .open_to_tenants()
+        .parameters(&[VERSION, CONFIRM]);
+
+/// Query parameter with the version of the managed users and rules on which a change is based.
+pub const VERSION: Parameter = Parameter::new(
+    "version",
+    ParameterType::Number,
+    "Fail with 409 unless users and rules have this version; without it, the change applies to the newest version",
+);
+const AWAITED_VERSION: Parameter = Parameter::new(
+    "version",
+    ParameterType::Number,
+    "Wait up to 1.5 seconds until this version is in effect",
+);
+pub const CONFIRM: Parameter = Parameter::new(
+    "confirm",
+    ParameterType::Flag,
+    "Required for the first and the last rule without an ACL file, which change the access to all other topics",
+);
+/// Query parameters for listing users or access rules.
+const LIST_PARAMETERS: &[Parameter] = &[
+    Parameter::new(
+        "search",
+        ParameterType::Text,
+        "Only entries with this text in their user name or topic, ignoring case",
+    ),
+    LIMIT,
+    AFTER,
+    NODE,
+];
+
 // Passwords are read as any value, because the error for a value of the wrong type would quote it. These types have no
 // `Debug`, so that passwords cannot end up in the log.
 

@@ -1,5 +1,62 @@
 //! Audit trail of changes, exports, sign-ins and refused requests.
 
+use crate::operation::{Audit, Operation, Role};
+use crate::parameter::{LIMIT, Parameter, ParameterType};
+use crate::response::Anything;
+
+pub const LIST: Operation<(), AuditPage> = Operation::get(
+    "audit",
+    "Changes, exports, sign-ins and refused requests of all nodes, newest first",
+)
+.role(Role::Admin)
+.open_to_tenants()
+.parameters(PARAMETERS);
+
+pub const EXCHANGE: Operation<Anything, Anything> = Operation::post(
+    "audit/exchange",
+    "Audit entries that another node lacks; only for nodes",
+)
+.role(Role::Admin)
+.audit(Audit::Unrecorded);
+
+const PARAMETERS: &[Parameter] = &[
+    LIMIT,
+    Parameter::new(
+        "before",
+        ParameterType::Text,
+        "Value of `next` on the previous page",
+    )
+    .allow_empty(),
+    Parameter::new(
+        "since",
+        ParameterType::Number,
+        "Earliest time, in milliseconds since 1970",
+    ),
+    Parameter::new(
+        "until",
+        ParameterType::Number,
+        "Latest time, in milliseconds since 1970",
+    ),
+    Parameter::new("caller", ParameterType::Text, "Only this token or person").allow_empty(),
+    Parameter::new(
+        "tenant",
+        ParameterType::Text,
+        "Only callers that are limited to this tenant",
+    )
+    .allow_empty(),
+    Parameter::new(
+        "kind",
+        ParameterType::OneOf(&KINDS),
+        "Only entries of this kind",
+    ),
+    Parameter::new(
+        "search",
+        ParameterType::Text,
+        "Text in the request, details, caller, address or node, ignoring case",
+    )
+    .allow_empty(),
+];
+
 /// Values of [`AuditEntry::kind`].
 pub const KINDS: [&str; 4] = ["change", "export", "refused", "sign-in"];
 

@@ -3,6 +3,36 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::operation::Operation;
+use crate::parameter::{NODE, Parameter, ParameterType};
+
+pub const LIST: Operation<(), Bans> = Operation::get("bans", "Bans with their expiry and reason")
+    .open_to_tenants()
+    .parameters(&[NODE, ALL])
+    .on_all_nodes();
+
+pub const ADD: Operation<Request, BanSet> = Operation::post(
+    "bans",
+    "Ban a client ID, a user name, an address, or a client ID from an address",
+)
+.open_to_tenants()
+.audit_request_fields(&["kind", "value", "seconds", "reason"]);
+
+pub const LIFT: Operation<(), Told> = Operation::delete("bans/{kind}/{value}", "Lift a ban")
+    .open_to_tenants()
+    .parameters(&[AUTOMATIC]);
+
+pub const ALL: Parameter = Parameter::new(
+    "all",
+    ParameterType::Flag,
+    "Include manual bans that have ended, but are not removed yet",
+);
+pub const AUTOMATIC: Parameter = Parameter::new(
+    "automatic",
+    ParameterType::Flag,
+    "Lift the ban only if it is automatic",
+);
+
 /// Pattern of a client ID, `@` and an IPv4 address.
 const DEVICE: &str = r"^.+@((25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])\.){3}(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])$";
 

@@ -1,5 +1,37 @@
 //! Bridges, webhooks and connectors.
 
+use crate::clients::Purged;
+use crate::operation::Operation;
+use crate::parameter::NODE;
+
+pub const PURGE: Operation<(), Purged> = Operation::post(
+    "bridges/{name}/purge",
+    "Delete the queued messages of a bridge, webhook or connector",
+)
+.parameters(&[NODE])
+.on_all_nodes();
+
+pub const LIST: Operation<(), Bridges> = Operation::get(
+    "bridges",
+    "Bridges, webhooks and connectors with their state and queue",
+)
+.parameters(&[NODE])
+.on_all_nodes();
+
+pub const RECONNECT: Operation<(), ()> = Operation::post(
+    "bridges/{name}/reconnect",
+    "Restart a bridge, webhook or connector",
+)
+.parameters(&[NODE])
+.on_all_nodes();
+
+pub const SKIP: Operation<(), Skipped> = Operation::post(
+    "bridges/{name}/skip",
+    "Skip the message that blocks a bridge, webhook or connector",
+)
+.parameters(&[NODE])
+.on_all_nodes();
+
 responses! {
     /// Bridges, webhooks and connectors of all nodes.
     pub struct Bridges {
@@ -32,11 +64,11 @@ responses! {
         /// MQTT features that a bridge has stopped using, because the remote broker has rejected them.
         pub fallbacks: Vec<String>,
         /// Number of reconnections.
-        pub reconnects: u64,
+        pub reconnects: u64 => sum,
         /// Number of messages that were sent but not yet acknowledged.
-        pub in_flight: u64,
+        pub in_flight: u64 => sum,
         /// Messages to the remote system.
-        pub out: Traffic,
+        pub out: Traffic => by_field,
         /// Messages from the remote system.
         pub r#in: Traffic,
     } optional {
@@ -45,32 +77,32 @@ responses! {
         /// `working`, `failing`, `connecting`, or `idle` before the first request of a webhook has ended.
         pub state: Option<String>,
         /// Number of messages that wait for the remote system, including those in flight.
-        pub queued_messages: Option<u64>,
+        pub queued_messages: Option<u64> => sum_if_known,
         /// Maximum number of messages in the queue.
-        pub queue_limit: Option<u64>,
+        pub queue_limit: Option<u64> => sum_if_known,
         /// Size of the messages in `queued_messages`.
-        pub queued_bytes: Option<u64>,
+        pub queued_bytes: Option<u64> => sum_if_known,
         /// Maximum size of the queue, without the messages in flight; null if there is none besides `limits.disk`.
         pub queue_limit_bytes: Option<Option<u64>>,
         /// Limit that the queue reaches first: `messages` or `bytes`.
         pub queue_limited_by: Option<String>,
         /// Whether the queue has no room for new messages.
-        pub queue_full: Option<bool>,
+        pub queue_full: Option<bool> => max,
         /// Number of messages that didn't fit into the queue.
-        pub queue_dropped: Option<u64>,
+        pub queue_dropped: Option<u64> => sum_if_known,
         /// Behaviour of the full queue: `drop_new`, `drop_oldest` or `refuse`.
         pub when_full: Option<String>,
         /// Age of the oldest queued message; null if there is none.
-        pub queue_age_seconds: Option<Option<u64>>,
+        pub queue_age_seconds: Option<Option<u64>> => max,
         /// Estimated time until the queue is full; null unless it grows or is full.
         pub queue_full_in_seconds: Option<Option<u64>>,
         /// Estimated time until the queue is empty; null unless it shrinks.
-        pub queue_drained_in_seconds: Option<Option<u64>>,
+        pub queue_drained_in_seconds: Option<Option<u64>> => max,
         /// Number of messages that were dropped in either direction, including `queue_dropped`.
-        pub dropped: Option<u64>,
+        pub dropped: Option<u64> => sum_if_known,
         /// Time of the last successful delivery in milliseconds since 1970; null if there was none. The field is absent
         /// if the node runs a release that doesn't report it.
-        pub last_success_at: Option<Option<u64>>,
+        pub last_success_at: Option<Option<u64>> => max,
         /// Failed message that blocks the rest of the queue.
         pub blocking_message: Option<Option<BlockingMessage>>,
         /// Running partitions, if the system has partitions. The other numbers are then their sums, and `node` has all their nodes.
@@ -92,17 +124,17 @@ responses! {
     /// Counters for one direction of a bridge.
     pub struct Traffic {
         /// Number of forwarded messages.
-        pub messages: u64,
+        pub messages: u64 => sum,
         /// Size of the topics, properties and payloads of the forwarded messages.
-        pub bytes: u64,
+        pub bytes: u64 => sum,
         /// Number of dropped messages.
-        pub dropped: u64,
+        pub dropped: u64 => sum,
         /// Number of messages that were skipped because they can't be delivered.
-        pub skipped: u64,
+        pub skipped: u64 => sum,
         /// Number of messages that were published on the dead letter topic.
-        pub dead_letters: u64,
+        pub dead_letters: u64 => sum,
         /// Number of messages removed by a plugin, by the topic rules or by loop detection.
-        pub filtered: u64,
+        pub filtered: u64 => sum,
     }
 
     /// Message that a remote system doesn't accept.

@@ -1,5 +1,123 @@
 //! Clients with their sessions and subscriptions.
 
+use crate::operation::Operation;
+use crate::parameter::{AFTER, LIMIT, NODE, Parameter, ParameterType};
+
+pub const LIST: Operation<(), Clients> = Operation::get("clients", "Clients with their rates")
+    .open_to_tenants()
+    .parameters(LIST_PARAMETERS)
+    .on_all_stores();
+
+pub const SHOW: Operation<(), ClientDetails> =
+    Operation::get("clients/{id}", "One client and its session")
+        .open_to_tenants()
+        .parameters(&[NODE])
+        .on_all_stores();
+
+pub const DISCONNECT: Operation<(), ()> =
+    Operation::delete("clients/{id}", "Disconnect a client (0x98)")
+        .open_to_tenants()
+        .parameters(&[SESSION, NODE])
+        .on_all_stores();
+
+pub const SHOW_BY_QUERY: Operation<(), ClientDetails> =
+    Operation::get("client", "One client, with its ID as a parameter")
+        .open_to_tenants()
+        .parameters(&[ID, NODE])
+        .on_all_stores();
+
+pub const DISCONNECT_BY_QUERY: Operation<(), ()> =
+    Operation::delete("client", "Disconnect a client, with its ID as a parameter")
+        .open_to_tenants()
+        .parameters(&[ID, SESSION, NODE])
+        .on_all_stores();
+
+pub const PURGE: Operation<(), Purged> =
+    Operation::post("client/purge", "Delete the queued messages of a client")
+        .open_to_tenants()
+        .parameters(&[ID, NODE])
+        .on_all_stores();
+
+pub const SUBSCRIPTIONS: Operation<(), Subscriptions> =
+    Operation::get("subscriptions", "Subscriptions by filter")
+        .open_to_tenants()
+        .parameters(SUBSCRIPTION_PARAMETERS)
+        .on_all_stores();
+
+/// Fields by which clients can be sorted.
+pub const SORT_FIELDS: &[&str] = &[
+    "client_id",
+    "user",
+    "node",
+    "version",
+    "since_at",
+    "subscription_count",
+    "queued_messages",
+    "queued_bytes",
+    "received_per_second",
+    "received_bytes_per_second",
+    "sent_per_second",
+    "sent_bytes_per_second",
+];
+const LIST_PARAMETERS: &[Parameter] = &[
+    Parameter::new(
+        "search",
+        ParameterType::Text,
+        "Part of the client ID or user name",
+    ),
+    Parameter::new(
+        "state",
+        ParameterType::OneOf(&["connected", "away", "queued"]),
+        "Only clients in this state",
+    ),
+    Parameter::new(
+        "connected",
+        ParameterType::Flag,
+        "Connected or offline clients; ignored if `state` is given",
+    )
+    .deprecated_in_favor_of("state", |connected| match connected {
+        "true" => "connected",
+        _ => "away",
+    }),
+    Parameter::new("user", ParameterType::Text, "Only this user name"),
+    Parameter::new(
+        "address",
+        ParameterType::Text,
+        "IP address, or its beginning up to a dot or colon",
+    ),
+    Parameter::new(
+        "sort",
+        ParameterType::OneOf(SORT_FIELDS),
+        "Field to sort by; default client_id",
+    ),
+    Parameter::new(
+        "order",
+        ParameterType::OneOf(&["asc", "desc"]),
+        "Direction of sorting; default asc for text and desc for numbers",
+    ),
+    LIMIT,
+    AFTER,
+    NODE,
+];
+/// Client ID in the query string. Browsers remove the IDs `.` and `..` from a path, even if they are percent-encoded.
+const ID: Parameter = Parameter::new("id", ParameterType::Text, "Client ID").required();
+const SESSION: Parameter = Parameter::new(
+    "session",
+    ParameterType::Flag,
+    "Also delete the session, even if the client is offline",
+);
+const SUBSCRIPTION_PARAMETERS: &[Parameter] = &[
+    Parameter::new(
+        "filter",
+        ParameterType::Text,
+        "Only this topic filter, exactly as subscribed",
+    ),
+    Parameter::new("client", ParameterType::Text, "Only this client ID"),
+    LIMIT,
+    AFTER,
+    NODE,
+];
+
 responses! {
     /// Page of clients.
     pub struct Clients {

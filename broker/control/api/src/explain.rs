@@ -1,5 +1,53 @@
 //! Explanations of whether a message would be delivered.
 
+use crate::operation::Operation;
+use crate::parameter::{NODE, Parameter, ParameterType};
+
+pub const EXPLAIN: Operation<(), Explanation> = Operation::get(
+    "explain",
+    "Explain whether a message from or to a client would be delivered",
+)
+.parameters(PARAMETERS)
+.on_all_nodes();
+
+pub const RECIPIENTS: Operation<(), Recipients> = Operation::get(
+    "recipients",
+    "Clients, bridges, webhooks, queues and streams on one node that get a message, with the state of their queues",
+)
+.parameters(&[TOPIC, NODE]);
+
+const PARAMETERS: &[Parameter] = &[
+    Parameter::new("client", ParameterType::Text, "Client ID").required(),
+    Parameter::new(
+        "topic",
+        ParameterType::Topic,
+        "Topic name as the client uses it; with the action receive also `$queue/NAME` or `$stream/NAME`, which a topic may follow",
+    )
+    .required(),
+    Parameter::new(
+        "action",
+        ParameterType::OneOf(&["publish", "receive"]),
+        "Whether the client publishes the message or receives it; default publish",
+    ),
+    Parameter::new(
+        "user",
+        ParameterType::Text,
+        "Assume a client with this user name, instead of looking for a session",
+    ),
+    Parameter::new(
+        "listener",
+        ParameterType::Text,
+        "Assume a client on this listener; default with user: the first one",
+    ),
+    NODE,
+];
+const TOPIC: Parameter = Parameter::new(
+    "topic",
+    ParameterType::Topic,
+    "Topic name, with any mount point",
+)
+.required();
+
 responses! {
     /// Results of the checks on a message's way from publisher to subscriber.
     pub struct Explanation {

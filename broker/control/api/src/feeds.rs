@@ -3,7 +3,160 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::clients::Purged;
 use crate::messages::Payload;
+use crate::operation::{Audit, Operation, Role};
+use crate::parameter::{AFTER, FILTER, LIMIT, Parameter, ParameterType};
+
+pub const QUEUES: Operation<(), Queues> =
+    Operation::get("queues", "Declared queues with their state")
+        .open_to_tenants()
+        .on_all_stores();
+
+pub const SHOW_QUEUE: Operation<(), Queue> =
+    Operation::get("queues/{name}", "One queue and its workers")
+        .open_to_tenants()
+        .on_all_stores();
+
+pub const STREAMS: Operation<(), Streams> = Operation::get("streams", "Streams with their state")
+    .open_to_tenants()
+    .parameters(&[TOPIC])
+    .on_all_stores();
+
+pub const SHOW_STREAM: Operation<(), Stream> =
+    Operation::get("streams/{name}", "One stream and its readers")
+        .open_to_tenants()
+        .on_all_stores();
+
+pub const DECLARE_QUEUE: Operation<QueueDefinition, Declared> = Operation::put(
+    "queues/{name}",
+    "Declare a queue for the whole cluster, or replace all its settings",
+)
+.role(Role::Admin)
+.open_to_tenants()
+.parameters(&[REPLACE, CONFIRM])
+.or_question::<Unconfirmed>();
+
+pub const DECLARE_STREAM: Operation<StreamDefinition, Declared> = Operation::put(
+    "streams/{name}",
+    "Declare a stream for the whole cluster, or replace all its settings",
+)
+.role(Role::Admin)
+.open_to_tenants()
+.parameters(&[REPLACE, CONFIRM])
+.or_question::<Unconfirmed>();
+
+pub const PATCH_QUEUE: Operation<Patch<QueueDefinition>, Declared> = Operation::patch(
+    "queues/{name}",
+    "Change some settings of a queue, and keep the others",
+)
+.role(Role::Admin)
+.open_to_tenants()
+.parameters(&[CONFIRM])
+.or_question::<Unconfirmed>();
+
+pub const PATCH_STREAM: Operation<Patch<StreamDefinition>, Declared> = Operation::patch(
+    "streams/{name}",
+    "Change some settings of a stream, and keep the others",
+)
+.role(Role::Admin)
+.open_to_tenants()
+.parameters(&[CONFIRM])
+.or_question::<Unconfirmed>();
+
+pub const PURGE_QUEUE: Operation<(), Purged> = Operation::post(
+    "queues/{name}/purge",
+    "Delete the messages of a queue that no worker has",
+)
+.open_to_tenants();
+
+pub const DELETE_QUEUE: Operation<(), Deleted> = Operation::delete(
+    "queues/{name}",
+    "Delete a queue with its messages and dead letters",
+)
+.role(Role::Admin)
+.open_to_tenants();
+
+pub const DELETE_STREAM: Operation<(), Deleted> =
+    Operation::delete("streams/{name}", "Delete a stream with its messages")
+        .role(Role::Admin)
+        .open_to_tenants();
+
+pub const DEAD_LETTERS: Operation<(), DeadLetters> =
+    Operation::get("queues/{name}/dead-letters", "Dead letters of a queue")
+        .open_to_tenants()
+        .parameters(&[LIMIT, AFTER_POSITION])
+        .audit(Audit::Export);
+
+pub const RETRY: Operation<DeadLetterSelection, Retried> = Operation::post(
+    "queues/{name}/dead-letters/retry",
+    "Move dead letters to the end of their queue",
+)
+.open_to_tenants()
+.audit_request_fields(&["all", "ids"]);
+
+pub const DISCARD: Operation<DeadLetterSelection, Deleted> =
+    Operation::post("queues/{name}/dead-letters/delete", "Delete dead letters")
+        .open_to_tenants()
+        .audit_request_fields(&["all", "ids"]);
+
+pub const MESSAGES: Operation<(), StreamMessages> = Operation::get(
+    "streams/{name}/messages",
+    "Stored messages of a stream, oldest first",
+)
+.open_to_tenants()
+.parameters(MESSAGE_PARAMETERS)
+.or_json_lines::<StreamMessage>()
+.audit(Audit::Export);
+
+/// Query parameter that guards a change of a queue or stream that can delete stored messages. With the value `ask`,
+/// such a change fails and returns a confirmation code. Repeating the request with that code as the value applies it.
+pub const CONFIRM: Parameter = Parameter::new(
+    "confirm",
+    ParameterType::Text,
+    "With `ask`, fail with 428 if the change can delete stored messages; then repeat it with `confirm` of that response",
+);
+pub const REPLACE: Parameter = Parameter::new(
+    "replace",
+    ParameterType::Flag,
+    "With false, fail with 409 if the name has a definition with other settings",
+);
+const TOPIC: Parameter = Parameter::new(
+    "topic",
+    ParameterType::Filter,
+    "Only streams with a topic filter that covers this topic or filter",
+);
+/// Parameter with the position at which a page begins.
+const AFTER_POSITION: Parameter = Parameter {
+    kind: ParameterType::Number,
+    ..AFTER
+};
+const MESSAGE_PARAMETERS: &[Parameter] = &[
+    FILTER,
+    Parameter::new(
+        "start",
+        ParameterType::StreamPosition(true),
+        "First message: `earliest` (default), `last` for the last one of each topic, a time ago such as `1h`, `offset:N`, a date, an RFC 3339 time, or microseconds since 1970",
+    ),
+    Parameter::new(
+        "end",
+        ParameterType::StreamPosition(false),
+        "Only messages before a time ago such as `30m`, `offset:N`, a date, an RFC 3339 time, or microseconds since 1970",
+    ),
+    Parameter {
+        about: "Maximum number of messages; default 100 for a page, and all for JSON Lines",
+        ..LIMIT
+    },
+    Parameter {
+        kind: ParameterType::Offsets,
+        ..AFTER
+    },
+    Parameter::new(
+        "format",
+        ParameterType::OneOf(&["json", "jsonl"]),
+        "`jsonl` for JSON Lines: one message per line, with its whole payload. After a failure, the last line has only the field `error`",
+    ),
+];
 
 /// Dead letters to which a request applies. Set either `ids` or `all`.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -87,7 +240,7 @@ responses! {
         /// 0, while no node can serve the messages. `degraded` while only some partitions are unavailable.
         pub state: String,
         /// Origin of the definition: `configuration`, or `managed` for the API; null without a definition.
-        pub source: Option<String>,
+        pub source: Option<String> => first_known,
         /// Node that has the messages, or the nodes of all partitions with commas between them; null while unavailable.
         pub node: Option<String>,
         /// Number of stored messages, including those that were delivered to workers but not yet acknowledged.
@@ -95,19 +248,19 @@ responses! {
         /// Size of the stored messages.
         pub bytes: u64,
         /// Value of `max_bytes` as a number; null if unlimited.
-        pub limit_bytes: Option<u64>,
+        pub limit_bytes: Option<u64> => first_known,
         /// Time at which the oldest message was accepted, in milliseconds since 1970.
         pub oldest_at: Option<u64>,
         /// Number of messages passed to consumers, including retries. Like all totals, it counts from the last
         /// restart, failover or move of the queue, the stream or each partition.
-        pub delivered: u64,
+        pub delivered: u64 => sum,
         /// Number of messages that were dropped because there was no room.
-        pub dropped: u64,
+        pub dropped: u64 => sum,
     } optional {
         /// Partitions in the order of their indices, if there are several.
         pub partitions: Option<Vec<Partition>>,
         /// Share of `max_bytes` that each partition has, if there are several.
-        pub partition_bytes: Option<u64>,
+        pub partition_bytes: Option<u64> => first_known,
     }
 
     /// Partition of a queue or stream.
@@ -142,28 +295,28 @@ responses! {
         #[serde(flatten)]
         pub summary: Summary,
         /// All settings, in the form that `PUT` takes; null if the queue is undeclared.
-        pub definition: Option<QueueDefinition>,
+        pub definition: Option<QueueDefinition> => first_known,
         /// Whether `when_full` applies to new messages.
-        pub full: bool,
+        pub full: bool => max,
         /// Whether idle workers get no messages, because too many older messages wait for an earlier one with the same
         /// key, for a retry, or for another worker.
-        pub blocked: bool,
+        pub blocked: bool => max,
         /// Number of delivered messages that are neither acknowledged nor past `ack_timeout`.
-        pub inflight: u64,
+        pub inflight: u64 => sum,
         /// Number of messages that wait for a retry.
-        pub retrying: u64,
+        pub retrying: u64 => sum,
         /// Number of stored dead letters.
         pub dead_letters: u64,
         /// Number of messages that workers have acknowledged.
-        pub acknowledged: u64,
+        pub acknowledged: u64 => sum,
         /// Number of failed deliveries after which the message was tried again.
-        pub retried: u64,
+        pub retried: u64 => sum,
         /// Number of messages that have become dead letters.
-        pub dead_lettered: u64,
+        pub dead_lettered: u64 => sum,
         /// Number of messages that were dropped because of `max_age` or their Message Expiry Interval.
-        pub expired: u64,
+        pub expired: u64 => sum,
         /// Connected workers on all nodes.
-        pub workers: Vec<Worker>,
+        pub workers: Vec<Worker> => concatenate,
     }
 
     /// Client that takes messages from a queue.
@@ -173,9 +326,9 @@ responses! {
         /// Topic filter that restricts the messages of this worker.
         pub filter: Option<String>,
         /// Number of messages of this worker that are neither acknowledged nor past `ack_timeout`.
-        pub inflight: u64,
+        pub inflight: u64 => sum,
         /// Number of messages that this worker has not acknowledged within `ack_timeout`.
-        pub overdue: u64,
+        pub overdue: u64 => sum,
     }
 
     /// Streams of the cluster.
@@ -191,15 +344,15 @@ responses! {
         #[serde(flatten)]
         pub summary: Summary,
         /// All settings, in the form that `PUT` takes; null if the stream is undeclared.
-        pub definition: Option<StreamDefinition>,
+        pub definition: Option<StreamDefinition> => first_known,
         /// Offset of the oldest message. Like `next_offset`, it is 0 if the stream has partitions.
         pub first_offset: u64,
         /// Offset that follows the newest message. The next message gets it, or a higher one after a restore.
         pub next_offset: u64,
         /// Number of messages that were deleted or damaged before a reader got to them.
-        pub skipped: u64,
+        pub skipped: u64 => sum,
         /// Connected readers on all nodes.
-        pub readers: Vec<Reader>,
+        pub readers: Vec<Reader> => concatenate,
     }
 
     /// Client that reads a stream.
@@ -209,7 +362,7 @@ responses! {
         /// Topic filter that restricts the messages of this reader.
         pub filter: Option<String>,
         /// Number of stored messages that this reader has yet to read.
-        pub lag: u64,
+        pub lag: u64 => sum,
     }
 
     /// Result of declaring a queue or stream, which now receives messages from all nodes.

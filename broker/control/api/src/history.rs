@@ -1,5 +1,50 @@
 //! Statistics of the last 24 hours, and alarms.
 
+use crate::operation::Operation;
+use crate::parameter::{LIMIT, Parameter, ParameterType};
+use crate::response::Anything;
+
+pub const SHOW: Operation<(), History> = Operation::get(
+    "history",
+    "Statistics of up to 24 hours, and the times at which nodes were unreachable",
+)
+.parameters(&[RANGE]);
+
+pub const RECORDS: Operation<(), Anything> = Operation::get(
+    "history/records",
+    "Statistics and alarms of this node, in the format that nodes exchange",
+)
+.parameters(&[CHANGES_SINCE, COPIES]);
+
+pub const ALARMS: Operation<(), Alarms> = Operation::get(
+    "alarms",
+    "Active alarms, followed by cleared ones, newest first",
+)
+.parameters(&[ALARM_STATE, LIMIT]);
+
+/// Values of the parameter `range`.
+pub const RANGE_NAMES: [&str; 4] = ["5m", "1h", "6h", "24h"];
+pub const RANGE: Parameter = Parameter::new(
+    "range",
+    ParameterType::OneOf(&RANGE_NAMES),
+    "Time range up to now; default 5m",
+);
+pub const ALARM_STATE: Parameter = Parameter::new(
+    "state",
+    ParameterType::OneOf(&["active", "cleared"]),
+    "Only alarms in this state",
+);
+pub const CHANGES_SINCE: Parameter = Parameter::new(
+    "after_at",
+    ParameterType::Count(u32::MAX as u64 * 1000),
+    "Only changes since this time, in milliseconds since 1970",
+);
+pub const COPIES: Parameter = Parameter::new(
+    "copies",
+    ParameterType::Flag,
+    "Include this node's copies of the records of other nodes",
+);
+
 responses! {
     /// Statistics of all nodes, with one value per step. A value is null if nothing was measured.
     pub struct History {

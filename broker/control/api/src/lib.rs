@@ -1,11 +1,13 @@
-//! Requests and responses of the admin API below `/api/v1`, shared by the admin server and the command line.
+//! Operations of the admin API below `/api/v1`, shared by the admin server and the command line.
 //!
-//! This crate only describes JSON. Routes and handlers are in `dunlin-admin`, which generates the OpenAPI description
-//! from these types, so the comments here are written for users of the API.
+//! Each module declares the operations of one topic as constants, such as [`bans::ADD`], followed by their parameters
+//! and their JSON. `dunlin-admin` binds them to handlers, and derives routing, validation, permissions, the audit trail
+//! and the OpenAPI description. Clients build an [`ApiRequest`] from them. This crate sends and handles nothing. The
+//! comments of the JSON types become part of the OpenAPI description, so they are written for users of the API.
 //!
 //! Responses also come from nodes and brokers of other releases. Reading one therefore ignores unknown fields, gives
 //! missing fields their default, and accepts any word in fields such as `state`. Request bodies are read strictly.
-//! Start reading at `response.rs`.
+//! Start reading at `bans.rs`, then `operation.rs` and `response.rs`.
 
 #[macro_use]
 mod response;
@@ -19,9 +21,13 @@ pub mod cluster;
 pub mod explain;
 pub mod feeds;
 pub mod history;
+pub mod merge;
 pub mod messages;
+pub mod operation;
 pub mod operations;
 pub mod overview;
+pub mod parameter;
+mod request;
 pub mod rules;
 pub mod scrub;
 pub mod settings;
@@ -30,4 +36,5 @@ pub mod tenants;
 pub mod topics;
 pub mod user_transfer;
 
+pub use request::ApiRequest;
 pub use response::{Anything, Error, Nothing};

@@ -5,6 +5,82 @@ use std::collections::BTreeSet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::operation::{Audit, Events, Operation};
+use crate::parameter::{FILTER, LIMIT, NODE, Parameter, ParameterType};
+
+pub const LIST_RETAINED: Operation<(), RetainedMessages> =
+    Operation::get("retained", "Retained messages by topic")
+        .open_to_tenants()
+        .parameters(RETAINED_PARAMETERS);
+
+pub const SHOW_RETAINED: Operation<(), RetainedMessage> =
+    Operation::get("retained/{topic}", "A retained message with its payload").open_to_tenants();
+
+pub const DELETE_RETAINED: Operation<(), ()> =
+    Operation::delete("retained/{topic}", "Delete a retained message").open_to_tenants();
+
+pub const PUBLISH: Operation<Publish, Published> = Operation::post(
+    "publish",
+    "Publish a message, and optionally wait for the reply",
+)
+.open_to_tenants()
+.log_topic()
+.audit_request_fields(&["topic", "retain"]);
+
+pub const DROPS: Operation<(), Drops> = Operation::get(
+    "drops",
+    "Recently refused clients and refused or dropped messages with the reason, latest first",
+)
+.open_to_tenants()
+.parameters(DROP_PARAMETERS);
+
+pub const TRACE: Operation<(), Events<TraceEvent>> = Operation::get(
+    "trace",
+    "Stream of a client's packets, or of messages by topic",
+)
+.open_to_tenants()
+.parameters(TRACE_PARAMETERS)
+.audit(Audit::Export);
+
+const RETAINED_PARAMETERS: &[Parameter] = &[
+    FILTER,
+    LIMIT,
+    Parameter::new(
+        "after",
+        ParameterType::Topic,
+        "Value of `next` on the previous page",
+    )
+    .allow_empty(),
+];
+const DROP_PARAMETERS: &[Parameter] = &[
+    Parameter::new(
+        "client",
+        ParameterType::Text,
+        "Only entries with this text in the client ID, user name or address, in any case",
+    ),
+    Parameter::new(
+        "reason",
+        ParameterType::Text,
+        "Only entries with this text in `reason` or `text`, in any case",
+    ),
+    LIMIT,
+    NODE,
+];
+const TRACE_PARAMETERS: &[Parameter] = &[
+    Parameter::new(
+        "client",
+        ParameterType::Text,
+        "All packets of this client ID",
+    ),
+    Parameter::new(
+        "topic",
+        ParameterType::Filter,
+        "Messages of any client whose topic matches this filter",
+    ),
+    Parameter::new("payloads", ParameterType::Flag, "Include payloads"),
+    NODE,
+];
+
 /// Pattern of Base64 with padding, whose unused bits are zero.
 const BASE64: &str =
     "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/][AQgw]==|[A-Za-z0-9+/]{2}[AEIMQUYcgkosw048]=)?$";

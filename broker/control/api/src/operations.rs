@@ -6,6 +6,56 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 
+use crate::operation::{Audit, File, Operation, Role};
+use crate::parameter::NODE;
+use crate::response::Anything;
+
+pub const LISTENERS: Operation<(), Listeners> = Operation::get("listeners", "Open MQTT listeners")
+    .parameters(&[NODE])
+    .on_all_nodes();
+
+pub const PLUGINS: Operation<(), Plugins> =
+    Operation::get("plugins", "Loaded plugins and their state")
+        .parameters(&[NODE])
+        .on_all_nodes();
+
+pub const RELOAD_PLUGIN: Operation<(), ()> =
+    Operation::post("plugins/{name}/reload", "Reload a plugin")
+        .parameters(&[NODE])
+        .on_all_nodes();
+
+pub const CONFIG: Operation<(), Configuration> = Operation::get(
+    "config",
+    "Configuration of a node: values, their origin and pending changes",
+)
+.parameters(&[NODE]);
+
+pub const RELOAD: Operation<(), Reloaded> = Operation::post("reload", "Reload the configuration")
+    .parameters(&[NODE])
+    .on_all_nodes()
+    .error_details()
+    .audit_response_fields(&["changed", "changes_at_restart", "missing"]);
+
+pub const CHECK_RELOAD: Operation<(), Reloaded> =
+    Operation::post("reload/check", "Show what a reload would change")
+        .parameters(&[NODE])
+        .on_all_nodes()
+        .error_details()
+        .audit(Audit::Unrecorded);
+
+pub const BACKUP: Operation<(), File> = Operation::post(
+    "backup",
+    "Backup of all nodes, as a file for `dunlin restore`",
+)
+.role(Role::Admin)
+.audit(Audit::Export);
+
+pub const STATS: Operation<(), Stats> =
+    Operation::get("stats", "Counters and gauges of a node").parameters(&[NODE]);
+
+pub const OPENAPI: Operation<(), Anything> =
+    Operation::get("openapi.json", "This API, as OpenAPI 3.1").open_to_tenants();
+
 responses! {
     /// Configuration of a node.
     pub struct Configuration {

@@ -4,6 +4,21 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::messages::Incident;
+use crate::operation::{Events, Operation};
+use crate::parameter::NODE;
+
+pub const SHOW: Operation<(), Overview> = Operation::get(
+    "overview",
+    "State of the broker, open problems, and statistics of the last five minutes",
+)
+.parameters(&[NODE])
+.on_all_nodes();
+
+pub const EVENTS: Operation<(), Events<BrokerEvent>> = Operation::get(
+    "events",
+    "Stream of statistics, changes and dropped messages",
+)
+.parameters(&[NODE]);
 
 /// Event of `GET events`, with its name and data.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -37,15 +52,15 @@ responses! {
         /// Problems that require an operator.
         pub attention: Vec<Problem>,
         /// Number of sessions.
-        pub sessions: usize,
+        pub sessions: usize => sum,
         /// Number of subscriptions.
-        pub subscriptions: u64,
+        pub subscriptions: u64 => sum,
         /// Number of retained messages, including `retained_system`.
         pub retained: usize,
         /// Number of messages in the queues of clients and bridges.
-        pub queued_messages: usize,
+        pub queued_messages: usize => sum,
         /// Number of messages dropped since midnight (UTC) or since the start.
-        pub dropped_today: u64,
+        pub dropped_today: u64 => sum,
         /// Resident memory of all nodes.
         pub memory_bytes: Option<u64>,
         /// Nodes that didn't reply.

@@ -10,10 +10,16 @@ use serde_json::{Map, Value};
 /// The fields in the first block are always written, and `None` is `null`. The fields in the block `optional` are left
 /// out if they are `None`, so `Option<Option<T>>` distinguishes a missing field from `null`. Make a new field optional
 /// if a node has to pass on replies of earlier releases, which lack the field.
+///
+/// `=> sum` after the type of a field names its rule in [`merge`](crate::merge).
 macro_rules! responses {
     ($(
-        $(#[$attribute:meta])* pub struct $name:ident { $($(#[$meta:meta])* pub $field:ident: $kind:ty,)* }
-        $(optional { $($(#[$optional_meta:meta])* pub $optional:ident: $optional_kind:ty,)* })?
+        $(#[$attribute:meta])* pub struct $name:ident {
+            $($(#[$meta:meta])* pub $field:ident: $kind:ty $(=> $rule:ident)?,)*
+        }
+        $(optional {
+            $($(#[$optional_meta:meta])* pub $optional:ident: $optional_kind:ty $(=> $optional_rule:ident)?,)*
+        })?
     )*) => {$(
         $(#[$attribute])*
         #[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
@@ -26,6 +32,13 @@ macro_rules! responses {
                 #[schemars(transform = <$optional_kind as crate::response::Optional>::describe)]
                 pub $optional: $optional_kind,
             )*)?
+        }
+
+        impl crate::merge::Merge for $name {
+            fn merge(&mut self, _other: &Self) {
+                $($(crate::merge::$rule(&mut self.$field, &_other.$field);)?)*
+                $($($(crate::merge::$optional_rule(&mut self.$optional, &_other.$optional);)?)*)?
+            }
         }
     )*};
 }

@@ -5,6 +5,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::messages::Payload;
+use crate::operation::{Audit, Operation, Role};
+
+pub const PREVIEW: Operation<RuleTrial, RulePreview> = Operation::post(
+    "rules/preview",
+    "Try a rule on a message, without publishing or changing anything",
+)
+.role(Role::Admin)
+.audit(Audit::Unrecorded);
 
 /// Rule with a message to try it on. Nothing is published or stored.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]

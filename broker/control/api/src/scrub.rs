@@ -1,5 +1,20 @@
 //! Checks of the stored files.
 
+use crate::operation::Operation;
+use crate::parameter::NODE;
+
+pub const STATUS: Operation<(), Scrubs> =
+    Operation::get("store/scrub", "Results of the scrub, and damaged files")
+        .parameters(&[NODE])
+        .on_all_nodes();
+
+pub const START: Operation<(), Scrubs> = Operation::post(
+    "store/scrub",
+    "Start to check and repair all stored files; done when `requested` is false",
+)
+.parameters(&[NODE])
+.on_all_nodes();
+
 responses! {
     /// State of the scrub on all nodes.
     pub struct Scrubs {

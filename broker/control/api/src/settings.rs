@@ -6,6 +6,73 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::feeds::Unconfirmed;
+use crate::operation::{Audit, Operation, Role};
+use crate::parameter::{Parameter, ParameterType};
+
+pub const SHOW: Operation<(), Settings> = Operation::get(
+    "settings",
+    "Managed settings, and the objects that files define instead",
+);
+
+pub const HISTORY: Operation<(), SettingsVersions> =
+    Operation::get("settings/history", "Recent changes of the managed settings");
+
+pub const STATUS: Operation<(), SettingsStatus> = Operation::get(
+    "settings/status",
+    "Whether each node has applied the managed settings",
+)
+.parameters(&[AWAITED_VERSION]);
+
+pub const EDIT: Operation<SettingsEdit, SettingsChanged> =
+    Operation::post("settings", "Change managed settings on all nodes")
+        .role(Role::Admin)
+        .parameters(CHANGE_PARAMETERS)
+        .or_question::<Unconfirmed>();
+
+pub const ROLL_BACK: Operation<SettingsRollback, SettingsChanged> =
+    Operation::post("settings/rollback", "Return to earlier managed settings")
+        .role(Role::Admin)
+        .parameters(CHANGE_PARAMETERS)
+        .or_question::<Unconfirmed>()
+        .audit_request_fields(&["to", "key"]);
+
+pub const UPLOAD: Operation<Upload, Uploaded> =
+    Operation::post("settings/uploads", "Upload a file for managed settings")
+        .role(Role::Admin)
+        .audit_response_fields(&["path"]);
+
+pub const CHECK: Operation<SettingsCandidate, ()> = Operation::post(
+    "settings/check",
+    "Check settings on this node, for another node that makes a change",
+)
+.role(Role::Admin)
+.audit(Audit::Unrecorded);
+
+const CHANGE_PARAMETERS: &[Parameter] = &[
+    Parameter::new(
+        "version",
+        ParameterType::Number,
+        "Fail with 409 unless the managed settings have this version. The routes for queues, streams and rules don't change it",
+    ),
+    Parameter::new(
+        "dry_run",
+        ParameterType::Flag,
+        "Only check the change and show the differences",
+    ),
+    CONFIRM,
+];
+pub const CONFIRM: Parameter = Parameter::new(
+    "confirm",
+    ParameterType::Text,
+    "Required if the change can delete messages, stop collecting them or widen access: `confirm` of a dry run or of the response 428, or `true`",
+);
+const AWAITED_VERSION: Parameter = Parameter::new(
+    "version",
+    ParameterType::Number,
+    "Count nodes without this version of the settings as pending",
+);
+
 /// First line of the error for settings that nodes have not accepted. Each further line has the form `NODES: REASON`.
 pub const CHECK_FAILED: &str = "the check has failed, so nothing was changed";
 /// Reason of nodes whose check is still running. The command line recognizes it, so all releases use the same text.

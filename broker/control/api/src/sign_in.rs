@@ -3,6 +3,24 @@
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use crate::operation::{Audit, Operation, Role};
+
+pub const ME: Operation<(), Me> = Operation::get("me", "Name, role and tenant of the caller")
+    .role(Role::Metrics)
+    .open_to_tenants();
+
+pub const SIGN_OUT: Operation<SignOut, SignedOut> =
+    Operation::post("sign-out", "End the caller's sign-in")
+        .role(Role::Metrics)
+        .open_to_tenants()
+        .audit(Audit::SignIn);
+
+pub const LIST: Operation<(), SignIns> =
+    Operation::get("sign-ins", "People who are signed in").role(Role::Admin);
+
+pub const END: Operation<(), SignInsEnded> =
+    Operation::delete("sign-ins/{name}", "End all sign-ins of a person").role(Role::Admin);
+
 responses! {
     /// Caller of a request.
     pub struct Me {

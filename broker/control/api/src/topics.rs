@@ -4,6 +4,73 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::messages::Payload;
+use crate::operation::{Events, Operation};
+use crate::parameter::{FILTER, LIMIT, NODE, Parameter, ParameterType};
+
+pub const WATCH: Operation<(), Events<TopicEvent>> = Operation::get(
+    "topics",
+    "Stream of the latest message of each topic, at most four times a second",
+)
+.open_to_tenants()
+.parameters(&[FILTER, NODE]);
+
+pub const LIST: Operation<(), Topics> = Operation::get(
+    "topics/list",
+    "Retained and recently used topics with estimated rates and latest values",
+)
+.open_to_tenants()
+.parameters(LIST_PARAMETERS);
+
+pub const TREE: Operation<(), Topics> = Operation::get(
+    "topics/tree",
+    "One level of the topic tree; rates include the topics below each entry",
+)
+.open_to_tenants()
+.parameters(TREE_PARAMETERS);
+
+pub const VALUES: Operation<(), TopicValues> = Operation::get(
+    "topics/values",
+    "Recent values of a topic, newest first, with its estimated rates and its retained message",
+)
+.open_to_tenants()
+.parameters(&[TOPIC, LIMIT])
+.on_all_nodes();
+
+const LIST_PARAMETERS: &[Parameter] = &[
+    Parameter::new(
+        "search",
+        ParameterType::Text,
+        "Part of the topic, in upper or lower case",
+    ),
+    FILTER,
+    SORT,
+    LIMIT,
+    AFTER,
+];
+const TREE_PARAMETERS: &[Parameter] = &[
+    Parameter::new(
+        "prefix",
+        ParameterType::Topic,
+        "Levels above the requested level, such as `factory/hall7/`; default: none",
+    )
+    .allow_empty(),
+    SORT,
+    LIMIT,
+    AFTER,
+];
+const SORT: Parameter = Parameter::new(
+    "sort",
+    ParameterType::OneOf(&["topic", "messages", "bytes"]),
+    "Order: by topic (default), or by messages or bytes per second, highest first",
+);
+const AFTER: Parameter = Parameter::new(
+    "after",
+    ParameterType::Text,
+    "Value of `next` on the previous page; ignored unless sorted by topic",
+)
+.allow_empty();
+const TOPIC: Parameter =
+    Parameter::new("topic", ParameterType::Topic, "Name of the topic").required();
 
 /// Event of `GET topics`, with its name and data.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -57,11 +124,11 @@ responses! {
         /// Name of the topic.
         pub topic: String,
         /// Estimated message rate.
-        pub messages_per_second: f64,
+        pub messages_per_second: f64 => sum,
         /// Estimated byte rate.
-        pub bytes_per_second: f64,
+        pub bytes_per_second: f64 => sum,
         /// Recent messages, newest first.
-        pub values: Vec<TopicValue>,
+        pub values: Vec<TopicValue> => concatenate,
         /// Retained message.
         pub retained: Option<TopicValue>,
         /// Whether `admin.topic_history_bytes` allows rates and recent values.

@@ -5,7 +5,55 @@ use std::collections::{BTreeMap, BTreeSet};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::access::{User, UserCreated};
+use crate::access::{User, UserCreated, VERSION};
+use crate::operation::{Audit, Operation, Role};
+use crate::parameter::{AFTER, Parameter, ParameterType};
+
+pub const IMPORT: Operation<UserRecords, UsersImported> = Operation::post(
+    "access/users/import",
+    "Create or change many managed users in one change",
+)
+.role(Role::Admin)
+.open_to_tenants()
+.parameters(&[VERSION, REPLACE]);
+
+pub const CHECK: Operation<UserRecords, ImportPlan> = Operation::post(
+    "access/users/check",
+    "Preview an import of users, without changing anything",
+)
+.role(Role::Admin)
+.open_to_tenants()
+.parameters(&[VERSION, TOTAL])
+.audit(Audit::Unrecorded);
+
+pub const EXPORT: Operation<(), ExportedUsers> = Operation::post(
+    "access/users/export",
+    "All managed users with their password hashes",
+)
+.role(Role::Admin)
+.open_to_tenants()
+.parameters(&[LIMIT, AFTER])
+.audit(Audit::Export);
+
+/// Maximum number of managed users. Each takes two of the 4,194,304 entries that the metadata log allows.
+pub const MAX_USERS: usize = 2_000_000;
+/// Number of users that one request may import. They are one change, which blocks all others meanwhile.
+pub const MAX_USERS_PER_IMPORT: usize = 25_000;
+pub const LIMIT: Parameter = Parameter::new(
+    "limit",
+    ParameterType::Count(MAX_USERS_PER_IMPORT as u64),
+    "Maximum number of users; without it, the response has all",
+);
+pub const REPLACE: Parameter = Parameter::new(
+    "replace",
+    ParameterType::Flag,
+    "Change the passwords of existing users, instead of failing with 409",
+);
+pub const TOTAL: Parameter = Parameter::new(
+    "total",
+    ParameterType::Count(MAX_USERS as u64),
+    "Check the limits for this number of new users, of which the request has a sample",
+);
 
 // The types with password hashes have no `Debug`, so that these cannot end up in the log.
 

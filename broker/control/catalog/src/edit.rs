@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_api::feeds::Patch;
+pub use dunlin_api::user_transfer::{MAX_USERS, MAX_USERS_PER_IMPORT};
 use dunlin_auth::{InvalidHash, PasswordHash};
 use dunlin_config::parse_feed;
 use dunlin_queues::FeedId;
@@ -13,10 +14,6 @@ use crate::feeds::FeedSettings;
 use crate::rules::{DEFAULT_DENY_TOPIC, RuleRecord, parse_rule};
 use crate::superusers::Superusers;
 
-/// Maximum number of managed users. Each takes two of the 4,194,304 entries that the metadata log allows.
-pub const MAX_USERS: usize = 2_000_000;
-/// Number of users that one request may import. They are one change, which blocks all others meanwhile.
-pub const MAX_USERS_PER_IMPORT: usize = 25_000;
 pub const MAX_PASSWORD_BYTES: usize = 1_024;
 pub const MAX_HASH_BYTES: usize = 512;
 /// Maximum number of managed rules.

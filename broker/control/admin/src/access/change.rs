@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use dunlin_api::access::{Access, AccessChanged, RuleRecord};
+use dunlin_api::access::{Access, AccessChanged, RuleRecord, STATUS, VERSION};
 use dunlin_audit::notes;
 use dunlin_catalog::edit::{Edit, EditError};
 use dunlin_catalog::rules::describe_rule;
@@ -15,19 +15,11 @@ use serde_json::{Value, json};
 
 use crate::call::Call;
 use crate::context::Admin;
-use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::{self, Reply};
 use crate::peers::request::NodeRequest;
 
 /// Number of imported user names per audit log entry. One entry per user would overflow the log's queue.
 const USER_NAMES_PER_AUDIT_ENTRY: usize = 25;
-
-/// Query parameter with the version of the managed users and rules on which a change is based.
-pub const VERSION: Parameter = Parameter::new(
-    "version",
-    ParameterType::Number,
-    "Fail with 409 unless users and rules have this version; without it, the change applies to the newest version",
-);
 
 /// Returns the current catalog of managed users, rules, queues and streams, for checks before a change is committed.
 ///
@@ -92,7 +84,7 @@ pub async fn commit(
 
 /// Waits until the other nodes have applied a version of the catalog. Returns those that have not confirmed it.
 pub async fn wait_for_other_nodes(admin: &Admin, version: u64) -> Vec<String> {
-    let request = NodeRequest::from_this_node(&format!("/api/v1/access?version={version}"));
+    let request = NodeRequest::from_this_node(STATUS.request().with("version", version));
     let (replies, mut missing) = request.send_to_all(&admin.cluster).await;
     let behind = replies.into_iter();
     let behind = behind.filter(|reply| reply.parse().is_none_or(|it: Access| it.version < version));

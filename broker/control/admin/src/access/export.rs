@@ -3,39 +3,20 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dunlin_api::user_transfer::{ExportedUsers, UserRecord};
+use dunlin_api::parameter::AFTER;
+use dunlin_api::user_transfer::{ExportedUsers, LIMIT, UserRecord};
 use dunlin_catalog::Catalog;
 use dunlin_catalog::edit::MAX_USERS_PER_IMPORT;
-use dunlin_config::AdminRole;
 use hyper::StatusCode;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
 use super::user_limits::count_own_users;
 use crate::call::Call;
-use crate::http::parameter::{AFTER, Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
 use crate::http::stream::Json;
-use crate::route::Route;
 use crate::tenant_scope::OwnUsers;
 
-pub fn route() -> Route {
-    Route::post(
-        "access/users/export",
-        "All managed users with their password hashes",
-        export,
-    )
-    .with_parameters(&[LIMIT, AFTER])
-    .audited_as_export()
-    .with_role(AdminRole::Admin)
-    .open_to_tenants()
-}
-
-const LIMIT: Parameter = Parameter::new(
-    "limit",
-    ParameterType::Count(MAX_USERS_PER_IMPORT as u64),
-    "Maximum number of users; without it, the response has all",
-);
 /// Number of users in each further piece of a streamed response.
 const USERS_PER_PIECE: usize = 1_000;
 
@@ -45,7 +26,7 @@ struct Source {
     own: OwnUsers,
 }
 
-async fn export(call: &Call) -> Answer<Json<ExportedUsers>> {
+pub async fn export(call: &Call) -> Answer<Json<ExportedUsers>> {
     let source = Arc::new(Source {
         catalog: call.admin.catalog.current(),
         own: OwnUsers::of(call),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use dunlin_api::access::AccessPage;
+use dunlin_api::parameter::AFTER;
 use dunlin_auth::AccessPolicy;
 use dunlin_catalog::Catalog;
 use hyper::StatusCode;
@@ -10,22 +11,9 @@ use tokio::task::spawn_blocking;
 
 use crate::call::Call;
 use crate::http::guard::Caller;
-use crate::http::parameter::{AFTER, LIMIT, NODE, Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
 use crate::peers::replies::sort_and_take_page;
 use crate::tenant_scope::OwnUsers;
-
-/// Query parameters for listing users or access rules.
-pub const PARAMETERS: &[Parameter] = &[
-    Parameter::new(
-        "search",
-        ParameterType::Text,
-        "Only entries with this text in their user name or topic, ignoring case",
-    ),
-    LIMIT,
-    AFTER,
-    NODE,
-];
 
 /// Request for a page, and the users and rules to list.
 pub struct Listing {

@@ -2,47 +2,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dunlin_api::access::{AccessChanged, Rule, RuleCreated, RuleRecord, Rules};
+use dunlin_api::access::{AccessChanged, CONFIRM, Rule, RuleCreated, RuleRecord, Rules};
 use dunlin_auth::{AccessPolicy, looks_like_all_users, mount_point_advice, placeholder_advice};
 use dunlin_catalog::Catalog;
 use dunlin_catalog::edit::Edit;
 use dunlin_catalog::rules::rule_record;
-use dunlin_config::AdminRole;
 use dunlin_listeners::listeners_with_acl_file;
 use hyper::StatusCode;
 
-use super::change::{self, VERSION};
-use super::listing::{self, Listing};
+use super::change;
+use super::listing::Listing;
 use super::status::Scope;
 use super::tenant_checks;
 use crate::call::Call;
-use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
-use crate::route::Route;
 use crate::tenant_scope::{self, OwnUsers};
 
-pub fn routes() -> Vec<Route> {
-    let page = async |call: &Call| Listing::respond(call, list).await;
-    vec![
-        Route::get("acl", "Managed rules and the rules of ACL files", page)
-            .with_parameters(listing::PARAMETERS)
-            .open_to_tenants(),
-        Route::post_json("acl", "Create a managed rule", create)
-            .with_parameters(&[VERSION, CONFIRM])
-            .with_role(AdminRole::Admin)
-            .open_to_tenants(),
-        Route::delete("acl/{rule}", "Delete a managed rule", delete)
-            .with_parameters(&[VERSION, CONFIRM])
-            .with_role(AdminRole::Admin)
-            .open_to_tenants(),
-    ]
+pub async fn page(call: &Call) -> Answer<Rules> {
+    Listing::respond(call, list).await
 }
-
-const CONFIRM: Parameter = Parameter::new(
-    "confirm",
-    ParameterType::Flag,
-    "Required for the first and the last rule without an ACL file, which change the access to all other topics",
-);
 
 fn list(listing: &Listing) -> Rules {
     let files = listing.policies().filter_map(AccessPolicy::acl_file);
@@ -77,7 +55,7 @@ fn list(listing: &Listing) -> Rules {
     Rules { rules, page }
 }
 
-async fn create(call: &Call, rule: RuleRecord) -> Answer<RuleCreated> {
+pub async fn create(call: &Call, rule: RuleRecord) -> Answer<RuleCreated> {
     tenant_checks::check_rule_names(call, &rule)?;
     let edit = Edit::CreateRule(rule.clone());
     let scope = Scope::for_caller(call);
@@ -151,7 +129,7 @@ fn advice_for(call: &Call, others: &BTreeSet<RuleRecord>, rule: &RuleRecord) -> 
     mount_point_advice(&rule.topic, rule.access == "deny", &mount_points, exists)
 }
 
-async fn delete(call: &Call) -> Answer<AccessChanged> {
+pub async fn delete(call: &Call) -> Answer<AccessChanged> {
     let scope = Scope::for_caller(call);
     let base = change::catalog_to_change(call, scope.reason_access_is_read_only()).await?;
     let id: Option<u32> = call.text("rule").and_then(|id| id.parse().ok());

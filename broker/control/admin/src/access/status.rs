@@ -12,26 +12,9 @@ use super::tenant_checks;
 use super::user_limits::count_own_users;
 use crate::call::Call;
 use crate::context::Admin;
-use crate::http::parameter::{NODE, Parameter, ParameterType};
 use crate::http::reply::Answer;
-use crate::route::Route;
 use crate::tenant_scope::OwnUsers;
 
-pub fn routes() -> Vec<Route> {
-    let about =
-        "Version and number of managed users and rules, and the listeners to which they apply";
-    vec![
-        Route::get("access", about, status)
-            .with_parameters(&[NODE, VERSION])
-            .open_to_tenants(),
-    ]
-}
-
-const VERSION: Parameter = Parameter::new(
-    "version",
-    ParameterType::Number,
-    "Wait up to 1.5 seconds until this version is in effect",
-);
 const NO_DATA_DIR: &str = "managed users and rules are stored in data_dir, which this broker does not use because \
                            of store = \"memory\"";
 const FIRST_USER: &str =
@@ -39,7 +22,7 @@ const FIRST_USER: &str =
 const FIRST_RULE: &str =
     "the broker's operator must create the first rule, because it restricts all clients";
 
-async fn status(call: &Call) -> Answer<Access> {
+pub async fn status(call: &Call) -> Answer<Access> {
     let admin = &call.admin;
     if let Some(version) = call.text("version").and_then(|text| text.parse().ok()) {
         admin.catalog.wait_for(version).await;

@@ -6,65 +6,30 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_api::access::{User, UserCreated};
-use dunlin_api::user_transfer::{ImportCounts, ImportPlan, UserRecords, UsersImported};
+use dunlin_api::user_transfer::{
+    ImportCounts, ImportPlan, REPLACE, TOTAL, UserRecords, UsersImported,
+};
 use dunlin_catalog::Catalog;
-use dunlin_catalog::edit::{Edit, MAX_USERS, MAX_USERS_PER_IMPORT, check_hash, check_user_name};
+use dunlin_catalog::edit::{Edit, MAX_USERS_PER_IMPORT, check_hash, check_user_name};
 use dunlin_catalog::superusers::Superusers;
-use dunlin_config::AdminRole;
 use dunlin_managed::catalog::leftovers;
 use dunlin_topic::tenant;
 
-use super::change::{self, VERSION};
+use super::change;
 use super::status::Scope;
+use super::tenant_checks;
 use super::user_limits::{UserLimits, stored_bytes};
 use super::users::{
     generated_admin_token_if_caller_has_none, password_file_overriding_user, unknown_tenants,
 };
-use super::{export, tenant_checks};
 use crate::call::Call;
-use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
 use crate::http::request_body::BodyLimits;
-use crate::route::Route;
 use crate::tenant_scope::{self, OwnUsers};
 
-pub fn routes() -> Vec<Route> {
-    vec![
-        Route::post_json(
-            "access/users/import",
-            "Create or change many managed users in one change",
-            import,
-        )
-        .with_parameters(&[VERSION, REPLACE])
-        .with_body_limits(BODY_LIMITS)
-        .with_role(AdminRole::Admin)
-        .open_to_tenants(),
-        Route::post_json(
-            "access/users/check",
-            "Preview an import of users, without changing anything",
-            check,
-        )
-        .with_parameters(&[VERSION, TOTAL])
-        .with_body_limits(BODY_LIMITS)
-        .with_role(AdminRole::Admin)
-        .open_to_tenants(),
-        export::route(),
-    ]
-}
-
-const REPLACE: Parameter = Parameter::new(
-    "replace",
-    ParameterType::Flag,
-    "Change the passwords of existing users, instead of failing with 409",
-);
-const TOTAL: Parameter = Parameter::new(
-    "total",
-    ParameterType::Count(MAX_USERS as u64),
-    "Check the limits for this number of new users, of which the request has a sample",
-);
 /// Limits of an import request. Its bytes fit the maximum number of users with the longest names and hashes. Larger
 /// imports take several requests.
-const BODY_LIMITS: BodyLimits = BodyLimits {
+pub const BODY_LIMITS: BodyLimits = BodyLimits {
     bytes: 32 << 20,
     tenant_bytes: 5 << 20,
     values: 2 * MAX_USERS_PER_IMPORT * 4,
@@ -75,7 +40,7 @@ const BODY_LIMITS: BodyLimits = BodyLimits {
 /// Password hashes by user name.
 type Hashes = BTreeMap<String, String>;
 
-async fn import(call: &Call, records: UserRecords) -> Answer<UsersImported> {
+pub async fn import(call: &Call, records: UserRecords) -> Answer<UsersImported> {
     let scope = Scope::for_caller(call);
     let base = change::catalog_to_change(call, scope.reason_users_cannot_be_created()).await?;
     let superusers = superusers(call, &scope, &records)?;
@@ -114,7 +79,7 @@ async fn import(call: &Call, records: UserRecords) -> Answer<UsersImported> {
     })
 }
 
-async fn check(call: &Call, records: UserRecords) -> Answer<ImportPlan> {
+pub async fn check(call: &Call, records: UserRecords) -> Answer<ImportPlan> {
     let scope = Scope::for_caller(call);
     let base = change::catalog_to_change(call, scope.reason_users_cannot_be_created()).await?;
     let superusers = superusers(call, &scope, &records)?;

@@ -9,7 +9,6 @@ use dunlin_auth::{AccessPolicy, hash_password};
 use dunlin_catalog::Catalog;
 use dunlin_catalog::edit::{Edit, MAX_HASH_BYTES, MAX_PASSWORD_BYTES, check_hash};
 use dunlin_catalog::rules::DEFAULT_DENY_TOPIC;
-use dunlin_config::AdminRole;
 use dunlin_managed::catalog::leftovers;
 use dunlin_topic::tenant;
 use hyper::StatusCode;
@@ -17,51 +16,21 @@ use serde_json::Value;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
-use super::change::{self, VERSION};
-use super::listing::{self, Listing};
+use super::change;
+use super::listing::Listing;
 use super::status::Scope;
 use super::tenant_checks;
 use super::user_limits::{UserLimits, stored_bytes};
 use crate::call::Call;
 use crate::http::reply::{self, Answer};
-use crate::route::Route;
 use crate::tenant_scope::OwnUsers;
-
-pub fn routes() -> Vec<Route> {
-    let page = async |call: &Call| Listing::respond(call, list).await;
-    vec![
-        Route::get(
-            "users",
-            "Managed users and the users of password files",
-            page,
-        )
-        .with_parameters(listing::PARAMETERS)
-        .open_to_tenants(),
-        Route::post_json("users", "Create a managed user", create)
-            .with_parameters(&[VERSION])
-            .with_role(AdminRole::Admin)
-            .open_to_tenants(),
-        Route::post_json(
-            "users/{name}",
-            "Change the password of a managed user, whose clients stay connected",
-            set_password,
-        )
-        .with_parameters(&[VERSION])
-        .with_role(AdminRole::Admin)
-        .open_to_tenants(),
-        Route::delete(
-            "users/{name}",
-            "Delete a managed user with its connections, sessions and managed rules",
-            delete,
-        )
-        .with_parameters(&[VERSION])
-        .with_role(AdminRole::Admin)
-        .open_to_tenants(),
-    ]
-}
 
 /// Allows only one password to be hashed at a time, because each hash needs 19 MiB of memory.
 static HASHING: Semaphore = Semaphore::const_new(1);
+
+pub async fn page(call: &Call) -> Answer<Users> {
+    Listing::respond(call, list).await
+}
 
 fn list(listing: &Listing) -> Users {
     let files = listing.policies().filter_map(AccessPolicy::password_file);
@@ -145,7 +114,7 @@ fn split_count<'a>(after: &'a str, catalog: &Catalog) -> (&'a str, Option<usize>
     (after, None)
 }
 
-async fn create(call: &Call, user: NewUser) -> Answer<UserCreated> {
+pub async fn create(call: &Call, user: NewUser) -> Answer<UserCreated> {
     let name = user.name;
     OwnUsers::of(call).check(&name)?;
     let scope = Scope::for_caller(call);
@@ -216,7 +185,7 @@ pub fn unknown_tenants<'a>(
     })
 }
 
-async fn set_password(call: &Call, user: NewPassword) -> Answer<AccessChanged> {
+pub async fn set_password(call: &Call, user: NewPassword) -> Answer<AccessChanged> {
     let scope = Scope::for_caller(call);
     let base = change::catalog_to_change(call, scope.reason_access_is_read_only()).await?;
     let name = call.text("name").unwrap_or_default().to_owned();
@@ -229,7 +198,7 @@ async fn set_password(call: &Call, user: NewPassword) -> Answer<AccessChanged> {
     Ok(change::commit(call, &edit, |_| Ok(())).await?.1)
 }
 
-async fn delete(call: &Call) -> Answer<UserDeleted> {
+pub async fn delete(call: &Call) -> Answer<UserDeleted> {
     let scope = Scope::for_caller(call);
     let base = change::catalog_to_change(call, scope.reason_access_is_read_only()).await?;
     let name = call.text("name").unwrap_or_default().to_owned();

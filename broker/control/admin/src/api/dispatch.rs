@@ -3,6 +3,8 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use dunlin_api::operation::AnsweredBy;
+use dunlin_api::parameter::ParameterType;
 use dunlin_audit::notes;
 use hyper::body::{Body as _, Incoming};
 use hyper::http::request::Parts;
@@ -14,7 +16,6 @@ use crate::audit::requests::AuditedRequest;
 use crate::call::Call;
 use crate::context::Admin;
 use crate::http::guard::{Caller, Refusal};
-use crate::http::parameter::ParameterType;
 use crate::http::query;
 use crate::http::reply::{self, Answer, Reply};
 use crate::peers::replies::{NodeReplies, NodeReply};
@@ -83,12 +84,12 @@ async fn check_and_respond(
 ) -> Answer<Reply> {
     let AuditedRequest { caller, route, .. } = *request;
     // The entry of a refused request needs the parameters too, because they may name its target.
-    let parameters = query::parse(head.uri.query(), &route.parameters);
+    let parameters = query::parse(head.uri.query(), route.contract.parameters);
     request.parameters = parameters.clone().unwrap_or_default();
     check_role(caller, route)?;
     for (name, value) in &arguments {
         let kind = ParameterType::for_placeholder(name);
-        if !kind.accepts(value) {
+        if !query::accepts(kind, value) {
             let what = format!("{name}: must be {}", kind.expected());
             return Err(reply::bad_request(&what));
         }
@@ -96,7 +97,7 @@ async fn check_and_respond(
     parameters.map_err(|what| reply::bad_request(&what))?;
     let tenant = caller.tenant.as_deref();
     // The node that has received a request counts it.
-    let is_counted = !caller.is_node && (route.method != "GET" || !body.is_end_stream());
+    let is_counted = !caller.is_node && (route.contract.method != "GET" || !body.is_end_stream());
     let _slot = TENANT_CHANGES.take(tenant.filter(|_| is_counted))?;
     let limits = match tenant {
         Some(_) => route.body_limits.for_tenant(),
@@ -123,11 +124,11 @@ async fn check_and_respond(
 
 /// Checks whether the caller's role allows a route.
 pub(crate) fn check_role(caller: &Caller, route: &Route) -> Answer<()> {
-    tenant_scope::check_route(caller, route.is_open_to_tenants)?;
-    if caller.role >= route.role {
+    tenant_scope::check_route(caller, route.contract.is_open_to_tenants)?;
+    if caller.role >= route.role() {
         return Ok(());
     }
-    let (role, needed) = (caller.role.as_str(), route.role.as_str());
+    let (role, needed) = (caller.role.as_str(), route.role().as_str());
     let what = format!(
         "this request needs a token with the role {needed}, but this one has the role {role}"
     );
@@ -158,7 +159,7 @@ async fn respond(route: &Route, call: Call, node_request: &NodeRequest) -> Reply
         (Some(_), None) => (vec![own.await], Vec::new()),
         (None, None) => {
             let others = async {
-                if route.is_about_stores {
+                if route.contract.answered_by == AnsweredBy::AllStores {
                     node_request.send_to_all_stores(cluster).await
                 } else {
                     node_request.send_to_all(cluster).await
@@ -169,11 +170,13 @@ async fn respond(route: &Route, call: Call, node_request: &NodeRequest) -> Reply
             (replies, missing)
         }
     };
-    merge(NodeReplies {
+    let replies = NodeReplies {
         replies,
         missing,
         limit,
-    })
+    };
+    let merged = replies.without_refusals().and_then(merge);
+    merged.unwrap_or_else(|refusal| refusal)
 }
 
 /// Route that matches a request, with names and values of its path placeholders.
@@ -189,14 +192,14 @@ pub(crate) fn find(method: &Method, path: &str) -> Result<Found, Reply> {
         .iter()
         .filter_map(|route| Some((route, route.match_path(path)?)));
     // The placeholder in `queues/{name}` also matches `jobs/purge`, but that path belongs to the longer route.
-    let segments = |(route, _): &Found| route.path.split('/').count();
+    let segments = |(route, _): &Found| route.contract.path.split('/').count();
     let most = fitting.clone().map(|found| segments(&found)).max();
     let mut allowed = Vec::new();
     for (route, arguments) in fitting.filter(|found| Some(segments(found)) == most) {
-        if route.method == wanted {
+        if route.contract.method == wanted {
             return Ok((route, arguments));
         }
-        allowed.push(match route.method {
+        allowed.push(match route.contract.method {
             "GET" => "GET, HEAD",
             other => other,
         });
@@ -206,26 +209,4 @@ pub(crate) fn find(method: &Method, path: &str) -> Result<Found, Reply> {
     } else {
         reply::method_not_allowed(&allowed.join(", "))
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::audit::requests::{OTHER_KINDS, REQUEST_FIELDS, RESPONSE_FIELDS};
-
-    #[test]
-    fn the_tables_of_the_audit_trail_name_existing_routes() {
-        let described = REQUEST_FIELDS
-            .iter()
-            .chain(RESPONSE_FIELDS)
-            .map(|(path, _)| path);
-        for path in OTHER_KINDS.iter().map(|(path, _)| path).chain(described) {
-            assert!(
-                ROUTES
-                    .iter()
-                    .any(|route| route.method == "POST" && route.path == *path),
-                "{path}"
-            );
-        }
-    }
 }

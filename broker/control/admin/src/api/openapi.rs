@@ -1,12 +1,12 @@
 //! `openapi.json`, generated from the routes and from the types of their requests and responses.
 
+use dunlin_api::parameter::{Parameter, ParameterType};
 use dunlin_process::version;
 use schemars::generate::SchemaSettings;
 use schemars::transform::{RecursiveTransform, Transform};
 use schemars::{Schema, SchemaGenerator};
 use serde_json::{Value, json};
 
-use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::stream;
 use crate::route::Route;
 
@@ -20,8 +20,8 @@ pub fn document(routes: &[Route], needs_token: bool) -> Value {
         .into_generator();
     let mut paths = json!({});
     for route in routes {
-        let path = format!("/api/v1/{}", route.path);
-        paths[path][route.method.to_lowercase()] = operation(route, &mut schemas);
+        let path = format!("/api/v1/{}", route.contract.path);
+        paths[path][route.contract.method.to_lowercase()] = operation(route, &mut schemas);
     }
     json!({
         "openapi": "3.1.0",
@@ -36,28 +36,28 @@ pub fn document(routes: &[Route], needs_token: bool) -> Value {
 }
 
 fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
-    let placeholders = route.placeholders().map(|name| {
+    let placeholders = route.contract.placeholders().map(|name| {
         let schema = parameter_schema(ParameterType::for_placeholder(name));
         json!({ "name": name, "in": "path", "required": true, "schema": schema })
     });
-    let parameters = placeholders.chain(route.parameters.iter().map(parameter));
+    let parameters = placeholders.chain(route.contract.parameters.iter().map(parameter));
     let json_of = |schema: Schema| json!({ "application/json": { "schema": schema } });
     let error = json_of(schemas.subschema_for::<dunlin_api::Error>());
     let status = route.content.map_or("204", |_| "200");
     let mut operation = json!({
-        "summary": route.about,
-        "description": format!("Requires a token with the role {}.", route.role.as_str()),
-        "x-open-to-tenants": route.is_open_to_tenants,
+        "summary": route.contract.about,
+        "description": format!("Requires a token with the role {}.", route.role().as_str()),
+        "x-open-to-tenants": route.contract.is_open_to_tenants,
         "parameters": parameters.collect::<Vec<_>>(),
         "responses": {
-            status: { "description": route.about },
+            status: { "description": route.contract.about },
             "default": { "description": "Error message", "content": error },
         },
     });
     if let Some((media_type, describe)) = route.content {
         let content = json!({ media_type: { "schema": describe(schemas) } });
         operation["responses"][status]["content"] = content;
-        if route.has_error_details {
+        if route.contract.has_error_details {
             let error = &mut operation["responses"]["default"]["content"][media_type]["schema"];
             *error = json!({ "anyOf": [error.take(), describe(schemas)] });
         }
@@ -65,11 +65,11 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
             operation["tags"] = json!(["stream"]);
         }
     }
-    if let Some(describe) = route.line {
+    if let Some(describe) = route.contract.line {
         operation["responses"][status]["content"][stream::LINES_MEDIA_TYPE] =
             json!({ "schema": describe(schemas) });
     }
-    if let Some(describe) = route.question {
+    if let Some(describe) = route.contract.question {
         let content = json_of(describe(schemas));
         operation["responses"]["428"] =
             json!({ "description": "Confirmation required", "content": content });

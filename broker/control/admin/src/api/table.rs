@@ -1,73 +1,245 @@
-//! All routes of the API. Each module adds its routes to [`ROUTES`].
+//! Binds each operation of `dunlin-api` to its handler, and to its merge if all nodes answer.
 
 use std::sync::LazyLock;
 
-use dunlin_api::Anything;
+use dunlin_api::feeds::{Queue, Stream};
+use dunlin_api::{self as api, Anything};
 use serde_json::Value;
 
 use super::openapi::document;
 use crate::call::Call;
-use crate::clients::{bans, details, list, purge, subscriptions};
-use crate::cluster::{nodes, status};
-use crate::exchange;
 use crate::http::reply::Answer;
-use crate::messages::{drops, publish, retained, topics, trace};
-use crate::metrics::stats;
-use crate::operations::{backup, bridges, listeners, plugins, reload, scrub, settings, tenants};
-use crate::overview::{alarms, events, history, summary};
-use crate::route::Route;
-use crate::topics::{list as topic_list, values};
-use crate::{access, audit, explain, feeds, rules, sign_in};
+use crate::http::request_body::BodyLimits;
+use crate::route::{Route, first_success, json, merged, plain, unparsed};
 
-/// All routes of the API.
+/// All routes of the API. Their order decides which of two schemas with the same name gets a number in `openapi.json`.
 pub static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
-    let modules = [
-        summary::routes(),
-        events::routes(),
-        history::routes(),
-        exchange::history::routes(),
-        alarms::routes(),
-        nodes::routes(),
-        list::routes(),
-        details::routes(),
-        purge::routes(),
-        subscriptions::routes(),
-        retained::routes(),
-        publish::routes(),
-        topics::routes(),
-        topic_list::routes(),
-        values::routes(),
-        drops::routes(),
-        feeds::routes(),
-        explain::routes(),
-        rules::routes(),
-        trace::routes(),
-        bans::routes(),
-        access::status::routes(),
-        access::users::routes(),
-        access::transfer::routes(),
-        access::rules::routes(),
-        listeners::routes(),
-        tenants::routes(),
-        bridges::routes(),
-        plugins::routes(),
-        status::routes(),
-        settings::routes(),
-        reload::routes(),
-        crate::settings::routes(),
-        backup::routes(),
-        scrub::routes(),
-        stats::routes(),
-        audit::routes(),
-        sign_in::routes(),
-        vec![Route::get("openapi.json", "This API, as OpenAPI 3.1", describe).open_to_tenants()],
+    let groups = [
+        overview_and_nodes(),
+        clients(),
+        messages_and_topics(),
+        queues_and_streams(),
+        diagnosis(),
+        access(),
+        components(),
+        cluster(),
+        configuration(),
+        data_and_callers(),
     ];
-    modules.into_iter().flatten().collect()
+    groups.into_iter().flatten().collect()
 });
 
 /// Returns the OpenAPI description of the API. `needs_token` is set if requests need an admin token.
 pub fn openapi(needs_token: bool) -> Value {
     document(&ROUTES, needs_token)
+}
+
+fn overview_and_nodes() -> Vec<Route> {
+    use crate::cluster::nodes;
+    use crate::exchange;
+    use crate::overview::{alarms, events, history, merge, summary};
+    vec![
+        merged(
+            api::overview::SHOW,
+            summary::overview,
+            merge::merge_overviews,
+        ),
+        plain(api::overview::EVENTS, events::stream_events),
+        plain(api::history::SHOW, history::get),
+        plain(api::history::RECORDS, exchange::history::export),
+        plain(api::history::ALARMS, alarms::list),
+        merged(api::cluster::NODES, nodes::list, nodes::merge_nodes),
+        plain(api::cluster::DRAIN, nodes::drain),
+        plain(api::cluster::SHED, nodes::shed),
+        plain(api::cluster::RESUME, nodes::resume),
+    ]
+}
+
+fn clients() -> Vec<Route> {
+    use crate::clients::{details, list, merge, purge, subscriptions};
+    vec![
+        merged(api::clients::LIST, list::list, merge::merge_pages),
+        merged(
+            api::clients::SHOW,
+            details::details_of,
+            details::merge_details,
+        ),
+        first_success(api::clients::DISCONNECT, details::disconnect),
+        merged(
+            api::clients::SHOW_BY_QUERY,
+            details::details_of,
+            details::merge_details,
+        ),
+        first_success(api::clients::DISCONNECT_BY_QUERY, details::disconnect),
+        first_success(api::clients::PURGE, purge::purge_client_queue),
+        merged(
+            api::bridges::PURGE,
+            purge::purge_bridge_queue,
+            purge::add_up,
+        ),
+        merged(
+            api::clients::SUBSCRIPTIONS,
+            subscriptions::list,
+            subscriptions::merge,
+        ),
+    ]
+}
+
+fn messages_and_topics() -> Vec<Route> {
+    use crate::messages;
+    use crate::messages::{drops, publish, retained};
+    use crate::topics::{list, values};
+    vec![
+        plain(api::messages::LIST_RETAINED, retained::list),
+        plain(api::messages::SHOW_RETAINED, retained::details),
+        plain(api::messages::DELETE_RETAINED, retained::delete),
+        json(api::messages::PUBLISH, publish::publish).limits(BodyLimits::LARGE),
+        plain(api::topics::WATCH, messages::topics::stream_topics),
+        plain(api::topics::LIST, list::list),
+        plain(api::topics::TREE, list::tree),
+        merged(api::topics::VALUES, values::values, values::merge),
+        plain(api::messages::DROPS, drops::list),
+    ]
+}
+
+fn queues_and_streams() -> Vec<Route> {
+    use crate::feeds::{dead_letters, declare, delete, list, messages};
+    vec![
+        merged(api::feeds::QUEUES, list::queues, list::merge_queues),
+        merged(
+            api::feeds::SHOW_QUEUE,
+            list::queue,
+            list::merge_one::<Queue>,
+        ),
+        merged(api::feeds::STREAMS, list::streams, list::merge_streams),
+        merged(
+            api::feeds::SHOW_STREAM,
+            list::stream,
+            list::merge_one::<Stream>,
+        ),
+        unparsed(api::feeds::DECLARE_QUEUE, declare::declare_queue).limits(declare::BODY_LIMITS),
+        unparsed(api::feeds::DECLARE_STREAM, declare::declare_stream).limits(declare::BODY_LIMITS),
+        unparsed(api::feeds::PATCH_QUEUE, declare::patch_queue).limits(declare::BODY_LIMITS),
+        unparsed(api::feeds::PATCH_STREAM, declare::patch_stream).limits(declare::BODY_LIMITS),
+        plain(api::feeds::PURGE_QUEUE, delete::purge),
+        plain(api::feeds::DELETE_QUEUE, delete::delete_queue),
+        plain(api::feeds::DELETE_STREAM, delete::delete_stream),
+        plain(api::feeds::DEAD_LETTERS, dead_letters::list),
+        json(api::feeds::RETRY, dead_letters::retry).limits(dead_letters::BODY_LIMITS),
+        json(api::feeds::DISCARD, dead_letters::delete).limits(dead_letters::BODY_LIMITS),
+        plain(api::feeds::MESSAGES, messages::messages),
+    ]
+}
+
+fn diagnosis() -> Vec<Route> {
+    use crate::explain::recipients;
+    use crate::messages::trace;
+    use crate::{explain, rules};
+    vec![
+        merged(api::explain::EXPLAIN, explain::explain, explain::best_reply),
+        plain(api::explain::RECIPIENTS, recipients::list),
+        json(api::rules::PREVIEW, rules::preview).limits(rules::BODY_LIMITS),
+        plain(api::messages::TRACE, trace::trace),
+    ]
+}
+
+fn access() -> Vec<Route> {
+    use crate::access::{export, rules, status, transfer, users};
+    use crate::clients::bans;
+    vec![
+        merged(api::bans::LIST, bans::list, bans::merge_bans),
+        json(api::bans::ADD, bans::add).limits(BodyLimits::LARGE),
+        plain(api::bans::LIFT, bans::lift),
+        plain(api::access::STATUS, status::status),
+        plain(api::access::USERS, users::page),
+        json(api::access::CREATE_USER, users::create),
+        json(api::access::SET_PASSWORD, users::set_password),
+        plain(api::access::DELETE_USER, users::delete),
+        json(api::user_transfer::IMPORT, transfer::import).limits(transfer::BODY_LIMITS),
+        json(api::user_transfer::CHECK, transfer::check).limits(transfer::BODY_LIMITS),
+        plain(api::user_transfer::EXPORT, export::export),
+        plain(api::access::RULES, rules::page),
+        json(api::access::CREATE_RULE, rules::create),
+        plain(api::access::DELETE_RULE, rules::delete),
+    ]
+}
+
+fn components() -> Vec<Route> {
+    use crate::operations::plugins::shadows;
+    use crate::operations::tenants::delete;
+    use crate::operations::{bridges, listeners, plugins, tenants};
+    vec![
+        merged(
+            api::operations::LISTENERS,
+            listeners::list,
+            listeners::merge,
+        ),
+        merged(api::tenants::LIST, tenants::list, tenants::merge),
+        plain(api::tenants::DELETE, delete::delete),
+        merged(api::bridges::LIST, bridges::list, bridges::merge),
+        first_success(api::bridges::RECONNECT, bridges::reconnect),
+        first_success(api::bridges::SKIP, bridges::skip_blocking_message),
+        merged(api::operations::PLUGINS, plugins::list, plugins::merge),
+        merged(
+            api::operations::shadows::LIST,
+            shadows::list,
+            shadows::merge,
+        ),
+        first_success(api::operations::RELOAD_PLUGIN, plugins::reload),
+    ]
+}
+
+fn cluster() -> Vec<Route> {
+    use crate::cluster::status;
+    vec![
+        plain(api::cluster::STATUS, status::status),
+        plain(api::cluster::CREATE_TOKEN, status::token),
+        plain(api::cluster::REMOVE, status::remove),
+        plain(api::cluster::CANCEL_REMOVAL, status::cancel_removal),
+        plain(api::cluster::PROMOTE, status::promote),
+        plain(api::cluster::TRANSFER_LEADER, status::transfer_leader),
+        plain(api::cluster::ROTATE_CA, status::rotate_authority),
+        plain(api::cluster::SET_VOTERS, status::set_voters),
+    ]
+}
+
+fn configuration() -> Vec<Route> {
+    use crate::operations::reload;
+    use crate::settings::{check, edits, listing, status, uploads};
+    use crate::{operations, settings};
+    vec![
+        plain(api::operations::CONFIG, operations::settings::list),
+        merged(api::operations::RELOAD, reload::reload, reload::merge),
+        merged(api::operations::CHECK_RELOAD, reload::check, reload::merge),
+        plain(api::settings::SHOW, listing::list),
+        plain(api::settings::HISTORY, listing::history),
+        plain(api::settings::STATUS, status::status),
+        json(api::settings::EDIT, edits::edit).limits(settings::BODY_LIMITS),
+        json(api::settings::ROLL_BACK, edits::roll_back),
+        json(api::settings::UPLOAD, uploads::upload).limits(uploads::BODY_LIMITS),
+        json(api::settings::CHECK, check::check_for_node).limits(settings::BODY_LIMITS),
+    ]
+}
+
+fn data_and_callers() -> Vec<Route> {
+    use crate::audit::list;
+    use crate::exchange;
+    use crate::metrics::stats;
+    use crate::operations::{backup, scrub};
+    use crate::sign_in::current;
+    vec![
+        plain(api::operations::BACKUP, backup::backup),
+        merged(api::scrub::STATUS, scrub::status, scrub::merge),
+        merged(api::scrub::START, scrub::start, scrub::merge),
+        plain(api::operations::STATS, stats::get_counters_and_gauges),
+        plain(api::audit::LIST, list::list),
+        json(api::audit::EXCHANGE, exchange::audit::respond).limits(exchange::audit::BODY_LIMITS),
+        plain(api::sign_in::ME, current::me),
+        json(api::sign_in::SIGN_OUT, current::sign_out),
+        plain(api::sign_in::LIST, current::list),
+        plain(api::sign_in::END, current::end),
+        plain(api::operations::OPENAPI, describe),
+    ]
 }
 
 async fn describe(call: &Call) -> Answer<Anything> {

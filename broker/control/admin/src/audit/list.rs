@@ -3,68 +3,19 @@
 use std::io;
 use std::time::Duration;
 
-use dunlin_api::audit::{AuditPage, KINDS};
+use dunlin_api::audit::AuditPage;
 use dunlin_audit::search::{Search, parse_cursor};
-use dunlin_config::AdminRole;
 use hyper::StatusCode;
 use tokio::time::timeout;
 
 use crate::call::Call;
 use crate::exchange::audit as exchange;
-use crate::http::parameter::{LIMIT, Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
-use crate::route::Route;
 
 /// Time limit for reading the files.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(20);
 
-const PARAMETERS: &[Parameter] = &[
-    LIMIT,
-    Parameter::new(
-        "before",
-        ParameterType::Text,
-        "Value of `next` on the previous page",
-    )
-    .allow_empty(),
-    Parameter::new(
-        "since",
-        ParameterType::Number,
-        "Earliest time, in milliseconds since 1970",
-    ),
-    Parameter::new(
-        "until",
-        ParameterType::Number,
-        "Latest time, in milliseconds since 1970",
-    ),
-    Parameter::new("caller", ParameterType::Text, "Only this token or person").allow_empty(),
-    Parameter::new(
-        "tenant",
-        ParameterType::Text,
-        "Only callers that are limited to this tenant",
-    )
-    .allow_empty(),
-    Parameter::new(
-        "kind",
-        ParameterType::OneOf(&KINDS),
-        "Only entries of this kind",
-    ),
-    Parameter::new(
-        "search",
-        ParameterType::Text,
-        "Text in the request, details, caller, address or node, ignoring case",
-    )
-    .allow_empty(),
-];
-
-pub fn route() -> Route {
-    let about = "Changes, exports, sign-ins and refused requests of all nodes, newest first";
-    Route::get("audit", about, list)
-        .with_parameters(PARAMETERS)
-        .with_role(AdminRole::Admin)
-        .open_to_tenants()
-}
-
-async fn list(call: &Call) -> Answer<AuditPage> {
+pub async fn list(call: &Call) -> Answer<AuditPage> {
     let admin = &call.admin;
     let search = parse_search(call)?;
     let (is_written, mut missing) = tokio::join!(admin.audit.flush(), exchange::catch_up(admin));

@@ -1,6 +1,9 @@
 //! Decides which API requests get an audit entry, and what it says.
 
 use bytes::Bytes;
+use dunlin_api::operation::Audit;
+use dunlin_api::{audit, cluster};
+use dunlin_audit::AuditTrail;
 use dunlin_audit::entry::{self, CHANGE, EXPORT, MAX_TEXT_BYTES, REFUSED, SIGN_IN};
 use dunlin_text::percent;
 use http_body_util::BodyExt;
@@ -13,34 +16,6 @@ use crate::http::body::Body;
 use crate::http::guard::Caller;
 use crate::http::reply::Reply;
 use crate::route::Route;
-use dunlin_audit::AuditTrail;
-
-/// Kinds of the POST routes that are neither changes nor exports, with `None` for checks and previews.
-pub const OTHER_KINDS: &[(&str, Option<&str>)] = &[
-    ("access/users/check", None),
-    ("reload/check", None),
-    ("rules/preview", None),
-    ("settings/check", None),
-    ("sign-out", Some(SIGN_IN)),
-    (exchange::PATH, None),
-];
-
-/// Fields of the request body that describe a change unless its handler adds a note. Others may be secret.
-pub const REQUEST_FIELDS: &[(&str, &[&str])] = &[
-    ("acl", &["user", "clients", "access", "topic"]),
-    ("bans", &["kind", "value", "seconds", "reason"]),
-    ("publish", &["topic", "retain"]),
-    ("queues/{name}/dead-letters/delete", &["all", "ids"]),
-    ("queues/{name}/dead-letters/retry", &["all", "ids"]),
-    ("settings/rollback", &["to", "key"]),
-    ("users", &["name"]),
-];
-
-/// Fields of the response that describe a change.
-pub const RESPONSE_FIELDS: &[(&str, &[&str])] = &[
-    ("reload", &["changed", "changes_at_restart", "missing"]),
-    ("settings/uploads", &["path"]),
-];
 
 /// Parameters that entries leave out, so that the pages of an export count as repeats. Downloads keep them.
 const PAGING: [&str; 4] = ["after", "end", "limit", "start"];
@@ -81,7 +56,7 @@ impl AuditedRequest<'_> {
         let names_this_node = call
             .text("member")
             .is_some_and(|member| admin.has_name_or_id(member));
-        if names_this_node && self.route.path == "cluster/remove/{member}" && !self.caller.is_node {
+        if names_this_node && self.route.contract.is(cluster::REMOVE) && !self.caller.is_node {
             admin.audit.record(entry::new(
                 CHANGE,
                 Some(self.caller.for_audit()),
@@ -95,16 +70,16 @@ impl AuditedRequest<'_> {
 
     /// Writes the log line for a request that has reached its handler, unless it only reads.
     pub fn log(&self, status: StatusCode) {
-        if self.route.method == "GET" || self.route.path == exchange::PATH {
+        if self.route.contract.method == "GET" || self.route.contract.is(audit::EXCHANGE) {
             return;
         }
         // The log must name the client, even if its ID is not in the path.
         let id = self
             .parameter("id")
             .map_or_else(String::new, |id| format!("?id={}", percent::encode(id)));
-        let body = self.route.logs_topic.then(|| parse(&self.body));
+        let body = self.route.contract.logs_topic.then(|| parse(&self.body));
         let topic = body.as_ref().and_then(|body| body["topic"].as_str());
-        let request = format!("{} {}{id}", self.route.method, self.path);
+        let request = format!("{} {}{id}", self.route.contract.method, self.path);
         tracing::info!(
             target: "audit",
             caller = self.caller.name,
@@ -124,21 +99,20 @@ impl AuditedRequest<'_> {
         if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&status) {
             return Some(REFUSED);
         }
-        if self.route.is_export {
-            return status.is_success().then_some(EXPORT);
-        }
         let is_preview = self.parameter("dry_run") == Some("true")
             || status == StatusCode::PRECONDITION_REQUIRED;
-        if self.route.method == "GET" || is_preview {
-            return None;
+        match self.route.contract.audit {
+            Audit::Unrecorded => None,
+            Audit::Export => status.is_success().then_some(EXPORT),
+            Audit::Change => (!is_preview).then_some(CHANGE),
+            Audit::SignIn => Some(SIGN_IN),
         }
-        self.look_up(OTHER_KINDS).unwrap_or(Some(CHANGE))
     }
 
     /// Returns the method, path and known parameters without percent-encoding, so that a search finds the names in them.
     fn describe(&self) -> String {
         let path = percent::decode(self.path).unwrap_or_else(|| self.path.to_owned());
-        let mut text = format!("{} {path}", self.route.method);
+        let mut text = format!("{} {path}", self.route.contract.method);
         let is_download = self.parameter("format") == Some("jsonl");
         let parameters = self
             .parameters
@@ -152,9 +126,8 @@ impl AuditedRequest<'_> {
     }
 
     async fn details(&self, reply: &Reply, mut parts: Vec<String>) -> String {
-        if parts.is_empty()
-            && let Some(names) = self.look_up(REQUEST_FIELDS)
-        {
+        let names = self.route.contract.audited_request_fields;
+        if parts.is_empty() && !names.is_empty() {
             let fields = format_fields(&parse(&self.body), names);
             parts.extend(
                 fields
@@ -162,7 +135,8 @@ impl AuditedRequest<'_> {
                     .map(|field| entry::shorten(field, MAX_TEXT_BYTES)),
             );
         }
-        if let Some(names) = self.look_up(RESPONSE_FIELDS) {
+        let names = self.route.contract.audited_response_fields;
+        if !names.is_empty() {
             parts.extend(format_fields(&body_of(reply).await, names));
         }
         // The error of an invalid request may quote a password or payload.
@@ -177,11 +151,6 @@ impl AuditedRequest<'_> {
     fn parameter(&self, name: &str) -> Option<&str> {
         let (_, value) = self.parameters.iter().find(|(known, _)| *known == name)?;
         Some(value)
-    }
-
-    fn look_up<T: Copy>(&self, table: &[(&str, T)]) -> Option<T> {
-        let (_, value) = table.iter().find(|(path, _)| *path == self.route.path)?;
-        Some(*value)
     }
 }
 

@@ -7,14 +7,12 @@ use std::collections::HashSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use dunlin_api::bans::{BanSet, Bans, Request, Told};
+use dunlin_api::bans::{ADD, ALL, AUTOMATIC, BanSet, Bans, LIFT, Request, Told};
 use dunlin_catalog::CommitError;
 use dunlin_connection::{Ban, BanTarget};
 use dunlin_managed::bans::record::to_record;
-use dunlin_text::percent::encode;
 use dunlin_time::ClockReading;
 use hyper::StatusCode;
-use serde_json::json;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
@@ -22,44 +20,15 @@ use self::disconnect::disconnect;
 use crate::access::change::wait_for_other_nodes;
 use crate::call::Call;
 use crate::context::Admin;
-use crate::http::parameter::{NODE, Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
-use crate::http::request_body::BodyLimits;
 use crate::peers::replies::{NodeReplies, NodeReply};
 use crate::peers::request::NodeRequest;
-use crate::route::Route;
 use crate::tenant_scope::{self, OwnUsers};
 
-const ALL: Parameter = Parameter::new(
-    "all",
-    ParameterType::Flag,
-    "Include manual bans that have ended, but are not removed yet",
-);
-const AUTOMATIC: Parameter = Parameter::new(
-    "automatic",
-    ParameterType::Flag,
-    "Lift the ban only if it is automatic",
-);
 /// Interval at which pending changes are stored in the catalog, and expired bans are removed from it.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(2);
 /// Time for which a request waits until its change is in the catalog.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(4);
-
-pub fn routes() -> Vec<Route> {
-    let about_add = "Ban a client ID, a user name, an address, or a client ID from an address";
-    vec![
-        Route::get("bans", "Bans with their expiry and reason", list)
-            .with_parameters(&[NODE, ALL])
-            .on_all_nodes(merge_bans)
-            .open_to_tenants(),
-        Route::post_json("bans", about_add, add)
-            .with_body_limits(BodyLimits::LARGE)
-            .open_to_tenants(),
-        Route::delete("bans/{kind}/{value}", "Lift a ban", lift)
-            .with_parameters(&[AUTOMATIC])
-            .open_to_tenants(),
-    ]
-}
 
 /// Disconnects the clients that other nodes have banned, and keeps the catalog up to date. Never returns.
 pub async fn run(admin: Rc<Admin>) {
@@ -82,7 +51,7 @@ pub async fn run(admin: Rc<Admin>) {
     }
 }
 
-async fn list(call: &Call) -> Answer<Bans> {
+pub async fn list(call: &Call) -> Answer<Bans> {
     let clock = call.admin.router.read_clock();
     let table = call.admin.admissions.bans();
     let wants_all = call.flag(ALL.name) == Some(true);
@@ -131,7 +100,7 @@ fn describe(who: &BanTarget, ban: &Ban, clock: ClockReading) -> dunlin_api::bans
 }
 
 /// Merges the ban lists of all nodes. If several nodes have a ban with the same target, it is listed once.
-fn merge_bans(answers: NodeReplies) -> Answer<Bans> {
+pub fn merge_bans(answers: NodeReplies) -> Answer<Bans> {
     let parts = answers.replies.iter().filter_map(NodeReply::parse::<Bans>);
     let mut bans: Vec<_> = parts.flat_map(|part| part.bans).collect();
     let mut targets = HashSet::new();
@@ -144,12 +113,12 @@ fn merge_bans(answers: NodeReplies) -> Answer<Bans> {
     })
 }
 
-async fn add(call: &Call, request: Request) -> Answer<BanSet> {
+pub async fn add(call: &Call, request: Request) -> Answer<BanSet> {
     let target = BanTarget::parse(&request.kind, &request.value)
         .map_err(|error| reply::bad_request(&error.to_string()))?;
     check_change(call, &target).await?;
     let admin = &call.admin;
-    let forwarded = NodeRequest::post(&call.caller, "/api/v1/bans".into(), &json!(request));
+    let forwarded = NodeRequest::on_behalf_of(&call.caller, ADD.request().body(&request));
     let clock = admin.router.read_clock();
     let ban = Ban {
         until: request
@@ -184,7 +153,7 @@ async fn add(call: &Call, request: Request) -> Answer<BanSet> {
     })
 }
 
-async fn lift(call: &Call) -> Answer<Told> {
+pub async fn lift(call: &Call) -> Answer<Told> {
     let kind = call.text("kind").unwrap_or_default();
     let value = call.text("value").unwrap_or_default();
     let target = BanTarget::parse(kind, value).map_err(|_| reply::not_found("no such ban"))?;
@@ -201,12 +170,13 @@ async fn lift(call: &Call) -> Answer<Told> {
     }
     // Every node gets the request, because each has its own automatic bans. After a stored change, a manual ban on
     // another node is a newer one.
-    let mut path = format!("/api/v1/bans/{kind}/{}", encode(value));
-    if only_automatic || is_manual && is_stored {
-        path += "?automatic=true";
-    }
-    let (was_banned_elsewhere, missing) =
-        forward(call, &NodeRequest::delete(&call.caller, path)).await;
+    let spares_manual = only_automatic || is_manual && is_stored;
+    let request = LIFT
+        .at(kind)
+        .at(value)
+        .with_flag(AUTOMATIC.name, spares_manual);
+    let request = NodeRequest::on_behalf_of(&call.caller, request);
+    let (was_banned_elsewhere, missing) = forward(call, &request).await;
     if was_banned || was_banned_elsewhere {
         let warnings = (!warnings.is_empty()).then_some(warnings);
         Ok(Told { missing, warnings })

@@ -14,11 +14,10 @@ use tokio::time::timeout;
 use super::summary::summary;
 use crate::call::Call;
 use crate::forecast::QueueForecast;
-use crate::http::parameter::{NODE, Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
 use crate::peers::replies::{NodeReplies, NodeReply};
 use crate::queue_state::{ClientQueueState, finite_limit};
-use crate::route::{NoContent, Route};
+use crate::route::NoContent;
 use crate::tenant_scope;
 
 /// Time limit for a connection to return details about its client, and for other nodes to confirm that they received
@@ -27,45 +26,7 @@ const DETAILS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of past disconnects listed for a client.
 const MAX_DISCONNECTS: usize = 10;
 
-/// Client ID in the query string. Browsers remove the IDs `.` and `..` from a path, even if they are percent-encoded.
-pub const ID: Parameter = Parameter::new("id", ParameterType::Text, "Client ID").required();
-const SESSION: Parameter = Parameter::new(
-    "session",
-    ParameterType::Flag,
-    "Also delete the session, even if the client is offline",
-);
-
-pub fn routes() -> Vec<Route> {
-    let about_disconnect = "Disconnect a client, with its ID as a parameter";
-    vec![
-        Route::get("clients/{id}", "One client and its session", details_of)
-            .with_parameters(&[NODE])
-            .on_all_nodes(merge_details)
-            .about_stores()
-            .open_to_tenants(),
-        Route::delete("clients/{id}", "Disconnect a client (0x98)", disconnect)
-            .with_parameters(&[SESSION, NODE])
-            .on_all_nodes_with_first_success()
-            .about_stores()
-            .open_to_tenants(),
-        Route::get(
-            "client",
-            "One client, with its ID as a parameter",
-            details_of,
-        )
-        .with_parameters(&[ID, NODE])
-        .on_all_nodes(merge_details)
-        .about_stores()
-        .open_to_tenants(),
-        Route::delete("client", about_disconnect, disconnect)
-            .with_parameters(&[ID, SESSION, NODE])
-            .on_all_nodes_with_first_success()
-            .about_stores()
-            .open_to_tenants(),
-    ]
-}
-
-fn merge_details(answers: NodeReplies) -> Answer<ClientDetails> {
+pub fn merge_details(answers: NodeReplies) -> Answer<ClientDetails> {
     let found = answers.replies.iter().filter_map(NodeReply::parse);
     let found = found.map(|details: NodeClientDetails| ClientDetails::from(details));
     // Several nodes can have a session for the same bridge. The connected one belongs to the node that runs it.
@@ -91,7 +52,7 @@ fn find(call: &Call) -> Answer<Arc<Session>> {
     session.ok_or_else(|| reply::not_found("no session has this client ID"))
 }
 
-async fn details_of(call: &Call) -> Answer<NodeClientDetails> {
+pub async fn details_of(call: &Call) -> Answer<NodeClientDetails> {
     let (session, router) = (find(call)?, &call.admin.router);
     let details = timeout(DETAILS_TIMEOUT, session.details()).await;
     let details = details.as_ref().ok().and_then(Option::as_ref);
@@ -153,7 +114,7 @@ fn subscriptions(router: &Router, session: &Session) -> Vec<SubscriptionDetails>
     entries.collect()
 }
 
-async fn disconnect(call: &Call) -> Answer<NoContent> {
+pub async fn disconnect(call: &Call) -> Answer<NoContent> {
     let (session, admin) = (find(call)?, &call.admin);
     let what = "disconnected by the operator";
     let was_connected = session.disconnect(ReasonCode::AdministrativeAction, what);

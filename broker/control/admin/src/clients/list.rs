@@ -9,70 +9,14 @@ use dunlin_router::{ClientInfo, Listing, Router, Session};
 use serde_json::json;
 use tokio::task::yield_now;
 
-use super::merge::merge_pages;
 use super::order::{self, Order};
 use super::page::{finish_page, insert_into_page};
 use super::summary::{field, state, summary};
 use crate::bridge_state::queued_messages;
 use crate::call::Call;
 use crate::context::Admin;
-use crate::http::parameter::{AFTER, LIMIT, NODE, Parameter, ParameterType};
 use crate::http::reply::Answer;
-use crate::route::Route;
 use crate::tenant_scope;
-
-const STATES: &[&str] = &["connected", "away", "queued"];
-
-const PARAMETERS: &[Parameter] = &[
-    Parameter::new(
-        "search",
-        ParameterType::Text,
-        "Part of the client ID or user name",
-    ),
-    Parameter::new(
-        "state",
-        ParameterType::OneOf(STATES),
-        "Only clients in this state",
-    ),
-    Parameter::new(
-        "connected",
-        ParameterType::Flag,
-        "Connected or offline clients; ignored if `state` is given",
-    )
-    .deprecated_in_favor_of("state", |connected| match connected {
-        "true" => "connected",
-        _ => "away",
-    }),
-    Parameter::new("user", ParameterType::Text, "Only this user name"),
-    Parameter::new(
-        "address",
-        ParameterType::Text,
-        "IP address, or its beginning up to a dot or colon",
-    ),
-    Parameter::new(
-        "sort",
-        ParameterType::OneOf(order::FIELDS),
-        "Field to sort by; default client_id",
-    ),
-    Parameter::new(
-        "order",
-        ParameterType::OneOf(&["asc", "desc"]),
-        "Direction of sorting; default asc for text and desc for numbers",
-    ),
-    LIMIT,
-    AFTER,
-    NODE,
-];
-
-pub fn routes() -> Vec<Route> {
-    let route = Route::get("clients", "Clients with their rates", list).with_parameters(PARAMETERS);
-    vec![
-        route
-            .on_all_nodes(|answers| Ok(merge_pages(answers)))
-            .about_stores()
-            .open_to_tenants(),
-    ]
-}
 
 /// Search criteria for sessions.
 struct Search<'c> {
@@ -161,7 +105,7 @@ async fn sessions_from_index(
     Some(sessions)
 }
 
-async fn list(call: &Call) -> Answer<Clients> {
+pub async fn list(call: &Call) -> Answer<Clients> {
     let (admin, search) = (&call.admin, Search::from_call(call));
     let (limit, after) = (call.limit(), call.text("after"));
     let order = Order::new(call.text("sort"), call.text("order"));

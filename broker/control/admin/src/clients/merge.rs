@@ -4,10 +4,11 @@ use dunlin_api::clients::Clients;
 use serde_json::json;
 
 use super::order::Order;
+use crate::http::reply::Answer;
 use crate::peers::replies::{NodeReplies, NodeReply, sort_and_take_page};
 
 /// Returns one page of the clients of all nodes.
-pub fn merge_pages(answers: NodeReplies) -> Clients {
+pub fn merge_pages(answers: NodeReplies) -> Answer<Clients> {
     let order_of = |part: &Clients| Order::new(Some(&part.sort), Some(&part.order));
     let first = answers.replies.first().and_then(NodeReply::parse);
     let order = first.as_ref().map_or(Order::BY_CLIENT_ID, order_of);
@@ -33,7 +34,7 @@ pub fn merge_pages(answers: NodeReplies) -> Clients {
     }
     (whole.clients, whole.next) = sort_and_take_page(entries, answers.limit, is_cut);
     whole.missing.sort();
-    whole
+    Ok(whole)
 }
 
 #[cfg(test)]
@@ -49,11 +50,12 @@ mod tests {
             status,
             value,
         });
-        json!(merge_pages(NodeReplies {
+        let replies = NodeReplies {
             replies: replies.collect(),
             missing: vec!["down".into()],
             limit: 2,
-        }))
+        };
+        json!(merge_pages(replies).ok())
     }
 
     fn ids(page: &Value) -> Vec<&Value> {

@@ -3,24 +3,10 @@
 //! Each client has a key, a text whose byte order is the requested order. The key of the last client on a page is the
 //! cursor of the next page, so all nodes continue at the same place and their pages can be merged.
 
+use dunlin_api::clients::SORT_FIELDS;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-/// Fields by which clients can be sorted.
-pub const FIELDS: &[&str] = &[
-    "client_id",
-    "user",
-    "node",
-    "version",
-    "since_at",
-    "subscription_count",
-    "queued_messages",
-    "queued_bytes",
-    "received_per_second",
-    "received_bytes_per_second",
-    "sent_per_second",
-    "sent_bytes_per_second",
-];
 /// Fields that contain text. By default, they are sorted in ascending order, and the others in descending order.
 const TEXT_FIELDS: [&str; 4] = ["client_id", "user", "node", "version"];
 
@@ -31,7 +17,7 @@ const MAX_COMPARED_BYTES: usize = 1024;
 /// Sort order of a list of clients. Clients with the same value are sorted by client ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Order {
-    /// One of [`FIELDS`].
+    /// One of [`SORT_FIELDS`].
     pub field: &'static str,
     is_descending: bool,
 }
@@ -45,7 +31,10 @@ impl Order {
 
     /// Returns the order for the parameters `sort` and `order`.
     pub fn new(sort: Option<&str>, order: Option<&str>) -> Self {
-        let field = FIELDS.iter().copied().find(|field| Some(*field) == sort);
+        let field = SORT_FIELDS
+            .iter()
+            .copied()
+            .find(|field| Some(*field) == sort);
         let field = field.unwrap_or(Self::BY_CLIENT_ID.field);
         Order {
             field,

@@ -9,35 +9,17 @@ use hyper::StatusCode;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
-use super::details::{ID, refuse_queue_or_stream_client_id};
-use crate::bridge_state;
+use super::details::refuse_queue_or_stream_client_id;
 use crate::call::Call;
-use crate::http::parameter::NODE;
 use crate::http::reply::{self, Answer};
 use crate::peers::replies::{NodeReplies, NodeReply};
-use crate::route::Route;
-use crate::tenant_scope;
+use crate::{bridge_state, tenant_scope};
 
 /// Maximum time that a purge request waits for the disk. Below the 30 s for which a forwarding node waits.
 const TIMEOUT: Duration = Duration::from_secs(25);
 
-pub fn routes() -> Vec<Route> {
-    let about = "Delete the queued messages of a client";
-    let about_bridge = "Delete the queued messages of a bridge, webhook or connector";
-    vec![
-        Route::post("client/purge", about, purge_client_queue)
-            .with_parameters(&[ID, NODE])
-            .on_all_nodes_with_first_success()
-            .about_stores()
-            .open_to_tenants(),
-        Route::post("bridges/{name}/purge", about_bridge, purge_bridge_queue)
-            .with_parameters(&[NODE])
-            .on_all_nodes(add_up),
-    ]
-}
-
 /// Adds up the results of the nodes with partitions of a remote system. Fails unless all partitions were purged.
-fn add_up(mut replies: NodeReplies) -> Answer<Purged> {
+pub fn add_up(mut replies: NodeReplies) -> Answer<Purged> {
     let has_failed =
         |reply: &NodeReply| !reply.status.is_success() && reply.status != StatusCode::NOT_FOUND;
     if replies.replies.iter().any(has_failed) {
@@ -68,7 +50,7 @@ fn add_up(mut replies: NodeReplies) -> Answer<Purged> {
     Ok(sum)
 }
 
-async fn purge_client_queue(call: &Call) -> Answer<Purged> {
+pub async fn purge_client_queue(call: &Call) -> Answer<Purged> {
     tenant_scope::check_name(&call.caller, call.text("id").unwrap_or_default())?;
     // Refuse the client IDs of the internal sessions that buffer messages on their way to another node. Purging one
     // would delete the messages of many clients.
@@ -78,7 +60,7 @@ async fn purge_client_queue(call: &Call) -> Answer<Purged> {
     purge(call, id.unwrap_or_default()).await
 }
 
-async fn purge_bridge_queue(call: &Call) -> Answer<Purged> {
+pub async fn purge_bridge_queue(call: &Call) -> Answer<Purged> {
     let name = call.text("name").unwrap_or_default();
     let partitions = bridge_state::stats_by_name(&call.admin, name);
     if partitions.is_empty() {

@@ -11,41 +11,16 @@ use tokio::task::yield_now;
 
 use super::page::{finish_page, insert_into_page};
 use crate::call::Call;
-use crate::http::parameter::{AFTER, LIMIT, NODE, Parameter, ParameterType};
 use crate::http::reply::Answer;
 use crate::peers::replies::{NodeReplies, sort_and_take_page};
-use crate::route::Route;
 use crate::tenant_scope;
-
-const PARAMETERS: &[Parameter] = &[
-    Parameter::new(
-        "filter",
-        ParameterType::Text,
-        "Only this topic filter, exactly as subscribed",
-    ),
-    Parameter::new("client", ParameterType::Text, "Only this client ID"),
-    LIMIT,
-    AFTER,
-    NODE,
-];
-
-pub fn routes() -> Vec<Route> {
-    let route = Route::get("subscriptions", "Subscriptions by filter", list);
-    vec![
-        route
-            .with_parameters(PARAMETERS)
-            .on_all_nodes(merge)
-            .about_stores()
-            .open_to_tenants(),
-    ]
-}
 
 /// Returns the key by which the list of subscriptions is sorted: topic filter, then client ID.
 fn sort_key_of(filter: &str, client_id: &str) -> String {
     format!("{filter} {client_id}")
 }
 
-fn merge(answers: NodeReplies) -> Answer<Subscriptions> {
+pub fn merge(answers: NodeReplies) -> Answer<Subscriptions> {
     let limit = answers.limit;
     let (parts, missing) = answers.bodies_and_missing_nodes::<Subscriptions>()?;
     let is_cut = parts.iter().any(|part| part.next.is_some());
@@ -73,7 +48,7 @@ async fn subscriptions_from_index(
     listing.subscriptions(after.unwrap_or_default(), filter, count)
 }
 
-async fn list(call: &Call) -> Answer<Subscriptions> {
+pub async fn list(call: &Call) -> Answer<Subscriptions> {
     let router = &call.admin.router;
     let (limit, after) = (call.limit(), call.text("after"));
     let filter = call.text("filter");

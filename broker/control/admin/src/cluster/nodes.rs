@@ -15,40 +15,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::call::Call;
 use crate::context::Admin;
-use crate::http::parameter::NODE;
 use crate::http::reply::{self, Answer};
 use crate::overview::census;
 use crate::peers::replies::NodeReplies;
-use crate::route::Route;
 
 /// Time over which a drained node disconnects its clients.
 const DRAIN_DURATION: Duration = Duration::from_secs(10);
 /// Number of clients per second that a node disconnects when an operator moves some of its clients to other nodes.
 const SHED_PER_SECOND: usize = 200;
 const NO_OTHER_NODE: &str = "no other node is available for the clients";
-
-pub fn routes() -> Vec<Route> {
-    vec![
-        Route::get("nodes", "Nodes and their state", list)
-            .with_parameters(&[NODE])
-            .on_all_nodes(merge_nodes),
-        Route::post(
-            "nodes/{node}/drain",
-            "Gradually move all clients of a node to other nodes",
-            drain,
-        ),
-        Route::post(
-            "nodes/{node}/shed/{count}",
-            "Gradually move some clients of a node to other nodes, and their sessions with them",
-            shed,
-        ),
-        Route::post(
-            "nodes/{node}/resume",
-            "Let a drained node accept clients again",
-            resume,
-        ),
-    ]
-}
 
 /// Reply of one node to `GET nodes`.
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -60,7 +35,7 @@ struct NodeListReply {
     others: Vec<Node>,
 }
 
-async fn list(call: &Call) -> Answer<NodeListReply> {
+pub async fn list(call: &Call) -> Answer<NodeListReply> {
     let alone = Node {
         role: "alone".into(),
         ..Node::default()
@@ -113,7 +88,7 @@ fn add_own_state_and_load(admin: &Admin, known: Node) -> Node {
 }
 
 /// Merges the replies of all nodes into one list of nodes, which includes those that didn't reply.
-fn merge_nodes(answers: NodeReplies) -> Answer<Nodes> {
+pub fn merge_nodes(answers: NodeReplies) -> Answer<Nodes> {
     let (parts, missing) = answers.bodies_and_missing_nodes::<NodeListReply>()?;
     let mut parts = parts.into_iter();
     let (mut whole, others) = parts
@@ -141,7 +116,7 @@ fn merge_nodes(answers: NodeReplies) -> Answer<Nodes> {
     Ok(Nodes { missing, ..whole })
 }
 
-async fn drain(call: &Call) -> Answer<Nothing> {
+pub async fn drain(call: &Call) -> Answer<Nothing> {
     let admin = &call.admin;
     if !admin.cluster.has_live_peers() {
         return Err(reply::conflict(NO_OTHER_NODE));
@@ -157,12 +132,12 @@ async fn drain(call: &Call) -> Answer<Nothing> {
     Ok(Nothing {})
 }
 
-async fn resume(call: &Call) -> Answer<Nothing> {
+pub async fn resume(call: &Call) -> Answer<Nothing> {
     call.admin.listeners.borrow().set_draining(false);
     Ok(Nothing {})
 }
 
-async fn shed(call: &Call) -> Answer<Shed> {
+pub async fn shed(call: &Call) -> Answer<Shed> {
     let admin = &call.admin;
     if !admin.cluster.has_live_peers() {
         return Err(reply::conflict(NO_OTHER_NODE));

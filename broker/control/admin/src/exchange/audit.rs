@@ -4,9 +4,9 @@ use std::io;
 use std::time::Duration;
 
 use dunlin_api::Anything;
+use dunlin_api::audit::EXCHANGE;
 use dunlin_audit::store::{Batch, Progress};
 use dunlin_cluster_runtime::Cluster;
-use dunlin_config::AdminRole;
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -19,15 +19,12 @@ use crate::context::Admin;
 use crate::http::reply::{self, Answer, Reply};
 use crate::http::request_body::BodyLimits;
 use crate::peers::request::NodeRequest;
-use crate::route::Route;
 use dunlin_audit::AuditTrail;
-
-pub const PATH: &str = "audit/exchange";
 
 /// Interval at which a node asks for entries whose announcement it has missed.
 pub(super) const INTERVAL: Duration = Duration::from_secs(60);
 /// Limits of a request, which has a number for each process whose entries the sender has.
-const BODY_LIMITS: BodyLimits = BodyLimits {
+pub const BODY_LIMITS: BodyLimits = BodyLimits {
     values: 100_000,
     ..BodyLimits::LARGE
 };
@@ -43,13 +40,6 @@ pub struct Request {
 pub struct Response {
     /// `None` if the asking node lacks nothing.
     batch: Option<Batch>,
-}
-
-pub fn route() -> Route {
-    let about = "Audit entries that another node lacks; only for nodes";
-    Route::post_json(PATH, about, respond)
-        .with_body_limits(BODY_LIMITS)
-        .with_role(AdminRole::Admin)
 }
 
 /// Fetches the entries of the other nodes at the start, and then periodically. Never returns.
@@ -73,7 +63,7 @@ pub fn unreadable(error: io::Error) -> Reply {
     reply::error(StatusCode::SERVICE_UNAVAILABLE, &what)
 }
 
-async fn respond(call: &Call, body: Anything) -> Answer<Anything> {
+pub async fn respond(call: &Call, body: Anything) -> Answer<Anything> {
     if !call.caller.is_node {
         return Err(reply::error(
             StatusCode::FORBIDDEN,
@@ -108,7 +98,7 @@ fn exchange(admin: &Admin) -> Exchange<'_, AuditTrail, Cluster> {
 
 impl From<Request> for NodeRequest {
     fn from(request: Request) -> Self {
-        NodeRequest::post_from_this_node(&format!("/api/v1/{PATH}"), &json!(request))
+        NodeRequest::from_this_node(EXCHANGE.request().body(&Anything(json!(request))))
     }
 }
 

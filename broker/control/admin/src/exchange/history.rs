@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 use dunlin_api::Anything;
+use dunlin_api::history::{CHANGES_SINCE, COPIES, RECORDS};
 use dunlin_text::timestamps::unix_millis;
 use serde_json::json;
 
@@ -13,40 +14,19 @@ use super::schedule::{Peer, Policy};
 use crate::call::Call;
 use crate::context::Admin;
 use crate::context::records::{Export, Records};
-use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::Answer;
 use crate::peers::request::NodeRequest;
-use crate::route::Route;
 
 /// Interval at which another node's history is fetched. If that node fails, at most this much of its history is lost.
 pub(super) const INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between requests to another node while a dashboard is open.
 const INTERVAL_WITH_OPEN_DASHBOARD: Duration = Duration::from_secs(2);
 
-const CHANGES_SINCE_PARAMETER: Parameter = Parameter::new(
-    "after_at",
-    ParameterType::Count(u32::MAX as u64 * 1000),
-    "Only changes since this time, in milliseconds since 1970",
-);
-const COPIES: Parameter = Parameter::new(
-    "copies",
-    ParameterType::Flag,
-    "Include this node's copies of the records of other nodes",
-);
-
 /// Query of a request for history.
 pub struct Request {
     /// Time of the previous reply, by the clock of the node that is asked.
     after_at: u64,
     with_copies: bool,
-}
-
-pub fn routes() -> Vec<Route> {
-    let about = "Statistics and alarms of this node, in the format that nodes exchange";
-    vec![
-        Route::get("history/records", about, export)
-            .with_parameters(&[CHANGES_SINCE_PARAMETER, COPIES]),
-    ]
 }
 
 /// Periodically fetches the recorded statistics and alarms of the other nodes, and removes expired ones. Never returns.
@@ -68,8 +48,8 @@ pub async fn run(admin: Rc<Admin>) {
     exchange.run(after_round).await;
 }
 
-async fn export(call: &Call) -> Answer<Anything> {
-    let after_at = call.text(CHANGES_SINCE_PARAMETER.name);
+pub async fn export(call: &Call) -> Answer<Anything> {
+    let after_at = call.text(CHANGES_SINCE.name);
     let request = Request {
         after_at: after_at.and_then(|at| at.parse().ok()).unwrap_or(0),
         with_copies: call.flag(COPIES.name).unwrap_or(false),
@@ -91,11 +71,10 @@ impl Request {
 
 impl From<Request> for NodeRequest {
     fn from(request: Request) -> Self {
-        let query = match request.after_at {
-            0 => format!("copies={}", request.with_copies),
-            at => format!("after_at={at}"),
-        };
-        NodeRequest::from_this_node(&format!("/api/v1/history/records?{query}"))
+        NodeRequest::from_this_node(match request.after_at {
+            0 => RECORDS.request().with(COPIES.name, request.with_copies),
+            at => RECORDS.request().with(CHANGES_SINCE.name, at),
+        })
     }
 }
 

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use dunlin_api::explain::{BridgeDelivery, ClientQueue, Recipients};
+use dunlin_api::explain::{BridgeDelivery, ClientQueue, RECIPIENTS, Recipients};
 use dunlin_codec::Qos;
 use dunlin_queues::FeedId;
 use dunlin_router::admission::{Shortage, Verdict};
@@ -11,7 +11,6 @@ use dunlin_router::{
     NodeDeliveryState, PlannedSession, Publication, RoutingPlan, ShareTarget, is_feed_client_id,
 };
 use dunlin_text::display::capitalize;
-use dunlin_text::percent::encode;
 use dunlin_topic::TopicName;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -110,8 +109,8 @@ pub async fn on_this_node(admin: &Admin, plan: &RoutingPlan) -> Recipients {
 
 /// Asks the other nodes that get a message for their recipients. Nodes that don't reply are left out.
 pub async fn on_other_nodes(call: &Call, plan: &RoutingPlan, topic: &str) -> Vec<Recipients> {
-    let target = format!("/api/v1/recipients?topic={}", encode(topic));
-    let request = NodeRequest::get(&call.caller, target);
+    let request = RECIPIENTS.request().with("topic", topic);
+    let request = NodeRequest::on_behalf_of(&call.caller, request);
     let mut tasks = JoinSet::new();
     let nodes = plan.nodes.iter();
     for node in nodes.filter(|node| node.state != NodeDeliveryState::Dropped) {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-use dunlin_api::feeds::{ChangedSetting, Unconfirmed};
+use dunlin_api::feeds::{CONFIRM, ChangedSetting, Unconfirmed};
 use dunlin_catalog::Catalog;
 use dunlin_catalog::edit::Edit;
 use dunlin_control::partitions;
@@ -17,16 +17,7 @@ use super::describe;
 use super::request::failure;
 use crate::access::change;
 use crate::call::Call;
-use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
-
-/// Query parameter that guards a change of a queue or stream that can delete stored messages. With the value `ask`,
-/// such a change fails and returns a confirmation code. Repeating the request with that code as the value applies it.
-pub const CONFIRM: Parameter = Parameter::new(
-    "confirm",
-    ParameterType::Text,
-    "With `ask`, fail with 428 if the change can delete stored messages; then repeat it with `confirm` of that response",
-);
 
 /// Retention of a queue or stream that has no definition: no stored message is deleted.
 const KEEP_ALL: Retention = Retention {

@@ -3,49 +3,23 @@
 use dunlin_api::feeds::{DeadLetter, DeadLetterSelection, DeadLetters, Deleted, Retried};
 use dunlin_queues::{FeedKind, Selection};
 
-use super::request::{AFTER, failure, feed_id_from_path, page_start};
+use super::request::{failure, feed_id_from_path, page_start};
 use super::stored;
 use crate::call::Call;
-use crate::http::parameter::LIMIT;
 use crate::http::reply::{self, Answer};
 use crate::http::request_body::BodyLimits;
-use crate::route::Route;
 use crate::tenant_scope;
 
 /// Maximum number of IDs in a request.
 const MAX_IDS: usize = 1000;
 /// Limits of a selection. Some IDs too many still get the error that names their limit.
-const BODY_LIMITS: BodyLimits = BodyLimits {
+pub const BODY_LIMITS: BodyLimits = BodyLimits {
     bytes: MAX_IDS * 256,
     values: 2 * MAX_IDS,
     ..BodyLimits::SMALL
 };
 
-pub fn routes() -> Vec<Route> {
-    let about_retry = "Move dead letters to the end of their queue";
-    vec![
-        Route::get(
-            "queues/{name}/dead-letters",
-            "Dead letters of a queue",
-            list,
-        )
-        .with_parameters(&[LIMIT, AFTER])
-        .audited_as_export()
-        .open_to_tenants(),
-        Route::post_json("queues/{name}/dead-letters/retry", about_retry, retry)
-            .with_body_limits(BODY_LIMITS)
-            .open_to_tenants(),
-        Route::post_json(
-            "queues/{name}/dead-letters/delete",
-            "Delete dead letters",
-            delete,
-        )
-        .with_body_limits(BODY_LIMITS)
-        .open_to_tenants(),
-    ]
-}
-
-async fn list(call: &Call) -> Answer<DeadLetters> {
+pub async fn list(call: &Call) -> Answer<DeadLetters> {
     let id = feed_id_from_path(call, FeedKind::Queue)?;
     let read = async |from, limit| {
         let letters = call.admin.feeds.feeds.dead_letters(&id, from, limit).await;
@@ -80,7 +54,7 @@ async fn list(call: &Call) -> Answer<DeadLetters> {
     })
 }
 
-async fn retry(call: &Call, body: DeadLetterSelection) -> Answer<Retried> {
+pub async fn retry(call: &Call, body: DeadLetterSelection) -> Answer<Retried> {
     let (id, feeds) = (
         feed_id_from_path(call, FeedKind::Queue)?,
         &call.admin.feeds.feeds,
@@ -90,7 +64,7 @@ async fn retry(call: &Call, body: DeadLetterSelection) -> Answer<Retried> {
     Ok(Retried { retried })
 }
 
-async fn delete(call: &Call, body: DeadLetterSelection) -> Answer<Deleted> {
+pub async fn delete(call: &Call, body: DeadLetterSelection) -> Answer<Deleted> {
     let (id, feeds) = (
         feed_id_from_path(call, FeedKind::Queue)?,
         &call.admin.feeds.feeds,

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use dunlin_api::feeds::{Declared, Patch, QueueDefinition, StreamDefinition, Unconfirmed};
+use dunlin_api::feeds::{Declared, Patch, QueueDefinition, REPLACE, StreamDefinition};
 use dunlin_catalog::Catalog;
 use dunlin_catalog::edit::Edit;
 use dunlin_catalog::feeds::FeedSettings;
-use dunlin_config::AdminRole;
 use dunlin_data_dir::storage::Storage;
 use dunlin_managed::catalog::deletions;
 use dunlin_queues::FeedKind::{self, Queue, Stream};
@@ -16,67 +15,38 @@ use schemars::schema_for;
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
-use super::changes::{CONFIRM, Transition};
+use super::changes::Transition;
 use super::request::{refuse_configured, stored_messages};
 use super::{describe, ownership};
 use crate::access::change;
 use crate::call::Call;
-use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
 use crate::http::request_body::BodyLimits;
-use crate::route::Route;
 
 /// Time for which a request waits until a new definition is in effect.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limits of a definition, and of a patch, which has up to three lists of 1,024 topics. A tenant's settings have 4 KiB, but
 /// a request may indent them and escape each character.
-const BODY_LIMITS: BodyLimits = BodyLimits {
+pub const BODY_LIMITS: BodyLimits = BodyLimits {
     tenant_bytes: 64 << 10,
     values: 4096,
     ..BodyLimits::LARGE
 };
 
-const REPLACE: Parameter = Parameter::new(
-    "replace",
-    ParameterType::Flag,
-    "With false, fail with 409 if the name has a definition with other settings",
-);
+pub async fn declare_queue(call: &Call) -> Answer<Declared> {
+    declare(call, Queue).await
+}
 
-pub fn routes() -> Vec<Route> {
-    let (queue, stream) = ("queues/{name}", "streams/{name}");
-    let about_queue = "Declare a queue for the whole cluster, or replace all its settings";
-    let about_stream = "Declare a stream for the whole cluster, or replace all its settings";
-    let changes = [
-        Route::put::<QueueDefinition, _>(queue, about_queue, async |call: &Call| {
-            declare(call, Queue).await
-        })
-        .with_parameters(&[REPLACE, CONFIRM]),
-        Route::put::<StreamDefinition, _>(stream, about_stream, async |call: &Call| {
-            declare(call, Stream).await
-        })
-        .with_parameters(&[REPLACE, CONFIRM]),
-        Route::patch::<Patch<QueueDefinition>, _>(
-            queue,
-            "Change some settings of a queue, and keep the others",
-            async |call: &Call| patch(call, Queue).await,
-        )
-        .with_parameters(&[CONFIRM]),
-        Route::patch::<Patch<StreamDefinition>, _>(
-            stream,
-            "Change some settings of a stream, and keep the others",
-            async |call: &Call| patch(call, Stream).await,
-        )
-        .with_parameters(&[CONFIRM]),
-    ];
-    changes
-        .map(|route| {
-            route
-                .with_body_limits(BODY_LIMITS)
-                .with_role(AdminRole::Admin)
-                .with_confirmation_response::<Unconfirmed>()
-                .open_to_tenants()
-        })
-        .into()
+pub async fn declare_stream(call: &Call) -> Answer<Declared> {
+    declare(call, Stream).await
+}
+
+pub async fn patch_queue(call: &Call) -> Answer<Declared> {
+    patch(call, Queue).await
+}
+
+pub async fn patch_stream(call: &Call) -> Answer<Declared> {
+    patch(call, Stream).await
 }
 
 async fn declare(call: &Call, kind: FeedKind) -> Answer<Declared> {

@@ -3,7 +3,6 @@
 use dunlin_api::clients::Purged;
 use dunlin_api::feeds::Deleted;
 use dunlin_catalog::edit::Edit;
-use dunlin_config::AdminRole;
 use dunlin_managed::catalog::deletions;
 use dunlin_queues::FeedKind::{self, Queue, Stream};
 use dunlin_queues::ManageError;
@@ -12,31 +11,13 @@ use super::request::{failure, feed_id_from_path, refuse_configured, stored_messa
 use crate::access::change;
 use crate::call::Call;
 use crate::http::reply::Answer;
-use crate::route::Route;
 
-pub fn routes() -> Vec<Route> {
-    vec![
-        Route::post(
-            "queues/{name}/purge",
-            "Delete the messages of a queue that no worker has",
-            purge,
-        )
-        .open_to_tenants(),
-        Route::delete(
-            "queues/{name}",
-            "Delete a queue with its messages and dead letters",
-            async |call: &Call| delete(call, Queue).await,
-        )
-        .with_role(AdminRole::Admin)
-        .open_to_tenants(),
-        Route::delete(
-            "streams/{name}",
-            "Delete a stream with its messages",
-            async |call: &Call| delete(call, Stream).await,
-        )
-        .with_role(AdminRole::Admin)
-        .open_to_tenants(),
-    ]
+pub async fn delete_queue(call: &Call) -> Answer<Deleted> {
+    delete(call, Queue).await
+}
+
+pub async fn delete_stream(call: &Call) -> Answer<Deleted> {
+    delete(call, Stream).await
 }
 
 async fn delete(call: &Call, kind: FeedKind) -> Answer<Deleted> {
@@ -70,7 +51,7 @@ async fn delete(call: &Call, kind: FeedKind) -> Answer<Deleted> {
     Ok(Deleted { deleted, pending })
 }
 
-async fn purge(call: &Call) -> Answer<Purged> {
+pub async fn purge(call: &Call) -> Answer<Purged> {
     let id = feed_id_from_path(call, Queue)?;
     let purged = call.admin.feeds.feeds.purge(&id).await;
     let purged = purged.map_err(|error| failure(&id, error))?;

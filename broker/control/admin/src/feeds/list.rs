@@ -12,42 +12,11 @@ use super::ownership;
 use super::request::{failure, feed_id_from_path};
 use crate::call::Call;
 use crate::context::Admin;
-use crate::feed_state;
-use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::Answer;
 use crate::peers::replies::{NodeReplies, NodeReply};
-use crate::route::Route;
-use crate::tenant_scope;
+use crate::{feed_state, tenant_scope};
 
-const TOPIC: Parameter = Parameter::new(
-    "topic",
-    ParameterType::Filter,
-    "Only streams with a topic filter that covers this topic or filter",
-);
-
-pub fn routes() -> Vec<Route> {
-    vec![
-        Route::get("queues", "Declared queues with their state", queues)
-            .on_all_nodes(merge_queues)
-            .about_stores()
-            .open_to_tenants(),
-        Route::get("queues/{name}", "One queue and its workers", queue)
-            .on_all_nodes(merge_one::<Queue>)
-            .about_stores()
-            .open_to_tenants(),
-        Route::get("streams", "Streams with their state", streams)
-            .with_parameters(&[TOPIC])
-            .on_all_nodes(merge_streams)
-            .about_stores()
-            .open_to_tenants(),
-        Route::get("streams/{name}", "One stream and its readers", stream)
-            .on_all_nodes(merge_one::<Stream>)
-            .about_stores()
-            .open_to_tenants(),
-    ]
-}
-
-async fn queues(call: &Call) -> Answer<Queues> {
+pub async fn queues(call: &Call) -> Answer<Queues> {
     let all = known_feeds(call, |id| id.kind() == FeedKind::Queue).await;
     let queues = all.iter().map(|it| describe::queue(&call.admin, it));
     let queues = merge::by_name(queues);
@@ -55,7 +24,7 @@ async fn queues(call: &Call) -> Answer<Queues> {
     Ok(Queues { queues, missing })
 }
 
-async fn streams(call: &Call) -> Answer<Streams> {
+pub async fn streams(call: &Call) -> Answer<Streams> {
     let mut all = known_feeds(call, |id| id.kind() == FeedKind::Stream).await;
     // `dunlin sub --since` asks for a filter as its MQTT client uses it.
     let wanted = call.text("topic").map(|topic| match &call.caller.tenant {
@@ -78,11 +47,11 @@ async fn streams(call: &Call) -> Answer<Streams> {
     Ok(Streams { streams, missing })
 }
 
-async fn queue(call: &Call) -> Answer<Queue> {
+pub async fn queue(call: &Call) -> Answer<Queue> {
     find(call, FeedKind::Queue, describe::queue).await
 }
 
-async fn stream(call: &Call) -> Answer<Stream> {
+pub async fn stream(call: &Call) -> Answer<Stream> {
     find(call, FeedKind::Stream, describe::stream).await
 }
 
@@ -122,19 +91,19 @@ async fn known_feeds(call: &Call, is_wanted: impl Fn(&FeedId) -> bool) -> Vec<Kn
     all.map(known).collect()
 }
 
-fn merge_queues(replies: NodeReplies) -> Answer<Queues> {
+pub fn merge_queues(replies: NodeReplies) -> Answer<Queues> {
     let (all, missing) = replies.join(|part: Queues| part.queues)?;
     let queues = merge::by_name(all);
     Ok(Queues { queues, missing })
 }
 
-fn merge_streams(replies: NodeReplies) -> Answer<Streams> {
+pub fn merge_streams(replies: NodeReplies) -> Answer<Streams> {
     let (all, missing) = replies.join(|part: Streams| part.streams)?;
     let streams = merge::by_name(all);
     Ok(Streams { streams, missing })
 }
 
-fn merge_one<T: Described + DeserializeOwned>(replies: NodeReplies) -> Answer<T> {
+pub fn merge_one<T: Described + DeserializeOwned>(replies: NodeReplies) -> Answer<T> {
     let all = replies.replies.iter().filter_map(NodeReply::parse);
     let best = merge::by_name(all).pop();
     best.ok_or_else(|| replies.first_success())

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_api::feeds::{Queue, Reader, Stream, Summary, Worker};
+use dunlin_api::merge::{Merge, merge_neighbours};
 
 /// Description of a queue or stream.
 pub trait Described: Sized {
@@ -32,12 +33,8 @@ pub fn by_name<T: Described>(all: impl IntoIterator<Item = T>) -> Vec<T> {
 }
 
 fn add_summary(sum: &mut Summary, other: Summary) {
-    sum.delivered += other.delivered;
-    sum.dropped += other.dropped;
+    sum.merge(&other);
     sum.oldest_at = sum.oldest_at.into_iter().chain(other.oldest_at).min();
-    sum.limit_bytes = sum.limit_bytes.or(other.limit_bytes);
-    sum.partition_bytes = sum.partition_bytes.or(other.partition_bytes);
-    sum.source = sum.source.take().or(other.source);
 
     let partitions = sum.partitions.get_or_insert_default();
     partitions.extend(other.partitions.into_iter().flatten());
@@ -70,29 +67,14 @@ impl Described for Queue {
     }
 
     fn add(&mut self, other: Queue) {
-        self.definition = self.definition.take().or(other.definition);
-        self.full = self.full || other.full;
-        self.blocked = self.blocked || other.blocked;
-        self.inflight += other.inflight;
-        self.retrying += other.retrying;
+        self.merge(&other);
         let partitions = self.summary.partitions.iter().flatten();
         let each_once: Option<u64> = partitions.map(|partition| partition.dead_letters).sum();
         // Nodes of release 0.4.0 only report the sum.
         self.dead_letters = each_once.unwrap_or(self.dead_letters + other.dead_letters);
-        self.acknowledged += other.acknowledged;
-        self.retried += other.retried;
-        self.dead_lettered += other.dead_lettered;
-        self.expired += other.expired;
-        let mut workers = BTreeMap::new();
-        for worker in self.workers.drain(..).chain(other.workers) {
-            let key = (worker.client_id.clone(), worker.filter.clone());
-            let add = |sum: &mut Worker| {
-                sum.inflight += worker.inflight;
-                sum.overdue += worker.overdue;
-            };
-            workers.entry(key).and_modify(add).or_insert(worker);
-        }
-        self.workers = workers.into_values().collect();
+        let key = |worker: &Worker| (worker.client_id.clone(), worker.filter.clone());
+        self.workers.sort_by_cached_key(key);
+        merge_neighbours(&mut self.workers, |one, other| key(one) == key(other));
     }
 }
 
@@ -102,17 +84,12 @@ impl Described for Stream {
     }
 
     fn add(&mut self, other: Stream) {
-        self.definition = self.definition.take().or(other.definition);
+        self.merge(&other);
         self.first_offset = 0;
         self.next_offset = 0;
-        self.skipped += other.skipped;
-        let mut readers = BTreeMap::new();
-        for reader in self.readers.drain(..).chain(other.readers) {
-            let key = (reader.client_id.clone(), reader.filter.clone());
-            let add = |sum: &mut Reader| sum.lag += reader.lag;
-            readers.entry(key).and_modify(add).or_insert(reader);
-        }
-        self.readers = readers.into_values().collect();
+        let key = |reader: &Reader| (reader.client_id.clone(), reader.filter.clone());
+        self.readers.sort_by_cached_key(key);
+        merge_neighbours(&mut self.readers, |one, other| key(one) == key(other));
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dunlin_api::Error;
 use dunlin_api::feeds::{StreamMessage, StreamMessages};
+use dunlin_api::parameter::{AFTER, FILTER};
 use dunlin_queues::{
     Consumer, Cursor, FeedId, FeedKind, HistoryReader, Item, ManageError, Start, Starts,
 };
@@ -12,15 +13,13 @@ use serde::Serialize;
 use tokio::sync::mpsc::Sender;
 use tokio::time::Instant;
 
-use super::request::{AFTER, failure, feed_id_from_path};
+use super::request::{failure, feed_id_from_path};
 use super::stored;
 use crate::call::Call;
 use crate::http::guard::Caller;
-use crate::http::parameter::{FILTER, LIMIT, Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
 use crate::http::stream;
 use crate::messages::sparkplug::Decoder;
-use crate::route::Route;
 use crate::tenant_scope;
 
 /// Client ID under which API requests appear among the readers of a stream.
@@ -28,46 +27,7 @@ const READER: &str = "$admin";
 /// Time after which a page ends, so that a filter that matches few messages doesn't delay the response.
 const PAGE_READ_TIME_LIMIT: Duration = Duration::from_secs(3);
 
-const PARAMETERS: &[Parameter] = &[
-    FILTER,
-    Parameter::new(
-        "start",
-        ParameterType::StreamPosition(true),
-        "First message: `earliest` (default), `last` for the last one of each topic, a time ago such as `1h`, `offset:N`, a date, an RFC 3339 time, or microseconds since 1970",
-    ),
-    Parameter::new(
-        "end",
-        ParameterType::StreamPosition(false),
-        "Only messages before a time ago such as `30m`, `offset:N`, a date, an RFC 3339 time, or microseconds since 1970",
-    ),
-    Parameter {
-        about: "Maximum number of messages; default 100 for a page, and all for JSON Lines",
-        ..LIMIT
-    },
-    Parameter {
-        kind: ParameterType::Offsets,
-        ..AFTER
-    },
-    Parameter::new(
-        "format",
-        ParameterType::OneOf(&["json", "jsonl"]),
-        "`jsonl` for JSON Lines: one message per line, with its whole payload. After a failure, the last line has only the field `error`",
-    ),
-];
-
-pub fn routes() -> Vec<Route> {
-    let about = "Stored messages of a stream, oldest first";
-    let route = Route::get("streams/{name}/messages", about, messages);
-    vec![
-        route
-            .with_parameters(PARAMETERS)
-            .with_json_lines_response::<StreamMessage>()
-            .audited_as_export()
-            .open_to_tenants(),
-    ]
-}
-
-async fn messages(call: &Call) -> Answer<StreamMessages> {
+pub async fn messages(call: &Call) -> Answer<StreamMessages> {
     let id = feed_id_from_path(call, FeedKind::Stream)?;
     let mut reader = open(call, &id).await?;
     if call.text("format") == Some("jsonl") {

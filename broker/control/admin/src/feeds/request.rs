@@ -2,24 +2,18 @@
 
 use std::time::Duration;
 
+use dunlin_api::parameter::AFTER;
 use dunlin_queues::{FeedId, FeedKind, ManageError};
 use hyper::StatusCode;
 use tokio::time::{Instant, sleep};
 
 use super::ownership;
 use crate::call::Call;
-use crate::http::parameter::{self, Parameter, ParameterType};
 use crate::http::reply::{self, Answer, Reply};
 
 /// Maximum time to retry a status request, which may still be routed to the node of a queue or stream that has just
 /// ended.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
-
-/// Parameter with the position at which a page begins.
-pub const AFTER: Parameter = Parameter {
-    kind: ParameterType::Number,
-    ..parameter::AFTER
-};
 
 /// Returns the ID of the queue or stream named in the URL path, without checking that it exists. An invalid name
 /// results in an error response. For a tenant's caller, so does any name but those of the tenant's queues and streams.

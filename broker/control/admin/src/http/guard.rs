@@ -8,6 +8,7 @@
 
 use std::net::SocketAddr;
 
+use dunlin_api::operation::Role;
 use dunlin_config::{AdminRole, Secret};
 use dunlin_net::{is_forwarding_header, is_ip_or_localhost, is_same_origin};
 use hyper::header::{
@@ -100,6 +101,16 @@ impl Refusal {
                 .insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }
         reply
+    }
+}
+
+/// Returns the role of tokens that matches the role in a declaration.
+pub fn admin_role(role: Role) -> AdminRole {
+    match role {
+        Role::Metrics => AdminRole::Metrics,
+        Role::Read => AdminRole::Read,
+        Role::Operate => AdminRole::Operate,
+        Role::Admin => AdminRole::Admin,
     }
 }
 

@@ -1,8 +1,9 @@
-//! Query strings.
+//! Query strings, and the valid values of parameters.
 
+use dunlin_api::parameter::{Parameter, ParameterType};
+use dunlin_queues::{Start, Starts};
 use dunlin_text::percent;
-
-use super::parameter::Parameter;
+use dunlin_topic::{TopicFilter, TopicName};
 
 /// Parses a query string. Unknown parameters are ignored, because some API clients add their own, such as `_=1` to
 /// bypass caches.
@@ -25,7 +26,7 @@ pub fn parse(
         if given.iter().any(|(earlier, _)| earlier.name == name) {
             return Err(format!("{name} occurs twice"));
         }
-        let takes = |value: &String| parameter.is_absent(value) || parameter.kind.accepts(value);
+        let takes = |value: &String| parameter.is_absent(value) || accepts(parameter.kind, value);
         let value = decoded(value).filter(takes);
         let value =
             value.ok_or_else(|| format!("{name}: must be {}", parameter.kind.expected()))?;
@@ -54,9 +55,34 @@ pub fn parse(
     Ok(found)
 }
 
+/// Returns whether a text is a valid value of a parameter or placeholder.
+pub fn accepts(kind: ParameterType, value: &str) -> bool {
+    match kind {
+        ParameterType::Text => !value.is_empty(),
+        ParameterType::Count(maximum) => {
+            // The comparison with the original text rejects numbers with a sign or leading zeros.
+            let number = value.parse::<u64>().ok().filter(|n| n.to_string() == value);
+            number.is_some_and(|number| (1..=maximum).contains(&number))
+        }
+        ParameterType::Offsets => value
+            .split(',')
+            .all(|offset| accepts(ParameterType::Number, offset)),
+        ParameterType::Number => value == "0" || accepts(ParameterType::Count(u64::MAX), value),
+        ParameterType::Flag => matches!(value, "true" | "false"),
+        ParameterType::OneOf(words) => words.contains(&value),
+        // Don't limit the number of topic levels here, because that limit depends on the configuration.
+        ParameterType::Filter => TopicFilter::new_bounded(value, usize::MAX).is_ok(),
+        ParameterType::Topic => TopicName::new_bounded(value, usize::MAX).is_ok(),
+        ParameterType::StreamPosition(allows_last) => value
+            .parse()
+            .is_ok_and(|starts: Starts| allows_last || starts.common != Start::LastValues),
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use super::super::parameter::{AFTER, LIMIT, ParameterType};
+    use dunlin_api::parameter::{AFTER, LIMIT};
+
     use super::*;
 
     #[test]

@@ -3,44 +3,16 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use dunlin_api::messages::{Drops, Incident};
+use dunlin_api::messages::{DROPS, Drops, Incident};
 use dunlin_metrics::IncidentRecord;
 use dunlin_text::display::capitalize;
-use dunlin_text::percent::encode;
 use dunlin_text::timestamps::unix_millis;
 
 use super::tenant_drops;
 use crate::call::Call;
-use crate::http::parameter::{LIMIT, NODE, Parameter, ParameterType};
 use crate::http::reply::Answer;
 use crate::peers::replies::NodeReply;
 use crate::peers::request::NodeRequest;
-use crate::route::Route;
-
-const PARAMETERS: &[Parameter] = &[
-    Parameter::new(
-        "client",
-        ParameterType::Text,
-        "Only entries with this text in the client ID, user name or address, in any case",
-    ),
-    Parameter::new(
-        "reason",
-        ParameterType::Text,
-        "Only entries with this text in `reason` or `text`, in any case",
-    ),
-    LIMIT,
-    NODE,
-];
-
-pub fn routes() -> Vec<Route> {
-    let about =
-        "Recently refused clients and refused or dropped messages with the reason, latest first";
-    vec![
-        Route::get("drops", about, list)
-            .with_parameters(PARAMETERS)
-            .open_to_tenants(),
-    ]
-}
 
 /// Lower-case search texts that a listed incident must contain.
 struct Filter {
@@ -65,7 +37,7 @@ pub fn describe(node: &str, record: &IncidentRecord) -> Incident {
     }
 }
 
-async fn list(call: &Call) -> Answer<Drops> {
+pub async fn list(call: &Call) -> Answer<Drops> {
     let filter = Filter {
         client: call.text("client").map(str::to_lowercase),
         reason: call.text("reason").map(str::to_lowercase),
@@ -102,14 +74,13 @@ fn own_entries(call: &Call, filter: &Filter) -> Drops {
 }
 
 async fn add_other_nodes(call: &Call, listing: &mut Drops) {
-    let mut target = format!("/api/v1/drops?limit={}", call.limit());
-    for name in ["client", "reason"] {
-        if let Some(text) = call.text(name) {
-            target += &format!("&{name}={}", encode(text));
-        }
-    }
+    let request = DROPS
+        .request()
+        .with("limit", call.limit())
+        .with_optional("client", call.text("client"))
+        .with_optional("reason", call.text("reason"));
     let cluster = &call.admin.cluster;
-    let request = NodeRequest::get(&call.caller, target);
+    let request = NodeRequest::on_behalf_of(&call.caller, request);
     let (replies, missing) = request.send_to_all(cluster).await;
     listing.missing = missing;
     for reply in replies {

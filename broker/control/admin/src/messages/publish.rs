@@ -18,19 +18,7 @@ use super::publisher::publish_as_operator;
 use super::request_reply;
 use crate::call::Call;
 use crate::http::reply::{self, Answer};
-use crate::http::request_body::BodyLimits;
-use crate::route::Route;
 use crate::tenant_scope;
-
-pub fn routes() -> Vec<Route> {
-    let about = "Publish a message, and optionally wait for the reply";
-    vec![
-        Route::post_json("publish", about, publish)
-            .with_body_limits(BodyLimits::LARGE)
-            .logs_topic()
-            .open_to_tenants(),
-    ]
-}
 
 /// Takes the payload out of a request, which may wait long for its reply.
 fn take_payload(request: &mut Publish) -> Result<Vec<u8>, String> {
@@ -71,7 +59,7 @@ fn properties(request: &Publish, limits: &MessageLimits) -> Result<PropertiesBuf
     Ok(properties)
 }
 
-async fn publish(call: &Call, mut request: Publish) -> Answer<Published> {
+pub async fn publish(call: &Call, mut request: Publish) -> Answer<Published> {
     tenant_scope::check_name(&call.caller, &request.topic)?;
     if let Some(milliseconds) = request.reply_timeout_ms {
         if !(1..=MAX_REPLY_TIMEOUT_MS).contains(&milliseconds) {

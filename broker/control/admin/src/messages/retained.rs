@@ -16,39 +16,12 @@ use super::payload::payload_excerpt;
 use super::publisher::publish_as_operator;
 use super::sparkplug::Decoder;
 use crate::call::Call;
-use crate::http::parameter::{FILTER, LIMIT, Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
-use crate::route::{NoContent, Route};
+use crate::route::NoContent;
 use crate::tenant_scope;
 
 /// Maximum time for which a request waits for retained messages from another node.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
-
-const PARAMETERS: &[Parameter] = &[
-    FILTER,
-    LIMIT,
-    Parameter::new(
-        "after",
-        ParameterType::Topic,
-        "Value of `next` on the previous page",
-    )
-    .allow_empty(),
-];
-
-pub fn routes() -> Vec<Route> {
-    vec![
-        Route::get("retained", "Retained messages by topic", list)
-            .with_parameters(PARAMETERS)
-            .open_to_tenants(),
-        Route::get(
-            "retained/{topic}",
-            "A retained message with its payload",
-            details,
-        )
-        .open_to_tenants(),
-        Route::delete("retained/{topic}", "Delete a retained message", delete).open_to_tenants(),
-    ]
-}
 
 /// Waits until this node has the retained messages that match a topic filter or name. An invalid one matches nothing.
 pub async fn fetch(router: &Router, filter: &str) -> Answer<()> {
@@ -88,7 +61,7 @@ fn is_unexpired(message: &Message, now: WallTime) -> bool {
     message.expires().is_none_or(|at| at > now)
 }
 
-async fn list(call: &Call) -> Answer<RetainedMessages> {
+pub async fn list(call: &Call) -> Answer<RetainedMessages> {
     let (limit, router) = (call.limit(), &call.admin.router);
     let filter = tenant_scope::filter(&call.caller, call.text("filter").unwrap_or("#"))?;
     // The parameters `filter` and `after` are valid, because the route has checked them.
@@ -140,7 +113,7 @@ async fn find(call: &Call) -> Answer<Message> {
     message.ok_or_else(|| reply::not_found("this topic has no retained message"))
 }
 
-async fn details(call: &Call) -> Answer<RetainedMessage> {
+pub async fn details(call: &Call) -> Answer<RetainedMessage> {
     let message = find(call).await?;
     let payload = message.payload();
     let mut content = payload_excerpt(payload, payload.len());
@@ -152,7 +125,7 @@ async fn details(call: &Call) -> Answer<RetainedMessage> {
     })
 }
 
-async fn delete(call: &Call) -> Answer<NoContent> {
+pub async fn delete(call: &Call) -> Answer<NoContent> {
     let message = find(call).await?;
     let Ok(topic) = TopicName::new_bounded(message.topic(), usize::MAX) else {
         return Err(reply::bad_request("topic: must be a topic name"));

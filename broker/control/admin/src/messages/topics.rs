@@ -12,10 +12,8 @@ use tokio::time::sleep;
 use super::payload::payload_preview;
 use super::sparkplug::Decoder;
 use crate::call::Call;
-use crate::http::parameter::{FILTER, NODE};
 use crate::http::reply::{self, Answer};
 use crate::http::stream::{self, Stream};
-use crate::route::Route;
 use crate::tenant_scope;
 
 /// Interval between events on the stream of topics.
@@ -26,16 +24,7 @@ const MAX_TOPICS_PER_EVENT: usize = 1000;
 /// Messages on further topics are ignored.
 const MAX_COUNTED_TOPICS: usize = 100_000;
 
-pub fn routes() -> Vec<Route> {
-    let about = "Stream of the latest message of each topic, at most four times a second";
-    vec![
-        Route::get("topics", about, stream_topics)
-            .with_parameters(&[FILTER, NODE])
-            .open_to_tenants(),
-    ]
-}
-
-async fn stream_topics(call: &Call) -> Answer<Stream<TopicEvent>> {
+pub async fn stream_topics(call: &Call) -> Answer<Stream<TopicEvent>> {
     let filter = tenant_scope::filter(&call.caller, call.text("filter").unwrap_or("#"))?;
     let Ok(subscription) = SubscriptionBuf::new(filter) else {
         let what = "filter: must be a topic filter, such as sensors/%23";

@@ -1,63 +1,28 @@
 //! `trace`: streams the packets of a client, or the messages of a topic.
 
-use dunlin_api::messages::{Packet, TraceEvent};
+use dunlin_api::messages::{Packet, TRACE, TraceEvent};
 use dunlin_connection::{Trace, TraceFilter, TracedPacket};
-use dunlin_text::percent::encode;
 use dunlin_time::ClockReading;
 
 use super::payload::payload_preview;
 use crate::call::Call;
-use crate::http::parameter::{NODE, Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
 use crate::http::stream::{self, Sender, Stream};
 use crate::peers::events;
 use crate::peers::request::NodeRequest;
-use crate::route::Route;
 use crate::tenant_scope;
 
-const PARAMETERS: &[Parameter] = &[
-    Parameter::new(
-        "client",
-        ParameterType::Text,
-        "All packets of this client ID",
-    ),
-    Parameter::new(
-        "topic",
-        ParameterType::Filter,
-        "Messages of any client whose topic matches this filter",
-    ),
-    Parameter::new("payloads", ParameterType::Flag, "Include payloads"),
-    NODE,
-];
-
-pub fn routes() -> Vec<Route> {
-    let about = "Stream of a client's packets, or of messages by topic";
-    vec![
-        Route::get("trace", about, trace)
-            .with_parameters(PARAMETERS)
-            .audited_as_export()
-            .open_to_tenants(),
-    ]
-}
-
-async fn trace(call: &Call) -> Answer<Stream<TraceEvent>> {
+pub async fn trace(call: &Call) -> Answer<Stream<TraceEvent>> {
     let is_for_tenant = call.caller.tenant.is_some();
-    let (subject, query) = match (call.text("client"), call.text("topic")) {
+    let subject = match (call.text("client"), call.text("topic")) {
         (Some(id), None) => {
             tenant_scope::check_name(&call.caller, id)?;
-            (
-                TraceFilter::Client(id.into()),
-                format!("client={}", encode(id)),
-            )
+            TraceFilter::Client(id.into())
         }
-        (None, Some(filter)) if is_for_tenant => (
-            TraceFilter::TenantTopic(tenant_scope::filter(&call.caller, filter)?.into()),
-            format!("topic={}", encode(filter)),
-        ),
-        (None, Some(filter)) => (
-            TraceFilter::Topic(filter.into()),
-            format!("topic={}", encode(filter)),
-        ),
+        (None, Some(filter)) if is_for_tenant => {
+            TraceFilter::TenantTopic(tenant_scope::filter(&call.caller, filter)?.into())
+        }
+        (None, Some(filter)) => TraceFilter::Topic(filter.into()),
         _ => {
             let what = "either client or topic is required, not both";
             return Err(reply::bad_request(what));
@@ -65,8 +30,8 @@ async fn trace(call: &Call) -> Answer<Stream<TraceEvent>> {
     };
     let payloads = call.flag("payloads").unwrap_or(false);
     let trace = call.admin.traces.watch(subject, payloads);
-    let target = format!("/api/v1/trace?{query}&payloads={payloads}");
-    let question = NodeRequest::get(&call.caller, target);
+    // The parameter `node` is absent whenever other nodes are asked.
+    let question = NodeRequest::on_behalf_of(&call.caller, call.repeat(TRACE));
     let is_single_node = call.caller.is_node || call.text("node").is_some();
     let clock = call.admin.router.read_clock();
     let cluster = call.admin.cluster.clone();

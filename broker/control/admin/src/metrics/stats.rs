@@ -7,22 +7,9 @@ use serde_json::Value;
 use super::MetricSample;
 use super::broker::{counters, gauges};
 use crate::call::Call;
-use crate::http::parameter::NODE;
 use crate::http::reply::Answer;
-use crate::route::Route;
 
-pub fn routes() -> Vec<Route> {
-    vec![
-        Route::get(
-            "stats",
-            "Counters and gauges of a node",
-            get_counters_and_gauges,
-        )
-        .with_parameters(&[NODE]),
-    ]
-}
-
-async fn get_counters_and_gauges(call: &Call) -> Answer<Stats> {
+pub async fn get_counters_and_gauges(call: &Call) -> Answer<Stats> {
     let object = |figures: Vec<MetricSample>| {
         let entries = figures.into_iter();
         let entries =

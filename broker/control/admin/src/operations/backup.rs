@@ -2,7 +2,6 @@
 
 use dunlin_backup::BANS_ENTRY;
 use dunlin_catalog::Catalog;
-use dunlin_config::AdminRole;
 use dunlin_data_dir::backup::{Backup, CatalogEntry, LocalStore};
 use dunlin_os::blocking::in_background;
 
@@ -10,16 +9,6 @@ use crate::call::Call;
 use crate::context::Admin;
 use crate::http::reply::{self, Answer};
 use crate::http::stream::{self, Download};
-use crate::route::Route;
-
-pub fn routes() -> Vec<Route> {
-    let about = "Backup of all nodes, as a file for `dunlin restore`";
-    vec![
-        Route::post("backup", about, backup)
-            .with_role(AdminRole::Admin)
-            .audited_as_export(),
-    ]
-}
 
 /// Catalog and its uploaded files, as a backup saves them.
 pub struct ManagedState {
@@ -52,7 +41,7 @@ impl ManagedState {
     }
 }
 
-async fn backup(call: &Call) -> Answer<Download> {
+pub async fn backup(call: &Call) -> Answer<Download> {
     let refusal = |error: &str| reply::conflict(&format!("cannot make a backup: {error}"));
     let managed = ManagedState::read(&call.admin).await;
     if let Some(error) = &managed.lost_upload {

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
 use dunlin_api::cluster::Member;
-use dunlin_api::operations::Stats;
+use dunlin_api::operations::{STATS, Stats};
 use dunlin_data_dir::backup::{BackupDirectory, SavedBackup};
 use tokio::time::sleep;
 
@@ -167,7 +167,7 @@ async fn fetch_stats(admin: &Admin, node: &Member) -> Option<Stats> {
     if node.status == "down" {
         return None;
     }
-    let request = NodeRequest::from_this_node("/api/v1/stats");
+    let request = NodeRequest::from_this_node(STATS);
     request
         .send_to(&admin.cluster, &node.id)
         .await

@@ -10,31 +10,16 @@ use tokio::time::timeout;
 use super::bridge_partitions::merge_partitions;
 use crate::bridge_state::{self, BridgeState};
 use crate::call::Call;
-use crate::http::parameter::NODE;
 use crate::http::reply::{self, Answer};
 use crate::peers::replies::NodeReplies;
 use crate::queue_state::finite_limit;
-use crate::route::{NoContent, Route};
+use crate::route::NoContent;
 
 /// Maximum time that `POST bridges/{name}/skip` waits while the bridge looks for the message that its remote system
 /// keeps rejecting. Below the 30 s for which a node waits when it forwards an API request.
 const BLOCKING_MESSAGE_SEARCH_TIMEOUT: Duration = Duration::from_secs(25);
 
-pub fn routes() -> Vec<Route> {
-    let about_list = "Bridges, webhooks and connectors with their state and queue";
-    let about_reconnect = "Restart a bridge, webhook or connector";
-    let about_skip = "Skip the message that blocks a bridge, webhook or connector";
-    let routes = [
-        Route::get("bridges", about_list, list).on_all_nodes(merge),
-        Route::post("bridges/{name}/reconnect", about_reconnect, reconnect)
-            .on_all_nodes_with_first_success(),
-        Route::post("bridges/{name}/skip", about_skip, skip_blocking_message)
-            .on_all_nodes_with_first_success(),
-    ];
-    routes.map(|route| route.with_parameters(&[NODE])).into()
-}
-
-async fn skip_blocking_message(call: &Call) -> Answer<Skipped> {
+pub async fn skip_blocking_message(call: &Call) -> Answer<Skipped> {
     let name = call.text("name").unwrap_or_default();
     let partitions = bridge_state::stats_by_name(&call.admin, name).into_iter();
     let blocked =
@@ -83,7 +68,7 @@ fn message(message: BlockingMessage) -> api::BlockingMessage {
     }
 }
 
-async fn reconnect(call: &Call) -> Answer<NoContent> {
+pub async fn reconnect(call: &Call) -> Answer<NoContent> {
     let name = call.text("name").unwrap_or_default();
     if !call.admin.bridges.borrow_mut().mark_for_restart(name) {
         return Err(reply::not_found(&format!("no bridge is called {name}")));
@@ -92,7 +77,7 @@ async fn reconnect(call: &Call) -> Answer<NoContent> {
     Ok(NoContent)
 }
 
-async fn list(call: &Call) -> Answer<Bridges> {
+pub async fn list(call: &Call) -> Answer<Bridges> {
     let states = bridge_state::all(&call.admin).into_iter();
     let clock = call.admin.router.read_clock();
     let bridges = merge_partitions(states.map(|state| describe(&call.admin.name, state, clock)));
@@ -100,7 +85,7 @@ async fn list(call: &Call) -> Answer<Bridges> {
     Ok(Bridges { bridges, missing })
 }
 
-fn merge(answers: NodeReplies) -> Answer<Bridges> {
+pub fn merge(answers: NodeReplies) -> Answer<Bridges> {
     let (bridges, missing) = answers.join(|part: Bridges| part.bridges)?;
     let bridges = merge_partitions(bridges);
     Ok(Bridges { bridges, missing })

@@ -3,17 +3,10 @@
 use dunlin_api::operations::{Listener, Listeners};
 
 use crate::call::Call;
-use crate::http::parameter::NODE;
 use crate::http::reply::Answer;
 use crate::peers::replies::NodeReplies;
-use crate::route::Route;
 
-pub fn routes() -> Vec<Route> {
-    let route = Route::get("listeners", "Open MQTT listeners", list);
-    vec![route.with_parameters(&[NODE]).on_all_nodes(merge)]
-}
-
-async fn list(call: &Call) -> Answer<Listeners> {
+pub async fn list(call: &Call) -> Answer<Listeners> {
     let open = call.admin.listeners.borrow().open_listeners();
     let listeners = open.into_iter().map(|listener| Listener {
         name: listener.name,
@@ -28,7 +21,7 @@ async fn list(call: &Call) -> Answer<Listeners> {
     Ok(Listeners { listeners, missing })
 }
 
-fn merge(answers: NodeReplies) -> Answer<Listeners> {
+pub fn merge(answers: NodeReplies) -> Answer<Listeners> {
     let (listeners, missing) = answers.join(|part: Listeners| part.listeners)?;
     Ok(Listeners { listeners, missing })
 }

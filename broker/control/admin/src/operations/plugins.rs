@@ -1,26 +1,15 @@
 //! `plugins`: state of loaded plugins.
 
-mod shadows;
+pub mod shadows;
 
 use dunlin_api::operations::{Plugin, Plugins};
 
 use crate::call::Call;
-use crate::http::parameter::NODE;
 use crate::http::reply::{self, Answer};
 use crate::peers::replies::NodeReplies;
-use crate::route::{NoContent, Route};
+use crate::route::NoContent;
 
-pub fn routes() -> Vec<Route> {
-    let routes = [
-        Route::get("plugins", "Loaded plugins and their state", list).on_all_nodes(merge),
-        shadows::route(),
-        Route::post("plugins/{name}/reload", "Reload a plugin", reload)
-            .on_all_nodes_with_first_success(),
-    ];
-    routes.map(|route| route.with_parameters(&[NODE])).into()
-}
-
-async fn reload(call: &Call) -> Answer<NoContent> {
+pub async fn reload(call: &Call) -> Answer<NoContent> {
     let (admin, name) = (&call.admin, call.text("name").unwrap_or_default());
     if !admin.listeners.borrow().plugins().mark_for_reload(name) {
         return Err(reply::not_found(&format!("no plugin is called {name}")));
@@ -29,7 +18,7 @@ async fn reload(call: &Call) -> Answer<NoContent> {
     Ok(NoContent)
 }
 
-async fn list(call: &Call) -> Answer<Plugins> {
+pub async fn list(call: &Call) -> Answer<Plugins> {
     let plugins = call.admin.listeners.borrow().plugins().stats();
     let plugins = plugins.into_iter().map(|plugin| {
         let (faults, values) = (plugin.faults.into_iter(), plugin.custom_metrics.into_iter());
@@ -52,7 +41,7 @@ async fn list(call: &Call) -> Answer<Plugins> {
     Ok(Plugins { plugins, missing })
 }
 
-fn merge(answers: NodeReplies) -> Answer<Plugins> {
+pub fn merge(answers: NodeReplies) -> Answer<Plugins> {
     let (plugins, missing) = answers.join(|part: Plugins| part.plugins)?;
     Ok(Plugins { plugins, missing })
 }

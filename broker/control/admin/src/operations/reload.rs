@@ -5,31 +5,14 @@ use hyper::StatusCode;
 
 use crate::call::Call;
 use crate::context::{self, ReloadError};
-use crate::http::parameter::NODE;
 use crate::http::reply::{self, Answer};
 use crate::peers::replies::NodeReplies;
-use crate::route::Route;
 
-pub fn routes() -> Vec<Route> {
-    let routes = [
-        Route::post("reload", "Reload the configuration", reload),
-        Route::post("reload/check", "Show what a reload would change", check),
-    ];
-    routes
-        .map(|route| {
-            route
-                .with_parameters(&[NODE])
-                .on_all_nodes(merge)
-                .with_error_details()
-        })
-        .into()
-}
-
-async fn reload(call: &Call) -> Answer<NodeReloaded> {
+pub async fn reload(call: &Call) -> Answer<NodeReloaded> {
     Ok(describe(call, call.admin.config.reload().await?))
 }
 
-async fn check(call: &Call) -> Answer<NodeReloaded> {
+pub async fn check(call: &Call) -> Answer<NodeReloaded> {
     let admin = &call.admin;
     let running = admin.config.running();
     if running.current.is_failover {
@@ -66,7 +49,7 @@ fn describe(call: &Call, changes: context::Reloaded) -> NodeReloaded {
 }
 
 /// Lists the result of each node. If a node refuses its configuration, the response has that node's status.
-fn merge(answers: NodeReplies) -> Answer<Reloaded> {
+pub fn merge(answers: NodeReplies) -> Answer<Reloaded> {
     let mut merged = Reloaded {
         missing: answers.missing,
         ..Reloaded::default()

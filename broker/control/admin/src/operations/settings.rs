@@ -5,16 +5,9 @@ use dunlin_config::effective::{EffectiveSetting, effective_settings};
 use dunlin_config::schema::tree::Origin;
 
 use crate::call::Call;
-use crate::http::parameter::NODE;
 use crate::http::reply::Answer;
-use crate::route::Route;
 
-pub fn routes() -> Vec<Route> {
-    let about = "Configuration of a node: values, their origin and pending changes";
-    vec![Route::get("config", about, list).with_parameters(&[NODE])]
-}
-
-async fn list(call: &Call) -> Answer<Configuration> {
+pub async fn list(call: &Call) -> Answer<Configuration> {
     let in_force = call.admin.config.running();
     let request = &call.admin.config.request;
     let next = dunlin_config::load(request).and_then(|local| {

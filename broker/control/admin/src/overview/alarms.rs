@@ -3,24 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use dunlin_api::history::{self as api, AlarmSummary, Alarms};
+use dunlin_api::history::{self as api, ALARM_STATE, AlarmSummary, Alarms};
 
 use crate::call::Call;
 use crate::context::records::{Alarm, Records};
-use crate::http::parameter::{LIMIT, Parameter, ParameterType};
 use crate::http::reply::Answer;
-use crate::route::Route;
-
-const STATE: Parameter = Parameter::new(
-    "state",
-    ParameterType::OneOf(&["active", "cleared"]),
-    "Only alarms in this state",
-);
-
-pub fn routes() -> Vec<Route> {
-    let about = "Active alarms, followed by cleared ones, newest first";
-    vec![Route::get("alarms", about, list).with_parameters(&[STATE, LIMIT])]
-}
 
 /// Alarm of the whole broker, with the names of the nodes that have reported it.
 #[derive(Clone, Debug)]
@@ -96,10 +83,10 @@ pub fn merged(records: &Records, own_name: &str) -> Vec<MergedAlarm> {
     merged
 }
 
-async fn list(call: &Call) -> Answer<Alarms> {
+pub async fn list(call: &Call) -> Answer<Alarms> {
     let records = call.admin.live_stats.records.borrow();
     let mut alarms = merged(&records, &call.admin.name);
-    if let Some(state) = call.text(STATE.name) {
+    if let Some(state) = call.text(ALARM_STATE.name) {
         alarms.retain(|it| it.alarm.is_active() == (state == "active"));
     }
     let total = alarms.len();

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use dunlin_api::overview::{BrokerEvent, Sample, Summary};
+use dunlin_api::overview::{BrokerEvent, EVENTS, SHOW, Sample, Summary};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::Instant;
 
@@ -13,18 +13,11 @@ use super::summary::collect;
 use crate::call::Call;
 use crate::context::Admin;
 use crate::http::guard::Caller;
-use crate::http::parameter::NODE;
 use crate::http::reply::Answer;
 use crate::http::stream::{self, Sender, Stream};
 use crate::peers::events;
 use crate::peers::replies::NodeReply;
 use crate::peers::request::NodeRequest;
-use crate::route::Route;
-
-pub fn routes() -> Vec<Route> {
-    let about = "Stream of statistics, changes and dropped messages";
-    vec![Route::get("events", about, stream_events).with_parameters(&[NODE])]
-}
 
 /// Maximum age of another node's statistics. Older ones are left out when the statistics of all nodes are summed.
 const MAX_AGE: Duration = Duration::from_secs(5);
@@ -32,7 +25,7 @@ const MAX_AGE: Duration = Duration::from_secs(5);
 /// Time within which every node sends its statistics at least once.
 const FIRST_SAMPLES_WAIT: Duration = Duration::from_millis(1_200);
 
-async fn stream_events(call: &Call) -> Answer<Stream<BrokerEvent>> {
+pub async fn stream_events(call: &Call) -> Answer<Stream<BrokerEvent>> {
     let reader = Reader {
         admin: call.admin.clone(),
         caller: call.caller.clone(),
@@ -64,7 +57,7 @@ impl Reader {
         let mut others = if self.is_single_node {
             None
         } else {
-            let request = self.request("events");
+            let request = NodeRequest::on_behalf_of(&self.caller, EVENTS);
             Some(events::subscribe(request, &self.admin.cluster).await)
         };
         // Sums are only sent after all nodes had time to send their statistics. Otherwise, the number of clients would
@@ -99,13 +92,9 @@ impl Reader {
         }
     }
 
-    fn request(&self, path: &str) -> NodeRequest {
-        NodeRequest::get(&self.caller, format!("/api/v1/{path}"))
-    }
-
     async fn overview(&self, mut own: Summary) -> BrokerEvent {
         if !self.is_single_node {
-            let request = self.request("overview");
+            let request = NodeRequest::on_behalf_of(&self.caller, SHOW);
             let (replies, missing) = request.send_to_all(&self.admin.cluster).await;
             merge(
                 &mut own,

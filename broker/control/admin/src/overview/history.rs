@@ -2,38 +2,20 @@
 
 use std::time::SystemTime;
 
-use dunlin_api::history::{History, Outage};
+use dunlin_api::history::{History, Outage, RANGE};
 use dunlin_text::timestamps::unix_millis;
 
 use super::alarms::merged;
 use super::problems::NODE_UNREACHABLE;
 use crate::call::Call;
 use crate::context::records::{Point, RANGES, Range, Records};
-use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::Answer;
-use crate::route::Route;
 
 /// An outage in the charts starts at the node's last sample, if the alarm that the node is unreachable followed within
 /// this time. Otherwise, the outage starts at the time of the alarm.
 const MAX_ALARM_DELAY_MS: u64 = 60_000;
 
-const RANGE: Parameter = Parameter::new(
-    "range",
-    ParameterType::OneOf(&[
-        RANGES[0].name,
-        RANGES[1].name,
-        RANGES[2].name,
-        RANGES[3].name,
-    ]),
-    "Time range up to now; default 5m",
-);
-
-pub fn routes() -> Vec<Route> {
-    let about = "Statistics of up to 24 hours, and the times at which nodes were unreachable";
-    vec![Route::get("history", about, get).with_parameters(&[RANGE])]
-}
-
-async fn get(call: &Call) -> Answer<History> {
+pub async fn get(call: &Call) -> Answer<History> {
     let name = call.text(RANGE.name);
     let range = RANGES.into_iter().find(|it| Some(it.name) == name);
     let (range, now) = (range.unwrap_or(RANGES[0]), unix_millis(SystemTime::now()));
@@ -126,6 +108,14 @@ mod tests {
 
     use super::*;
     use crate::context::records::Alarm;
+
+    #[test]
+    fn the_api_offers_the_recorded_ranges() {
+        assert_eq!(
+            RANGES.map(|range| range.name),
+            dunlin_api::history::RANGE_NAMES
+        );
+    }
 
     #[test]
     fn a_failed_node_stays_in_the_history_until_its_last_sample() {

@@ -1,5 +1,6 @@
 //! Merges the overviews of several nodes.
 
+use dunlin_api::merge::Merge;
 use dunlin_api::overview::{Overview, Problem, Summary};
 
 use super::members::is_running;
@@ -32,10 +33,7 @@ pub fn merge_overviews(answers: NodeReplies) -> Answer<Overview> {
 /// Adds the summaries of other nodes to `whole`. Fields that can't be merged, such as `version`, stay unchanged.
 pub fn merge(whole: &mut Summary, parts: impl Iterator<Item = Summary>, missing: Vec<String>) {
     for part in parts {
-        whole.sessions += part.sessions;
-        whole.subscriptions += part.subscriptions;
-        whole.queued_messages += part.queued_messages;
-        whole.dropped_today += part.dropped_today;
+        whole.merge(&part);
         *whole.memory_bytes.get_or_insert(0) += part.memory_bytes.unwrap_or(0);
         extend_without_duplicates(&mut whole.nodes, part.nodes, PartialEq::eq);
         // Several nodes may report the same problem, which is then listed once.

@@ -5,23 +5,14 @@ use dunlin_process::usage::resident_memory_bytes;
 use dunlin_process::version;
 use dunlin_router::Listing;
 
-use super::merge::merge_overviews;
 use super::{census, members, problems};
 use crate::bridge_state;
 use crate::call::Call;
 use crate::clients::busiest;
 use crate::context::Admin;
-use crate::http::parameter::NODE;
 use crate::http::reply::Answer;
-use crate::route::Route;
 
-pub fn routes() -> Vec<Route> {
-    let about = "State of the broker, open problems, and statistics of the last five minutes";
-    let route = Route::get("overview", about, overview).with_parameters(&[NODE]);
-    vec![route.on_all_nodes(merge_overviews)]
-}
-
-async fn overview(call: &Call) -> Answer<Overview> {
+pub async fn overview(call: &Call) -> Answer<Overview> {
     let summary = collect(&call.admin).await;
     let figures = call.admin.live_stats.history();
     Ok(Overview { summary, figures })

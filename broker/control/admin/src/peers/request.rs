@@ -4,8 +4,9 @@ use std::error::Error;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dunlin_api::ApiRequest;
+use dunlin_api::parameter::NODE;
 use dunlin_cluster_runtime::{Cluster, Member};
-use dunlin_config::AdminRole;
 use dunlin_text::percent::encode;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
@@ -20,8 +21,7 @@ use tokio::time::timeout;
 
 use super::identity;
 use super::replies::NodeReply;
-use crate::http::guard::Caller;
-use crate::http::parameter::NODE;
+use crate::http::guard::{self, Caller};
 use crate::http::reply::{self, Reply};
 use crate::http::stream;
 
@@ -70,50 +70,36 @@ impl NodeRequest {
         }
     }
 
-    /// Creates a GET request that this node sends to other nodes for itself, not on behalf of an API client.
-    pub fn from_this_node(target: &str) -> Self {
+    /// Creates a request that this node sends to other nodes for itself, with the role that the operation requires.
+    pub fn from_this_node<R>(request: impl Into<ApiRequest<(), R>>) -> Self {
+        let request = request.into();
         let caller = Caller {
             name: None,
             token: None,
-            role: AdminRole::Read,
+            role: guard::admin_role(request.contract.role),
             tenant: None,
             address: None,
             is_node: true,
         };
-        NodeRequest::get(&caller, target.to_owned())
+        NodeRequest::on_behalf_of(&caller, request)
     }
 
-    /// Creates a POST request that this node sends to other nodes for itself, with the role `admin`.
-    pub fn post_from_this_node(target: &str, body: &Value) -> Self {
-        let mut caller = NodeRequest::from_this_node(target).caller;
-        caller.role = AdminRole::Admin;
-        NodeRequest::post(&caller, target.to_owned(), body)
-    }
-
-    /// Creates a GET request to other nodes on behalf of `caller`.
-    pub fn get(caller: &Caller, target: String) -> Self {
+    /// Creates a request to other nodes on behalf of `caller`.
+    pub fn on_behalf_of<R>(caller: &Caller, request: impl Into<ApiRequest<(), R>>) -> Self {
+        let request = request.into();
         NodeRequest {
             caller: caller.clone(),
-            method: Method::GET,
-            target,
-            body: Bytes::new(),
-        }
-    }
-
-    /// Creates a POST request to other nodes on behalf of `caller`.
-    pub fn post(caller: &Caller, target: String, body: &Value) -> Self {
-        NodeRequest {
-            method: Method::POST,
-            body: body.to_string().into(),
-            ..NodeRequest::get(caller, target)
-        }
-    }
-
-    /// Creates a DELETE request to other nodes on behalf of `caller`.
-    pub fn delete(caller: &Caller, target: String) -> Self {
-        NodeRequest {
-            method: Method::DELETE,
-            ..NodeRequest::get(caller, target)
+            method: request
+                .contract
+                .method
+                .parse()
+                .expect("operations have standard methods"),
+            target: format!("/api/v1/{}", request.target()),
+            body: request
+                .json()
+                .map(Value::to_string)
+                .unwrap_or_default()
+                .into(),
         }
     }
 
@@ -278,8 +264,9 @@ async fn read(response: Response<Incoming>) -> Result<Bytes, BoxError> {
 
 #[cfg(test)]
 mod tests {
+    use dunlin_api::parameter::{AFTER, Parameter, ParameterType};
+
     use super::*;
-    use crate::http::parameter::{AFTER, Parameter, ParameterType};
     use crate::http::query;
 
     #[test]
@@ -294,7 +281,7 @@ mod tests {
         let target = |uri: &str| {
             let (head, ()) = Request::get(uri).body(()).expect("a request").into_parts();
             let parameters = query::parse(head.uri.query(), KNOWN).expect("parameters");
-            let caller = NodeRequest::from_this_node("").caller;
+            let caller = NodeRequest::from_this_node(dunlin_api::clients::LIST).caller;
             NodeRequest::new(&caller, &head, &parameters, &Bytes::new()).target
         };
         assert_eq!(target("/clients?_=1&node=a&after="), "/clients");

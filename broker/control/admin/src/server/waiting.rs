@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dunlin_api::audit::AuditEntry;
+use dunlin_api::cluster::{REMOVE, STATUS};
 use dunlin_audit::entry::{self, CHANGE};
 use dunlin_cluster_runtime::WaitRequest;
 use hyper::body::Incoming;
@@ -37,11 +38,11 @@ pub async fn handle(
     }
     let path = request.uri().path().strip_prefix("/api/v1/")?;
     let (route, arguments) = dispatch::find(request.method(), path).ok()?;
-    let question = match (route.path, arguments.into_iter().next()) {
-        ("cluster", None) => WaitRequest::Status,
+    let question = match arguments.into_iter().next() {
+        None if route.contract.is(STATUS) => WaitRequest::Status,
         // Only accept a removal without query parameters. With `?background=true`, the removed node's sessions would be
         // copied to other nodes first, which a node that is still starting cannot coordinate.
-        ("cluster/remove/{member}", Some((_, member))) if request.uri().query().is_none() => {
+        Some((_, member)) if route.contract.is(REMOVE) && request.uri().query().is_none() => {
             WaitRequest::Remove(member)
         }
         _ => return None,

@@ -15,30 +15,15 @@ use dunlin_text::timestamps::unix_millis;
 use tokio::time::Instant;
 
 use super::check::{check_on_all_nodes, expect_writable, refusal};
-use super::objects::{CONFIRM, Review, audit_plan, shorten};
+use super::objects::{Review, audit_plan, shorten};
 use super::plugin_warnings::{self, access_plugins};
 use super::status::wait_until_applied;
 use crate::access::change::{commit_failure, requested_version};
 use crate::call::Call;
 use crate::context::Admin;
 use crate::http::guard::Refusal;
-use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
 use crate::oidc::person::roles_by_digest;
-
-pub const PARAMETERS: &[Parameter] = &[
-    Parameter::new(
-        "version",
-        ParameterType::Number,
-        "Fail with 409 unless the managed settings have this version. The routes for queues, streams and rules don't change it",
-    ),
-    Parameter::new(
-        "dry_run",
-        ParameterType::Flag,
-        "Only check the change and show the differences",
-    ),
-    CONFIRM,
-];
 
 /// Time for which a change is repeated if other changes come first.
 const CONFLICT_TIMEOUT: Duration = Duration::from_secs(20);

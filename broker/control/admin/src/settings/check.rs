@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use dunlin_api::settings::{CHECK_FAILED, CHECK_TOO_SLOW, NodeSettings, SettingsCandidate};
+use dunlin_api::settings::{CHECK, CHECK_FAILED, CHECK_TOO_SLOW, NodeSettings, SettingsCandidate};
 use dunlin_config::PluginSchemas;
 use dunlin_config::managed::ManagedSettings;
 use dunlin_control::files_lack_majority;
 use dunlin_text::display::split_instance_name;
 use hyper::StatusCode;
-use serde_json::json;
 use tokio::task::spawn_local;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
@@ -90,11 +89,7 @@ pub async fn check_on_all_nodes(
         settings: next.values().clone(),
         dry_run,
     };
-    let request = NodeRequest::post(
-        &call.caller,
-        "/api/v1/settings/check".into(),
-        &json!(candidate),
-    );
+    let request = NodeRequest::on_behalf_of(&call.caller, CHECK.request().body(&candidate));
     let own = check_in_task(admin, next.clone(), dry_run);
     let others = request.fetch_from_each(&admin.cluster, |name| reachable.contains(&name));
     let (own, others) = tokio::join!(timeout(CHANGE_TIMEOUT, own), others);

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use dunlin_api::feeds::Unconfirmed;
+use dunlin_api::settings::CONFIRM;
 use dunlin_audit::notes;
 use dunlin_catalog::Catalog;
 use dunlin_catalog::edit::Edit;
@@ -21,14 +22,7 @@ use crate::call::Call;
 use crate::feeds::changes::Transition;
 use crate::feeds::declare::{expect_declarable, wait_until_in_effect};
 use crate::feeds::request::stored_messages;
-use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
-
-pub const CONFIRM: Parameter = Parameter::new(
-    "confirm",
-    ParameterType::Text,
-    "Required if the change can delete messages, stop collecting them or widen access: `confirm` of a dry run or of the response 428, or `true`",
-);
 
 /// Maximum number of effects, and of warnings, that a response lists.
 const MAX_LISTED: usize = 50;

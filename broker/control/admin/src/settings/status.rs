@@ -2,22 +2,16 @@
 
 use std::time::Duration;
 
-use dunlin_api::settings::{NodeSettings, SettingsStatus};
+use dunlin_api::settings::{NodeSettings, STATUS, SettingsStatus};
 use dunlin_text::display::split_instance_name;
 use tokio::time::{Instant, sleep};
 
 use crate::access::change::requested_version;
 use crate::call::Call;
 use crate::context::Admin;
-use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::Answer;
 use crate::peers::request::NodeRequest;
 
-pub const VERSION: Parameter = Parameter::new(
-    "version",
-    ParameterType::Number,
-    "Count nodes without this version of the settings as pending",
-);
 /// State of a node that doesn't reply, or is starting.
 pub const UNREACHABLE: &str = "unreachable";
 const APPLIED: &str = "applied";
@@ -55,8 +49,7 @@ async fn add_start_errors(admin: &Admin, nodes: &mut [NodeSettings]) {
 
 /// Returns the state of each node. Includes the failover instances that reply, because they enforce access rules too.
 pub async fn of_all_nodes(admin: &Admin, version: u64) -> Vec<NodeSettings> {
-    let request =
-        NodeRequest::from_this_node(&format!("/api/v1/settings/status?version={version}"));
+    let request = NodeRequest::from_this_node(STATUS.request().with("version", version));
     let (replies, mut missing) = request.send_to_all(&admin.cluster).await;
     let mut nodes = vec![of_this_node(admin, version)];
     for reply in replies {

@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 
 use dunlin_api::sign_in::{Me, SignIn, SignIns, SignInsEnded, SignOut, SignedOut};
-use dunlin_config::AdminRole;
 
 use super::store;
 use crate::access::change::commit_failure;
@@ -11,23 +10,8 @@ use crate::call::Call;
 use crate::http::reply::{self, Answer};
 use crate::oidc::provider::system_time_ms;
 use crate::oidc::secrets::digest;
-use crate::route::Route;
 
-pub fn routes() -> Vec<Route> {
-    vec![
-        Route::get("me", "Name, role and tenant of the caller", me)
-            .with_role(AdminRole::Metrics)
-            .open_to_tenants(),
-        Route::post_json("sign-out", "End the caller's sign-in", sign_out)
-            .with_role(AdminRole::Metrics)
-            .open_to_tenants(),
-        Route::get("sign-ins", "People who are signed in", list).with_role(AdminRole::Admin),
-        Route::delete("sign-ins/{name}", "End all sign-ins of a person", end)
-            .with_role(AdminRole::Admin),
-    ]
-}
-
-async fn me(call: &Call) -> Answer<Me> {
+pub async fn me(call: &Call) -> Answer<Me> {
     Ok(Me {
         name: call.caller.name.clone(),
         role: call.caller.role.as_str().into(),
@@ -36,7 +20,7 @@ async fn me(call: &Call) -> Answer<Me> {
     })
 }
 
-async fn sign_out(call: &Call, request: SignOut) -> Answer<SignedOut> {
+pub async fn sign_out(call: &Call, request: SignOut) -> Answer<SignedOut> {
     let Some(own) = own_sign_in(call) else {
         return Err(reply::conflict(
             "this request has no token from a sign-in; to revoke an admin token, remove it from `admin.tokens`",
@@ -56,7 +40,7 @@ async fn sign_out(call: &Call, request: SignOut) -> Answer<SignedOut> {
     Ok(SignedOut { url, missing })
 }
 
-async fn list(call: &Call) -> Answer<SignIns> {
+pub async fn list(call: &Call) -> Answer<SignIns> {
     let accepted = call.admin.tokens.accepted();
     let now = system_time_ms();
     let mut sign_ins = Vec::new();
@@ -77,7 +61,7 @@ async fn list(call: &Call) -> Answer<SignIns> {
     Ok(SignIns { sign_ins })
 }
 
-async fn end(call: &Call) -> Answer<SignInsEnded> {
+pub async fn end(call: &Call) -> Answer<SignInsEnded> {
     let name = call.text("name").unwrap_or_default();
     let sign_ins = call.admin.catalog.current().sign_ins();
     // A person may have signed in under several names.

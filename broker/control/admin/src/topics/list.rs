@@ -2,83 +2,33 @@
 
 use std::collections::HashMap;
 
-use dunlin_api::topics::{Topic, TopicValue, Topics};
+use dunlin_api::operation::Operation;
+use dunlin_api::topics::{LIST, TREE, Topic, TopicValue, Topics};
 use dunlin_connection::topic_history::Rate;
 use dunlin_session::Message;
-use dunlin_text::percent::encode;
 use dunlin_topic::{TopicFilter, TopicName, tenant};
 use tokio::task::yield_now;
 
 use super::activity::{self, NodeActivity, TOPICS_PER_STEP};
 use super::rows::{Page, Row, Rows};
-use super::selection::{SORT_KEYS, Selection};
+use super::selection::Selection;
 use super::value::{self, rounded};
 use crate::call::Call;
 use crate::context::Admin;
-use crate::http::parameter::{FILTER, LIMIT, Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
 use crate::messages::retained::{fetch, get_unexpired, scan_unexpired};
 use crate::messages::sparkplug::Decoder;
 use crate::peers::replies::NodeReplies;
 use crate::peers::request::NodeRequest;
-use crate::route::Route;
 use crate::tenant_scope;
 
 /// Maximum number of bytes of a retained payload in a row of the topic list.
 const ROW_PAYLOAD_BYTES: usize = 1024;
 
-const SORT: Parameter = Parameter::new(
-    "sort",
-    ParameterType::OneOf(SORT_KEYS),
-    "Order: by topic (default), or by messages or bytes per second, highest first",
-);
-const AFTER: Parameter = Parameter::new(
-    "after",
-    ParameterType::Text,
-    "Value of `next` on the previous page; ignored unless sorted by topic",
-)
-.allow_empty();
-const LIST_PARAMETERS: &[Parameter] = &[
-    Parameter::new(
-        "search",
-        ParameterType::Text,
-        "Part of the topic, in upper or lower case",
-    ),
-    FILTER,
-    SORT,
-    LIMIT,
-    AFTER,
-];
-const TREE_PARAMETERS: &[Parameter] = &[
-    Parameter::new(
-        "prefix",
-        ParameterType::Topic,
-        "Levels above the requested level, such as `factory/hall7/`; default: none",
-    )
-    .allow_empty(),
-    SORT,
-    LIMIT,
-    AFTER,
-];
-
-pub fn routes() -> Vec<Route> {
-    let about_list = "Retained and recently used topics with estimated rates and latest values";
-    let about_tree = "One level of the topic tree; rates include the topics below each entry";
-    vec![
-        Route::get("topics/list", about_list, list)
-            .with_parameters(LIST_PARAMETERS)
-            .open_to_tenants(),
-        Route::get("topics/tree", about_tree, tree)
-            .with_parameters(TREE_PARAMETERS)
-            .open_to_tenants(),
-    ]
-}
-
-async fn list(call: &Call) -> Answer<Topics> {
-    let target = request_path_for_other_nodes(call, "list", LIST_PARAMETERS);
+pub async fn list(call: &Call) -> Answer<Topics> {
     let default = default_filter(call.text("search").unwrap_or_default());
     let filter = own_filter(call, call.text("filter").unwrap_or(&default))?;
-    respond(call, target, &filter, None).await
+    respond(call, LIST, &filter, None).await
 }
 
 /// Returns the topic filter for a search request that has no `filter`. `#` doesn't match topics that start with `$`, so
@@ -92,14 +42,13 @@ fn default_filter(search: &str) -> String {
     }
 }
 
-async fn tree(call: &Call) -> Answer<Topics> {
+pub async fn tree(call: &Call) -> Answer<Topics> {
     let mut prefix = call.text("prefix").unwrap_or_default().to_owned();
     if !prefix.is_empty() && !prefix.ends_with('/') {
         prefix.push('/');
     }
-    let target = request_path_for_other_nodes(call, "tree", TREE_PARAMETERS);
     let filter = own_filter(call, &format!("{prefix}#"))?;
-    respond(call, target, &filter, Some(&prefix)).await
+    respond(call, TREE, &filter, Some(&prefix)).await
 }
 
 /// Limits a filter to the caller's tenant. Its topics are below `$tenant/` in the tree, so that level is open too.
@@ -110,18 +59,9 @@ fn own_filter(call: &Call, filter: &str) -> Answer<String> {
     }
 }
 
-/// Returns the path and query with which other nodes get the request.
-fn request_path_for_other_nodes(call: &Call, route: &str, parameters: &[Parameter]) -> String {
-    let pairs = parameters
-        .iter()
-        .filter_map(|Parameter { name, .. }| Some(format!("{name}={}", encode(call.text(name)?))));
-    let query = pairs.collect::<Vec<_>>().join("&");
-    format!("/api/v1/topics/{route}?{query}")
-}
-
 async fn respond(
     call: &Call,
-    node_target: String,
+    operation: Operation<(), Topics>,
     filter: &str,
     prefix: Option<&str>,
 ) -> Answer<Topics> {
@@ -147,7 +87,7 @@ async fn respond(
     for filter in selection.filters() {
         fetch(&admin.router, filter.as_str()).await?;
     }
-    let request = NodeRequest::get(&call.caller, node_target);
+    let request = NodeRequest::on_behalf_of(&call.caller, call.repeat(operation));
     let (replies, missing) = request.send_to_all(&admin.cluster).await;
     let limit = selection.limit;
     let (mut nodes, missing) = NodeReplies {

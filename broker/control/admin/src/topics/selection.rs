@@ -5,9 +5,6 @@ use std::cmp::Ordering;
 use dunlin_connection::topic_history::Rate;
 use dunlin_topic::{TopicFilter, TopicName, tenant};
 
-/// Values of the parameter `sort`.
-pub const SORT_KEYS: &[&str] = &["topic", "messages", "bytes"];
-
 /// Topics that a request asks for.
 pub struct Selection<'a> {
     pub filter: TopicFilter<'a>,
@@ -17,7 +14,7 @@ pub struct Selection<'a> {
     pub search: Option<String>,
     /// For a level of the topic tree: the levels above it, each followed by a slash. `None` for a flat list.
     pub prefix: Option<&'a str>,
-    /// One of [`SORT_KEYS`].
+    /// Value of the parameter `sort`.
     pub sort: &'a str,
     /// Last row of the previous page.
     pub after: Option<&'a str>,

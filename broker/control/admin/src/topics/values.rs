@@ -2,31 +2,22 @@
 
 use std::cmp::Reverse;
 
+use dunlin_api::merge::Merge;
 use dunlin_api::topics::TopicValues;
 use dunlin_topic::TopicName;
 
 use super::value::{self, rounded};
 use crate::call::Call;
-use crate::http::parameter::{LIMIT, Parameter, ParameterType};
 use crate::http::reply::Answer;
 use crate::messages::retained::{fetch, get_unexpired};
 use crate::messages::sparkplug::Decoder;
 use crate::peers::replies::NodeReplies;
-use crate::route::Route;
 use crate::tenant_scope;
 
 /// Maximum number of bytes of the retained payload in the response.
 const RETAINED_PAYLOAD_BYTES: usize = 64 * 1024;
 
-pub fn routes() -> Vec<Route> {
-    let about =
-        "Recent values of a topic, newest first, with its estimated rates and its retained message";
-    let topic = Parameter::new("topic", ParameterType::Topic, "Name of the topic").required();
-    let route = Route::get("topics/values", about, values).with_parameters(&[topic, LIMIT]);
-    vec![route.on_all_nodes(merge).open_to_tenants()]
-}
-
-async fn values(call: &Call) -> Answer<TopicValues> {
+pub async fn values(call: &Call) -> Answer<TopicValues> {
     let (admin, name) = (&call.admin, call.text("topic").unwrap_or_default());
     tenant_scope::check_name(&call.caller, name)?;
     if !call.caller.is_node {
@@ -62,15 +53,13 @@ async fn values(call: &Call) -> Answer<TopicValues> {
     })
 }
 
-fn merge(answers: NodeReplies) -> Answer<TopicValues> {
+pub fn merge(answers: NodeReplies) -> Answer<TopicValues> {
     let limit = answers.limit;
     let (parts, missing) = answers.parts_or_missing::<TopicValues>();
     let mut parts = parts.into_iter();
     let mut whole = parts.next().unwrap_or_default();
     for part in parts {
-        whole.messages_per_second += part.messages_per_second;
-        whole.bytes_per_second += part.bytes_per_second;
-        whole.values.extend(part.values);
+        whole.merge(&part);
     }
     whole.messages_per_second = rounded(whole.messages_per_second);
     whole.bytes_per_second = rounded(whole.bytes_per_second);

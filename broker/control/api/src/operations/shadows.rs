@@ -1,5 +1,15 @@
 //! Results of shadow plugins, which run beside an active plugin without deciding.
 
+use crate::operation::Operation;
+use crate::parameter::NODE;
+
+pub const LIST: Operation<(), Shadows> = Operation::get(
+    "plugins/shadows",
+    "Requests that shadow plugins would treat differently",
+)
+.parameters(&[NODE])
+.on_all_nodes();
+
 /// Maximum number of listed differences of a shadow plugin, on a node and in a merged response.
 pub const MAX_DIFFERENCES: usize = 500;
 
@@ -21,19 +31,19 @@ responses! {
         /// `auth` or `acl`.
         pub class: String,
         /// Nodes that run the shadow plugin.
-        pub nodes: Vec<String>,
+        pub nodes: Vec<String> => concatenate,
         /// Earliest start of the comparison on a node, in milliseconds since 1970.
-        pub since: u64,
+        pub since: u64 => min,
         /// Number of requests that were passed to both plugins.
-        pub compared: u64,
+        pub compared: u64 => sum,
         /// Number of compared requests with different outcomes.
-        pub different: u64,
+        pub different: u64 => sum,
         /// Number of requests that were not compared, because the shadow plugin was too slow or a login had several steps.
-        pub skipped: u64,
+        pub skipped: u64 => sum,
         /// Number of requests with different outcomes that `differences` has no room for.
-        pub omitted: u64,
+        pub omitted: u64 => sum,
         /// Up to 500 differences, the most frequent first.
-        pub differences: Vec<ShadowDifference>,
+        pub differences: Vec<ShadowDifference> => concatenate,
     }
 
     /// Request that a shadow plugin would treat differently. Texts are cut off after 256 bytes.
@@ -51,8 +61,8 @@ responses! {
         /// Outcome of the shadow plugin.
         pub shadow: String,
         /// Number of occurrences.
-        pub count: u64,
+        pub count: u64 => sum,
         /// Latest occurrence, in milliseconds since 1970.
-        pub at: u64,
+        pub at: u64 => max,
     }
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use dunlin_api::bans::Bans;
+use dunlin_api::bans::{ALL, Bans, LIST};
 use dunlin_managed::bans::record::from_record;
 use tokio::time::timeout;
 
@@ -16,7 +16,7 @@ const SAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Takes over the changes that other nodes have, and the catalog lacks.
 pub async fn fetch_from_nodes(admin: &Admin) {
-    let request = NodeRequest::from_this_node("/api/v1/bans?all=true");
+    let request = NodeRequest::from_this_node(LIST.request().with(ALL.name, true));
     let (replies, _) = request.send_to_all(&admin.cluster).await;
     for part in replies.iter().filter_map(NodeReply::parse::<Bans>) {
         // Convert the times with the other node's clock, so that a ban keeps its remaining time if the clocks differ.

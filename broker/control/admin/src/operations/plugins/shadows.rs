@@ -2,19 +2,14 @@
 
 use std::cmp::Reverse;
 
+use dunlin_api::merge::merge_neighbours;
 use dunlin_api::operations::shadows::{MAX_DIFFERENCES, Shadow, ShadowDifference, Shadows};
 
 use crate::call::Call;
 use crate::http::reply::Answer;
 use crate::peers::replies::NodeReplies;
-use crate::route::Route;
 
-pub fn route() -> Route {
-    let about = "Requests that shadow plugins would treat differently";
-    Route::get("plugins/shadows", about, list).on_all_nodes(merge)
-}
-
-async fn list(call: &Call) -> Answer<Shadows> {
+pub async fn list(call: &Call) -> Answer<Shadows> {
     let listeners = call.admin.listeners.borrow();
     Ok(Shadows {
         shadows: listeners.plugins().shadow_reports(&call.admin.name),
@@ -22,7 +17,7 @@ async fn list(call: &Call) -> Answer<Shadows> {
     })
 }
 
-fn merge(replies: NodeReplies) -> Answer<Shadows> {
+pub fn merge(replies: NodeReplies) -> Answer<Shadows> {
     let (parts, missing) = replies.parts_or_missing::<Shadows>();
     let shadows = add_up(parts.into_iter().flat_map(|part| part.shadows).collect());
     Ok(Shadows { shadows, missing })
@@ -31,18 +26,8 @@ fn merge(replies: NodeReplies) -> Answer<Shadows> {
 /// Combines the results of all nodes into one entry per shadow plugin.
 fn add_up(mut shadows: Vec<Shadow>) -> Vec<Shadow> {
     shadows.sort_by_cached_key(|part| (part.name.clone(), part.shadows.clone()));
-    shadows.dedup_by(|part, total| {
-        let is_same = part.name == total.name && part.shadows == total.shadows;
-        if is_same {
-            total.nodes.append(&mut part.nodes);
-            total.since = total.since.min(part.since);
-            total.compared += part.compared;
-            total.different += part.different;
-            total.skipped += part.skipped;
-            total.omitted += part.omitted;
-            total.differences.append(&mut part.differences);
-        }
-        is_same
+    merge_neighbours(&mut shadows, |one, other| {
+        one.name == other.name && one.shadows == other.shadows
     });
     for shadow in &mut shadows {
         shadow.nodes.sort();
@@ -54,14 +39,7 @@ fn add_up(mut shadows: Vec<Shadow>) -> Vec<Shadow> {
 /// Combines equal differences and shortens the list. Returns the number of occurrences that are no longer listed.
 fn keep_most_frequent(differences: &mut Vec<ShadowDifference>) -> u64 {
     differences.sort_by(|one, other| key(one).cmp(&key(other)));
-    differences.dedup_by(|part, total| {
-        let is_same = key(part) == key(total);
-        if is_same {
-            total.count += part.count;
-            total.at = total.at.max(part.at);
-        }
-        is_same
-    });
+    merge_neighbours(differences, |one, other| key(one) == key(other));
     differences.sort_by_key(|difference| Reverse(difference.count));
     let kept = differences.len().min(MAX_DIFFERENCES);
     differences

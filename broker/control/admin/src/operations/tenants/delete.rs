@@ -5,9 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use dunlin_api::tenants::{TenantDeleted, Tenants};
+use dunlin_api::tenants::{DELETE, LIST, TenantDeleted, Tenants};
 use dunlin_catalog::edit::Edit;
-use dunlin_config::AdminRole;
 use dunlin_managed::catalog::leftovers;
 use dunlin_topic::tenant;
 use hyper::StatusCode;
@@ -20,14 +19,8 @@ use crate::context::Admin;
 use crate::http::reply::{self, Answer, Reply};
 use crate::peers::replies::NodeReply;
 use crate::peers::request::NodeRequest;
-use crate::route::Route;
 
-pub fn route() -> Route {
-    let about = "Delete all data of a tenant that is no longer configured";
-    Route::delete("tenants/{name}", about, delete).with_role(AdminRole::Admin)
-}
-
-async fn delete(call: &Call) -> Answer<TenantDeleted> {
+pub async fn delete(call: &Call) -> Answer<TenantDeleted> {
     let admin = &call.admin;
     let name = call.text("name").unwrap_or_default();
     if !tenant::is_name(name) {
@@ -78,7 +71,7 @@ async fn delete(call: &Call) -> Answer<TenantDeleted> {
 /// Checks that all nodes are up and can delete the tenant. Returns whether any node knows the tenant.
 async fn check_nodes_and_find_tenant(admin: &Admin, name: &str) -> Answer<bool> {
     let refuse = |cause: String| unavailable(&format!("nothing was deleted: {cause}"));
-    let request = NodeRequest::from_this_node("/api/v1/tenants");
+    let request = NodeRequest::from_this_node(LIST);
     let (replies, mut missing) = request.send_to_all(&admin.cluster).await;
     admin
         .catalog
@@ -107,7 +100,7 @@ async fn check_nodes_and_find_tenant(admin: &Admin, name: &str) -> Answer<bool> 
 /// Has each node delete its part, and returns what they have found.
 async fn erase_on_all_nodes(call: &Call, name: &str) -> Result<Vec<TenantDeleted>, String> {
     let admin = &call.admin;
-    let request = NodeRequest::delete(&call.caller, format!("/api/v1/tenants/{name}"));
+    let request = NodeRequest::on_behalf_of(&call.caller, DELETE.at(name));
     let (own, (replies, missing)) = tokio::join!(
         erase::erase_tenant_on_this_node(admin, name),
         request.send_to_all(&admin.cluster)

@@ -1,9 +1,6 @@
-//! Parameters of API requests, and their valid values.
+//! Parameters of API requests, and their types. `dunlin-admin` checks their values.
 
-use dunlin_queues::{Start, Starts};
-use dunlin_topic::{TopicFilter, TopicName};
-
-/// Query parameter that a route accepts.
+/// Query parameter of an operation.
 #[derive(Clone, Copy)]
 pub struct Parameter {
     pub name: &'static str,
@@ -60,30 +57,6 @@ impl ParameterType {
             "voters" => ParameterType::OneOf(&["1", "3", "5"]),
             "count" | "rule" => ParameterType::Count(u32::MAX as u64),
             _ => ParameterType::Text,
-        }
-    }
-
-    /// Returns whether a text is a valid value.
-    pub fn accepts(self, value: &str) -> bool {
-        match self {
-            ParameterType::Text => !value.is_empty(),
-            ParameterType::Count(maximum) => {
-                // The comparison with the original text rejects numbers with a sign or leading zeros.
-                let number = value.parse::<u64>().ok().filter(|n| n.to_string() == value);
-                number.is_some_and(|number| (1..=maximum).contains(&number))
-            }
-            ParameterType::Offsets => value
-                .split(',')
-                .all(|offset| ParameterType::Number.accepts(offset)),
-            ParameterType::Number => value == "0" || ParameterType::Count(u64::MAX).accepts(value),
-            ParameterType::Flag => matches!(value, "true" | "false"),
-            ParameterType::OneOf(words) => words.contains(&value),
-            // Don't limit the number of topic levels here, because that limit depends on the configuration.
-            ParameterType::Filter => TopicFilter::new_bounded(value, usize::MAX).is_ok(),
-            ParameterType::Topic => TopicName::new_bounded(value, usize::MAX).is_ok(),
-            ParameterType::StreamPosition(allows_last) => value
-                .parse()
-                .is_ok_and(|starts: Starts| allows_last || starts.common != Start::LastValues),
         }
     }
 
