@@ -151,7 +151,7 @@ fn sub_finds_the_stream_and_continues_after_a_restart() {
         &daemon,
         "streams show history",
         true,
-        &["max_age          1d", "sensors/a"],
+        &["max_age         1d", "sensors/a"],
     );
     daemon.crash();
     daemon.start_again();

@@ -24,15 +24,21 @@ pub mod tool {
 
     use super::error::PluginError;
 
-    pub fn list() -> Result<String, PluginError> {
+    pub fn list() -> Result<Vec<[String; 3]>, PluginError> {
         Err(PluginError::NotBuilt)
     }
 
-    pub fn check(_: &Path) -> Result<(), PluginError> {
+    pub fn check(_: &Path, _: &mut dyn FnMut(String)) -> Result<(), PluginError> {
         Err(PluginError::NotBuilt)
     }
 
-    pub fn test(_: &Path, _: &Path, _: Option<&Path>, _: Option<&Path>) -> Result<(), PluginError> {
+    pub fn test(
+        _: &Path,
+        _: &Path,
+        _: Option<&Path>,
+        _: Option<&Path>,
+        _: &mut dyn FnMut(String),
+    ) -> Result<(), PluginError> {
         Err(PluginError::NotBuilt)
     }
 }

@@ -24,25 +24,23 @@ fn host() -> Result<Host, HostError> {
     })
 }
 
-/// Returns a table of the built-in plugins.
+/// Returns the path, class and purpose of each built-in plugin.
 ///
 /// # Errors
 /// Only fails in builds without plugins.
-pub fn list() -> Result<String, PluginError> {
-    let row = |path: &str, class: &str, purpose: &str| format!("{path:<23}{class:<11}{purpose}\n");
-    let mut table = row("PATH", "CLASS", "PURPOSE");
-    for builtin in BUILTINS {
+pub fn list() -> Result<Vec<[String; 3]>, PluginError> {
+    let rows = BUILTINS.iter().map(|builtin| {
         let path = format!("{BUILTIN_PREFIX}{}", builtin.name);
-        table += &row(&path, builtin.class.as_str(), builtin.purpose);
-    }
-    Ok(table)
+        [path, builtin.class.as_str().into(), builtin.purpose.into()]
+    });
+    Ok(rows.collect())
 }
 
-/// Prints the properties of the plugin with this path.
+/// Passes the properties of the plugin with this path to `print`, line by line.
 ///
 /// # Errors
 /// The file is not a plugin that this broker can load.
-pub fn check(file: &Path) -> Result<(), PluginError> {
+pub fn check(file: &Path, print: &mut dyn FnMut(String)) -> Result<(), PluginError> {
     // Shows the message of a plugin that panics while it starts.
     log_warnings_to_stderr();
     let at = |error| PluginError::File(file.into(), Box::new(error));
@@ -56,27 +54,27 @@ pub fn check(file: &Path) -> Result<(), PluginError> {
             words.join(", ")
         }
     };
-    println!("{} {}", manifest.name, manifest.version);
-    println!("world    {} of dunlin:plugin@0.1.0", found.world);
-    println!("imports  {}", list(found.imports.clone()));
+    print(format!("{} {}", manifest.name, manifest.version));
+    print(format!("world    {} of dunlin:plugin@0.1.0", found.world));
+    print(format!("imports  {}", list(found.imports.clone())));
     let granted = |need: &dunlin_plugins::GrantName| need.as_str().to_owned();
-    println!(
+    print(format!(
         "grants   {}",
         list(found.required_grants.iter().map(granted).collect())
-    );
+    ));
     if manifest.configures_topics {
-        println!("topics   depend on the configuration");
+        print("topics   depend on the configuration".into());
     } else if !manifest.topics.is_empty() {
-        println!("topics   {}", manifest.topics.join(", "));
+        print(format!("topics   {}", manifest.topics.join(", ")));
     }
     if let Some(bytes) = manifest.limits.memory_bytes {
-        println!("memory   asks for {} MiB", bytes.div_ceil(1 << 20));
+        print(format!("memory   asks for {} MiB", bytes.div_ceil(1 << 20)));
     }
     if let Some(ms) = manifest.limits.deadline_ms {
-        println!("deadline asks for {ms} ms");
+        print(format!("deadline asks for {ms} ms"));
     }
-    println!("size     {} KiB", found.bytes.div_ceil(1024));
-    println!("sha256   {}", hex(&found.sha256));
+    print(format!("size     {} KiB", found.bytes.div_ceil(1024)));
+    print(format!("sha256   {}", hex(&found.sha256)));
     let undeclared = found
         .required_grants
         .iter()
@@ -88,7 +86,7 @@ pub fn check(file: &Path) -> Result<(), PluginError> {
     }
 }
 
-/// Runs the recorded test cases of a plugin, and prints a line for each case.
+/// Runs the recorded test cases of a plugin, and passes a line for each case to `print`.
 ///
 /// # Errors
 /// A test case failed, a file cannot be read, or the plugin cannot be loaded.
@@ -97,6 +95,7 @@ pub fn test(
     cases: &Path,
     config: Option<&Path>,
     settings: Option<&Path>,
+    print: &mut dyn FnMut(String),
 ) -> Result<(), PluginError> {
     // A plugin that panics logs the message and the line. Its trap has neither.
     log_warnings_to_stderr();
@@ -119,17 +118,17 @@ pub fn test(
                 case.expect, replayed.actual
             )
         };
-        println!(
+        print(format!(
             "{verdict} {:>8.1} us {:>6} KiB  {}{result}",
             replayed.elapsed.as_secs_f64() * 1e6,
             replayed.peak_memory_bytes.div_ceil(1024),
             case.name,
-        );
+        ));
         failed += usize::from(!replayed.passed);
     }
     match failed {
         0 => {
-            println!("{} cases, all as expected", cases.len());
+            print(format!("{} cases, all as expected", cases.len()));
             Ok(())
         }
         failed => Err(at(PluginError::CasesFailed {

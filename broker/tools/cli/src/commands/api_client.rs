@@ -1,4 +1,6 @@
-//! Client for the HTTP API of a running broker.
+//! Client for the HTTP API of a running broker. Commands use it through [`calls`].
+
+pub mod calls;
 
 use std::cell::Cell;
 use std::io::{self, BufRead, BufReader, Read};
@@ -6,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_http_client::http::header::{AUTHORIZATION, CONTENT_TYPE};
-use dunlin_text::percent::encode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -25,8 +26,6 @@ const STREAM_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// Maximum length of the path and query of a request.
 const PATH_BYTES_MAX: usize = 65_534;
-/// Maximum number of entries that the API returns for one request.
-const PAGE_MAX: usize = 1000;
 
 /// Reader for the body of a response.
 type BodyReader = BufReader<ResponseBody>;
@@ -101,21 +100,6 @@ impl ApiClient {
         self.credentials = Credentials::new(Some(token), Default::default);
     }
 
-    /// Returns a link to the dashboard, which logs the browser in if necessary.
-    ///
-    /// # Errors
-    /// The broker cannot be reached or returned an error.
-    pub fn dashboard_url(&self) -> Result<String> {
-        // This request finds out whether the broker is reachable, and which admin token it accepts.
-        self.get("access")?;
-        let url = self.endpoint.url();
-        // The token is in the fragment after `#`, which browsers don't send to the server.
-        Ok(match self.credentials.token() {
-            Some(token) => format!("{url}#token={}", encode(&token)),
-            None => url,
-        })
-    }
-
     /// Returns the text of `/readyz`.
     ///
     /// # Errors
@@ -130,112 +114,9 @@ impl ApiClient {
         }
     }
 
-    pub fn get(&self, path: &str) -> Result<Value> {
-        self.request("GET", path, None)
-    }
-
-    /// Requests pages of `path` until there are no more or `limit` entries have arrived. Returns the last page, with
-    /// the entries of all pages in its field `list`.
-    ///
-    /// # Errors
-    /// The broker cannot be reached or returned an error.
-    pub fn pages(
-        &self,
-        path: &str,
-        parameters: &[(&str, Option<&str>)],
-        list: &str,
-        limit: usize,
-    ) -> Result<Value> {
-        self.pages_after(path, parameters, list, limit, None)
-    }
-
-    /// Like [`pages`](Self::pages), but starts at the cursor `after`.
-    ///
-    /// # Errors
-    /// The broker cannot be reached or returned an error.
-    pub fn pages_after(
-        &self,
-        path: &str,
-        parameters: &[(&str, Option<&str>)],
-        list: &str,
-        limit: usize,
-        after: Option<&str>,
-    ) -> Result<Value> {
-        let mut entries = Vec::new();
-        let mut page = json!({ "next": after });
-        while entries.len() < limit {
-            let count = (limit - entries.len()).min(PAGE_MAX).to_string();
-            let paging = [("limit", Some(&*count)), ("after", page["next"].as_str())];
-            let version = page.get("version").cloned();
-            page = self.get(&with_query(path, &[parameters, &paging].concat()))?;
-            // Reports the version of the first page, so that `--if-version` also detects changes made between two
-            // pages.
-            if let Some(version) = version {
-                page["version"] = version;
-            }
-            entries.extend(page[list].as_array().into_iter().flatten().cloned());
-            if page["next"].is_null() {
-                break;
-            }
-        }
-        page[list] = entries.into();
-        Ok(page)
-    }
-
-    pub fn post(&self, path: &str) -> Result<Value> {
-        self.request("POST", path, None)
-    }
-
-    /// Sends a request for a path below `/api/v1/`. Returns null if the response is empty.
-    ///
-    /// # Errors
-    /// The broker cannot be reached or returned an error.
-    pub fn request(&self, method: &str, path: &str, body: Option<&Value>) -> Result<Value> {
-        let (_, answer) = self.fetch(method, path, body)?;
-        error_of(&answer).map_or(Ok(answer), Err)
-    }
-
-    /// Posts a change to a path below `/api/v1/`.
-    ///
-    /// # Errors
-    /// The change was refused, or its result is unknown.
-    pub fn change(&self, path: &str, body: &Value) -> Result<Value, ChangeError> {
-        let fetched = self.fetch("POST", path, Some(body));
-        let (status, answer) = fetched.map_err(ChangeError::Unconfirmed)?;
-        let code = status
-            .split_whitespace()
-            .nth(1)
-            .and_then(|it| it.parse().ok());
-        match (code, error_of(&answer)) {
-            (Some(200u16), None) => Ok(answer),
-            (Some(400..500 | 503 | 507), Some(error)) => Err(ChangeError::Refused(error)),
-            (_, error) => Err(ChangeError::Unconfirmed(
-                error.unwrap_or_else(|| Error::new(status)),
-            )),
-        }
-    }
-
-    /// Deletes the resource at `path` below `/api/v1/`. Returns whether it existed.
-    ///
-    /// # Errors
-    /// The broker cannot be reached or returned an error.
-    pub fn delete(&self, path: &str) -> Result<bool> {
-        let (status, answer) = self.fetch("DELETE", path, None)?;
-        match error_of(&answer) {
-            Some(_) if status.contains(" 404") => Ok(false),
-            Some(error) => Err(error),
-            None => Ok(true),
-        }
-    }
-
     /// Sends a request. Returns the HTTP status line and the parsed JSON response, which may
     /// contain an error.
-    pub(super) fn fetch(
-        &self,
-        method: &str,
-        path: &str,
-        body: Option<&Value>,
-    ) -> Result<(String, Value)> {
+    fn fetch(&self, method: &str, path: &str, body: Option<&Value>) -> Result<(String, Value)> {
         let (status, answer) = self.send(method, path, body)?;
         let text = self.read_body(answer)?;
         if text.is_empty() && status.contains(" 2") {
@@ -250,7 +131,7 @@ impl ApiClient {
     ///
     /// # Errors
     /// The broker cannot be reached or returned an error.
-    pub fn stream(&self, method: &str, path: &str) -> Result<BodyReader> {
+    fn stream(&self, method: &str, path: &str) -> Result<BodyReader> {
         let (status, answer) = self.send(method, path, None)?;
         if !status.contains(" 200") {
             let mut text = String::new();
@@ -267,7 +148,7 @@ impl ApiClient {
     ///
     /// # Errors
     /// The broker cannot be reached or returned an error.
-    pub fn events(&self, path: &str) -> Result<impl Iterator<Item = Result<Value>>> {
+    fn events(&self, path: &str) -> Result<impl Iterator<Item = Result<Value>>> {
         let answer = self.stream("GET", path)?;
         let mut name = String::new();
         let liveness = &answer.get_ref().liveness;
@@ -369,36 +250,7 @@ impl ApiClient {
 }
 
 /// Returns the error in a response, if there is one.
-pub(super) fn error_of(answer: &Value) -> Option<Error> {
+fn error_of(answer: &Value) -> Option<Error> {
     let response = dunlin_api::Error::deserialize(answer).ok()?;
     Some(Error::new(response.error))
-}
-
-/// Adds query parameters to a URL path, except those without a value.
-pub fn with_query(path: &str, parameters: &[(&str, Option<&str>)]) -> String {
-    let given = parameters.iter();
-    let given = given.filter_map(|(name, value)| Some(format!("{name}={}", encode((*value)?))));
-    match given.collect::<Vec<_>>().join("&") {
-        query if query.is_empty() => path.into(),
-        query => format!("{path}?{query}"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn query_parameters_are_encoded() {
-        let parameters = [
-            ("filter", Some("a/#")),
-            ("limit", None),
-            ("client", Some("x")),
-        ];
-        assert_eq!(
-            with_query("topics", &parameters),
-            "topics?filter=a%2F%23&client=x"
-        );
-        assert_eq!(with_query("topics", &[("limit", None)]), "topics");
-    }
 }

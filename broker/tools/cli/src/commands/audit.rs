@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use dunlin_api::audit::{AuditEntry, AuditPage};
+use dunlin_api::audit::{AuditEntry, AuditPage, LIST};
 use dunlin_text::timestamps::format_utc;
-use serde_json::Value;
 
-use super::api_client::{ApiClient, with_query};
-use super::output::{cell, missing_nodes, name_cell, parse, print, show, topic_cell};
+use super::api_client::ApiClient;
+use super::api_client::calls::Answer;
+use super::output::{cell, missing_nodes, name_cell, print, topic_cell};
 use super::table::{Column, format_items};
 use crate::arguments::AuditOptions;
 use crate::error::Result;
@@ -35,7 +35,7 @@ pub fn audit(options: &AuditOptions) -> Result<()> {
         return export(&client, options);
     }
     let answer = fetch(&client, options, options.limit, options.before.as_deref())?;
-    show(&options.api, &answer, describe)
+    answer.show(&options.api, describe)
 }
 
 fn export(client: &ApiClient, options: &AuditOptions) -> Result<()> {
@@ -43,9 +43,9 @@ fn export(client: &ApiClient, options: &AuditOptions) -> Result<()> {
     let mut missing = BTreeSet::new();
     loop {
         let answer = fetch(client, options, EXPORT_PAGE_SIZE, before.as_deref())?;
-        let page: AuditPage = parse(&answer)?;
+        let page = answer.parse()?;
         // Print the entries as received, including unknown fields.
-        for entry in answer["entries"].as_array().into_iter().flatten() {
+        for entry in answer.json["entries"].as_array().into_iter().flatten() {
             print(&format!("{entry}\n"))?;
         }
         missing.extend(page.missing);
@@ -65,21 +65,18 @@ fn fetch(
     options: &AuditOptions,
     limit: u16,
     before: Option<&str>,
-) -> Result<Value> {
-    let limit = limit.to_string();
-    let since = options.since.map(|at| at.to_string());
-    let until = options.until.map(|at| at.to_string());
-    let parameters = [
-        ("limit", Some(limit.as_str())),
-        ("before", before),
-        ("since", since.as_deref()),
-        ("until", until.as_deref()),
-        ("caller", options.caller.as_deref()),
-        ("tenant", options.tenant.as_deref()),
-        ("kind", options.kind.as_deref()),
-        ("search", options.search.as_deref()),
-    ];
-    client.get(&with_query("audit", &parameters))
+) -> Result<Answer<AuditPage>> {
+    let request = LIST
+        .request()
+        .with("limit", limit)
+        .with_optional("before", before)
+        .with_optional("since", options.since)
+        .with_optional("until", options.until)
+        .with_optional("caller", options.caller.as_ref())
+        .with_optional("tenant", options.tenant.as_ref())
+        .with_optional("kind", options.kind.as_ref())
+        .with_optional("search", options.search.as_ref());
+    client.ask(request)
 }
 
 fn describe(page: AuditPage) -> String {

@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Instant, SystemTime};
 
+use dunlin_api::operations::BACKUP;
 use dunlin_backup::{
     ACCESS_ENTRY, BANS_ENTRY, CHUNK_BYTES, Encoder, Entry, FileError, Manifest, SavedStore, chunks,
     complete_interrupted_restore, verify,
@@ -72,7 +73,7 @@ pub fn backup(options: &BackupOptions) -> Result<()> {
 }
 
 fn download(api: &ApiOptions, output: &mut dyn Write) -> Result<Manifest> {
-    let input = ApiClient::new(api)?.stream("POST", "backup")?;
+    let input = ApiClient::new(api)?.download(BACKUP)?;
     let mut bar = ProgressBar::new("Saving");
     match verify(input, output, &mut |done, total| bar.set(done, total)) {
         Ok((manifest, _)) => Ok(manifest),

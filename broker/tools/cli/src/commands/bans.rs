@@ -1,12 +1,10 @@
 //! `dunlin bans`: lists, sets and lifts bans.
 
-use dunlin_api::bans::{Ban, BanSet, Bans, Request, Told};
-use dunlin_text::percent::encode;
+use dunlin_api::bans::{ADD, Ban, BanSet, Bans, LIFT, LIST, Request, Told};
 use dunlin_text::timestamps::format_utc;
-use serde_json::json;
 
-use super::api_client::ApiClient;
-use super::output::{cell, missing_nodes, name_cell, node_names, show};
+use super::api_client::calls::call_and_show;
+use super::output::{cell, missing_nodes, name_cell, node_names};
 use super::table::{Column, format_items};
 use crate::arguments::{BanTarget, BansCommand};
 use crate::error::Result;
@@ -27,7 +25,7 @@ const COLUMNS: [Column<Ban>; 5] = [
 /// The broker cannot be reached or returned an error.
 pub fn bans(command: BansCommand) -> Result<()> {
     match command {
-        BansCommand::List(api) => show(&api, &ApiClient::new(&api)?.get("bans")?, describe_list),
+        BansCommand::List(api) => call_and_show(&api, LIST, describe_list),
         BansCommand::Add {
             target: BanTarget { kind, value },
             seconds,
@@ -40,16 +38,14 @@ pub fn bans(command: BansCommand) -> Result<()> {
                 seconds,
                 reason,
             };
-            let answer = ApiClient::new(&api)?.request("POST", "bans", Some(&json!(request)))?;
-            show(&api, &answer, describe_added)
+            call_and_show(&api, ADD.request().body(&request), describe_added)
         }
         BansCommand::Delete {
             target: BanTarget { kind, value },
             api,
         } => {
-            let path = format!("bans/{kind}/{}", encode(&value));
-            let answer = ApiClient::new(&api)?.request("DELETE", &path, None)?;
-            show(&api, &answer, |Told { missing, warnings }| {
+            let request = LIFT.at(&kind).at(&value);
+            call_and_show(&api, request, |Told { missing, warnings }| {
                 format!(
                     "Unbanned {kind} {}.\n{}{}",
                     cell(value),

@@ -2,17 +2,17 @@
 
 use std::time::SystemTime;
 
-use dunlin_api::bridges::{Bridge, Bridges, Skipped};
+use dunlin_api::bridges::{Bridge, Bridges, LIST, PURGE, RECONNECT, SKIP, Skipped};
 use dunlin_text::display::format_bytes;
-use dunlin_text::percent::encode;
 use dunlin_text::timestamps::{format_utc, unix_millis};
 use serde_json::json;
 
 use crate::arguments::{ApiOptions, Confirmation};
 use crate::commands::api_client::ApiClient;
+use crate::commands::api_client::calls::call_and_show;
 use crate::commands::operator;
-use crate::commands::output::{age, cell, missing_nodes, node_cell, print, show};
-use crate::commands::table::{Column, format_items};
+use crate::commands::output::{age, cell, missing_nodes, node_cell, print};
+use crate::commands::table::{Column, format_fields, format_items};
 use crate::error::Result;
 
 /// Columns of `dunlin bridges`.
@@ -44,23 +44,20 @@ pub fn bridges(
 ) -> Result<()> {
     if let Some(name) = purge {
         confirmation.ask(&format!("Delete all queued messages of {}?", cell(name)))?;
-        return operator::purge(options, &format!("bridges/{}/purge", encode(name)));
+        return operator::purge(options, PURGE.at(name));
     }
-    let api = ApiClient::new(options)?;
     if let Some(name) = skip {
-        let answer = api.post(&format!("bridges/{}/skip", encode(name)))?;
-        return show(options, &answer, describe_skip);
+        return call_and_show(options, SKIP.at(name), describe_skip);
     }
     if let Some(name) = reconnect {
-        let path = format!("bridges/{}/reconnect", encode(name));
-        api.post(&path)?;
+        ApiClient::new(options)?.ask(RECONNECT.at(name))?;
         return print(&if options.json {
             format!("{}\n", json!({ "reconnecting": name }))
         } else {
             format!("Reconnecting to {name} ...\n")
         });
     }
-    show(options, &api.get("bridges")?, describe)
+    call_and_show(options, LIST, describe)
 }
 
 fn describe(Bridges { bridges, missing }: Bridges) -> String {
@@ -83,17 +80,15 @@ fn describe_skip(answer: Skipped) -> String {
         return "Still searching for the blocking message. The log will name it when it is skipped.\n".into();
     }
     let message = answer.skipped.unwrap_or_default();
-    let mut out = format!(
-        "Skipped one message.\nTopic:     {}\n",
-        cell(&message.topic)
-    );
+    let mut fields = vec![("Topic:", cell(&message.topic))];
     if let Some(id) = message.id {
-        out += &format!("ID:        {id}\n");
+        fields.push(("ID:", id));
     }
     if let Some(at) = message.accepted_at {
-        out += &format!("Accepted:  {} UTC\n", format_utc(at));
+        fields.push(("Accepted:", format!("{} UTC", format_utc(at))));
     }
-    out += &format!("Error:     {}\n", cell(&message.reason));
+    fields.push(("Error:", cell(&message.reason)));
+    let out = format!("Skipped one message.\n{}", format_fields(&[&fields]));
     out + &match answer.dead_letter_topic {
         None => "The message is dropped, because there is no dead_letter_topic.\n".to_owned(),
         Some(topic) => format!("The message is published on {}.\n", cell(topic)),

@@ -7,16 +7,18 @@ use std::fs;
 use std::path::Path;
 use std::time::SystemTime;
 
-use dunlin_api::cluster::Nodes;
+use dunlin_api::ApiRequest;
+use dunlin_api::cluster::{NODES, STATUS};
+use dunlin_api::operations::{CONFIG, STATS};
 use dunlin_process::version;
 use dunlin_text::timestamps::{format_utc, unix_millis};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use self::allowlist::{ROUTES, STATS_FIELDS, allowed_fields, allowed_settings};
+use self::allowlist::{STATS_FIELDS, allowed_fields, allowed_settings, requests};
 use crate::arguments::ApiOptions;
-use crate::commands::api_client::{ApiClient, with_query};
-use crate::commands::output::{missing_nodes, parse, print};
+use crate::commands::api_client::ApiClient;
+use crate::commands::output::{missing_nodes, parse, print, print_and_continue};
 use crate::error::{Context, Result};
 
 /// Content of the file.
@@ -50,7 +52,7 @@ pub fn bug_report(options: &ApiOptions, file: &Path) -> Result<()> {
     let collected = report.collect(options);
     let text = serde_json::to_string_pretty(&report)? + "\n";
     if file == Path::new("-") {
-        print(&text)?;
+        print_and_continue(&text)?;
         return collected.context("the report is incomplete");
     }
     let name = file.display().to_string();
@@ -72,14 +74,14 @@ pub fn bug_report(options: &ApiOptions, file: &Path) -> Result<()> {
 impl Report {
     fn collect(&mut self, options: &ApiOptions) -> Result<()> {
         let api = ApiClient::new_ignoring_invalid_config(options)?;
-        let nodes: Nodes = parse(&api.get("nodes")?)?;
+        let nodes = api.call(NODES)?;
         self.missing = nodes.missing;
-        for (path, fields) in ROUTES {
-            if *path == "cluster" && nodes.cluster.is_none() {
+        for (request, fields) in requests() {
+            if request.contract.is(STATUS) && nodes.cluster.is_none() {
                 continue;
             }
-            if let Some(answer) = self.get(&api, path)? {
-                let route = path.split('?').next().unwrap_or(path);
+            let route = request.contract.path;
+            if let Some(answer) = self.get(&api, request)? {
                 self.api
                     .insert(route.into(), allowed_fields(answer, fields));
             }
@@ -88,16 +90,16 @@ impl Report {
             if self.missing.contains(&node.name) {
                 continue;
             }
-            let path = with_query("stats", &[("node", Some(&node.name))]);
-            if let Some(answer) = self.get(&api, &path)? {
+            let request = STATS.request().with("node", &node.name);
+            if let Some(answer) = self.get(&api, request)? {
                 self.stats
                     .insert(node.name.clone(), allowed_fields(answer, STATS_FIELDS));
             }
             if node.failover_instance == Some(true) {
                 continue;
             }
-            let path = with_query("config", &[("node", Some(&node.name))]);
-            if let Some(answer) = self.get(&api, &path)? {
+            let request = CONFIG.request().with("node", &node.name);
+            if let Some(answer) = self.get(&api, request)? {
                 self.settings
                     .insert(node.name, allowed_settings(parse(&answer)?));
             }
@@ -106,12 +108,13 @@ impl Report {
     }
 
     /// Returns a successful response. Only records an error response, because other routes may still work.
-    fn get(&mut self, api: &ApiClient, path: &str) -> Result<Option<Value>> {
-        let (status, answer) = api.fetch("GET", path, None)?;
+    fn get<R>(&mut self, api: &ApiClient, request: ApiRequest<(), R>) -> Result<Option<Value>> {
+        let target = request.target().to_owned();
+        let (status, answer) = api.attempt(request)?;
         if status.contains(" 200") {
-            return Ok(Some(answer));
+            return Ok(Some(answer.json));
         }
-        self.failed.insert(path.into(), status.trim_end().into());
+        self.failed.insert(target, status.trim_end().into());
         Ok(None)
     }
 }

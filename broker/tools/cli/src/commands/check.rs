@@ -19,7 +19,7 @@ use dunlin_process::node_identity::is_clustered;
 
 use crate::arguments::ServeOptions;
 use crate::commands::api_lookup::installed_config;
-use crate::commands::output::print;
+use crate::commands::output::{print, print_and_continue};
 use crate::commands::owner::become_owner;
 use crate::error::{Context, Result, bail};
 
@@ -40,13 +40,13 @@ fn check_configuration(options: ServeOptions) -> Result<()> {
     let mut request = options.into_request(std::env::vars_os());
     if let Some(path) = installed_config().filter(|_| has_no_options(&request)) {
         request.source = ConfigSource::Toml(path.clone());
-        print(&format!(
+        print_and_continue(&format!(
             "Checking {}, which the installed service uses.\n",
             path.display()
         ))?;
         run_like_service(&path, &request)?;
     } else {
-        print(&heading(&request.source))?;
+        print_and_continue(&heading(&request.source))?;
     }
     if let Some(directory) = awaited::first_empty_directory()? {
         dunlin_config::load_without_file_checks(&request)?;

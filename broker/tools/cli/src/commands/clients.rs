@@ -3,14 +3,13 @@
 use std::iter;
 use std::time::SystemTime;
 
-use dunlin_api::clients::{Client, ClientDetails, Clients};
-use dunlin_text::percent::encode;
+use dunlin_api::clients::{Client, Clients, LIST, SHOW};
 use dunlin_text::timestamps::{format_utc, unix_millis};
 use serde_json::Value;
 
 use super::api_client::ApiClient;
-use super::output::{age, cell, name_cell, node_cell, parse, print, rate_cell, show, topic_cell};
-use super::table::{Column, format_items, format_table};
+use super::output::{age, cell, name_cell, node_cell, print, rate_cell, topic_cell};
+use super::table::{Column, format_fields, format_items, format_table};
 use crate::arguments::{ApiOptions, ClientColumn, ClientFilter};
 use crate::error::Result;
 
@@ -38,15 +37,15 @@ pub fn list(options: &ApiOptions, filter: &ClientFilter) -> Result<()> {
     let order = if is_ascending { "asc" } else { "desc" };
     let state = filter.state.as_deref();
     let state = state.map(|state| if state == "offline" { "away" } else { state });
-    let parameters = [
-        ("search", filter.search.as_deref()),
-        ("state", state),
-        ("node", filter.node.as_deref()),
-        ("sort", Some(sort)),
-        ("order", Some(order)),
-    ];
-    let answer = ApiClient::new(options)?.pages("clients", &parameters, "clients", filter.limit)?;
-    show(options, &answer, describe_list)
+    let request = LIST
+        .request()
+        .with_optional("search", filter.search.as_ref())
+        .with_optional("state", state)
+        .with_optional("node", filter.node.as_ref())
+        .with("sort", sort)
+        .with("order", order);
+    let answer = ApiClient::new(options)?.pages(&request, "clients", filter.limit)?;
+    answer.show(options, describe_list)
 }
 
 fn describe_list(answer: Clients) -> String {
@@ -67,16 +66,16 @@ fn describe_list(answer: Clients) -> String {
 /// # Errors
 /// The broker cannot be reached or returned an error.
 pub fn details(options: &ApiOptions, client_id: &str) -> Result<()> {
-    let client = ApiClient::new(options)?.get(&format!("clients/{}", encode(client_id)))?;
+    let client = ApiClient::new(options)?.ask(SHOW.at(client_id))?;
     if options.json {
-        return print(&format!("{client}\n"));
+        return print(&format!("{}\n", client.json));
     }
     let now = unix_millis(SystemTime::now());
-    let line = |name: &str, text: String| format!("{name:<27}{text}\n");
-    let mut out = String::new();
+    let line = |name: &str, text: String| (name.to_owned(), text);
+    let mut fields = Vec::new();
     // All simple fields are listed, including those of later releases.
-    for (name, value) in client.as_object().into_iter().flatten() {
-        out += &match (name.as_str(), value) {
+    for (name, value) in client.json.as_object().into_iter().flatten() {
+        let field = match (name.as_str(), value) {
             // The field `state` contains the same information as `connected`.
             ("connected", _) | (_, Value::Null | Value::Array(_) | Value::Object(_)) => continue,
             ("since_at", at) => line("since", format_time_and_age(at.as_u64(), now)),
@@ -92,11 +91,13 @@ pub fn details(options: &ApiOptions, client_id: &str) -> Result<()> {
             }
             (name, value) => line(&name.replace('_', " "), cell(value)),
         };
+        fields.push(field);
     }
-    let details: ClientDetails = parse(&client)?;
+    let details = client.parse()?;
     if let Some(will) = details.session.will {
-        out += &line("will", cell(will.topic));
+        fields.push(line("will", cell(will.topic)));
     }
+    let mut out = format_fields(&[&fields]);
     let filters = iter::zip(details.subscriptions, details.subscription_details);
     let filters = Vec::from_iter(filters.map(|(filter, it)| [topic_cell(filter), cell(it.qos)]));
     if !filters.is_empty() {

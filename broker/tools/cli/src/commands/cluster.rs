@@ -6,17 +6,18 @@ mod remove;
 
 use std::time::SystemTime;
 
-use dunlin_api::cluster::{Cluster, Member, Token};
+use dunlin_api::cluster::{
+    CREATE_TOKEN, Cluster, Member, ROTATE_CA, SET_VOTERS, STATUS, TRANSFER_LEADER, Token,
+};
 use dunlin_cluster_runtime::{Recovery, init, recover};
 use dunlin_config::{Config, ConfigSource};
 use dunlin_text::display::{node_label, split_instance_name};
-use dunlin_text::percent::encode;
 use dunlin_text::timestamps::unix_seconds;
 
 use crate::arguments::{ClusterCommand, ServeOptions};
 use crate::commands::api_client::ApiClient;
 use crate::commands::api_lookup::installed_config;
-use crate::commands::output::{cell, parse, print, show};
+use crate::commands::output::{cell, print};
 use crate::commands::owner::become_owner;
 use crate::commands::table::{Column, format_items};
 use crate::error::{Result, bail};
@@ -76,12 +77,12 @@ pub fn cluster(command: ClusterCommand) -> Result<()> {
             recover(&config, &start, &recovery)?
         }
         ClusterCommand::Status(api) => {
-            let status = ApiClient::new_ignoring_invalid_config(&api)?.get("cluster")?;
-            return show(&api, &status, describe);
+            let status = ApiClient::new_ignoring_invalid_config(&api)?.ask(STATUS)?;
+            return status.show(&api, describe);
         }
         ClusterCommand::Token { token_options, api } => {
-            let path = format!("cluster/token?nodes={}", token_options.nodes);
-            let Token { token } = parse(&ApiClient::new(&api)?.post(&path)?)?;
+            let request = CREATE_TOKEN.request().with("nodes", token_options.nodes);
+            let Token { token } = ApiClient::new(&api)?.call(request)?;
             token + "\n"
         }
         ClusterCommand::Remove {
@@ -103,11 +104,11 @@ pub fn cluster(command: ClusterCommand) -> Result<()> {
             promote::promote(&ApiClient::new(&api)?, &node, yes)?
         }
         ClusterCommand::TransferLeader(api) => {
-            ApiClient::new(&api)?.post("cluster/transfer-leader")?;
+            ApiClient::new(&api)?.ask(TRANSFER_LEADER)?;
             "Requested a new leader. `dunlin cluster status` shows the result.\n".into()
         }
         ClusterCommand::RotateCa { overlap, api } => {
-            ApiClient::new(&api)?.post(&format!("cluster/rotate-ca/{}", encode(&overlap)))?;
+            ApiClient::new(&api)?.ask(ROTATE_CA.at(&overlap))?;
             format!(
                 "All nodes get certificates from a new authority, offline nodes after they return. \
                  The old authority remains trusted for {overlap}. Nodes that return later must \
@@ -119,7 +120,7 @@ pub fn cluster(command: ClusterCommand) -> Result<()> {
             if ![1, 3, 5].contains(&count) {
                 bail!("voters must be 1, 3 or 5");
             }
-            ApiClient::new(&api)?.post(&format!("cluster/voters/{count}"))?;
+            ApiClient::new(&api)?.ask(SET_VOTERS.at(count))?;
             format!(
                 "Number of voters set to {count}. The cluster adds or removes voters one at a time, as far as it \
                  has enough nodes. `dunlin cluster status` shows the result.\n"

@@ -1,11 +1,11 @@
 //! `dunlin drops`: lists refused logins and refused or dropped messages.
 
-use dunlin_api::messages::Drops;
+use dunlin_api::messages::{DROPS, Drops};
 
 use crate::arguments::{ApiOptions, DropFilter};
-use crate::commands::api_client::{ApiClient, with_query};
+use crate::commands::api_client::calls::call_and_show;
 use crate::commands::live::time_of_day;
-use crate::commands::output::{cell, missing_nodes, name_cell, node_cell, show, topic_cell};
+use crate::commands::output::{cell, missing_nodes, name_cell, node_cell, topic_cell};
 use crate::commands::table::format_table;
 use crate::error::Result;
 
@@ -14,14 +14,13 @@ use crate::error::Result;
 /// # Errors
 /// The broker cannot be reached or returned an error.
 pub fn drops(options: &ApiOptions, filter: &DropFilter) -> Result<()> {
-    let parameters = [
-        ("client", filter.client.as_deref()),
-        ("reason", filter.reason.as_deref()),
-        ("node", filter.node.as_deref()),
-        ("limit", filter.limit.as_deref()),
-    ];
-    let answer = ApiClient::new(options)?.get(&with_query("drops", &parameters))?;
-    show(options, &answer, |answer| describe(answer, filter))
+    let request = DROPS
+        .request()
+        .with_optional("client", filter.client.as_ref())
+        .with_optional("reason", filter.reason.as_ref())
+        .with_optional("node", filter.node.as_ref())
+        .with_optional("limit", filter.limit.as_ref());
+    call_and_show(options, request, |answer| describe(answer, filter))
 }
 
 fn describe(answer: Drops, filter: &DropFilter) -> String {

@@ -2,13 +2,13 @@
 
 use std::time::SystemTime;
 
-use dunlin_api::history::{Alarm, Alarms, History};
+use dunlin_api::history::{ALARMS, Alarm, Alarms, History, SHOW};
 use dunlin_text::timestamps::{format_utc, unix_millis};
 
 use crate::arguments::ApiOptions;
-use crate::commands::api_client::{ApiClient, with_query};
+use crate::commands::api_client::calls::call_and_show;
 use crate::commands::output::{
-    cell, describe_delay_above_measurable_range, missing_nodes, node_cell, node_names, show,
+    cell, describe_delay_above_measurable_range, missing_nodes, node_cell, node_names,
 };
 use crate::commands::table::format_table;
 use crate::error::Result;
@@ -18,13 +18,11 @@ use crate::error::Result;
 /// # Errors
 /// The broker cannot be reached or returned an error.
 pub fn alarms(options: &ApiOptions, is_active_only: bool, limit: u16) -> Result<()> {
-    let limit = limit.to_string();
-    let parameters = [
-        ("state", is_active_only.then_some("active")),
-        ("limit", Some(limit.as_str())),
-    ];
-    let answer = ApiClient::new(options)?.get(&with_query("alarms", &parameters))?;
-    show(options, &answer, describe_alarms)
+    let request = ALARMS
+        .request()
+        .with_optional("state", is_active_only.then_some("active"))
+        .with("limit", limit);
+    call_and_show(options, request, describe_alarms)
 }
 
 fn describe_alarms(answer: Alarms) -> String {
@@ -72,8 +70,8 @@ fn describe_alarms(answer: Alarms) -> String {
 /// # Errors
 /// The broker cannot be reached or returned an error.
 pub fn history(options: &ApiOptions, range: &str) -> Result<()> {
-    let answer = ApiClient::new(options)?.get(&with_query("history", &[("range", Some(range))]))?;
-    show(options, &answer, describe_history)
+    let request = SHOW.request().with("range", range);
+    call_and_show(options, request, describe_history)
 }
 
 fn describe_history(answer: History) -> String {

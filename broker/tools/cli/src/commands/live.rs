@@ -1,13 +1,16 @@
 //! `dunlin explain` and `trace`: live views and diagnostics of a running broker.
 
-use dunlin_api::explain::Explanation;
-use dunlin_api::messages::{Packet, Payload, TraceEvent};
+use dunlin_api::ApiRequest;
+use dunlin_api::explain::{EXPLAIN, Explanation};
+use dunlin_api::messages::{Packet, Payload, TRACE, TraceEvent};
+use dunlin_api::operation::Events;
 use dunlin_text::printable::printable;
 use serde::de::DeserializeOwned;
 
 use crate::arguments::{ApiOptions, ExplainQuestion, TraceTarget};
-use crate::commands::api_client::{ApiClient, with_query};
-use crate::commands::output::{cell, missing_nodes, print, show};
+use crate::commands::api_client::ApiClient;
+use crate::commands::api_client::calls::call_and_show;
+use crate::commands::output::{cell, missing_nodes, print};
 use crate::error::{Result, bail};
 
 /// Runs `dunlin explain`. Prints one line per check, and the lines of the ACL file around a rule
@@ -22,15 +25,14 @@ pub fn explain(options: &ApiOptions, question: &ExplainQuestion) -> Result<()> {
     } else {
         "publish"
     };
-    let parameters = [
-        ("client", Some(client)),
-        ("topic", Some(topic)),
-        ("action", Some(action)),
-        ("user", question.user.as_deref()),
-        ("listener", question.listener.as_deref()),
-    ];
-    let answer = ApiClient::new(options)?.get(&with_query("explain", &parameters))?;
-    show(options, &answer, describe_explanation)
+    let request = EXPLAIN
+        .request()
+        .with("client", client)
+        .with("topic", topic)
+        .with("action", action)
+        .with_optional("user", question.user.as_ref())
+        .with_optional("listener", question.listener.as_ref());
+    call_and_show(options, request, describe_explanation)
 }
 
 fn describe_explanation(answer: Explanation) -> String {
@@ -63,13 +65,13 @@ fn describe_explanation(answer: Explanation) -> String {
 /// # Errors
 /// The broker cannot be reached or returned an error.
 pub fn trace(options: &ApiOptions, target: &TraceTarget) -> Result<()> {
-    let parameters = [
-        ("client", target.client.as_deref()),
-        ("topic", target.topic.as_deref()),
-        ("payloads", target.payloads.then_some("true")),
-    ];
-    let (api, path) = (ApiClient::new(options)?, with_query("trace", &parameters));
-    follow(&api, &path, options.json, |event| match event {
+    let request = TRACE
+        .request()
+        .with_optional("client", target.client.as_ref())
+        .with_optional("topic", target.topic.as_ref())
+        .with_flag("payloads", target.payloads);
+    let api = ApiClient::new(options)?;
+    follow(&api, &request, options.json, |event| match event {
         TraceEvent::Packet(packet) => print(&describe_packet(*packet)),
         TraceEvent::Missed { packets } => {
             print(&format!("{packets} packets skipped, output too slow\n"))
@@ -97,11 +99,11 @@ fn describe_packet(packet: Packet) -> String {
 /// the stream ends.
 pub(super) fn follow<E: DeserializeOwned>(
     api: &ApiClient,
-    path: &str,
+    request: &ApiRequest<(), Events<E>>,
     json: bool,
     mut handle: impl FnMut(E) -> Result<()>,
 ) -> Result<()> {
-    for event in api.events(path)? {
+    for event in api.subscribe(request)? {
         let event = event?;
         if json {
             print(&format!("{event}\n"))?;

@@ -5,18 +5,17 @@ pub mod access;
 
 use std::time::{Duration, Instant};
 
-use dunlin_api::clients::Purged;
-use dunlin_api::cluster::{Node, Nodes};
-use dunlin_api::messages::RetainedMessages;
-use dunlin_text::percent::encode;
+use dunlin_api::ApiRequest;
+use dunlin_api::clients::{DISCONNECT, PURGE, Purged};
+use dunlin_api::cluster::{DRAIN, NODES, Node, Nodes, RESUME};
+use dunlin_api::messages::{DELETE_RETAINED, LIST_RETAINED, RetainedMessages};
 use serde_json::json;
 
 use crate::arguments::{ApiOptions, Confirmation, OperatorCommand};
-use crate::commands::api_client::{ApiClient, with_query};
+use crate::commands::api_client::ApiClient;
+use crate::commands::api_client::calls::call_and_show;
 use crate::commands::clients;
-use crate::commands::output::{
-    cell, count, node_cell, node_state_cell, parse, print, show, topic_cell,
-};
+use crate::commands::output::{cell, count, node_cell, node_state_cell, print, show, topic_cell};
 use crate::commands::reload::reload;
 use crate::commands::table::{Column, format_items, format_table};
 use crate::error::Result;
@@ -66,7 +65,7 @@ pub fn run(command: &OperatorCommand) -> Result<()> {
             api,
         } => {
             confirmation.ask(&format!("Delete all queued messages of {}?", cell(id)))?;
-            purge(api, &with_query("client/purge", &[("id", Some(id))]))
+            purge(api, PURGE.request().with("id", id))
         }
         OperatorCommand::Retained {
             filter,
@@ -96,8 +95,7 @@ pub fn dashboard(options: &ApiOptions) -> Result<()> {
 /// # Errors
 /// The broker cannot be reached or returned an error.
 fn status(options: &ApiOptions) -> Result<()> {
-    let answer = ApiClient::new(options)?.get("nodes")?;
-    show(options, &answer, node_table)
+    call_and_show(options, NODES, node_table)
 }
 
 fn node_table(answer: Nodes) -> String {
@@ -133,9 +131,7 @@ fn ready(options: &ApiOptions, wait: Duration) -> Result<()> {
 /// # Errors
 /// The broker cannot be reached or returned an error.
 fn disconnect(options: &ApiOptions, client_id: &str, session: bool) -> Result<()> {
-    let path = format!("clients/{}", encode(client_id));
-    let path = with_query(&path, &[("session", session.then_some("true"))]);
-    ApiClient::new(options)?.request("DELETE", &path, None)?;
+    ApiClient::new(options)?.ask(DISCONNECT.at(client_id).with_flag("session", session))?;
     print(&if session {
         format!("{client_id}: disconnected and session deleted.\n")
     } else {
@@ -143,13 +139,12 @@ fn disconnect(options: &ApiOptions, client_id: &str, session: bool) -> Result<()
     })
 }
 
-/// Empties a queue with a request to this path of the API.
+/// Empties a queue with this request.
 ///
 /// # Errors
 /// The broker cannot be reached or returned an error.
-pub fn purge(options: &ApiOptions, path: &str) -> Result<()> {
-    let answer = ApiClient::new(options)?.post(path)?;
-    show(options, &answer, |Purged { purged, .. }| {
+pub fn purge(options: &ApiOptions, request: ApiRequest<(), Purged>) -> Result<()> {
+    call_and_show(options, request, |Purged { purged, .. }| {
         format!("{purged} queued messages deleted.\n")
     })
 }
@@ -165,9 +160,10 @@ fn list_or_delete_retained_messages(
     confirmation: Confirmation,
 ) -> Result<()> {
     let api = ApiClient::new(options)?;
-    let answer = api.pages("retained", &[("filter", filter)], "retained", usize::MAX)?;
+    let request = LIST_RETAINED.request().with_optional("filter", filter);
+    let answer = api.pages(&request, "retained", usize::MAX)?;
     if delete {
-        let messages = parse::<RetainedMessages>(&answer)?.retained;
+        let messages = answer.parse()?.retained;
         if !messages.is_empty() {
             confirmation.ask(&format!(
                 "Delete {}?",
@@ -177,12 +173,12 @@ fn list_or_delete_retained_messages(
         let mut deleted = 0;
         for message in messages {
             // The retained message may have expired or been deleted by another client.
-            let was_deleted = api.delete(&format!("retained/{}", encode(&message.topic)))?;
+            let was_deleted = api.delete(DELETE_RETAINED.at(&message.topic))?;
             deleted += u32::from(was_deleted);
         }
         return print(&format!("{deleted} retained messages deleted.\n"));
     }
-    let answer = json!({ "retained": answer["retained"] });
+    let answer = json!({ "retained": answer.json["retained"] });
     show(options, &answer, |answer: RetainedMessages| {
         let rows = answer.retained.into_iter();
         let rows = rows.map(|it| [topic_cell(it.topic), cell(it.bytes), cell(it.qos)]);
@@ -196,8 +192,8 @@ fn list_or_delete_retained_messages(
 /// # Errors
 /// The broker cannot be reached or returned an error.
 fn drain(options: &ApiOptions, node: &str, resume: bool) -> Result<()> {
-    let what = if resume { "resume" } else { "drain" };
-    ApiClient::new(options)?.post(&format!("nodes/{}/{what}", encode(node)))?;
+    let operation = if resume { RESUME } else { DRAIN };
+    ApiClient::new(options)?.ask(operation.at(node))?;
     print(&if resume {
         format!("{node} accepts clients again.\n")
     } else {

@@ -25,7 +25,15 @@ pub const TOPIC_WIDTH: usize = 120;
 /// # Errors
 /// The text cannot be written.
 pub fn print(text: &str) -> Result<()> {
-    write(text.as_bytes())
+    write_or_exit(text.as_bytes())
+}
+
+/// Like [`print`], but a closed pipe only discards the text. For commands that may still fail or have work left.
+///
+/// # Errors
+/// The text cannot be written.
+pub fn print_and_continue(text: &str) -> Result<()> {
+    write(text.as_bytes()).map(drop)
 }
 
 /// Prints any bytes like [`print`], with a line break unless they end with one.
@@ -36,15 +44,22 @@ pub fn print_line(mut line: Vec<u8>) -> Result<()> {
     if !line.ends_with(b"\n") {
         line.push(b'\n');
     }
-    write(&line)
+    write_or_exit(&line)
 }
 
-fn write(bytes: &[u8]) -> Result<()> {
+fn write_or_exit(bytes: &[u8]) -> Result<()> {
+    if !write(bytes)? {
+        std::process::exit(0);
+    }
+    Ok(())
+}
+
+/// Returns false if the reader of the output, such as `head`, has closed the pipe.
+fn write(bytes: &[u8]) -> Result<bool> {
     let mut out = io::stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
-        // The reader of the output, such as `head`, has closed the pipe.
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
-        written => written.context("standard output"),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
+        written => written.map(|()| true).context("standard output"),
     }
 }
 
@@ -66,9 +81,9 @@ pub fn show<T: DeserializeOwned>(
     describe: impl FnOnce(T) -> String,
 ) -> Result<()> {
     if options.json {
-        return print(&format!("{answer}\n"));
+        return print_and_continue(&format!("{answer}\n"));
     }
-    print(&describe(parse(answer)?))
+    print_and_continue(&describe(parse(answer)?))
 }
 
 /// Formats a text or a number for a table, and `None` as `-`.

@@ -5,6 +5,7 @@ use std::io::{BufRead, Read};
 use dunlin_auth::{PasswordFileChange, delete_user, set_password};
 
 use crate::arguments::PasswdOptions;
+use crate::commands::output::print;
 use crate::error::{Context, Result, bail, format_err};
 
 /// Maximum length of a password in CONNECT, in bytes.
@@ -29,9 +30,9 @@ pub fn passwd(options: &PasswdOptions) -> Result<()> {
     };
     let shown = file.display();
     match edit? {
-        PasswordFileChange::Added => println!("{shown}: user {user} added"),
-        PasswordFileChange::Replaced => println!("{shown}: password of {user} changed"),
-        PasswordFileChange::Deleted => println!("{shown}: user {user} deleted"),
+        PasswordFileChange::Added => print(&format!("{shown}: user {user} added\n"))?,
+        PasswordFileChange::Replaced => print(&format!("{shown}: password of {user} changed\n"))?,
+        PasswordFileChange::Deleted => print(&format!("{shown}: user {user} deleted\n"))?,
         PasswordFileChange::Absent => bail!("{shown}: user {user} not found"),
     }
     Ok(())

@@ -9,9 +9,12 @@ mod package;
 mod pod;
 mod shadows;
 
+use std::fmt::Display;
+
 use dunlin_plugin_loader::plugins;
 
 use super::output;
+use super::table::format_table;
 use crate::arguments::PluginCommand;
 use crate::error::{Error, Result};
 
@@ -28,7 +31,10 @@ pub fn plugin(command: &PluginCommand) -> Result<()> {
             options,
         } => deploy::roll_back(name, *confirmation, options),
         PluginCommand::Shadows(options) => shadows::shadows(options),
-        PluginCommand::List => output::print(&plugins::tool::list()?),
+        PluginCommand::List => output::print(&format_table(
+            ["PATH", "CLASS", "PURPOSE"],
+            &plugins::tool::list()?,
+        )),
         PluginCommand::New {
             kind,
             directory,
@@ -49,15 +55,29 @@ pub fn plugin(command: &PluginCommand) -> Result<()> {
             }
             Ok(())
         }
-        PluginCommand::Check { file } => plugins::tool::check(file).map_err(Error::new),
+        PluginCommand::Check { file } => run_check(|print| plugins::tool::check(file, print)),
         PluginCommand::Test {
             file,
             cases,
             config,
             settings,
-        } => plugins::tool::test(file, cases, config.as_deref(), settings.as_deref())
-            .map_err(Error::new),
+        } => run_check(|print| {
+            plugins::tool::test(file, cases, config.as_deref(), settings.as_deref(), print)
+        }),
         PluginCommand::Package(options) => package::package(options),
         PluginCommand::Pod { step } => pod::run(step),
     }
+}
+
+/// Runs a check to its end and prints its lines, so that its result doesn't depend on the reader of the output.
+fn run_check<E: Display>(
+    check: impl FnOnce(&mut dyn FnMut(String)) -> Result<(), E>,
+) -> Result<()> {
+    let mut printed = Ok(());
+    let checked = check(&mut |line| {
+        if printed.is_ok() {
+            printed = output::print_and_continue(&format!("{line}\n"));
+        }
+    });
+    checked.map_err(Error::new).and(printed)
 }

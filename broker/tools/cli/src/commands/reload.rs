@@ -1,9 +1,9 @@
 //! `dunlin reload`: reloads the configuration files of all nodes.
 
-use dunlin_api::operations::{NodeReloaded, Reloaded};
+use dunlin_api::operations::{CHECK_RELOAD, NodeReloaded, RELOAD, Reloaded};
 
-use super::api_client::{ApiClient, error_of};
-use super::output::{cell, missing_nodes, node_cell, show};
+use super::api_client::ApiClient;
+use super::output::{cell, missing_nodes, node_cell};
 use crate::arguments::ApiOptions;
 use crate::error::Result;
 
@@ -12,15 +12,15 @@ use crate::error::Result;
 /// # Errors
 /// The broker cannot be reached, or a node has refused its configuration.
 pub fn reload(options: &ApiOptions, dry_run: bool) -> Result<()> {
-    let path = if dry_run { "reload/check" } else { "reload" };
-    let (_, answer) = ApiClient::new(options)?.fetch("POST", path, None)?;
-    if answer.get("nodes").is_some() {
-        show(options, &answer, |reloaded: Reloaded| {
+    let operation = if dry_run { CHECK_RELOAD } else { RELOAD };
+    let (_, answer) = ApiClient::new(options)?.attempt(operation)?;
+    if answer.json.get("nodes").is_some() {
+        answer.show(options, |reloaded: Reloaded| {
             let nodes = reloaded.nodes.iter().map(|node| describe(node, dry_run));
             String::from_iter(nodes) + &missing_nodes("result", &reloaded.missing)
         })?;
     }
-    error_of(&answer).map_or(Ok(()), Err)
+    answer.unless_error().map(drop)
 }
 
 fn describe(node: &NodeReloaded, dry_run: bool) -> String {

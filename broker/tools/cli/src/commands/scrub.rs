@@ -6,14 +6,14 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use dunlin_api::cluster::{Cluster, Member};
-use dunlin_api::scrub::{NodeScrub, Scrubs};
+use dunlin_api::cluster::{self, Member};
+use dunlin_api::scrub::{NodeScrub, START, STATUS, Scrubs};
 use dunlin_text::display::format_bytes;
 use serde_json::json;
 
 use crate::arguments::ApiOptions;
-use crate::commands::api_client::{ApiClient, with_query};
-use crate::commands::output::{cell, count, node_cell, node_names, parse, show};
+use crate::commands::api_client::ApiClient;
+use crate::commands::output::{cell, count, node_cell, node_names, show};
 use crate::error::{Result, bail};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -27,9 +27,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Damage remains, some files were not checked, or the broker cannot be reached.
 pub fn scrub_running_broker(options: &ApiOptions, node: Option<&str>) -> Result<()> {
     let client = ApiClient::new(options)?;
-    let path = with_query("store/scrub", &[("node", node)]);
-    let started: Scrubs = parse(&client.post(&path)?)?;
-    let mut scrubs = wait_for_results(&client, &path, &started)?;
+    let started = client.call(START.request().with_optional("node", node))?;
+    let mut scrubs = wait_for_results(&client, node, &started)?;
     // A node that has missed the request only has the results of an earlier scrub.
     scrubs
         .nodes
@@ -39,7 +38,7 @@ pub fn scrub_running_broker(options: &ApiOptions, node: Option<&str>) -> Result<
     scrubs.missing.dedup();
     let mut members = Vec::new();
     if !scrubs.missing.is_empty() {
-        members = parse::<Cluster>(&client.get("cluster")?)?.nodes;
+        members = client.call(cluster::STATUS)?.nodes;
     }
     report(
         options,
@@ -62,12 +61,12 @@ pub fn check_stopped_broker_directory(options: &ApiOptions, directory: &Path) ->
     report(options, &scrubs, &[], remedy)
 }
 
-fn wait_for_results(client: &ApiClient, path: &str, started: &Scrubs) -> Result<Scrubs> {
+fn wait_for_results(client: &ApiClient, node: Option<&str>, started: &Scrubs) -> Result<Scrubs> {
     let mut printed_at = Instant::now();
     let mut all_responded_at = Instant::now();
     loop {
         sleep(POLL_INTERVAL);
-        let scrubs: Scrubs = parse(&client.get(path)?)?;
+        let scrubs = client.call(STATUS.request().with_optional("node", node))?;
         let have_responded = scrubs
             .missing
             .iter()

@@ -1,11 +1,10 @@
 //! `dunlin sign-ins`: lists and ends the sign-ins of people.
 
-use dunlin_api::sign_in::{SignIn, SignIns, SignInsEnded};
-use dunlin_text::percent::encode;
+use dunlin_api::sign_in::{END, LIST, SignIn, SignIns, SignInsEnded};
 use dunlin_text::timestamps::format_utc;
 
-use super::api_client::ApiClient;
-use super::output::{cell, missing_nodes, name_cell, show};
+use super::api_client::calls::call_and_show;
+use super::output::{cell, missing_nodes, name_cell};
 use super::table::{Column, format_items};
 use crate::arguments::SignInsCommand;
 use crate::error::Result;
@@ -28,13 +27,9 @@ const COLUMNS: [Column<SignIn>; 5] = [
 /// The broker cannot be reached or returned an error.
 pub fn sign_ins(command: SignInsCommand) -> Result<()> {
     match command {
-        SignInsCommand::List(api) => {
-            show(&api, &ApiClient::new(&api)?.get("sign-ins")?, describe_list)
-        }
+        SignInsCommand::List(api) => call_and_show(&api, LIST, describe_list),
         SignInsCommand::Delete { name, api } => {
-            let path = format!("sign-ins/{}", encode(&name));
-            let answer = ApiClient::new(&api)?.request("DELETE", &path, None)?;
-            show(&api, &answer, |SignInsEnded { missing, .. }| {
+            call_and_show(&api, END.at(&name), |SignInsEnded { missing, .. }| {
                 format!(
                     "Signed out {}. To prevent a new sign-in, remove the person's access at the provider.\n{}",
                     cell(name),

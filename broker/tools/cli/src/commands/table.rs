@@ -1,5 +1,7 @@
 //! Formats tables for display.
 
+use std::array::from_fn;
+
 /// Title of a column, and the function that formats its cell for an item.
 pub type Column<T> = (&'static str, fn(&T) -> String);
 
@@ -13,33 +15,27 @@ pub fn format_items<T, const N: usize>(columns: [Column<T>; N], items: &[T]) -> 
 /// Formats a table with a line of titles and one line per row. Columns adapt to their contents.
 /// Columns with numbers are aligned to the right.
 pub fn format_table<const N: usize>(titles: [&str; N], rows: &[[String; N]]) -> String {
-    let width = |column: usize| {
-        let cells = rows.iter().map(|row| row[column].chars().count());
-        cells.fold(titles[column].len(), usize::max)
-    };
-    let widths: [usize; N] = std::array::from_fn(width);
-    let is_number = |text: &String| {
-        // A cell with ": " is not a number, but an error message that may begin with an IP address.
-        text == "-" || (text.starts_with(|c: char| c.is_ascii_digit()) && !text.contains(": "))
-    };
-    let is_numeric: [bool; N] = std::array::from_fn(|column| {
-        !rows.is_empty() && rows.iter().all(|row| is_number(&row[column]))
-    });
-    let line = |cells: [&str; N]| {
-        let cells = cells.iter().zip(widths).zip(is_numeric);
-        let padded = cells.map(|((cell, width), figures)| {
-            if figures {
-                format!("{cell:>width$}")
-            } else {
-                format!("{cell:<width$}")
-            }
-        });
-        let line = padded.collect::<Vec<_>>().join("  ");
-        format!("{}\n", line.trim_end())
-    };
-    let rows = rows.iter();
-    let rows = rows.map(|row| line(std::array::from_fn(|column| row[column].as_str())));
-    std::iter::once(line(titles)).chain(rows).collect()
+    let is_numeric =
+        from_fn(|column| !rows.is_empty() && rows.iter().all(|row| is_number(&row[column])));
+    let mut lines = vec![titles];
+    lines.extend(rows.iter().map(|row| row.each_ref().map(String::as_str)));
+    align(&lines, is_numeric)
+}
+
+/// Formats names with their values in two columns, with an empty line between the groups.
+pub fn format_fields<Name: AsRef<str>>(groups: &[&[(Name, String)]]) -> String {
+    let mut lines = Vec::new();
+    for group in groups.iter().filter(|group| !group.is_empty()) {
+        if !lines.is_empty() {
+            lines.push(["", ""]);
+        }
+        lines.extend(
+            group
+                .iter()
+                .map(|(name, value)| [name.as_ref(), value.as_str()]),
+        );
+    }
+    align(&lines, [false; 2])
 }
 
 /// Shortens a text to `maximum` characters by removing the middle. Client IDs can have up to 65,535
@@ -57,9 +53,58 @@ pub fn shorten(text: String, maximum: usize) -> String {
     start.chain(ELLIPSIS.chars()).chain(end).collect()
 }
 
+/// Pads each cell to the width of the longest one in its column.
+fn align<const N: usize>(lines: &[[&str; N]], is_right_aligned: [bool; N]) -> String {
+    let widths: [usize; N] = from_fn(|column| {
+        let cells = lines.iter().map(|line| line[column].chars().count());
+        cells.max().unwrap_or(0)
+    });
+    let mut text = String::new();
+    for line in lines {
+        let cells: [String; N] = from_fn(|column| {
+            // A width in `format!` is limited to 65,535, which a cell can exceed.
+            let cell = line[column];
+            let padding = " ".repeat(widths[column] - cell.chars().count());
+            if is_right_aligned[column] {
+                padding + cell
+            } else {
+                format!("{cell}{padding}")
+            }
+        });
+        text += cells.join("  ").trim_end();
+        text.push('\n');
+    }
+    text
+}
+
+/// Returns whether a cell is empty or begins with a number. Versions, IP addresses and error messages are text.
+fn is_number(cell: &str) -> bool {
+    let first_word = cell.split(' ').next().unwrap_or_default();
+    let is_text = first_word.matches('.').count() > 1 || cell.contains(": ");
+    cell == "-" || (cell.starts_with(|c: char| c.is_ascii_digit()) && !is_text)
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{format_table, shorten};
+    use super::*;
+
+    #[test]
+    fn versions_and_addresses_begin_below_their_titles() {
+        let rows = [
+            ["10.0.0.1:7883", "0.4.0"],
+            ["10.0.100.200:7883", "0.5.0 (9dcd25d81515)"],
+        ];
+        let rows = rows.map(|row| row.map(str::to_owned));
+        let expected = "ADDRESS            VERSION\n10.0.0.1:7883      0.4.0\n10.0.100.200:7883  0.5.0 (9dcd25d81515)\n";
+        assert_eq!(format_table(["ADDRESS", "VERSION"], &rows), expected);
+    }
+
+    #[test]
+    fn a_long_cell_widens_its_column_in_all_groups() {
+        let long = "x".repeat(70_000);
+        let text = format_fields(&[&[("a", "1".into())], &[(long.as_str(), "2".into())]]);
+        assert_eq!(text, format!("a{} 1\n\n{long}  2\n", " ".repeat(70_000)));
+    }
 
     #[test]
     fn long_texts_are_shortened_in_the_middle() {

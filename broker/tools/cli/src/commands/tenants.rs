@@ -1,11 +1,11 @@
 //! `dunlin tenants`: lists tenants, or deletes the data of one.
 
-use dunlin_api::tenants::{Tenant, TenantDeleted, Tenants};
+use dunlin_api::tenants::{DELETE, LIST, Tenant, TenantDeleted, Tenants};
 use dunlin_text::display::format_bytes;
-use dunlin_text::percent::encode;
 
 use super::api_client::ApiClient;
-use super::output::{cell, count, missing_nodes, show};
+use super::api_client::calls::call_and_show;
+use super::output::{cell, count, missing_nodes};
 use super::table::{Column, format_items};
 use crate::arguments::{ApiOptions, Confirmation, TenantsCommand};
 use crate::error::{Result, bail};
@@ -43,8 +43,7 @@ pub fn tenants(command: &TenantsCommand) -> Result<()> {
 }
 
 fn list(api: &ApiOptions) -> Result<()> {
-    let answer = ApiClient::new(api)?.get("tenants")?;
-    show(api, &answer, |all: Tenants| {
+    call_and_show(api, LIST, |all: Tenants| {
         format_items(COLUMNS, &all.tenants) + &missing_nodes("response", &all.missing)
     })
 }
@@ -58,8 +57,8 @@ fn delete(name: &str, confirmation: &Confirmation, api: &ApiOptions) -> Result<(
         "Delete all users, sessions and messages of the tenant {} on all nodes?",
         cell(name)
     ))?;
-    let answer = client.request("DELETE", &format!("tenants/{}", encode(name)), None)?;
-    show(api, &answer, |deleted| describe(&cell(name), &deleted))
+    let answer = client.ask(DELETE.at(name))?;
+    answer.show(api, |deleted| describe(&cell(name), &deleted))
 }
 
 fn describe(name: &str, deleted: &TenantDeleted) -> String {

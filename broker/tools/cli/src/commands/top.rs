@@ -2,14 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use dunlin_api::cluster::{Node, Nodes};
-use dunlin_api::overview::{BrokerEvent, BusyClient, Sample, Summary};
+use dunlin_api::cluster::{NODES, Node, Nodes};
+use dunlin_api::overview::{BrokerEvent, BusyClient, EVENTS, Sample, Summary};
 
 use super::api_client::ApiClient;
 use super::live::follow;
 use super::output::{
-    cell, describe_delay_above_measurable_range, node_cell, node_state_cell, parse, print,
-    rate_cell,
+    cell, describe_delay_above_measurable_range, node_cell, node_state_cell, print, rate_cell,
 };
 use super::screen::{Screen, wrap};
 use super::table::{format_table, shorten};
@@ -35,12 +34,12 @@ pub fn top(options: &ApiOptions) -> Result<()> {
     let screen = if options.json { None } else { Screen::open() };
     let (mut overview, mut nodes) = (Summary::default(), Nodes::default());
     let mut next_request = Instant::now();
-    follow(&api, "events", options.json, |event| {
+    follow(&api, &EVENTS.request(), options.json, |event| {
         match (event, &screen) {
             (BrokerEvent::Overview(latest), _) => overview = *latest,
             (BrokerEvent::Figures(figures), Some(screen)) => {
                 if Instant::now() >= next_request {
-                    nodes = parse(&api.get("nodes")?)?;
+                    nodes = api.call(NODES)?;
                     next_request = Instant::now() + NODES_INTERVAL;
                 }
                 screen.show(&format_page(&figures, &nodes, &overview))?;
@@ -165,6 +164,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::commands::output::parse;
 
     #[test]
     fn the_last_latency_bucket_has_no_upper_bound() {

@@ -4,12 +4,13 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use dunlin_api::messages::{Payload, Sparkplug, SparkplugMetric};
-use dunlin_api::topics::{Topic, TopicEvent, TopicValues, Topics};
+use dunlin_api::topics::{LIST, TREE, Topic, TopicEvent, TopicValues, Topics, VALUES, WATCH};
 use dunlin_text::display::format_thousands;
 
-use super::api_client::{ApiClient, with_query};
+use super::api_client::ApiClient;
+use super::api_client::calls::call_and_show;
 use super::live::{follow, format_payload_on_one_line, time_of_day};
-use super::output::{cell, missing_nodes, name_cell, print, show, topic_cell};
+use super::output::{cell, missing_nodes, name_cell, print, topic_cell};
 use super::screen::Screen;
 use super::table::{Column, format_items, format_table, shorten};
 use crate::arguments::{ApiOptions, TopicListOptions};
@@ -41,19 +42,17 @@ pub fn topics(options: &ApiOptions, filter: Option<&str>, list: &TopicListOption
     if *list == TopicListOptions::default() {
         return watch(&api, filter, options.json);
     }
-    let route = match list.tree {
-        Some(_) => "topics/tree",
-        None => "topics/list",
+    let request = match &list.tree {
+        Some(prefix) => TREE.request().with("prefix", prefix),
+        None => LIST
+            .request()
+            .with_optional("filter", filter)
+            .with_optional("search", list.search.as_ref()),
     };
-    let parameters = [
-        ("filter", filter),
-        ("search", list.search.as_deref()),
-        ("prefix", list.tree.as_deref()),
-        ("sort", list.sort.as_deref()),
-    ];
+    let request = request.with_optional("sort", list.sort.as_ref());
     let limit = list.limit.map_or(DEFAULT_LIMIT, |limit| limit as usize);
-    let answer = api.pages(route, &parameters, "topics", limit)?;
-    show(options, &answer, |answer: Topics| {
+    let answer = api.pages(&request, "topics", limit)?;
+    answer.show(options, |answer: Topics| {
         format_list(&answer)
             + &incompleteness_notes(answer.history_enabled, answer.history_full, &answer.missing)
     })
@@ -64,12 +63,7 @@ pub fn topics(options: &ApiOptions, filter: Option<&str>, list: &TopicListOption
 /// # Errors
 /// The broker cannot be reached or returned an error.
 pub fn topic(options: &ApiOptions, name: &str) -> Result<()> {
-    let path = with_query("topics/values", &[("topic", Some(name))]);
-    show(
-        options,
-        &ApiClient::new(options)?.get(&path)?,
-        format_values,
-    )
+    call_and_show(options, VALUES.request().with("topic", name), format_values)
 }
 
 fn format_values(answer: TopicValues) -> String {
@@ -125,13 +119,13 @@ fn format_metrics(sparkplug: &Sparkplug) -> String {
 /// of each topic that has new ones.
 fn watch(api: &ApiClient, filter: Option<&str>, json: bool) -> Result<()> {
     const TITLES: [&str; 3] = ["TOPIC", "MESSAGES", "LATEST"];
-    let path = with_query("topics", &[("filter", filter)]);
+    let request = WATCH.request().with_optional("filter", filter);
     let screen = if json { None } else { Screen::open() };
     if let Some(screen) = &screen {
         screen.show(&format_table(TITLES, &[]))?;
     }
     let mut known: BTreeMap<String, (u64, String)> = BTreeMap::new();
-    follow(api, &path, json, |TopicEvent::Topics(messages)| {
+    follow(api, &request, json, |TopicEvent::Topics(messages)| {
         let messages = messages.into_iter().map(|it| (cell(&it.topic), it));
         let Some(screen) = &screen else {
             let sorted = messages.collect::<BTreeMap<_, _>>().into_iter();

@@ -9,20 +9,19 @@ mod problems;
 mod secrets;
 mod sheet;
 
-use dunlin_api::access::{NewPassword, NewUser, User, UserDeleted, Users};
+use dunlin_api::ApiRequest;
+use dunlin_api::access::{
+    CREATE_USER, DELETE_USER, NewPassword, NewUser, SET_PASSWORD, STATUS, USERS, User, Users,
+};
 use dunlin_auth::generate_password;
-use dunlin_text::percent::encode;
 use dunlin_text::printable::printable;
-use serde_json::{Value, json};
 
 use self::parts::{for_each_part, table_piece};
 use self::secrets::SecretOutput;
 pub use self::sheet::parse_users;
 use crate::arguments::{ListOptions, PasswordOptions, UsersCommand};
 use crate::commands::api_client::ApiClient;
-use crate::commands::operator::access::{
-    describe_change, footer, report, send, url_path_for_access_change,
-};
+use crate::commands::operator::access::{describe_change, footer, if_version, report};
 use crate::commands::output::{cell, name_cell, parse, print};
 use crate::commands::passwd::{prompt_for_password, read_password};
 use crate::commands::table::format_table;
@@ -37,18 +36,19 @@ pub fn users(command: &UsersCommand) -> Result<()> {
         UsersCommand::List(options) => list(options),
         UsersCommand::Add(options) => {
             let done = format!("User {} created", printable(&options.name));
-            set_password(options, "users", &done, |secret| {
-                json!(NewUser {
+            set_password(options, &done, |secret| {
+                CREATE_USER.request().body(&NewUser {
                     name: options.name.clone(),
                     password: secret.password,
-                    password_hash: secret.password_hash
+                    password_hash: secret.password_hash,
                 })
             })
         }
         UsersCommand::Passwd(options) => {
-            let path = format!("users/{}", encode(&options.name));
             let done = format!("Password of {} changed", printable(&options.name));
-            set_password(options, &path, &done, |secret| json!(secret))
+            set_password(options, &done, |secret| {
+                SET_PASSWORD.at(&options.name).body(&secret)
+            })
         }
         UsersCommand::Import(options) => import::import(options),
         UsersCommand::Export(options) => export::export(options),
@@ -61,16 +61,16 @@ pub fn users(command: &UsersCommand) -> Result<()> {
                 "Delete user {} with its sessions and their queued messages?",
                 printable(name)
             ))?;
-            let path = format!("users/{}", encode(name));
-            let answer = send(change, "DELETE", &path, false, None)?;
-            let rules = match parse::<UserDeleted>(&answer)?.deleted_rules.len() {
+            let request = if_version(change, DELETE_USER.at(name));
+            let answer = ApiClient::new(&change.api)?.ask(request)?;
+            let rules = match answer.parse()?.deleted_rules.len() {
                 0 => String::new(),
                 1 => " with its rule".into(),
                 count => format!(" with its {count} rules"),
             };
             report(
                 change,
-                answer,
+                answer.json,
                 &format!("User {} deleted{rules}", printable(name)),
             )
         }
@@ -78,30 +78,30 @@ pub fn users(command: &UsersCommand) -> Result<()> {
 }
 
 /// Reads or generates a password, and posts the `body` with it to `path`.
-fn set_password(
+fn set_password<R>(
     options: &PasswordOptions,
-    path: &str,
     done: &str,
-    body: impl Fn(NewPassword) -> Value,
+    request: impl Fn(NewPassword) -> ApiRequest<(), R>,
 ) -> Result<()> {
     let change = &options.change;
     if !options.generation.generate {
-        let body = body(credentials(options)?);
-        return report(change, send(change, "POST", path, false, Some(body))?, done);
+        let request = if_version(change, request(credentials(options)?));
+        let answer = ApiClient::new(&change.api)?.ask(request)?;
+        return report(change, answer.json, done);
     }
     let output = SecretOutput::new(options.generation.secrets_file.as_deref())?;
     let api = ApiClient::new(&change.api)?;
     // This request detects a wrong address or token before the generated password is written.
-    api.get("access")?;
+    api.ask(STATUS)?;
     let generated = generate_password()?;
-    let body = body(NewPassword {
+    let request = request(NewPassword {
         password: None,
         password_hash: Some(generated.hash.into()),
     });
-    let commit = || api.change(&url_path_for_access_change(change, path, None), &body);
+    let commit = || api.change(if_version(change, request));
     let answer =
         output.save_passwords_then_apply_change(&format!("{}\n", generated.password), commit)?;
-    output.report(&describe_change(change, answer, done)?)
+    output.report(&describe_change(change, answer.json, done)?)
 }
 
 fn credentials(options: &PasswordOptions) -> Result<NewPassword> {
@@ -125,10 +125,12 @@ fn credentials(options: &PasswordOptions) -> Result<NewPassword> {
 /// Prints the users while it fetches them.
 fn list(options: &ListOptions) -> Result<()> {
     let api = ApiClient::new(&options.api)?;
-    let search = [("search", options.search.as_deref())];
+    let request = USERS
+        .request()
+        .with_optional("search", options.search.as_ref());
     for_each_part(
         options.limit as usize,
-        |after, size| api.pages_after("users", &search, "users", size, after),
+        |after, size| Ok(api.pages_after(&request, "users", size, after)?.json),
         |part| {
             if options.api.json {
                 return print(&part.json());

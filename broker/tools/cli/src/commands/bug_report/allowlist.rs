@@ -4,48 +4,69 @@
 //! payload, the URL of a webhook can contain a key, and some devices send a token as their user name.
 
 use dunlin_api::operations::Configuration;
+use dunlin_api::{
+    ApiRequest, bridges, cluster, feeds, history, messages, operations, overview, scrub, settings,
+    tenants,
+};
 use dunlin_config::reference;
 use dunlin_config::schema::tree::Origin;
 use serde_json::{Map, Value, json};
 
-/// Routes in a report, each with the names of its allowed texts, lists and objects, at any depth.
-pub const ROUTES: &[(&str, &str)] = &[
-    (
-        "nodes",
-        "nodes name state status role version commit unready_reason copy round_trips waiting_for node cluster leader missing",
-    ),
-    (
-        "cluster",
-        "nodes name status role version replicas outdated_replicas node problems kind unavailable_stores owner replica moving to",
-    ),
-    ("overview", "version attention kind missing"),
-    ("alarms?limit=200", "alarms kind nodes missing"),
-    (
-        "history?range=1h",
-        "in out clients p50_ms p99_ms outages node missing",
-    ),
-    ("drops?limit=200", "drops reason node missing"),
-    ("listeners", "listeners node protocol missing"),
-    (
-        "bridges",
-        "bridges name node kind state when_full fallbacks out in blocking_message partitions missing",
-    ),
-    (
-        "plugins",
-        "plugins name node class version sha256 breaker faults missing",
-    ),
-    (
-        "queues",
-        "queues name node state partitions workers definition max_age max_bytes when_full ack_timeout retry_delay missing",
-    ),
-    (
-        "streams",
-        "streams name node state partitions readers definition max_age max_bytes missing",
-    ),
-    ("tenants", "tenants name missing"),
-    ("store/scrub", "nodes node running last damaged missing"),
-    ("settings/status", "nodes node state"),
-];
+/// Returns the requests of a report, each with the names of its allowed texts, lists and objects, at any depth.
+pub fn requests() -> Vec<(ApiRequest<(), Value>, &'static str)> {
+    vec![
+        (
+            cluster::NODES.request().untyped(),
+            "nodes name state status role version commit unready_reason copy round_trips waiting_for node cluster leader missing",
+        ),
+        (
+            cluster::STATUS.request().untyped(),
+            "nodes name status role version replicas outdated_replicas node problems kind unavailable_stores owner replica moving to",
+        ),
+        (
+            overview::SHOW.request().untyped(),
+            "version attention kind missing",
+        ),
+        (
+            history::ALARMS.request().with("limit", 200).untyped(),
+            "alarms kind nodes missing",
+        ),
+        (
+            history::SHOW.request().with("range", "1h").untyped(),
+            "in out clients p50_ms p99_ms outages node missing",
+        ),
+        (
+            messages::DROPS.request().with("limit", 200).untyped(),
+            "drops reason node missing",
+        ),
+        (
+            operations::LISTENERS.request().untyped(),
+            "listeners node protocol missing",
+        ),
+        (
+            bridges::LIST.request().untyped(),
+            "bridges name node kind state when_full fallbacks out in blocking_message partitions missing",
+        ),
+        (
+            operations::PLUGINS.request().untyped(),
+            "plugins name node class version sha256 breaker faults missing",
+        ),
+        (
+            feeds::QUEUES.request().untyped(),
+            "queues name node state partitions workers definition max_age max_bytes when_full ack_timeout retry_delay missing",
+        ),
+        (
+            feeds::STREAMS.request().untyped(),
+            "streams name node state partitions readers definition max_age max_bytes missing",
+        ),
+        (tenants::LIST.request().untyped(), "tenants name missing"),
+        (
+            scrub::STATUS.request().untyped(),
+            "nodes node running last damaged missing",
+        ),
+        (settings::STATUS.request().untyped(), "nodes node state"),
+    ]
+}
 
 /// Allowed objects of the route `stats`, which is requested for each node.
 pub const STATS_FIELDS: &str = "gauges counters";

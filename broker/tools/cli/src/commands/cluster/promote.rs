@@ -1,11 +1,9 @@
 //! `dunlin cluster promote`: serves the sessions of a lost node from an outdated replica.
 
-use dunlin_api::cluster::{Cluster, OutdatedReplica};
-use dunlin_text::percent::encode;
+use dunlin_api::cluster::{OutdatedReplica, PROMOTE, STATUS};
 use dunlin_text::timestamps::format_utc;
 
 use crate::commands::api_client::ApiClient;
-use crate::commands::output::parse;
 use crate::error::{Result, bail};
 
 /// Promotes the best outdated replica of a node's sessions, or only describes this unless `is_confirmed` is set. Returns
@@ -14,7 +12,7 @@ use crate::error::{Result, bail};
 /// # Errors
 /// The sessions need no promotion or have no outdated replica, or the broker returned an error.
 pub fn promote(api: &ApiClient, name: &str, is_confirmed: bool) -> Result<String> {
-    let status: Cluster = parse(&api.get("cluster")?)?;
+    let status = api.call(STATUS)?;
     let mut stores = status.unavailable_stores.iter();
     let Some(store) = stores.find(|store| store.owner == name) else {
         bail!(
@@ -40,7 +38,7 @@ pub fn promote(api: &ApiClient, name: &str, is_confirmed: bool) -> Result<String
              returns afterwards, it discards these changes too. Start {name} instead if you can, or add --yes to continue.\n"
         ));
     }
-    api.post(&format!("cluster/promote/{}", encode(name)))?;
+    api.ask(PROMOTE.at(name))?;
     Ok(format!(
         "{holder} takes over the {sessions} persistent sessions of {name}.\n{loss}\n"
     ))

@@ -2,11 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use dunlin_api::cluster::{Node, Nodes, Shed};
-use dunlin_text::percent::encode;
+use dunlin_api::cluster::{NODES, Node, Nodes, SHED, Shed};
 
 use crate::commands::api_client::ApiClient;
-use crate::commands::output::parse;
 use crate::error::Result;
 
 /// The command stops waiting for sessions to move to their clients' nodes when it has seen no progress for this long.
@@ -64,14 +62,13 @@ fn clients_to_keep(clients: &[usize]) -> Option<usize> {
 
 /// Returns the nodes that accept clients.
 fn ready_nodes(api: &ApiClient) -> Result<Vec<Node>> {
-    let Nodes { mut nodes, .. } = parse(&api.get("nodes")?)?;
+    let Nodes { mut nodes, .. } = api.call(NODES)?;
     nodes.retain(|node| node.state == "ready" && node.failover_instance != Some(true));
     Ok(nodes)
 }
 
 fn redirect_clients(api: &ApiClient, node: &Node, count: usize) -> Result<usize> {
-    let Shed { clients } =
-        parse(&api.post(&format!("nodes/{}/shed/{count}", encode(&node.name)))?)?;
+    let Shed { clients } = api.call(SHED.at(&node.name).at(count))?;
     Ok(clients)
 }
 

@@ -4,11 +4,10 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use dunlin_api::cluster::{Cluster, Member};
-use dunlin_text::percent::encode;
+use dunlin_api::cluster::{CANCEL_REMOVAL, Cluster, Member, REMOVE, STATUS};
 
 use crate::commands::api_client::ApiClient;
-use crate::commands::output::parse;
+use crate::commands::output::print_and_continue;
 use crate::error::{Result, bail, format_err};
 
 /// Timeout for the remaining nodes to agree on new voters.
@@ -34,7 +33,7 @@ pub fn remove(
     for name in nodes {
         let Some(node) = wait_until_removable(api, name, with_sessions, timeout)? else {
             if if_member {
-                println!("{name} is not a member");
+                print_and_continue(&format!("{name} is not a member\n"))?;
                 timeout = REPLICATION_TIMEOUT;
                 continue;
             }
@@ -43,12 +42,11 @@ pub fn remove(
         // Sessions of a removed node may move to the next node in `nodes`, whose removal must then wait until they are
         // replicated again.
         timeout = REPLICATION_TIMEOUT;
-        let path = format!("cluster/remove/{}", encode(name));
         let is_starting = is_starting(api)?;
         if can_copy_data_before_removal(&node) {
-            copy_and_remove(api, &path, &node.id, with_sessions)?;
+            copy_and_remove(api, name, &node.id, with_sessions)?;
         } else {
-            api.post(&path)?;
+            api.ask(REMOVE.at(name))?;
             if node.copy.is_some() {
                 eprintln!(
                     "The data of {name} has one copy less until the remaining nodes have copied it"
@@ -60,10 +58,10 @@ pub fn remove(
         if !is_starting {
             wait_for_voters(api)?;
         }
-        println!(
+        print_and_continue(&format!(
             "{name} was removed from the cluster; it can join again with an empty data directory\n\
-             Any sessions that it has left move to the other nodes in the background."
-        );
+             Any sessions that it has left move to the other nodes in the background.\n"
+        ))?;
     }
     Ok(())
 }
@@ -74,8 +72,8 @@ pub fn remove(
 /// A node is not leaving, or the broker returned another error.
 pub fn cancel(api: &ApiClient, nodes: &[String]) -> Result<()> {
     for name in nodes {
-        api.post(&format!("cluster/cancel-removal/{}", encode(name)))?;
-        println!("{name} stays in the cluster");
+        api.ask(CANCEL_REMOVAL.at(name))?;
+        print_and_continue(&format!("{name} stays in the cluster\n"))?;
     }
     Ok(())
 }
@@ -93,7 +91,7 @@ pub fn describe_progress(node: &Member) -> String {
 
 /// Returns whether the node that serves the API is still starting, because it waits for a replica of its store.
 fn is_starting(api: &ApiClient) -> Result<bool> {
-    let status: Cluster = parse(&api.get("cluster")?)?;
+    let status = api.call(STATUS)?;
     Ok(status
         .nodes
         .iter()
@@ -107,13 +105,13 @@ fn can_copy_data_before_removal(node: &Member) -> bool {
 }
 
 /// Begins the removal at `path`, and shows its progress until the node with this ID has left.
-fn copy_and_remove(api: &ApiClient, path: &str, id: &str, with_sessions: bool) -> Result<()> {
+fn copy_and_remove(api: &ApiClient, name: &str, id: &str, with_sessions: bool) -> Result<()> {
     let find = || -> Result<Option<Member>> {
-        let status: Cluster = parse(&api.get("cluster")?)?;
+        let status = api.call(STATUS)?;
         Ok(status.nodes.into_iter().find(|node| node.id == id))
     };
-    let when_copied = format!("{path}?background=true");
-    api.post(&when_copied)?;
+    let when_copied = REMOVE.at(name).with("background", true);
+    api.ask(when_copied.clone())?;
     let mut shown = Vec::new();
     while let Some(node) = find()? {
         if !node.leaving {
@@ -121,13 +119,13 @@ fn copy_and_remove(api: &ApiClient, path: &str, id: &str, with_sessions: bool) -
         }
         if node.removal_waits_for.is_empty() {
             // The request fails if the leader has just completed the removal.
-            if let Err(error) = api.post(&when_copied)
+            if let Err(error) = api.ask(when_copied.clone())
                 && find()?.is_some()
             {
                 return Err(error);
             }
         } else if with_sessions && node.status == "down" {
-            return api.post(path).map(drop);
+            return api.ask(REMOVE.at(name)).map(drop);
         } else if node.removal_waits_for == shown {
             sleep(POLL_INTERVAL);
         } else {
@@ -147,7 +145,7 @@ fn wait_until_removable(
 ) -> Result<Option<Member>> {
     let begin = Instant::now();
     loop {
-        let status: Cluster = parse(&api.get("cluster")?)?;
+        let status = api.call(STATUS)?;
         let mut nodes = status.nodes.iter();
         let Some(node) = nodes.find(|node| node.name == name || node.id == name) else {
             return Ok(None);
@@ -219,7 +217,7 @@ fn check_removal(status: &Cluster, node: &Member, with_sessions: bool) -> Result
 fn wait_for_voters(api: &ApiClient) -> Result<()> {
     let begin = Instant::now();
     loop {
-        let status: Cluster = parse(&api.get("cluster")?)?;
+        let status = api.call(STATUS)?;
         let voters = status.nodes.iter().filter(|node| node.role == "voter");
         if status.voters == voters.count() {
             return Ok(());
@@ -240,6 +238,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::commands::output::parse;
 
     fn check_first(status: &Value, with_sessions: bool) -> Result<()> {
         let status: Cluster = parse(status).expect("a status");

@@ -1,23 +1,27 @@
 //! Sends changes of the managed settings, and prints their results.
 
-use dunlin_api::settings::{NodeSettings, SettingsChanged, SettingsEdit, SettingsRollback};
-use serde_json::{Value, json};
+use dunlin_api::ApiRequest;
+use dunlin_api::settings::{
+    EDIT, NodeSettings, ROLL_BACK, SettingsChanged, SettingsEdit, SettingsRollback,
+};
 
 use super::slow_check::repeat_while_slow;
 use crate::arguments::{ApiOptions, Confirmation, SettingsOptions};
-use crate::commands::api_client::{ApiClient, with_query};
-use crate::commands::output::{cell, node_cell, parse, show};
+use crate::commands::api_client::ApiClient;
+use crate::commands::api_client::calls::Answer;
+use crate::commands::output::{cell, node_cell};
 use crate::error::{Result, bail};
+
+/// Edit or rollback, without its query parameters.
+type Change = ApiRequest<(), SettingsChanged>;
 
 /// Changes the managed settings.
 ///
 /// # Errors
 /// The change was refused, or a node cannot apply it.
 pub fn edit(client: &ApiClient, options: &SettingsOptions, edit: &SettingsEdit) -> Result<()> {
-    report(
-        options,
-        &send(client, "settings", options, None, &json!(edit))?,
-    )
+    let answer = send(client, &EDIT.request().body(edit), options, None)?;
+    report(options, &answer)
 }
 
 /// Applies a file. If that can delete messages or widen access, it needs `--yes`, or an answer on the terminal.
@@ -30,18 +34,18 @@ pub fn apply(
     edit: &SettingsEdit,
     confirmation: Confirmation,
 ) -> Result<()> {
-    let body = json!(edit);
+    let request = EDIT.request().body(edit);
     let mut options = options.clone();
     let mut confirm = confirmation.yes.then(|| "true".to_owned());
     if confirmation.should_prompt_user() && !options.dry_run {
-        let planned = plan(client, "settings", &options, &body)?;
+        let planned = plan(client, &request, &options)?;
         if planned.confirm.is_some() {
             confirmation.ask(&format!("{}Apply?", describe_changes(&planned)))?;
             options.if_version = Some(planned.version);
             confirm = planned.confirm;
         }
     }
-    let answer = send(client, "settings", &options, confirm.as_deref(), &body)?;
+    let answer = send(client, &request, &options, confirm.as_deref())?;
     report(&options, &answer)
 }
 
@@ -55,9 +59,9 @@ pub fn diff(client: &ApiClient, api: ApiOptions, edit: &SettingsEdit) -> Result<
         if_version: None,
         api,
     };
-    let answer = send(client, "settings", &options, None, &json!(edit))?;
+    let answer = send(client, &EDIT.request().body(edit), &options, None)?;
     report(&options, &answer)?;
-    Ok(!parse::<SettingsChanged>(&answer)?.changes.is_empty())
+    Ok(!answer.parse()?.changes.is_empty())
 }
 
 /// Returns to earlier settings. On a terminal, first shows the differences and asks. Without that question, only `force`
@@ -72,17 +76,16 @@ pub fn roll_back(
     confirmation: Confirmation,
     force: bool,
 ) -> Result<()> {
-    let path = "settings/rollback";
-    let body = json!(rollback);
+    let request = ROLL_BACK.request().body(rollback);
     let mut options = options.clone();
     let mut confirm = force.then(|| "true".to_owned());
     if confirmation.should_prompt_user() && !options.dry_run {
-        let planned = plan(client, path, &options, &body)?;
+        let planned = plan(client, &request, &options)?;
         confirmation.ask(&format!("{}Roll back?", describe_changes(&planned)))?;
         options.if_version = Some(planned.version);
         confirm = planned.confirm;
     }
-    let answer = send(client, path, &options, confirm.as_deref(), &body)?;
+    let answer = send(client, &request, &options, confirm.as_deref())?;
     report(&options, &answer)
 }
 
@@ -115,38 +118,32 @@ pub fn describe_nodes(nodes: &[NodeSettings]) -> String {
 /// Returns the result of a dry run.
 fn plan(
     client: &ApiClient,
-    path: &str,
+    request: &Change,
     options: &SettingsOptions,
-    body: &Value,
 ) -> Result<SettingsChanged> {
     let options = SettingsOptions {
         dry_run: true,
         ..options.clone()
     };
-    parse(&send(client, path, &options, None, body)?)
+    send(client, request, &options, None)?.parse()
 }
 
 fn send(
     client: &ApiClient,
-    path: &str,
+    request: &Change,
     options: &SettingsOptions,
     confirm: Option<&str>,
-    body: &Value,
-) -> Result<Value> {
-    let version = options.if_version.map(|version| version.to_string());
-    let path = with_query(
-        path,
-        &[
-            ("version", version.as_deref()),
-            ("dry_run", options.dry_run.then_some("true")),
-            ("confirm", confirm),
-        ],
-    );
-    repeat_while_slow(|| client.request("POST", &path, Some(body)))
+) -> Result<Answer<SettingsChanged>> {
+    let request = request
+        .clone()
+        .with_optional("version", options.if_version)
+        .with_flag("dry_run", options.dry_run)
+        .with_optional("confirm", confirm);
+    repeat_while_slow(|| client.ask(request.clone()))
 }
 
-fn report(options: &SettingsOptions, answer: &Value) -> Result<()> {
-    show(&options.api, answer, |mut changed: SettingsChanged| {
+fn report(options: &SettingsOptions, answer: &Answer<SettingsChanged>) -> Result<()> {
+    answer.show(&options.api, |mut changed: SettingsChanged| {
         // Without differences, the nodes report on the current settings, which this command has not applied.
         for node in &mut changed.nodes {
             if options.dry_run && node.state == "applied" {
@@ -167,7 +164,8 @@ fn report(options: &SettingsOptions, answer: &Value) -> Result<()> {
             describe_nodes(&changed.nodes)
         )
     })?;
-    if parse::<SettingsChanged>(answer)?
+    if answer
+        .parse()?
         .nodes
         .iter()
         .any(|node| node.error.is_some())

@@ -2,8 +2,10 @@
 
 use std::path::Path;
 
-use dunlin_api::operations::Configuration;
-use dunlin_api::settings::{Settings, SettingsObject, SettingsStatus, SettingsVersions};
+use dunlin_api::operations::CONFIG;
+use dunlin_api::settings::{
+    HISTORY, SHOW, STATUS, Settings, SettingsObject, SettingsStatus, SettingsVersions,
+};
 use dunlin_config::managed::{SettingKey, format_toml, format_value, parse_toml, parse_value};
 use dunlin_text::timestamps::format_utc;
 use serde_json::{Value, json};
@@ -11,20 +13,21 @@ use serde_json::{Value, json};
 use super::change::describe_nodes;
 use crate::arguments::ApiOptions;
 use crate::commands::api_client::ApiClient;
-use crate::commands::output::{cell, parse, print, show};
+use crate::commands::api_client::calls::call_and_show;
+use crate::commands::output::{cell, print, show};
 use crate::error::{Context, Result};
 
 /// Prints the value of a key, or the objects within it as a file for `dunlin config apply`.
 pub fn get(api: &ApiOptions, key: Option<&str>) -> Result<()> {
     let client = ApiClient::new(api)?;
-    let answer = client.get("settings")?;
-    let settings: Settings = parse(&answer)?;
+    let answer = client.ask(SHOW)?;
+    let settings = answer.parse()?;
     let Some(key) = key else {
         let mut text = describe_objects(&settings, &SettingKey::default())?;
         if let Some(lists) = settings.catalog_toml.filter(|lists| !lists.is_empty()) {
             text += &format!("\n{lists}");
         }
-        return show(api, &answer, |_: Value| text);
+        return answer.show(api, |_| text);
     };
     if matches!(key, "acl" | "queues" | "streams") {
         let text = settings.catalog_toml.with_context(|| {
@@ -70,8 +73,7 @@ pub fn get(api: &ApiOptions, key: Option<&str>) -> Result<()> {
 }
 
 pub fn history(api: &ApiOptions) -> Result<()> {
-    let answer = ApiClient::new(api)?.get("settings/history")?;
-    show(api, &answer, |SettingsVersions { versions }| {
+    call_and_show(api, HISTORY, |SettingsVersions { versions }| {
         if versions.is_empty() {
             return "The managed settings were never changed.\n".into();
         }
@@ -98,8 +100,7 @@ pub fn history(api: &ApiOptions) -> Result<()> {
 }
 
 pub fn status(api: &ApiOptions) -> Result<()> {
-    let answer = ApiClient::new(api)?.get("settings/status")?;
-    show(api, &answer, |SettingsStatus { nodes }| {
+    call_and_show(api, STATUS, |SettingsStatus { nodes }| {
         describe_nodes(&nodes)
     })
 }
@@ -112,7 +113,7 @@ fn find_entry<'l>(list: &'l Value, name: &str) -> Option<&'l Value> {
 
 /// Returns the default of a key, or the value of one that cannot be managed.
 fn unmanaged_value(client: &ApiClient, key: &SettingKey) -> Result<Value> {
-    let all = parse::<Configuration>(&client.get("config")?)?.settings;
+    let all = client.call(CONFIG)?.settings;
     let name = key.to_string();
     let found = all
         .iter()

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use dunlin_api::settings::{Upload, Uploaded};
+use dunlin_api::settings::{UPLOAD, Upload};
 use dunlin_catalog::objects::Objects;
 use dunlin_config::managed::{
     ManagedSettings, SettingKey, for_each_file, format_toml, parse_toml, parse_value,
@@ -14,10 +14,9 @@ use dunlin_config::managed::{
 use dunlin_config::schema::text_file::{read_secret_file, read_text_up_to};
 use dunlin_managed::uploads::MAX_UPLOAD_BYTES;
 use dunlin_os::file::STANDARD_INPUT;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::commands::api_client::ApiClient;
-use crate::commands::output::parse;
 use crate::error::{Context, Result, bail};
 
 /// Beginning of a path that names a file on the operator's machine.
@@ -104,8 +103,7 @@ pub fn upload(client: &ApiClient, file: &Path) -> Result<String> {
     let body = Upload {
         content_base64: BASE64_STANDARD.encode(content),
     };
-    let answer = client.request("POST", "settings/uploads", Some(&json!(body)))?;
-    Ok(parse::<Uploaded>(&answer)?.path)
+    Ok(client.call(UPLOAD.request().body(&body))?.path)
 }
 
 fn upload_local_files(

@@ -2,61 +2,58 @@
 
 use std::time::SystemTime;
 
-use dunlin_api::feeds::{Deleted, Partition, Queue, Summary};
+use dunlin_api::feeds::{Deleted, Partition, Summary};
+use dunlin_api::operation::Operation;
 use dunlin_text::display::{capitalize, format_bytes};
-use dunlin_text::percent::encode;
 use dunlin_text::timestamps::unix_millis;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::arguments::{Deletion, FeedTarget};
-use crate::commands::api_client::ApiClient;
-use crate::commands::output::{age, cell, count, node_cell, parse, show};
-use crate::commands::table::{Column, format_items};
+use crate::commands::api_client::calls::call_and_show;
+use crate::commands::output::{age, cell, count, node_cell};
+use crate::commands::table::{Column, format_fields, format_items};
 use crate::error::Result;
 
-/// Returns the path of a queue or stream in the API.
-pub fn path(kind: &str, target: &FeedTarget) -> String {
-    format!("{kind}s/{}", encode(&target.name))
-}
-
 /// Deletes a queue or stream.
-pub fn delete(kind: &str, deletion: &Deletion) -> Result<()> {
+pub fn delete(
+    kind: &str,
+    operation: Operation<(), Deleted>,
+    deletion: &Deletion,
+    fetch_message_count: fn(&FeedTarget) -> Result<String>,
+) -> Result<()> {
     let Deletion {
         target,
         confirmation,
     } = deletion;
     let name = &target.name;
     if confirmation.should_prompt_user() {
-        let contents = fetch_and_describe_message_count(kind, target)?;
+        let contents = fetch_message_count(target)?;
         confirmation.ask(&format!("{contents} Delete it with all messages?"))?;
     }
-    let answer = ApiClient::new(&target.api)?.request("DELETE", &path(kind, target), None)?;
-    show(&target.api, &answer, |Deleted { deleted, pending }| {
-        let kind = capitalize(kind);
-        if pending == Some(true) {
-            format!(
-                "{kind} {name} deleted. Its messages are removed as soon as their node or its failover instance is up.\n"
-            )
-        } else {
-            format!(
-                "{kind} {name} deleted with {}.\n",
-                count(deleted as usize, "message")
-            )
-        }
-    })
+    call_and_show(
+        &target.api,
+        operation.at(name),
+        |Deleted { deleted, pending }| {
+            let kind = capitalize(kind);
+            if pending == Some(true) {
+                format!(
+                    "{kind} {name} deleted. Its messages are removed as soon as their node or its failover instance is up.\n"
+                )
+            } else {
+                format!(
+                    "{kind} {name} deleted with {}.\n",
+                    count(deleted as usize, "message")
+                )
+            }
+        },
+    )
 }
 
-/// Returns a sentence with the number of messages in a queue or stream.
-pub fn fetch_and_describe_message_count(kind: &str, target: &FeedTarget) -> Result<String> {
-    // The API response for a stream also parses as a `Queue`, with no dead letters.
-    let found: Queue = parse(&ApiClient::new(&target.api)?.get(&path(kind, target))?)?;
-    let contents = describe_contents(&found.summary, found.dead_letters);
-    Ok(format!(
-        "{} {} has {contents}.",
-        capitalize(kind),
-        target.name
-    ))
+/// Returns a sentence about the stored messages, for a question before they are deleted.
+pub fn describe_message_count(kind: &str, summary: &Summary, dead_letters: u64) -> String {
+    let contents = describe_contents(summary, dead_letters);
+    format!("{} {} has {contents}.", capitalize(kind), summary.name)
 }
 
 /// Describes what a deletion would remove, including what can't be counted now.
@@ -98,17 +95,19 @@ pub fn details(
         ("delivered", cell(summary.delivered)),
         ("dropped", cell(summary.dropped)),
     ];
-    let line = |name: &str, value: &str| format!("{name:<16} {value}\n");
-    let mut out = String::from_iter(common.iter().chain(figures).map(|it| line(it.0, &it.1)));
-    if let Value::Object(settings) = json!(definition) {
-        out += "\n";
-        for (name, value) in settings {
-            let values = value
-                .as_array()
-                .map_or(std::slice::from_ref(&value), |it| it);
-            out += &line(&name, &Vec::from_iter(values.iter().map(cell)).join(", "));
-        }
+    let state = [&common[..], figures].concat();
+    let definition = json!(definition);
+    let mut settings = Vec::new();
+    for (name, value) in definition.as_object().into_iter().flatten() {
+        let values = value
+            .as_array()
+            .map_or(std::slice::from_ref(value), |it| it);
+        settings.push((
+            name.as_str(),
+            Vec::from_iter(values.iter().map(cell)).join(", "),
+        ));
     }
+    let mut out = format_fields(&[&state, &settings]);
     if let Some(partitions) = &summary.partitions {
         out += "\n";
         out += &partition_table(partitions);

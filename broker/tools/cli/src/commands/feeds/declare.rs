@@ -1,32 +1,33 @@
 //! `add` and `set` of `dunlin queues` and `dunlin streams`. `kind` is `queue` or `stream`.
 
+use dunlin_api::ApiRequest;
 use dunlin_api::feeds::{ChangedSetting, Declared, Patch, Unconfirmed};
+use dunlin_api::operation::Operation;
 use dunlin_text::display::capitalize;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use super::common::{describe_share, path};
+use super::common::describe_share;
 use crate::arguments::{Confirmation, Declaration, FeedTarget, Modification};
-use crate::commands::api_client::{ApiClient, error_of, with_query};
-use crate::commands::output::{cell, count, node_names, parse, show};
+use crate::commands::api_client::ApiClient;
+use crate::commands::api_client::calls::Answer;
+use crate::commands::output::{cell, count, node_names, parse};
 use crate::error::{Result, bail};
 
 /// Declares a queue or stream. `usage` tells the user how to get its messages.
-pub fn add(
+pub fn add<D: Serialize>(
     kind: &str,
+    operation: Operation<D, Declared>,
     declaration: &Declaration,
-    definition: &impl Serialize,
+    definition: &D,
     usage: &str,
 ) -> Result<()> {
     let target = &declaration.target;
-    let replace = declaration.replace.to_string();
-    let request = Request {
-        method: "PUT",
-        replace: Some(&replace),
-        body: json!(definition),
-    };
-    let answer = request.send(kind, target, declaration.confirmation)?;
-    show(&target.api, &answer, |declared: Declared| {
+    let request = operation
+        .at(&target.name)
+        .with("replace", declaration.replace);
+    let answer = send(request.body(definition), target, declaration.confirmation)?;
+    answer.show(&target.api, |declared: Declared| {
         let outcome = match declared.kept {
             Some(Some(kept)) => format!(
                 "declared again with {}",
@@ -47,7 +48,12 @@ pub fn add(
 }
 
 /// Changes the settings that `modification` and `definition` name.
-pub fn set(kind: &str, modification: &Modification, definition: &impl Serialize) -> Result<()> {
+pub fn set<D: Serialize>(
+    kind: &str,
+    operation: Operation<Patch<D>, Declared>,
+    modification: &Modification,
+    definition: &D,
+) -> Result<()> {
     let target = &modification.target;
     let mut settings: Map<String, Value> = parse(&json!(definition))?;
     if modification.topics.is_empty() {
@@ -64,13 +70,9 @@ pub fn set(kind: &str, modification: &Modification, definition: &impl Serialize)
     if patch.settings.is_empty() && lists.into_iter().all(Vec::is_empty) {
         bail!("name a setting to change; see `dunlin {kind}s set --help`");
     }
-    let request = Request {
-        method: "PATCH",
-        replace: None,
-        body: json!(patch),
-    };
-    let answer = request.send(kind, target, modification.confirmation)?;
-    show(&target.api, &answer, |declared: Declared| {
+    let request = operation.at(&target.name).untyped_body(json!(patch));
+    let answer = send(request, target, modification.confirmation)?;
+    answer.show(&target.api, |declared: Declared| {
         let outcome = if is_unchanged(&declared) {
             "has these settings already"
         } else {
@@ -85,37 +87,25 @@ pub fn set(kind: &str, modification: &Modification, definition: &impl Serialize)
     })
 }
 
-/// Request that gives a queue or stream a new definition.
-struct Request<'a> {
-    method: &'static str,
-    replace: Option<&'a str>,
-    body: Value,
-}
-
-impl Request<'_> {
-    /// Sends the request and returns the response. Asks for confirmation if the broker reports that the change can
-    /// delete messages.
-    fn send(&self, kind: &str, target: &FeedTarget, confirmation: Confirmation) -> Result<Value> {
-        let api = ApiClient::new(&target.api)?;
-        let url = |confirm: Option<&str>| {
-            with_query(
-                &path(kind, target),
-                &[("replace", self.replace), ("confirm", confirm)],
-            )
-        };
-        let ask = confirmation.should_prompt_user().then_some("ask");
-        let (status, answer) = api.fetch(self.method, &url(ask), Some(&self.body))?;
-        if !status.contains(" 428") {
-            return error_of(&answer).map_or(Ok(answer), Err);
-        }
-        let question: Unconfirmed = parse(&answer)?;
-        let effect = cell(capitalize(&question.error));
-        confirmation.ask(&format!(
-            "{effect}:\n{}Continue?",
-            format_changes(&question.changes)
-        ))?;
-        api.request(self.method, &url(Some(&question.confirm)), Some(&self.body))
+/// Sends a change. If it can delete stored messages, asks the user first.
+fn send(
+    request: ApiRequest<(), Declared>,
+    target: &FeedTarget,
+    confirmation: Confirmation,
+) -> Result<Answer<Declared>> {
+    let api = ApiClient::new(&target.api)?;
+    let ask = confirmation.should_prompt_user().then_some("ask");
+    let (status, answer) = api.attempt(request.clone().with_optional("confirm", ask))?;
+    if !status.contains(" 428") {
+        return answer.unless_error();
     }
+    let question: Unconfirmed = parse(&answer.json)?;
+    let effect = cell(capitalize(&question.error));
+    confirmation.ask(&format!(
+        "{effect}:\n{}Continue?",
+        format_changes(&question.changes)
+    ))?;
+    api.ask(request.with("confirm", question.confirm))
 }
 
 fn is_unchanged(declared: &Declared) -> bool {

@@ -3,20 +3,22 @@
 use std::collections::BTreeSet;
 
 use dunlin_api::feeds::{
-    DeadLetter, DeadLetterSelection, DeadLetters, Deleted, Queue, QueueDefinition, Queues, Retried,
-    Worker,
+    DEAD_LETTERS, DECLARE_QUEUE, DELETE_QUEUE, DISCARD, DeadLetter, DeadLetterSelection,
+    DeadLetters, PATCH_QUEUE, PURGE_QUEUE, QUEUES, Queue, QueueDefinition, Queues, RETRY,
+    SHOW_QUEUE, Worker,
 };
+use dunlin_api::operation::Operation;
 use dunlin_text::timestamps::format_utc;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
 
-use super::common::{self, oldest_cell, path, size_cell};
+use super::common::{self, oldest_cell, size_cell};
 use super::declare;
-use crate::arguments::{DeadLetterChoice, Deletion, QueueSettings, QueuesCommand};
+use crate::arguments::{DeadLetterChoice, Deletion, FeedTarget, QueueSettings, QueuesCommand};
 use crate::commands::api_client::ApiClient;
+use crate::commands::api_client::calls::call_and_show;
 use crate::commands::operator;
 use crate::commands::output::{
-    cell, count, missing_nodes, name_cell, names, node_cell, parse, show, topic_cell,
+    cell, count, missing_nodes, name_cell, names, node_cell, topic_cell,
 };
 use crate::commands::table::{Column, format_items, shorten};
 use crate::error::{Result, format_err};
@@ -66,10 +68,9 @@ const DEAD_LETTER_COLUMNS: [Column<DeadLetter>; 7] = [
 /// The broker cannot be reached or returned an error.
 pub fn queues(command: &QueuesCommand) -> Result<()> {
     match command {
-        QueuesCommand::List(api) => show(api, &ApiClient::new(api)?.get("queues")?, queue_table),
+        QueuesCommand::List(api) => call_and_show(api, QUEUES, queue_table),
         QueuesCommand::Show(queue) => {
-            let answer = ApiClient::new(&queue.api)?.get(&path(KIND, queue))?;
-            show(&queue.api, &answer, describe_queue)
+            call_and_show(&queue.api, SHOW_QUEUE.at(&queue.name), describe_queue)
         }
         QueuesCommand::Add {
             declaration,
@@ -78,36 +79,36 @@ pub fn queues(command: &QueuesCommand) -> Result<()> {
             let definition = definition(&declaration.topics, QueueSettings::clone(settings));
             let name = &declaration.target.name;
             let usage = format!("Workers subscribe to $queue/{name} with QoS 1.");
-            declare::add(KIND, declaration, &definition, &usage)
+            declare::add(KIND, DECLARE_QUEUE, declaration, &definition, &usage)
         }
         QueuesCommand::Set {
             modification,
             settings,
         } => {
             let definition = definition(&modification.topics, QueueSettings::clone(settings));
-            declare::set(KIND, modification, &definition)
+            declare::set(KIND, PATCH_QUEUE, modification, &definition)
         }
-        QueuesCommand::Delete(queue) => common::delete(KIND, queue),
+        QueuesCommand::Delete(queue) => {
+            common::delete(KIND, DELETE_QUEUE, queue, fetch_message_count)
+        }
         QueuesCommand::Purge(Deletion {
             target: queue,
             confirmation,
         }) => {
             if confirmation.should_prompt_user() {
-                let contents = common::fetch_and_describe_message_count(KIND, queue)?;
+                let contents = fetch_message_count(queue)?;
                 confirmation.ask(&format!("{contents} Delete the waiting messages?"))?;
             }
-            operator::purge(&queue.api, &format!("{}/purge", path(KIND, queue)))
+            operator::purge(&queue.api, PURGE_QUEUE.at(&queue.name))
         }
         QueuesCommand::DeadLetters { queue, limit } => {
-            let (api, path) = (ApiClient::new(&queue.api)?, path(KIND, queue));
-            let path = format!("{path}/dead-letters");
-            let answer = api.pages(&path, &[], "dead_letters", *limit as usize)?;
-            show(&queue.api, &answer, dead_letter_table)
+            let api = ApiClient::new(&queue.api)?;
+            let request = DEAD_LETTERS.at(&queue.name);
+            let answer = api.pages(&request, "dead_letters", *limit as usize)?;
+            answer.show(&queue.api, dead_letter_table)
         }
         QueuesCommand::Retry(choice) => {
-            let answer = post_dead_letter_action("retry", choice)?;
-            let found = show_count(choice, &answer, "sent again", |it: Retried| it.retried)?;
-            require_all_ids_found(choice, found)
+            handle_dead_letters(RETRY, choice, "sent again", |it| it.retried)
         }
         QueuesCommand::Discard {
             choice,
@@ -119,9 +120,7 @@ pub fn queues(command: &QueuesCommand) -> Result<()> {
                 count(choice.ids.len(), "dead letter")
             };
             confirmation.ask(&format!("Delete {letters} of queue {}?", choice.queue.name))?;
-            let answer = post_dead_letter_action("delete", choice)?;
-            let found = show_count(choice, &answer, "deleted", |it: Deleted| it.deleted)?;
-            require_all_ids_found(choice, found)
+            handle_dead_letters(DISCARD, choice, "deleted", |it| it.deleted)
         }
     }
 }
@@ -142,23 +141,32 @@ fn definition(topics: &[String], settings: QueueSettings) -> QueueDefinition {
     }
 }
 
-fn post_dead_letter_action(action: &str, choice: &DeadLetterChoice) -> Result<Value> {
-    let path = format!("{}/dead-letters/{action}", path(KIND, &choice.queue));
-    let (ids, all) = (choice.ids.clone(), choice.all);
-    let body = json!(DeadLetterSelection { ids, all });
-    ApiClient::new(&choice.queue.api)?.request("POST", &path, Some(&body))
+fn fetch_message_count(target: &FeedTarget) -> Result<String> {
+    let queue = ApiClient::new(&target.api)?.call(SHOW_QUEUE.at(&target.name))?;
+    Ok(common::describe_message_count(
+        KIND,
+        &queue.summary,
+        queue.dead_letters,
+    ))
 }
 
-/// Prints the number of affected dead letters, and returns it.
-fn show_count<T: DeserializeOwned>(
+/// Retries or deletes dead letters, and prints their `number` with the `outcome`.
+fn handle_dead_letters<R: DeserializeOwned>(
+    operation: Operation<DeadLetterSelection, R>,
     choice: &DeadLetterChoice,
-    answer: &Value,
     outcome: &str,
-    number: fn(T) -> u64,
-) -> Result<usize> {
-    let found = number(parse(answer)?) as usize;
+    number: fn(R) -> u64,
+) -> Result<()> {
+    let selection = DeadLetterSelection {
+        ids: choice.ids.clone(),
+        all: choice.all,
+    };
+    let request = operation.at(&choice.queue.name).body(&selection);
+    let answer = ApiClient::new(&choice.queue.api)?.ask(request)?;
+    let found = number(answer.parse()?) as usize;
     let text = format!("{} {outcome}.\n", count(found, "dead letter"));
-    show(&choice.queue.api, answer, |_: T| text).map(|()| found)
+    answer.show(&choice.queue.api, |_| text)?;
+    require_all_ids_found(choice, found)
 }
 
 fn require_all_ids_found(choice: &DeadLetterChoice, found: usize) -> Result<()> {

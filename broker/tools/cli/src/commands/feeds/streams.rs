@@ -2,14 +2,19 @@
 
 use std::io::BufRead;
 
-use dunlin_api::feeds::{Reader, Stream, StreamDefinition, Streams};
+use dunlin_api::ApiRequest;
+use dunlin_api::feeds::{
+    DECLARE_STREAM, DELETE_STREAM, MESSAGES, PATCH_STREAM, Reader, SHOW_STREAM, STREAMS, Stream,
+    StreamDefinition, StreamMessages, Streams,
+};
 
-use super::common::{self, oldest_cell, path, size_cell};
+use super::common::{self, oldest_cell, size_cell};
 use super::declare;
 use crate::arguments::{FeedTarget, StreamSettings, StreamsCommand};
-use crate::commands::api_client::{ApiClient, with_query};
+use crate::commands::api_client::ApiClient;
+use crate::commands::api_client::calls::call_and_show;
 use crate::commands::output::{
-    cell, missing_nodes, name_cell, names, node_cell, print, show, topic_cell,
+    cell, missing_nodes, name_cell, names, node_cell, print, topic_cell,
 };
 use crate::commands::table::{Column, format_items};
 use crate::error::{Result, format_err};
@@ -41,10 +46,9 @@ const READER_COLUMNS: [Column<Reader>; 3] = [
 /// The broker cannot be reached or returned an error.
 pub fn streams(command: &StreamsCommand) -> Result<()> {
     match command {
-        StreamsCommand::List(api) => show(api, &ApiClient::new(api)?.get("streams")?, stream_table),
+        StreamsCommand::List(api) => call_and_show(api, STREAMS, stream_table),
         StreamsCommand::Show(stream) => {
-            let answer = ApiClient::new(&stream.api)?.get(&path(KIND, stream))?;
-            show(&stream.api, &answer, describe_stream)
+            call_and_show(&stream.api, SHOW_STREAM.at(&stream.name), describe_stream)
         }
         StreamsCommand::Add {
             declaration,
@@ -53,36 +57,37 @@ pub fn streams(command: &StreamsCommand) -> Result<()> {
             let definition = definition(&declaration.topics, settings);
             let name = &declaration.target.name;
             let usage = format!("Replay it with: dunlin sub --stream {name} --since 1h");
-            declare::add(KIND, declaration, &definition, &usage)
+            declare::add(KIND, DECLARE_STREAM, declaration, &definition, &usage)
         }
         StreamsCommand::Set {
             modification,
             settings,
         } => {
             let definition = definition(&modification.topics, settings);
-            declare::set(KIND, modification, &definition)
+            declare::set(KIND, PATCH_STREAM, modification, &definition)
         }
-        StreamsCommand::Delete(stream) => common::delete(KIND, stream),
+        StreamsCommand::Delete(stream) => {
+            common::delete(KIND, DELETE_STREAM, stream, fetch_message_count)
+        }
         StreamsCommand::Export {
             stream,
             topic,
             since,
             until,
         } => {
-            let parameters = [
-                ("format", Some("jsonl")),
-                ("filter", topic.as_deref()),
-                ("start", since.as_deref()),
-                ("end", until.as_deref()),
-            ];
-            export(stream, &parameters)
+            let request = MESSAGES
+                .at(&stream.name)
+                .with("format", "jsonl")
+                .with_optional("filter", topic.as_ref())
+                .with_optional("start", since.as_ref())
+                .with_optional("end", until.as_ref());
+            export(stream, request)
         }
     }
 }
 
-fn export(stream: &FeedTarget, parameters: &[(&str, Option<&str>)]) -> Result<()> {
-    let path = with_query(&format!("{}/messages", path(KIND, stream)), parameters);
-    let mut lines = ApiClient::new(&stream.api)?.stream("GET", &path)?;
+fn export(stream: &FeedTarget, request: ApiRequest<(), StreamMessages>) -> Result<()> {
+    let mut lines = ApiClient::new(&stream.api)?.download(request)?;
     let incomplete = |why: String| format_err!("the export is incomplete: {why}");
     loop {
         let mut line = String::new();
@@ -109,6 +114,11 @@ fn definition(topics: &[String], settings: &StreamSettings) -> StreamDefinition 
         partitions: settings.partitions,
         key: settings.key.clone(),
     }
+}
+
+fn fetch_message_count(target: &FeedTarget) -> Result<String> {
+    let stream = ApiClient::new(&target.api)?.call(SHOW_STREAM.at(&target.name))?;
+    Ok(common::describe_message_count(KIND, &stream.summary, 0))
 }
 
 fn stream_table(Streams { streams, missing }: Streams) -> String {

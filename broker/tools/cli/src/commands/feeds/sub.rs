@@ -2,13 +2,12 @@
 
 use std::net::IpAddr;
 
-use dunlin_api::feeds::Streams;
-use dunlin_api::operations::Listeners;
+use dunlin_api::feeds::STREAMS;
+use dunlin_api::operations::{LISTENERS, Listeners};
 use dunlin_client::{Failure, StreamSearch};
 
 use crate::arguments::{ApiOptions, SubOptions};
-use crate::commands::api_client::{ApiClient, with_query};
-use crate::commands::output::parse;
+use crate::commands::api_client::ApiClient;
 use crate::error::{Context, Result, bail, format_err};
 
 const LOOKUP_FAILURE_ADVICE: &str =
@@ -39,7 +38,7 @@ fn find_stream(options: &ApiOptions, search: StreamSearch<'_>) -> Result<String>
         if let (None, Some((host, port))) = (&options.admin, search.address) {
             require_same_broker(&api, host, port)?;
         }
-        parse::<Streams>(&api.get(&with_query("streams", &[("topic", Some(filter))]))?)
+        api.call(STREAMS.request().with("topic", filter))
     };
     let found = lookup().map_err(|why| {
         format_err!(
@@ -64,7 +63,7 @@ fn require_same_broker(api: &ApiClient, host: &str, port: u16) -> Result<()> {
              unknown without --admin"
         );
     }
-    let Listeners { listeners, .. } = parse(&api.get("listeners")?)?;
+    let Listeners { listeners, .. } = api.call(LISTENERS)?;
     let suffix = format!(":{port}");
     if !listeners.iter().any(|it| it.address.ends_with(&suffix)) {
         bail!("the local broker doesn't listen on port {port}");

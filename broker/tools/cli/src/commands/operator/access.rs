@@ -1,11 +1,14 @@
 //! `dunlin acl`, and the requests and output that `dunlin users` shares with it.
 
-use dunlin_api::access::{AccessPage, Rule, RuleCreated, RuleRecord, Rules, UserCreated};
-use serde_json::{Value, json};
+use dunlin_api::ApiRequest;
+use dunlin_api::access::{
+    AccessPage, CREATE_RULE, DELETE_RULE, RULES, Rule, RuleRecord, Rules, UserCreated,
+};
+use serde_json::Value;
 
 use crate::arguments::{AclCommand, ChangeOptions};
-use crate::commands::api_client::{ApiClient, with_query};
-use crate::commands::output::{cell, name_cell, node_names, parse, print, show, topic_cell};
+use crate::commands::api_client::ApiClient;
+use crate::commands::output::{cell, name_cell, node_names, parse, print, topic_cell};
 use crate::commands::table::format_table;
 use crate::error::Result;
 
@@ -16,10 +19,12 @@ use crate::error::Result;
 pub fn acl(command: &AclCommand) -> Result<()> {
     match command {
         AclCommand::List(options) => {
-            let search = [("search", options.search.as_deref())];
+            let request = RULES
+                .request()
+                .with_optional("search", options.search.as_ref());
             let api = ApiClient::new(&options.api)?;
-            let answer = api.pages("acl", &search, "rules", options.limit as usize)?;
-            show(&options.api, &answer, rule_table)
+            let answer = api.pages(&request, "rules", options.limit as usize)?;
+            answer.show(&options.api, rule_table)
         }
         AclCommand::Add {
             access,
@@ -33,47 +38,28 @@ pub fn acl(command: &AclCommand) -> Result<()> {
                 None if clients.anonymous => "anonymous",
                 None => "all",
             };
-            let body = json!(RuleRecord {
+            let rule = RuleRecord {
                 clients: kind.into(),
                 user: clients.user.clone(),
                 access: access.clone(),
-                topic: topic.clone()
-            });
-            let answer = send(change, "POST", "acl", *yes, Some(body))?;
-            let done = format!("Rule {} created", parse::<RuleCreated>(&answer)?.id);
-            report(change, answer, &done)
+                topic: topic.clone(),
+            };
+            let request = if_version(change, CREATE_RULE.request()).with_flag("confirm", *yes);
+            let answer = ApiClient::new(&change.api)?.ask(request.body(&rule))?;
+            let done = format!("Rule {} created", answer.parse()?.id);
+            report(change, answer.json, &done)
         }
         AclCommand::Delete { id, yes, change } => {
-            let answer = send(change, "DELETE", &format!("acl/{id}"), *yes, None)?;
-            report(change, answer, &format!("Rule {id} deleted"))
+            let request = if_version(change, DELETE_RULE.at(id)).with_flag("confirm", *yes);
+            let answer = ApiClient::new(&change.api)?.ask(request)?;
+            report(change, answer.json, &format!("Rule {id} deleted"))
         }
     }
 }
 
-/// Sends a request that changes users or access rules.
-pub fn send(
-    options: &ChangeOptions,
-    method: &str,
-    path: &str,
-    is_confirmed: bool,
-    body: Option<Value>,
-) -> Result<Value> {
-    let path = url_path_for_access_change(options, path, is_confirmed.then_some("confirm"));
-    ApiClient::new(&options.api)?.request(method, &path, body.as_ref())
-}
-
-/// Returns the URL path for an API request that changes users or rules. Adds the query parameter `version` from
-/// `--if-version`, which makes the request fail if someone else has made a change, and the parameter named `flag` with
-/// the value `true`.
-pub fn url_path_for_access_change(
-    options: &ChangeOptions,
-    path: &str,
-    flag: Option<&str>,
-) -> String {
-    let version = options.if_version.map(|version| version.to_string());
-    let mut parameters = vec![("version", version.as_deref())];
-    parameters.extend(flag.map(|name| (name, Some("true"))));
-    with_query(path, &parameters)
+/// Applies `--if-version` to a change of users or rules, which then fails if someone else has made a change.
+pub fn if_version<B, R>(options: &ChangeOptions, request: ApiRequest<B, R>) -> ApiRequest<B, R> {
+    request.with_optional("version", options.if_version)
 }
 
 /// Prints the result of a change.

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use dunlin_api::operations::{Plugin, Plugins};
-use dunlin_api::settings::{Settings, SettingsEdit, SettingsRollback};
+use dunlin_api::operations::{PLUGINS, Plugin};
+use dunlin_api::settings::{SHOW, Settings, SettingsEdit, SettingsRollback};
 use dunlin_config::managed::SettingKey;
 use dunlin_config::plugin_path::{NAME_RULE, builtin_name, is_valid_name};
 use dunlin_config::schema::text_file::{describe_json_error, read_text};
@@ -13,7 +13,6 @@ use serde_json::Value;
 use crate::arguments::{Confirmation, Deployment, SettingsOptions};
 use crate::commands::api_client::ApiClient;
 use crate::commands::config::{change, values};
-use crate::commands::output::parse;
 use crate::error::{Context, Result, bail};
 
 /// Size from which a plugin takes so long to deploy that the command reports its steps.
@@ -27,7 +26,7 @@ pub fn deploy(deployment: &Deployment) -> Result<()> {
     let Deployment { file, options, .. } = deployment;
     let name = deployment.name.clone().map_or_else(|| name_of(file), Ok)?;
     let client = ApiClient::new(&options.api)?;
-    let settings: Settings = parse(&client.get("settings")?)?;
+    let settings = client.call(SHOW)?;
     let mut key = key_of(&settings, &name, deployment.connector);
     let is_new = !deployment.shadow && settings.objects.iter().all(|object| object.key != key);
     let mut edit = SettingsEdit::default();
@@ -92,7 +91,7 @@ pub fn deploy(deployment: &Deployment) -> Result<()> {
 /// There is no earlier version, or a node refuses it.
 pub fn roll_back(name: &str, confirmation: Confirmation, options: &SettingsOptions) -> Result<()> {
     let client = ApiClient::new(&options.api)?;
-    let settings: Settings = parse(&client.get("settings")?)?;
+    let settings = client.call(SHOW)?;
     if has_shadow(&settings, name) {
         return change::edit(
             &client,
@@ -125,7 +124,7 @@ fn name_of(file: &Path) -> Result<String> {
 }
 
 fn loaded_plugins(client: &ApiClient) -> Result<Vec<Plugin>> {
-    Ok(parse::<Plugins>(&client.get("plugins")?)?.plugins)
+    Ok(client.call(PLUGINS)?.plugins)
 }
 
 /// Tells the user that the new plugin `name` replaces none of the `others`.
@@ -224,9 +223,11 @@ fn read_json(file: &Path) -> Result<Value> {
 
 #[cfg(test)]
 mod tests {
+    use dunlin_api::operations::Plugins;
     use serde_json::json;
 
     use super::*;
+    use crate::commands::output::parse;
 
     #[test]
     fn a_file_name_that_is_no_valid_name_points_to_the_option() {

@@ -1,11 +1,11 @@
 //! `dunlin plugin shadows`: lists the requests that shadow plugins would treat differently.
 
-use dunlin_api::operations::shadows::{Shadow, ShadowDifference, Shadows};
+use dunlin_api::operations::shadows::{LIST, Shadow, ShadowDifference, Shadows};
 use dunlin_text::timestamps::format_utc;
 
 use crate::arguments::ApiOptions;
-use crate::commands::api_client::ApiClient;
-use crate::commands::output::{cell, count, missing_nodes, name_cell, show, topic_cell};
+use crate::commands::api_client::calls::call_and_show;
+use crate::commands::output::{cell, count, missing_nodes, name_cell, topic_cell};
 use crate::commands::table::{Column, format_items};
 use crate::error::Result;
 
@@ -24,8 +24,7 @@ const COLUMNS: [Column<ShadowDifference>; 7] = [
 /// # Errors
 /// The broker cannot be reached or returned an error.
 pub fn shadows(options: &ApiOptions) -> Result<()> {
-    let answer = ApiClient::new(options)?.get("plugins/shadows")?;
-    show(options, &answer, |answer: Shadows| {
+    call_and_show(options, LIST, |answer: Shadows| {
         let mut text = Vec::from_iter(answer.shadows.iter().map(describe)).join("\n");
         if text.is_empty() {
             text += "No shadow plugin is running. Start one with `dunlin plugin deploy FILE --shadow`.\n";

@@ -4,7 +4,12 @@ use std::collections::HashSet;
 use std::sync::mpsc;
 use std::thread;
 
-use dunlin_api::user_transfer::{ImportCounts, ImportPlan, UserRecord, UserRecords, UsersImported};
+use dunlin_api::ApiRequest;
+use dunlin_api::operations::STATS;
+use dunlin_api::sign_in::ME;
+use dunlin_api::user_transfer::{
+    CHECK, IMPORT, ImportCounts, ImportPlan, UserRecord, UserRecords, UsersImported,
+};
 use dunlin_auth::{HashError, generate_password, hash_password};
 use dunlin_catalog::edit::MAX_USERS_PER_IMPORT;
 use serde_json::{Value, json};
@@ -13,10 +18,10 @@ use super::csv;
 use super::parts::table_piece;
 use super::secrets::SecretOutput;
 use super::sheet::{Row, Secret};
-use crate::arguments::{ChangeOptions, UserImportOptions};
-use crate::commands::api_client::{ApiClient, ChangeError, with_query};
-use crate::commands::operator::access::url_path_for_access_change;
-use crate::commands::output::{age, count, parse};
+use crate::arguments::UserImportOptions;
+use crate::commands::api_client::{ApiClient, ChangeError};
+use crate::commands::operator::access::if_version;
+use crate::commands::output::{age, count};
 use crate::commands::progress::ProgressBar;
 use crate::error::{Result, bail, format_err};
 
@@ -28,8 +33,6 @@ const SAMPLE_USERS: usize = 1_000;
 const MAX_THREADS: usize = 8;
 /// Typical speed of one thread.
 const HASHES_PER_SECOND: usize = 20;
-const CHECK_PATH: &str = "access/users/check";
-const IMPORT_PATH: &str = "access/users/import";
 
 /// Requests that check and import the rows of one file.
 pub struct Batches<'a> {
@@ -57,13 +60,13 @@ impl<'a> Batches<'a> {
     /// # Errors
     /// The broker cannot be reached or returned an error.
     pub fn preview(&mut self, rows: &mut [Row]) -> Result<ImportPlan> {
-        let path = url_path_for_access_change(&self.options.change, CHECK_PATH, None);
+        let request = if_version(&self.options.change, CHECK.request());
         if !self.is_split {
-            return self.ask(&path, rows.iter());
+            return self.ask(request, rows.iter());
         }
         // Tenants may not read `stats`. In release 0.4.0, their share ends before one batch does.
-        if self.api.get("me")?["tenant"].is_null() {
-            check_release(&self.api.get("stats")?)?;
+        if self.api.call(ME)?.tenant.is_none() {
+            check_release(&self.api.call(STATS)?.version)?;
         }
         rows.sort_unstable_by(|row, other| row.name.cmp(&other.name));
         let mut progress = ProgressBar::new(&format!("Checking {}", count(rows.len(), "user")));
@@ -71,18 +74,17 @@ impl<'a> Batches<'a> {
         self.has_changes.clear();
         for (index, batch) in rows.chunks(BATCH_USERS).enumerate() {
             progress.set((index * BATCH_USERS) as u64, rows.len() as u64);
-            let plan = self.ask(&path, batch.iter())?;
+            let plan = self.ask(request.clone(), batch.iter())?;
             self.has_changes.push(has_changes(&plan.counts));
             add_plan(&mut sum, plan);
         }
         // Batches that each stay within the limits for users, rules and memory can exceed them together.
-        let total = sum.counts.created.to_string();
-        let total = (sum.counts.created > 0).then_some(total.as_str());
+        let total = Some(sum.counts.created).filter(|total| *total > 0);
         let superusers = rows.iter().filter(|row| row.is_superuser);
         let others = rows.iter().filter(|row| !row.is_superuser);
         let others = others.step_by(rows.len() / SAMPLE_USERS + 1);
         let sample = others.chain(superusers).take(MAX_USERS_PER_IMPORT);
-        let whole = self.ask(&with_query(CHECK_PATH, &[("total", total)]), sample)?;
+        let whole = self.ask(CHECK.request().with_optional("total", total), sample)?;
         Ok(ImportPlan {
             obstacle: whole.obstacle.or(sum.obstacle),
             effects: summarize(&sum.effects),
@@ -104,8 +106,8 @@ impl<'a> Batches<'a> {
         hash_passwords(rows, |done| progress.set(done as u64, total as u64))?;
         drop(progress);
         let (body, generated) = request_body(rows.iter())?;
-        let path = self.import_path(true);
-        let commit = || self.api.change(&path, &body);
+        let request = self.import_request(true).body(&body);
+        let commit = || self.api.change(request).map(|answer| answer.json);
         match generated {
             Some(passwords) => output.save_passwords_then_apply_change(&passwords, commit),
             None => Ok(commit()?),
@@ -139,8 +141,8 @@ impl<'a> Batches<'a> {
                     output.write(table_piece(&table, !has_saved_passwords))?;
                     has_saved_passwords = true;
                 }
-                match self.api.change(&self.import_path(is_first), &body) {
-                    Ok(answer) => parse(&answer),
+                match self.api.change(self.import_request(is_first).body(&body)) {
+                    Ok(answer) => answer.parse(),
                     Err(ChangeError::Refused(error)) => Err(error),
                     Err(ChangeError::Unconfirmed(error)) => Err(format_err!(
                         "{error}\nThe broker may have imported the last batch of {size} users, which is not counted below."
@@ -165,19 +167,22 @@ impl<'a> Batches<'a> {
         Ok(json!(sum))
     }
 
-    fn ask<'r>(&self, path: &str, rows: impl Iterator<Item = &'r Row>) -> Result<ImportPlan> {
+    fn ask<'r>(
+        &self,
+        request: ApiRequest<UserRecords, ImportPlan>,
+        rows: impl Iterator<Item = &'r Row>,
+    ) -> Result<ImportPlan> {
         let (body, _) = request_body(rows)?;
-        parse(&self.api.request("POST", path, Some(&body))?)
+        self.api.call(request.body(&body))
     }
 
     /// Returns the path for a batch. `--if-version` applies only to the first, which changes the version itself.
-    fn import_path(&self, is_first: bool) -> String {
-        let mut change: ChangeOptions = self.options.change.clone();
-        if !is_first {
-            change.if_version = None;
-        }
-        let replace = self.options.replace.then_some("replace");
-        url_path_for_access_change(&change, IMPORT_PATH, replace)
+    fn import_request(&self, is_first: bool) -> ApiRequest<UserRecords, UsersImported> {
+        let version = self.options.change.if_version.filter(|_| is_first);
+        IMPORT
+            .request()
+            .with_optional("version", version)
+            .with_flag("replace", self.options.replace)
     }
 }
 
@@ -196,8 +201,7 @@ pub fn describe_hashing_time(rows: &[Row]) -> Option<String> {
 }
 
 /// Refuses a large file for a node of release 0.4.0, which checks its limit only for each batch. `stats` is that node's.
-fn check_release(stats: &Value) -> Result<()> {
-    let release = stats["version"].as_str().unwrap_or_default();
+fn check_release(release: &str) -> Result<()> {
     if release.starts_with("0.4.") {
         bail!(
             "the broker runs release {release}, which allows only 25000 managed users: update all nodes first"
@@ -268,7 +272,7 @@ fn hash(secret: &mut Secret) -> Result<(), HashError> {
 /// Returns the body of an import request, and a CSV table of the random passwords that it has generated for all rows
 /// without a hash. The command also calls this to have the broker check the users before the slow hashing of their
 /// passwords. For that check, generated passwords stand in for the real ones.
-fn request_body<'a>(rows: impl Iterator<Item = &'a Row>) -> Result<(Value, Option<String>)> {
+fn request_body<'a>(rows: impl Iterator<Item = &'a Row>) -> Result<(UserRecords, Option<String>)> {
     let (mut users, mut passwords) = (Vec::new(), Vec::new());
     for row in rows {
         let password_hash = if let Secret::Hash(hash) = &row.secret {
@@ -288,7 +292,7 @@ fn request_body<'a>(rows: impl Iterator<Item = &'a Row>) -> Result<(Value, Optio
         .iter()
         .map(|(name, password)| [*name, password.as_str()]);
     let table = (!passwords.is_empty()).then(|| csv::format(["name", "password"], table));
-    Ok((json!(UserRecords { users }), table))
+    Ok((UserRecords { users }, table))
 }
 
 fn add_counts(sum: &mut ImportCounts, counts: &ImportCounts) {
@@ -345,8 +349,8 @@ mod tests {
 
     #[test]
     fn a_large_file_needs_an_updated_broker() {
-        assert_eq!(check_release(&json!({ "version": "0.5.0" })), Ok(()));
-        let error = check_release(&json!({ "version": "0.4.0" })).expect_err("it is too old");
+        assert_eq!(check_release("0.5.0"), Ok(()));
+        let error = check_release("0.4.0").expect_err("it is too old");
         assert!(error.to_string().contains("update all nodes"), "{error}");
     }
 

@@ -1,14 +1,14 @@
 //! `dunlin users export`: writes the managed users in the format that `dunlin users import` reads.
 
-use dunlin_api::access::{Access, Users};
-use dunlin_api::user_transfer::ExportedUsers;
+use dunlin_api::access::{Access, STATUS, USERS, Users};
+use dunlin_api::user_transfer::{EXPORT, ExportedUsers};
 use serde_json::{Value, json};
 
 use super::csv;
 use super::parts::{Part, for_each_part, table_piece};
 use super::secrets::SecretOutput;
 use crate::arguments::UserExportOptions;
-use crate::commands::api_client::{ApiClient, with_query};
+use crate::commands::api_client::ApiClient;
 use crate::commands::output::{count, parse, print};
 use crate::commands::progress::ProgressBar;
 use crate::error::Result;
@@ -20,7 +20,7 @@ use crate::error::Result;
 pub fn export(options: &UserExportOptions) -> Result<()> {
     let output = SecretOutput::new(options.file.as_deref())?;
     let api = ApiClient::new(&options.api)?;
-    let Access { users: total, .. } = parse(&api.get("access")?)?;
+    let Access { users: total, .. } = api.call(STATUS)?;
     let mut progress = ProgressBar::new(&format!("Exporting {}", count(total, "user")));
     let exported = for_each_part(
         usize::MAX,
@@ -53,11 +53,14 @@ fn fetch(
     size: usize,
 ) -> Result<Value> {
     if !options.no_hashes {
-        let limit = size.to_string();
-        let paging = [("limit", Some(limit.as_str())), ("after", after)];
-        return api.post(&with_query("access/users/export", &paging));
+        let request = EXPORT
+            .request()
+            .with("limit", size)
+            .with_optional("after", after);
+        return Ok(api.ask(request)?.json);
     }
-    let Users { mut users, page } = parse(&api.pages_after("users", &[], "users", size, after)?)?;
+    let pages = api.pages_after(&USERS.request(), "users", size, after)?;
+    let Users { mut users, page } = pages.parse()?;
     users.retain(|user| user.managed);
     let mut answer = json!({ "users": users });
     if let Some(next) = page.next {

@@ -5,8 +5,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use dunlin_api::access::Access;
-use dunlin_api::tenants::Tenants;
+use dunlin_api::access::{Access, STATUS};
+use dunlin_api::tenants::{LIST, Tenants};
 use dunlin_api::user_transfer::{ImportCounts, ImportPlan};
 use dunlin_auth::PasswordHash;
 use serde_json::json;
@@ -149,12 +149,12 @@ fn compare_with_broker(
 ) -> Result<ImportPlan> {
     // Checks the token with a small request first. The broker refuses a wrong token without reading the body, so a
     // large request would fail with a broken connection instead of a clear error.
-    let Access { role, .. } = parse(&batches.api.get("access")?)?;
+    let Access { role, .. } = batches.api.call(STATUS)?;
     if role != "admin" {
         bail!("an import needs a token with the role admin, but this one has the role {role}");
     }
     if sheet.rows.iter().any(|row| row.tenant.is_some()) {
-        let Tenants { mut tenants, .. } = parse(&batches.api.get("tenants")?)?;
+        let Tenants { mut tenants, .. } = batches.api.call(LIST)?;
         tenants.retain(|tenant| tenant.configured);
         sheet.check_tenants(&tenants.into_iter().map(|tenant| tenant.name).collect());
     }

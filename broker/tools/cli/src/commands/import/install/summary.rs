@@ -10,6 +10,7 @@ use super::plan::Plan;
 use super::record::Record;
 use crate::commands::import::store::Imported;
 use crate::commands::output::count;
+use crate::commands::table::format_fields;
 
 /// Error if the record shows that an earlier migration did not finish.
 pub const INTERRUPTED: &str = "an earlier migration was interrupted; run `sudo dunlin import-mosquitto --undo`, then try again";
@@ -83,8 +84,8 @@ pub fn format_migration_summary(
     };
     rows.push(("Undo", UNDO_COMMAND.into()));
     let rows = rows.iter();
-    let rows = rows.map(|(title, text)| format!("  {title:<14} {}\n", printable(text)));
-    format!("{headline}\n{}", rows.collect::<String>())
+    let rows = rows.map(|(title, text)| (format!("  {title}"), printable(text).into_owned()));
+    format!("{headline}\n{}", format_fields(&[&Vec::from_iter(rows)]))
 }
 
 fn describe_configuration(plan: &Plan, layout: &Layout) -> String {
