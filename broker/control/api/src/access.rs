@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::operation::{Operation, Role};
-use crate::parameter::{AFTER, LIMIT, NODE, Parameter, ParameterType};
+use crate::parameter::{AFTER, LIMIT, NODE, Parameter};
 
 pub const STATUS: Operation<(), Access> = Operation::get(
     "access",
@@ -61,26 +61,22 @@ pub const DELETE_RULE: Operation<(), AccessChanged> =
         .parameters(&[VERSION, CONFIRM]);
 
 /// Query parameter with the version of the managed users and rules on which a change is based.
-pub const VERSION: Parameter = Parameter::new(
+pub const VERSION: Parameter = Parameter::number(
     "version",
-    ParameterType::Number,
     "Fail with 409 unless users and rules have this version; without it, the change applies to the newest version",
 );
-const AWAITED_VERSION: Parameter = Parameter::new(
+const AWAITED_VERSION: Parameter = Parameter::number(
     "version",
-    ParameterType::Number,
     "Wait up to 1.5 seconds until this version is in effect",
 );
-pub const CONFIRM: Parameter = Parameter::new(
+pub const CONFIRM: Parameter = Parameter::flag(
     "confirm",
-    ParameterType::Flag,
     "Required for the first and the last rule without an ACL file, which change the access to all other topics",
 );
 /// Query parameters for listing users or access rules.
 const LIST_PARAMETERS: &[Parameter] = &[
-    Parameter::new(
+    Parameter::text(
         "search",
-        ParameterType::Text,
         "Only entries with this text in their user name or topic, ignoring case",
     ),
     LIMIT,

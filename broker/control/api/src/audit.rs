@@ -21,37 +21,18 @@ pub const EXCHANGE: Operation<Anything, Anything> = Operation::post(
 
 const PARAMETERS: &[Parameter] = &[
     LIMIT,
-    Parameter::new(
-        "before",
-        ParameterType::Text,
-        "Value of `next` on the previous page",
-    )
-    .allow_empty(),
-    Parameter::new(
-        "since",
-        ParameterType::Number,
-        "Earliest time, in milliseconds since 1970",
-    ),
-    Parameter::new(
-        "until",
-        ParameterType::Number,
-        "Latest time, in milliseconds since 1970",
-    ),
-    Parameter::new("caller", ParameterType::Text, "Only this token or person").allow_empty(),
-    Parameter::new(
-        "tenant",
-        ParameterType::Text,
-        "Only callers that are limited to this tenant",
-    )
-    .allow_empty(),
+    Parameter::text("before", "Value of `next` on the previous page").allow_empty(),
+    Parameter::number("since", "Earliest time, in milliseconds since 1970"),
+    Parameter::number("until", "Latest time, in milliseconds since 1970"),
+    Parameter::text("caller", "Only this token or person").allow_empty(),
+    Parameter::text("tenant", "Only callers that are limited to this tenant").allow_empty(),
     Parameter::new(
         "kind",
         ParameterType::OneOf(&KINDS),
         "Only entries of this kind",
     ),
-    Parameter::new(
+    Parameter::text(
         "search",
-        ParameterType::Text,
         "Text in the request, details, caller, address or node, ignoring case",
     )
     .allow_empty(),

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::operation::Operation;
-use crate::parameter::{NODE, Parameter, ParameterType};
+use crate::parameter::{NODE, Parameter};
 
 pub const LIST: Operation<(), Bans> = Operation::get("bans", "Bans with their expiry and reason")
     .open_to_tenants()
@@ -22,16 +22,12 @@ pub const LIFT: Operation<(), Told> = Operation::delete("bans/{kind}/{value}", "
     .open_to_tenants()
     .parameters(&[AUTOMATIC]);
 
-pub const ALL: Parameter = Parameter::new(
+pub const ALL: Parameter = Parameter::flag(
     "all",
-    ParameterType::Flag,
     "Include manual bans that have ended, but are not removed yet",
 );
-pub const AUTOMATIC: Parameter = Parameter::new(
-    "automatic",
-    ParameterType::Flag,
-    "Lift the ban only if it is automatic",
-);
+pub const AUTOMATIC: Parameter =
+    Parameter::flag("automatic", "Lift the ban only if it is automatic");
 
 /// Pattern of a client ID, `@` and an IPv4 address.
 const DEVICE: &str = r"^.+@((25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])\.){3}(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])$";

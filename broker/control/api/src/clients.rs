@@ -60,29 +60,23 @@ pub const SORT_FIELDS: &[&str] = &[
     "sent_bytes_per_second",
 ];
 const LIST_PARAMETERS: &[Parameter] = &[
-    Parameter::new(
-        "search",
-        ParameterType::Text,
-        "Part of the client ID or user name",
-    ),
+    Parameter::text("search", "Part of the client ID or user name"),
     Parameter::new(
         "state",
         ParameterType::OneOf(&["connected", "away", "queued"]),
         "Only clients in this state",
     ),
-    Parameter::new(
+    Parameter::flag(
         "connected",
-        ParameterType::Flag,
         "Connected or offline clients; ignored if `state` is given",
     )
     .deprecated_in_favor_of("state", |connected| match connected {
         "true" => "connected",
         _ => "away",
     }),
-    Parameter::new("user", ParameterType::Text, "Only this user name"),
-    Parameter::new(
+    Parameter::text("user", "Only this user name"),
+    Parameter::text(
         "address",
-        ParameterType::Text,
         "IP address, or its beginning up to a dot or colon",
     ),
     Parameter::new(
@@ -100,19 +94,14 @@ const LIST_PARAMETERS: &[Parameter] = &[
     NODE,
 ];
 /// Client ID in the query string. Browsers remove the IDs `.` and `..` from a path, even if they are percent-encoded.
-const ID: Parameter = Parameter::new("id", ParameterType::Text, "Client ID").required();
-const SESSION: Parameter = Parameter::new(
+const ID: Parameter = Parameter::text("id", "Client ID").required();
+const SESSION: Parameter = Parameter::flag(
     "session",
-    ParameterType::Flag,
     "Also delete the session, even if the client is offline",
 );
 const SUBSCRIPTION_PARAMETERS: &[Parameter] = &[
-    Parameter::new(
-        "filter",
-        ParameterType::Text,
-        "Only this topic filter, exactly as subscribed",
-    ),
-    Parameter::new("client", ParameterType::Text, "Only this client ID"),
+    Parameter::text("filter", "Only this topic filter, exactly as subscribed"),
+    Parameter::text("client", "Only this client ID"),
     LIMIT,
     AFTER,
     NODE,

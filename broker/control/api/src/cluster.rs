@@ -77,9 +77,8 @@ const TOKEN_NODES: Parameter = Parameter::new(
     ParameterType::Count(MAX_TOKEN_NODES as u64),
     "Number of nodes that may join with the token; default 1",
 );
-const BACKGROUND: Parameter = Parameter::new(
+const BACKGROUND: Parameter = Parameter::flag(
     "background",
-    ParameterType::Flag,
     "Respond at once; the node is `leaving` until its data has enough copies, even if it is down",
 );
 

@@ -17,7 +17,7 @@ pub const RECIPIENTS: Operation<(), Recipients> = Operation::get(
 .parameters(&[TOPIC, NODE]);
 
 const PARAMETERS: &[Parameter] = &[
-    Parameter::new("client", ParameterType::Text, "Client ID").required(),
+    Parameter::text("client", "Client ID").required(),
     Parameter::new(
         "topic",
         ParameterType::Topic,
@@ -29,15 +29,9 @@ const PARAMETERS: &[Parameter] = &[
         ParameterType::OneOf(&["publish", "receive"]),
         "Whether the client publishes the message or receives it; default publish",
     ),
-    Parameter::new(
-        "user",
-        ParameterType::Text,
-        "Assume a client with this user name, instead of looking for a session",
+    Parameter::text("user", "Assume a client with this user name, instead of looking for a session",
     ),
-    Parameter::new(
-        "listener",
-        ParameterType::Text,
-        "Assume a client on this listener; default with user: the first one",
+    Parameter::text("listener", "Assume a client on this listener; default with user: the first one",
     ),
     NODE,
 ];

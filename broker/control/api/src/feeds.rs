@@ -111,14 +111,12 @@ pub const MESSAGES: Operation<(), StreamMessages> = Operation::get(
 
 /// Query parameter that guards a change of a queue or stream that can delete stored messages. With the value `ask`,
 /// such a change fails and returns a confirmation code. Repeating the request with that code as the value applies it.
-pub const CONFIRM: Parameter = Parameter::new(
+pub const CONFIRM: Parameter = Parameter::text(
     "confirm",
-    ParameterType::Text,
     "With `ask`, fail with 428 if the change can delete stored messages; then repeat it with `confirm` of that response",
 );
-pub const REPLACE: Parameter = Parameter::new(
+pub const REPLACE: Parameter = Parameter::flag(
     "replace",
-    ParameterType::Flag,
     "With false, fail with 409 if the name has a definition with other settings",
 );
 const TOPIC: Parameter = Parameter::new(

@@ -39,9 +39,8 @@ pub const CHANGES_SINCE: Parameter = Parameter::new(
     ParameterType::Count(u32::MAX as u64 * 1000),
     "Only changes since this time, in milliseconds since 1970",
 );
-pub const COPIES: Parameter = Parameter::new(
+pub const COPIES: Parameter = Parameter::flag(
     "copies",
-    ParameterType::Flag,
     "Include this node's copies of the records of other nodes",
 );
 

@@ -53,31 +53,25 @@ const RETAINED_PARAMETERS: &[Parameter] = &[
     .allow_empty(),
 ];
 const DROP_PARAMETERS: &[Parameter] = &[
-    Parameter::new(
+    Parameter::text(
         "client",
-        ParameterType::Text,
         "Only entries with this text in the client ID, user name or address, in any case",
     ),
-    Parameter::new(
+    Parameter::text(
         "reason",
-        ParameterType::Text,
         "Only entries with this text in `reason` or `text`, in any case",
     ),
     LIMIT,
     NODE,
 ];
 const TRACE_PARAMETERS: &[Parameter] = &[
-    Parameter::new(
-        "client",
-        ParameterType::Text,
-        "All packets of this client ID",
-    ),
+    Parameter::text("client", "All packets of this client ID"),
     Parameter::new(
         "topic",
         ParameterType::Filter,
         "Messages of any client whose topic matches this filter",
     ),
-    Parameter::new("payloads", ParameterType::Flag, "Include payloads"),
+    Parameter::flag("payloads", "Include payloads"),
     NODE,
 ];
 

@@ -96,6 +96,18 @@ impl Parameter {
         }
     }
 
+    pub const fn text(name: &'static str, about: &'static str) -> Self {
+        Self::new(name, ParameterType::Text, about)
+    }
+
+    pub const fn flag(name: &'static str, about: &'static str) -> Self {
+        Self::new(name, ParameterType::Flag, about)
+    }
+
+    pub const fn number(name: &'static str, about: &'static str) -> Self {
+        Self::new(name, ParameterType::Number, about)
+    }
+
     /// Makes the parameter required.
     #[must_use]
     pub const fn required(self) -> Self {
@@ -144,15 +156,10 @@ pub const LIMIT: Parameter = Parameter::new(
     "Maximum number of entries; default 100",
 );
 /// Parameter with the cursor of the requested page, which is `next` in the response with the previous page.
-pub const AFTER: Parameter = Parameter::new(
-    "after",
-    ParameterType::Text,
-    "Value of `next` on the previous page",
-)
-.allow_empty();
+pub const AFTER: Parameter =
+    Parameter::text("after", "Value of `next` on the previous page").allow_empty();
 /// Parameter with the name or ID of the node that should handle the request.
-pub const NODE: Parameter =
-    Parameter::new("node", ParameterType::Text, "Only this node, by name or ID");
+pub const NODE: Parameter = Parameter::text("node", "Only this node, by name or ID");
 /// Parameter with a topic filter.
 pub const FILTER: Parameter = Parameter::new(
     "filter",

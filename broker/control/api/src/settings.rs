@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 use crate::feeds::Unconfirmed;
 use crate::operation::{Audit, Operation, Role};
-use crate::parameter::{Parameter, ParameterType};
+use crate::parameter::Parameter;
 
 pub const SHOW: Operation<(), Settings> = Operation::get(
     "settings",
@@ -50,26 +50,19 @@ pub const CHECK: Operation<SettingsCandidate, ()> = Operation::post(
 .audit(Audit::Unrecorded);
 
 const CHANGE_PARAMETERS: &[Parameter] = &[
-    Parameter::new(
+    Parameter::number(
         "version",
-        ParameterType::Number,
         "Fail with 409 unless the managed settings have this version. The routes for queues, streams and rules don't change it",
     ),
-    Parameter::new(
-        "dry_run",
-        ParameterType::Flag,
-        "Only check the change and show the differences",
-    ),
+    Parameter::flag("dry_run", "Only check the change and show the differences"),
     CONFIRM,
 ];
-pub const CONFIRM: Parameter = Parameter::new(
+pub const CONFIRM: Parameter = Parameter::text(
     "confirm",
-    ParameterType::Text,
     "Required if the change can delete messages, stop collecting them or widen access: `confirm` of a dry run or of the response 428, or `true`",
 );
-const AWAITED_VERSION: Parameter = Parameter::new(
+const AWAITED_VERSION: Parameter = Parameter::number(
     "version",
-    ParameterType::Number,
     "Count nodes without this version of the settings as pending",
 );
 

@@ -37,11 +37,7 @@ pub const VALUES: Operation<(), TopicValues> = Operation::get(
 .on_all_nodes();
 
 const LIST_PARAMETERS: &[Parameter] = &[
-    Parameter::new(
-        "search",
-        ParameterType::Text,
-        "Part of the topic, in upper or lower case",
-    ),
+    Parameter::text("search", "Part of the topic, in upper or lower case"),
     FILTER,
     SORT,
     LIMIT,
@@ -63,9 +59,8 @@ const SORT: Parameter = Parameter::new(
     ParameterType::OneOf(&["topic", "messages", "bytes"]),
     "Order: by topic (default), or by messages or bytes per second, highest first",
 );
-const AFTER: Parameter = Parameter::new(
+const AFTER: Parameter = Parameter::text(
     "after",
-    ParameterType::Text,
     "Value of `next` on the previous page; ignored unless sorted by topic",
 )
 .allow_empty();

@@ -44,9 +44,8 @@ pub const LIMIT: Parameter = Parameter::new(
     ParameterType::Count(MAX_USERS_PER_IMPORT as u64),
     "Maximum number of users; without it, the response has all",
 );
-pub const REPLACE: Parameter = Parameter::new(
+pub const REPLACE: Parameter = Parameter::flag(
     "replace",
-    ParameterType::Flag,
     "Change the passwords of existing users, instead of failing with 409",
 );
 pub const TOTAL: Parameter = Parameter::new(

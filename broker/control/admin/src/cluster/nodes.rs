@@ -27,7 +27,7 @@ const NO_OTHER_NODE: &str = "no other node is available for the clients";
 
 /// Reply of one node to `GET nodes`.
 #[derive(Serialize, Deserialize, JsonSchema)]
-struct NodeListReply {
+pub struct NodeListReply {
     #[serde(flatten)]
     own: Nodes,
     /// What the node knows about the other nodes, for those that don't reply themselves.

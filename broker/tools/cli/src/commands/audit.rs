@@ -8,7 +8,7 @@ use dunlin_text::timestamps::format_utc;
 use super::api_client::ApiClient;
 use super::api_client::calls::Answer;
 use super::output::{cell, missing_nodes, name_cell, print, topic_cell};
-use super::table::{Column, format_items};
+use super::table::{Column, format_items_or};
 use crate::arguments::AuditOptions;
 use crate::error::Result;
 
@@ -80,11 +80,7 @@ fn fetch(
 }
 
 fn describe(page: AuditPage) -> String {
-    let mut text = if page.entries.is_empty() {
-        "No entries.\n".to_owned()
-    } else {
-        format_items(COLUMNS, &page.entries)
-    };
+    let mut text = format_items_or(COLUMNS, &page.entries, "No entries.");
     if let Some(next) = &page.next {
         text += &format!("For older entries, add --before {}\n", cell(next));
     }

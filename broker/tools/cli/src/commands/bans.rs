@@ -4,8 +4,8 @@ use dunlin_api::bans::{ADD, Ban, BanSet, Bans, LIFT, LIST, Request, Told};
 use dunlin_text::timestamps::format_utc;
 
 use super::api_client::calls::call_and_show;
-use super::output::{cell, missing_nodes, name_cell, node_names};
-use super::table::{Column, format_items};
+use super::output::{cell, missing_nodes, name_cell, pending_nodes, warning_lines};
+use super::table::{Column, format_items_or};
 use crate::arguments::{BanTarget, BansCommand};
 use crate::error::Result;
 
@@ -49,8 +49,8 @@ pub fn bans(command: BansCommand) -> Result<()> {
                 format!(
                     "Unbanned {kind} {}.\n{}{}",
                     cell(value),
-                    describe_warnings(warnings),
-                    describe_nodes_without_ban_change(&missing)
+                    warning_lines(&warnings.unwrap_or_default()),
+                    pending_nodes(&missing)
                 )
             })
         }
@@ -58,11 +58,7 @@ pub fn bans(command: BansCommand) -> Result<()> {
 }
 
 fn describe_list(Bans { bans, missing, .. }: Bans) -> String {
-    let list = if bans.is_empty() {
-        "No bans.\n".into()
-    } else {
-        format_items(COLUMNS, &bans)
-    };
+    let list = format_items_or(COLUMNS, &bans, "No bans.");
     list + &missing_nodes("response", &missing)
 }
 
@@ -80,23 +76,7 @@ fn describe_added(
     let (kind, value) = (cell(ban.kind), cell(ban.value));
     format!(
         "Banned {kind} {value} {end}.\n{}{}",
-        describe_warnings(warnings),
-        describe_nodes_without_ban_change(&missing)
+        warning_lines(&warnings.unwrap_or_default()),
+        pending_nodes(&missing)
     )
-}
-
-fn describe_warnings(warnings: Option<Vec<String>>) -> String {
-    let mut text = String::new();
-    for warning in warnings.iter().flatten() {
-        text += &format!("Warning: {}\n", cell(warning));
-    }
-    text
-}
-
-/// Returns a line that lists the nodes on which a change of the bans is not yet in effect, if there are any.
-fn describe_nodes_without_ban_change(missing: &[String]) -> String {
-    match missing {
-        [] => String::new(),
-        nodes => format!("Not yet in effect on {}.\n", node_names(nodes)),
-    }
 }

@@ -12,7 +12,7 @@ use crate::commands::api_client::ApiClient;
 use crate::commands::api_client::calls::call_and_show;
 use crate::commands::operator;
 use crate::commands::output::{age, cell, missing_nodes, node_cell, print};
-use crate::commands::table::{Column, format_fields, format_items};
+use crate::commands::table::{Column, format_fields, format_items_or};
 use crate::error::Result;
 
 /// Columns of `dunlin bridges`.
@@ -61,11 +61,11 @@ pub fn bridges(
 }
 
 fn describe(Bridges { bridges, missing }: Bridges) -> String {
-    let mut out = if bridges.is_empty() {
-        "No bridges, webhooks or connectors are running.\n".to_owned()
-    } else {
-        format_items(COLUMNS, &bridges)
-    };
+    let mut out = format_items_or(
+        COLUMNS,
+        &bridges,
+        "No bridges, webhooks or connectors are running.",
+    );
     for blocked in bridges.iter().filter(|bridge| is_blocked(bridge)) {
         let name = cell(&blocked.name);
         out += &format!(

@@ -150,6 +150,22 @@ pub fn missing_nodes(what: &str, missing: &[String]) -> String {
     }
 }
 
+/// Returns a line that lists the `missing` nodes, on which a change is not yet in effect. Empty if no node is missing.
+pub fn pending_nodes(missing: &[String]) -> String {
+    match missing {
+        [] => String::new(),
+        nodes => format!("Not yet in effect on {}.\n", node_names(nodes)),
+    }
+}
+
+/// Returns one line for each warning.
+pub fn warning_lines(warnings: &[String]) -> String {
+    let lines = warnings
+        .iter()
+        .map(|warning| format!("Warning: {}\n", cell(warning)));
+    lines.collect()
+}
+
 /// Formats a number of seconds in one unit, such as `5 min`.
 pub fn age(seconds: u64) -> String {
     match seconds {

@@ -5,7 +5,7 @@ use dunlin_text::timestamps::format_utc;
 
 use super::api_client::calls::call_and_show;
 use super::output::{cell, missing_nodes, name_cell};
-use super::table::{Column, format_items};
+use super::table::{Column, format_items_or};
 use crate::arguments::SignInsCommand;
 use crate::error::Result;
 
@@ -41,9 +41,5 @@ pub fn sign_ins(command: SignInsCommand) -> Result<()> {
 }
 
 fn describe_list(SignIns { sign_ins }: SignIns) -> String {
-    if sign_ins.is_empty() {
-        "Nobody is signed in.\n".into()
-    } else {
-        format_items(COLUMNS, &sign_ins)
-    }
+    format_items_or(COLUMNS, &sign_ins, "Nobody is signed in.")
 }

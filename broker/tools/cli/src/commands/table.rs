@@ -12,6 +12,18 @@ pub fn format_items<T, const N: usize>(columns: [Column<T>; N], items: &[T]) -> 
     format_table(columns.map(|(title, _)| title), &rows)
 }
 
+/// Like [`format_items`], but returns the line `if_empty` instead of a table without rows.
+pub fn format_items_or<T, const N: usize>(
+    columns: [Column<T>; N],
+    items: &[T],
+    if_empty: &str,
+) -> String {
+    if items.is_empty() {
+        return format!("{if_empty}\n");
+    }
+    format_items(columns, items)
+}
+
 /// Formats a table with a line of titles and one line per row. Columns adapt to their contents.
 /// Columns with numbers are aligned to the right.
 pub fn format_table<const N: usize>(titles: [&str; N], rows: &[[String; N]]) -> String {

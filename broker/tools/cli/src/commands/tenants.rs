@@ -5,7 +5,7 @@ use dunlin_text::display::format_bytes;
 
 use super::api_client::ApiClient;
 use super::api_client::calls::call_and_show;
-use super::output::{cell, count, missing_nodes};
+use super::output::{cell, count, missing_nodes, warning_lines};
 use super::table::{Column, format_items};
 use crate::arguments::{ApiOptions, Confirmation, TenantsCommand};
 use crate::error::{Result, bail};
@@ -84,13 +84,10 @@ fn describe(name: &str, deleted: &TenantDeleted) -> String {
             cell(&feed.name)
         );
     }
-    let mut text = if lines.is_empty() {
+    let text = if lines.is_empty() {
         format!("Found no data of the tenant {name}.\n")
     } else {
         format!("Deleted from the tenant {name}:\n{lines}{REMAINING_DATA_NOTE}")
     };
-    for warning in &deleted.warnings {
-        text += &format!("Warning: {}\n", cell(warning));
-    }
-    text
+    text + &warning_lines(&deleted.warnings)
 }

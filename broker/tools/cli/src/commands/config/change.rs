@@ -9,7 +9,7 @@ use super::slow_check::repeat_while_slow;
 use crate::arguments::{ApiOptions, Confirmation, SettingsOptions};
 use crate::commands::api_client::ApiClient;
 use crate::commands::api_client::calls::Answer;
-use crate::commands::output::{cell, node_cell};
+use crate::commands::output::{cell, node_cell, warning_lines};
 use crate::error::{Result, bail};
 
 /// Edit or rollback, without its query parameters.
@@ -182,9 +182,5 @@ fn describe_changes(changed: &SettingsChanged) -> String {
         .changes
         .iter()
         .map(|change| format!("{}\n", cell(change)));
-    let warnings = changed
-        .warnings
-        .iter()
-        .map(|warning| format!("Warning: {}\n", cell(warning)));
-    changes.chain(warnings).collect()
+    String::from_iter(changes) + &warning_lines(&changed.warnings)
 }

@@ -11,7 +11,7 @@ use super::common::describe_share;
 use crate::arguments::{Confirmation, Declaration, FeedTarget, Modification};
 use crate::commands::api_client::ApiClient;
 use crate::commands::api_client::calls::Answer;
-use crate::commands::output::{cell, count, node_names, parse};
+use crate::commands::output::{cell, count, parse, pending_nodes};
 use crate::error::{Result, bail};
 
 /// Declares a queue or stream. `usage` tells the user how to get its messages.
@@ -124,10 +124,7 @@ fn describe_declaration(kind: &str, declared: Declared) -> String {
     if let Some(warning) = declared.warning {
         out += &format!("Warning: {}.\n", cell(warning));
     }
-    if !declared.missing.is_empty() {
-        out += &format!("Not yet in effect on {}.\n", node_names(&declared.missing));
-    }
-    out
+    out + &pending_nodes(&declared.missing)
 }
 
 fn format_changes(changes: &[ChangedSetting]) -> String {

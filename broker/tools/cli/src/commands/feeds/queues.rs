@@ -20,7 +20,7 @@ use crate::commands::operator;
 use crate::commands::output::{
     cell, count, missing_nodes, name_cell, names, node_cell, topic_cell,
 };
-use crate::commands::table::{Column, format_items, shorten};
+use crate::commands::table::{Column, format_items, format_items_or, shorten};
 use crate::error::{Result, format_err};
 
 const KIND: &str = "queue";
@@ -182,11 +182,11 @@ fn require_all_ids_found(choice: &DeadLetterChoice, found: usize) -> Result<()> 
 }
 
 fn queue_table(Queues { queues, missing }: Queues) -> String {
-    let out = if queues.is_empty() {
-        "No queues. Declare one with: dunlin queues add NAME --topic FILTER\n".to_owned()
-    } else {
-        format_items(COLUMNS, &queues)
-    };
+    let out = format_items_or(
+        COLUMNS,
+        &queues,
+        "No queues. Declare one with: dunlin queues add NAME --topic FILTER",
+    );
     out + &missing_nodes("response", &missing)
 }
 
@@ -202,11 +202,7 @@ fn describe_queue(mut queue: Queue) -> String {
         ("dead letters", queue.dead_letters),
     ];
     let figures = figures.map(|(name, number)| (name, cell(number)));
-    let workers = if queue.workers.is_empty() {
-        "No workers are connected.\n".to_owned()
-    } else {
-        format_items(WORKER_COLUMNS, &queue.workers)
-    };
+    let workers = format_items_or(WORKER_COLUMNS, &queue.workers, "No workers are connected.");
     let details = common::details(&queue.summary, &figures, &queue.definition);
     format!("{details}\n{workers}")
 }

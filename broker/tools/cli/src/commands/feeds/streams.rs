@@ -16,7 +16,7 @@ use crate::commands::api_client::calls::call_and_show;
 use crate::commands::output::{
     cell, missing_nodes, name_cell, names, node_cell, print, topic_cell,
 };
-use crate::commands::table::{Column, format_items};
+use crate::commands::table::{Column, format_items_or};
 use crate::error::{Result, format_err};
 
 const KIND: &str = "stream";
@@ -122,11 +122,11 @@ fn fetch_message_count(target: &FeedTarget) -> Result<String> {
 }
 
 fn stream_table(Streams { streams, missing }: Streams) -> String {
-    let out = if streams.is_empty() {
-        "No streams. Declare one with: dunlin streams add NAME --topic FILTER\n".to_owned()
-    } else {
-        format_items(COLUMNS, &streams)
-    };
+    let out = format_items_or(
+        COLUMNS,
+        &streams,
+        "No streams. Declare one with: dunlin streams add NAME --topic FILTER",
+    );
     out + &missing_nodes("response", &missing)
 }
 
@@ -136,11 +136,7 @@ fn describe_stream(stream: Stream) -> String {
         figures.push(("first offset", cell(stream.first_offset)));
         figures.push(("next offset", cell(stream.next_offset)));
     }
-    let readers = if stream.readers.is_empty() {
-        "No readers are connected.\n".to_owned()
-    } else {
-        format_items(READER_COLUMNS, &stream.readers)
-    };
+    let readers = format_items_or(READER_COLUMNS, &stream.readers, "No readers are connected.");
     let details = common::details(&stream.summary, &figures, &stream.definition);
     format!("{details}\n{readers}")
 }

@@ -176,7 +176,7 @@ impl<'a> Batches<'a> {
         self.api.call(request.body(&body))
     }
 
-    /// Returns the path for a batch. `--if-version` applies only to the first, which changes the version itself.
+    /// Returns the request for a batch. `--if-version` applies only to the first, which changes the version itself.
     fn import_request(&self, is_first: bool) -> ApiRequest<UserRecords, UsersImported> {
         let version = self.options.change.if_version.filter(|_| is_first);
         IMPORT
@@ -200,7 +200,7 @@ pub fn describe_hashing_time(rows: &[Row]) -> Option<String> {
     })
 }
 
-/// Refuses a large file for a node of release 0.4.0, which checks its limit only for each batch. `stats` is that node's.
+/// Refuses a large file for a node of release 0.4.0, which checks its limit only for each batch.
 fn check_release(release: &str) -> Result<()> {
     if release.starts_with("0.4.") {
         bail!(
