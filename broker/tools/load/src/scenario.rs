@@ -12,6 +12,7 @@ use crate::topology::{Pattern, Topology};
 use crate::{idle, subscribe, traffic, visits};
 use clap::{Args, Subcommand};
 use dunlin_codec::Qos;
+use std::io::{self, Write};
 use std::{net::SocketAddr, time::Duration};
 
 /// Maximum duration of a measurement, which ensures that no counter overflows.
@@ -213,9 +214,11 @@ impl Scenario {
 fn print(json: bool, report: &impl Report) -> Result<bool, Error> {
     if json {
         let line = serde_json::to_string(report).map_err(std::io::Error::from);
-        println!("{}", line.map_err(Error::system("write JSON"))?);
+        let line = line.map_err(Error::system("write JSON"))?;
+        writeln!(io::stdout(), "{line}").map_err(Error::system("print the result"))?;
     } else {
-        println!("{}", table(&report.columns()));
+        let text = table(&report.columns());
+        writeln!(io::stdout(), "{text}").map_err(Error::system("print the result"))?;
     }
     Ok(report.is_complete())
 }
