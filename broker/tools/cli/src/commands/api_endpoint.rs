@@ -151,7 +151,10 @@ impl ApiEndpoint {
             HttpError::Resolve(_, error) | HttpError::Connect(_, error) => self.unreachable(error),
             HttpError::NoAddress => self.unreachable(error),
             HttpError::Truncated => self.not_a_broker(""),
-            HttpError::Invalid(problem) => self.not_a_broker(&problem),
+            HttpError::Invalid(problem) => {
+                let address = &self.address;
+                format_err!("{address} is not a Dunlin broker: its response is not HTTP ({problem})")
+            }
             error => self.explain_connection_failure(&error.into()),
         }
     }

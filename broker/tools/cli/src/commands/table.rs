@@ -83,7 +83,11 @@ fn align<const N: usize>(lines: &[[&str; N]], is_right_aligned: [bool; N]) -> St
                 format!("{cell}{padding}")
             }
         });
-        text += cells.join("  ").trim_end();
+        let padded = cells.join("  ");
+        let last = line[N - 1];
+        // Spaces at the end of the last cell belong to its value, such as a client ID.
+        text += padded.trim_end();
+        text += &last[last.trim_end().len()..];
         text.push('\n');
     }
     text

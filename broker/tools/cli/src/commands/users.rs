@@ -77,7 +77,7 @@ pub fn users(command: &UsersCommand) -> Result<()> {
     }
 }
 
-/// Reads or generates a password, and posts the `body` with it to `path`.
+/// Reads or generates a password, and sends the `request` for it.
 fn set_password<R>(
     options: &PasswordOptions,
     done: &str,

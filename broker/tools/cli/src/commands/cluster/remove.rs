@@ -104,7 +104,7 @@ fn can_copy_data_before_removal(node: &Member) -> bool {
     is_reachable && !node.failover_instance && node.wanted_copies.is_some()
 }
 
-/// Begins the removal at `path`, and shows its progress until the node with this ID has left.
+/// Begins the removal of the node `name`, and shows its progress until the node with this ID has left.
 fn copy_and_remove(api: &ApiClient, name: &str, id: &str, with_sessions: bool) -> Result<()> {
     let find = || -> Result<Option<Member>> {
         let status = api.call(STATUS)?;
