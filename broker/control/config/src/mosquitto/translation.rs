@@ -71,8 +71,8 @@ pub struct AccessFile {
     pub line: Line,
     pub key: &'static str,
     pub file: Value,
-    /// Origin of the only listener that uses the file.
-    pub listener: Option<Origin>,
+    /// Number of the only listener that uses the file: 0 for the default listener, and from 1 for the others.
+    pub listener: Option<usize>,
 }
 
 impl BuiltInPlugin {
@@ -208,7 +208,8 @@ impl Translation {
     /// Records that the line sets `key` to a password or ACL file.
     pub fn note_access_file(&mut self, scope: Scope, line: &Line, key: &'static str, file: Value) {
         let is_for_listener = scope == Scope::Listener || self.per_listener;
-        let listener = is_for_listener.then(|| self.listener_for(line).origin.clone());
+        let above = self.listeners.iter().rposition(|one| one.applies_to(line));
+        let listener = is_for_listener.then(|| above.map_or(0, |index| index + 1));
         self.access_files.push(AccessFile {
             line: line.clone(),
             key,

@@ -18,7 +18,7 @@ pub struct ListenerDraft {
     /// IP address, host name, or path of a unix socket.
     host: String,
     authorities: Vec<Node>,
-    pub(super) origin: Origin,
+    origin: Origin,
 }
 
 /// Temporary key for the value of `socket_domain`, which `finish` merges into the address of the

@@ -86,6 +86,7 @@ fn a_listener_cannot_have_a_plugin_and_a_second_file_of_its_kind() {
         format!("acl_file b\n{plugin}"),
         format!("acl_file b\n{named}listener 1\nplugin_use own"),
         format!("{per_listener}{plugin}acl_file b"),
+        format!("per_listener_settings true\nacl_file b\nport 1883\n{plugin}"),
     ] {
         let errors = load_errors(&text);
         assert!(errors.contains("another acl_file"), "{text}\n{errors}");
