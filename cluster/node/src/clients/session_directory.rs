@@ -136,6 +136,10 @@ impl SessionDirectory {
     /// Replaces all sessions with those of the cluster state, without copying them.
     pub fn share_sessions(&self, sessions: &SessionTable) {
         self.share_table(sessions);
+        self.forget_ended(sessions);
+    }
+
+    fn forget_ended(&self, sessions: &SessionTable) {
         // A snapshot ends sessions without calls of `remove`, and `hide` may come just after `remove`.
         self.ending
             .retain(|client, ending| sessions.get(*client) == Some(*ending));
@@ -154,8 +158,11 @@ impl SessionDirectory {
     /// Sharing after every log entry would be slow, because the next change of the state copies its list of pages.
     pub fn share_sessions_if_due(&self, sessions: &SessionTable) {
         if self.changes_until_sharing.load(Ordering::Relaxed) == 0 {
-            // `ending` isn't visited here: when a whole fleet expires, each entry would cost all sessions that still wait.
             self.share_table(sessions);
+            // Visiting `ending` each time would be quadratic when a whole fleet expires.
+            if self.ending.len() < self.ending.capacity() / 4 {
+                self.forget_ended(sessions);
+            }
         }
     }
 
