@@ -2,6 +2,7 @@
 
 mod alarms;
 mod audit;
+mod backlogs;
 pub mod backups;
 mod bridges;
 mod broker;
@@ -11,7 +12,6 @@ mod feeds;
 mod limits;
 mod plugins;
 mod process;
-mod queues;
 mod scrub;
 pub mod stats;
 mod store;

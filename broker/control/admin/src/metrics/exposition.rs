@@ -7,7 +7,7 @@ use prometheus::proto::MetricFamily;
 use prometheus::{Encoder, TextEncoder};
 
 use super::families::family;
-use super::{alarms, bridges, broker, feeds, limits, plugins, process, queues, tenants, traffic};
+use super::{alarms, backlogs, bridges, broker, feeds, limits, plugins, process, tenants, traffic};
 use crate::context::Admin;
 use crate::feed_state;
 use crate::http::reply::{self, Reply};
@@ -53,7 +53,7 @@ fn families(admin: &Admin) -> Vec<MetricFamily> {
         .chain(process::families())
         .chain(plugins)
         .chain(bridges)
-        .chain(queues::families(admin))
+        .chain(backlogs::families(admin))
         .chain(tenants::families(admin))
         .collect()
 }

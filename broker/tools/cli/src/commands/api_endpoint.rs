@@ -153,7 +153,9 @@ impl ApiEndpoint {
             HttpError::Truncated => self.not_a_broker(""),
             HttpError::Invalid(problem) => {
                 let address = &self.address;
-                format_err!("{address} is not a Dunlin broker: its response is not HTTP ({problem})")
+                format_err!(
+                    "{address} is not a Dunlin broker: its response is not HTTP ({problem})"
+                )
             }
             error => self.explain_connection_failure(&error.into()),
         }
