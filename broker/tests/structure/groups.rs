@@ -69,7 +69,7 @@ fn violations(readme: &str, members: &[&Package]) -> Vec<String> {
     let mut found = Vec::new();
     for member in members {
         let name = member.folder.file_name().expect("a name").to_string_lossy();
-        if !readme.contains(&format!("\n| `{name}` |")) {
+        if !readme.contains(&format!("\n| [`{name}`]({name}/src) |")) {
             found.push(format!("{name} is not in the table"));
         }
         let is_outside = |used: &&PathBuf| used.parent() != member.folder.parent();
@@ -157,8 +157,7 @@ fn large_libraries_stay_in_one_crate() {
 
 #[test]
 fn planted_violations_are_found() {
-    let readme =
-        "They may use `low` and\n`spare`.\n\n`a` may also use `high/x`.\n\n| `a` | Listed |\n";
+    let readme = "They may use `low` and\n`spare`.\n\n`a` may also use `high/x`.\n\n| [`a`](a/src) | Listed |\n";
     let package = |folder: &str| Package {
         folder: folder.into(),
         uses: ["low/y", "high/x", "group/c"].map(PathBuf::from).into(),
