@@ -5,6 +5,7 @@ use std::net::TcpListener;
 
 use dunlin_codec::Qos;
 use dunlin_testkit::Daemon;
+use rustix::process::Signal;
 
 use crate::failover::{WAIT, expect_even_replicas, follower, instances};
 use crate::nodes::{cluster_command, three_nodes_with};
@@ -67,6 +68,8 @@ fn a_removed_bridge_stops_after_its_node_has_left() {
     nodes[at].expect_log("bridge connected to the local broker");
     cluster_command(&nodes[at], &["remove", "--with-sessions", "n0"]);
     nodes[at].write("dunlin.toml", &original);
+    // Noticing the file can take so long that the node's own bridge rightly takes the queue over.
+    nodes[at].signal(Signal::HUP);
     expect_deletion(&mut nodes[at], 1);
 }
 
