@@ -100,7 +100,7 @@ impl BanStore {
         store.catalog.observe(move |_| {
             let Some(store) = weak.upgrade() else { return };
             for (target, ban) in store.mirror() {
-                ban.log(&target, None);
+                ban.log(&target, None, store.router.read_clock().wall);
                 store.announce(target);
             }
         });

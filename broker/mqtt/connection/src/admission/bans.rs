@@ -215,7 +215,7 @@ impl BanList {
         }
         self.insert_ban(&mut bans, &target, &ban)?;
         drop(bans);
-        ban.log(&target, from);
+        ban.log(&target, from, ban.updated_at);
         Ok(())
     }
 
@@ -231,7 +231,7 @@ impl BanList {
         let is_new = !was_banned && !ban.is_expired(now);
         let has_room = self.insert_ban(&mut bans, target, ban).is_ok();
         if is_new && has_room {
-            ban.log(target, None);
+            ban.log(target, None, now);
         }
         is_new && has_room
     }
@@ -470,8 +470,8 @@ impl Ban {
         self.updated_at = self.updated_at.shifted(shift_ms);
     }
 
-    /// Logs a new ban. `from` is the last address of the banned client.
-    pub fn log(&self, target: &BanTarget, from: Option<IpAddr>) {
+    /// Logs a ban that is new to this process. `from` is the last address of the banned client.
+    pub fn log(&self, target: &BanTarget, from: Option<IpAddr>, now: WallTime) {
         let address = match target {
             BanTarget::Address(address) => from.or(Some(*address)),
             _ => from,
@@ -483,9 +483,7 @@ impl Ban {
             address = address.map(tracing::field::display),
             kind = target.kind(),
             value = target.to_string(),
-            expires_unix_seconds = self
-                .until
-                .map(|until| (date + (until - self.updated_at)).as_secs()),
+            expires_unix_seconds = self.until.map(|until| (date + (until - now)).as_secs()),
             operator = self.operator,
             reason = self.reason,
             "banned"
