@@ -58,7 +58,10 @@ pub(crate) fn failed(error: &Error) -> Outcome {
             Outcome::Unreachable(text.replace("(timed out)", &format!("({TIMEOUT})")))
         }
         Error::NoAddress => Outcome::Unreachable("host not found".into()),
-        Error::Connect(_, error) | Error::Resolve(_, error) | Error::Io(error) => {
+        Error::Connect(_, error) | Error::Resolve(_, error) | Error::Handshake(error) => {
+            Outcome::Unreachable(format!("io: {error}"))
+        }
+        Error::Io(error) => {
             let text = format!("io: {error}");
             match error.kind() {
                 ErrorKind::ConnectionRefused
@@ -88,6 +91,19 @@ fn seconds(text: &str) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_message_is_blamed_before_a_request_was_sent() {
+        let cause = || std::io::Error::other("cause");
+        for error in [
+            Error::Resolve("server.invalid".into(), cause()),
+            Error::Connect(([127, 0, 0, 1], 1).into(), cause()),
+            Error::Handshake(cause()),
+        ] {
+            assert!(matches!(failed(&error), Outcome::Unreachable(_)), "{error}");
+        }
+        assert!(matches!(failed(&Error::Io(cause())), Outcome::Retry { .. }));
+    }
 
     #[test]
     fn errors_are_retried_unless_the_message_can_cause_them() {
