@@ -140,6 +140,14 @@ impl ClusterState {
         self.members.by_id.values()
     }
 
+    /// Returns the nodes that were removed from the cluster since an older state, even if they weren't members in it.
+    pub fn removed_since<'a>(&'a self, older: &'a ClusterState) -> impl Iterator<Item = NodeId> {
+        self.members
+            .removed
+            .difference(&older.members.removed)
+            .copied()
+    }
+
     /// Returns the number of nodes that were removed from the cluster.
     pub fn removed_count(&self) -> usize {
         self.members.removed.len()

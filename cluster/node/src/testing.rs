@@ -21,6 +21,8 @@ pub(crate) struct MockTransport {
     pub capacity: Mutex<Option<usize>>,
     /// Whether other nodes refuse links because this node was removed from the cluster.
     pub is_removed: AtomicBool,
+    /// Nodes that are refused because they were removed.
+    pub removed_peers: Mutex<Vec<NodeId>>,
 }
 
 impl MockTransport {
@@ -32,7 +34,9 @@ impl MockTransport {
 impl Transport for MockTransport {
     fn set_peer(&self, _: NodeId, _: Vec<String>) {}
 
-    fn remove_peer(&self, _: NodeId) {}
+    fn remove_peer(&self, node: NodeId) {
+        self.removed_peers.lock().push(node);
+    }
 
     fn peer_exited(&self, _: NodeId) {}
 

@@ -70,6 +70,9 @@ impl Effects {
                 self.peers.set_route(store, filter, interest, state);
             });
             self.directory.share_sessions(state.session_table());
+            for node in state.removed_since(older) {
+                self.peers.refuse(node);
+            }
         } else {
             self.directory.share_sessions_if_due(state.session_table());
         }

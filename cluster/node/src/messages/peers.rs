@@ -107,6 +107,14 @@ impl Peers {
         self.routing.links.remove(node);
     }
 
+    /// Refuses a removed node that this process may never have known as a member. If that node starts again, only this
+    /// refusal tells it of its removal.
+    pub fn refuse(&self, node: NodeId) {
+        if node != self.me {
+            self.transport.remove_peer(node);
+        }
+    }
+
     /// Sets the interest of a session store in a topic filter. Ignores the filters of [`HashedRoutes`].
     pub fn set_route(
         &mut self,

@@ -46,7 +46,15 @@ fn node(number: u64) -> NodeInfo {
 
 /// Creates a cluster with one node, which is up.
 fn bootstrap(store: Arc<dyn Store>, version: u16) -> LocalMember {
-    let (transport, clock) = (Arc::new(MockTransport::default()), Clock::start());
+    bootstrap_with(Arc::default(), store, version)
+}
+
+fn bootstrap_with(
+    transport: Arc<MockTransport>,
+    store: Arc<dyn Store>,
+    version: u16,
+) -> LocalMember {
+    let clock = Clock::start();
     let router = Router::new(
         Default::default(),
         clock,
@@ -162,6 +170,16 @@ fn a_batch_contained_in_a_snapshot_is_complete() {
     assert!(member.proposals.can_propose());
     assert_eq!(outcome.try_recv(), Ok(Err(Refusal::AlreadyApplied)));
     assert!(member.barriers.is_logged(Barrier(1)));
+}
+
+#[test]
+fn a_node_that_was_removed_before_a_snapshot_is_refused_as_removed() {
+    let mut other = three_nodes();
+    command(&mut other, 1, Command::Remove { node: id(3) });
+    let transport = Arc::new(MockTransport::default());
+    let mut member = bootstrap_with(transport.clone(), Arc::new(NoStore), NEWEST);
+    member.replace_state(other.state_machine.state().clone());
+    assert_eq!(*transport.removed_peers.lock(), [id(3)]);
 }
 
 #[test]
