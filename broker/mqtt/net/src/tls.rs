@@ -30,9 +30,12 @@ pub(crate) use advice::explain;
 pub(crate) use stream::TlsStream;
 use verifier::ClientVerifier;
 
-/// Certificate, key and trusted CAs of a listener. They can be replaced while the listener is running.
+/// Certificate, key and trusted CAs of a listener.
+///
+/// A reload creates a new `Tls`, which cannot resume the TLS sessions of the previous one. Clients with a revoked
+/// certificate are therefore refused when they reconnect.
 pub struct Tls {
-    current: ArcSwap<LoadedTls>,
+    loaded: LoadedTls,
     /// Lists for clients whose handshake is complete. They may be newer than those of the handshakes.
     revocation_lists: ArcSwap<RevocationLists>,
     revocation_lists_replaced: Notify,
@@ -57,24 +60,10 @@ impl Tls {
     pub fn load(settings: &TlsSettings) -> Result<Self, SettingsError> {
         let (loaded, revocation_lists) = load(settings)?;
         Ok(Self {
-            current: ArcSwap::from_pointee(loaded),
+            loaded,
             revocation_lists: ArcSwap::from_pointee(revocation_lists),
             revocation_lists_replaced: Notify::new(),
         })
-    }
-
-    /// Loads the certificate and key files again, or those of other settings, for future handshakes. Existing
-    /// connections stay open, but their TLS sessions cannot be resumed. Clients with a revoked certificate are
-    /// therefore refused when they reconnect.
-    ///
-    /// # Errors
-    /// A file is unreadable or invalid, or the key doesn't match the certificate. The previously loaded certificates
-    /// stay in use then.
-    pub fn reload(&self, settings: &TlsSettings) -> Result<(), SettingsError> {
-        let (loaded, revocation_lists) = load(settings)?;
-        self.current.store(Arc::new(loaded));
-        self.set_revocation_lists(Arc::new(revocation_lists));
-        Ok(())
     }
 
     /// Returns the revocation lists for clients whose handshake is complete.
@@ -101,14 +90,14 @@ impl Tls {
 
     /// Returns when the server certificate expires, or `None` if that cannot be determined.
     pub fn certificate_expiry(&self) -> Option<SystemTime> {
-        self.current.load().expiry
+        self.loaded.expiry
     }
 
     /// Returns the configuration for a new QUIC connection, which always follows the client's order of preference for
     /// cipher suites. Unlike with TCP, the configuration can't be chosen by looking at the ClientHello, because quinn
     /// needs it before that message is readable.
     pub(crate) fn quic_config(&self) -> (Arc<ServerConfig>, Arc<ClientAuthorities>) {
-        let loaded = self.current.load();
+        let loaded = &self.loaded;
         (
             loaded.client_order_config.clone(),
             loaded.authorities.clone(),
@@ -119,7 +108,7 @@ impl Tls {
         &self,
         stream: S,
     ) -> Result<(Box<TlsStream<S>>, Option<Box<ClientCertificate>>), TlsError> {
-        let loaded = self.current.load_full();
+        let loaded = &self.loaded;
         let select_config = |hello: &[u8]| {
             if ciphers::prefers_chacha20(hello) {
                 loaded.client_order_config.clone()

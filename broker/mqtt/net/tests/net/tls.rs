@@ -7,7 +7,7 @@ mod revocation_lists;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use dunlin_net::{Protocol, TlsSettings, TlsVersion, Transport};
+use dunlin_net::{Protocol, Tls, TlsSettings, TlsVersion, Transport};
 use rustls::version::{TLS12, TLS13};
 use rustls::{HandshakeKind, SupportedProtocolVersion};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -215,7 +215,7 @@ async fn reloading_only_affects_new_connections() {
     let mut before_client = before_client.unwrap();
 
     authority.issue_server();
-    server.transport.tls().unwrap().reload(&tls).unwrap();
+    server.transport = start(&tls).transport;
     let client = connect(connector, server.connect().await);
     let (_, _, after_client) = server.accept_client(client).await;
     assert_ne!(
@@ -226,12 +226,12 @@ async fn reloading_only_affects_new_connections() {
 }
 
 #[tokio::test]
-async fn a_failed_reload_keeps_the_previous_files() {
+async fn a_damaged_file_is_named_and_does_not_affect_a_running_listener() {
     let authority = Authority::new("Test authority");
     let tls = authority.issue_server();
     let mut server = start(&tls);
     authority.write("server.pem", "-----BEGIN CERTIFICATE-----\ncut short");
-    let error = server.transport.tls().unwrap().reload(&tls).unwrap_err();
+    let error = Tls::load(&tls).unwrap_err();
     assert_eq!(error.file.as_deref(), Some(tls.certificate.as_path()));
     attempt(&mut server, &authority, &TLS13, None)
         .await

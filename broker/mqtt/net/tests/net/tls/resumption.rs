@@ -58,7 +58,7 @@ async fn revoked_clients_cannot_resume_after_a_reload() {
             );
         }
         tls.crl = Some(authority.revoke(&[1], 4000));
-        server.transport.tls().unwrap().reload(&tls).unwrap();
+        server.transport = start(&tls).transport;
         let refused = connect_resumable(&mut server, &connector)
             .await
             .unwrap_err();
