@@ -81,7 +81,7 @@ fn pods_work_with_tls_on_the_admin_address() {
 }
 
 #[test]
-#[ignore = "needs a Kubernetes cluster, see `tests/helm/kubernetes`"]
+#[ignore = "needs a Kubernetes cluster, see `broker/tests/helm/kubernetes`"]
 fn release_survives_scaling_and_a_lost_disk() {
     run_case("release");
 }
