@@ -73,7 +73,7 @@ impl Client {
     ) -> Result<Response<Body>, Error> {
         let remaining = deadline.map(|time| time.saturating_duration_since(Instant::now()));
         if remaining.is_some_and(|time| time.is_zero()) {
-            return Err(Error::TimedOut);
+            return Err(Error::TimedOutBeforeSending);
         }
         let request = self.0.configure_request(request);
         let response = self.0.run(request.timeout_global(remaining).build());
@@ -91,7 +91,7 @@ mod tests {
     use dunlin_testkit::http::{HttpServer, ServerAction, response};
 
     use super::*;
-    use crate::Watchdog;
+    use crate::{NameResolver, Watchdog};
 
     const CHUNKED: &str = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n";
 
@@ -107,6 +107,33 @@ mod tests {
     fn proxies_from_the_environment_are_ignored() {
         let client = Client::new(ClientSettings::default());
         assert!(client.0.config().proxy().is_none());
+    }
+
+    #[test]
+    fn a_timeout_tells_whether_the_request_was_sent() {
+        let send = |settings, url: &str, timeout| {
+            let request = Request::get(url).body(None).unwrap();
+            let deadline = Instant::now() + Duration::from_millis(timeout);
+            Client::new(settings).send(request, Some(deadline)).err()
+        };
+        // The lookup lasts until the end of the test.
+        let (_end, ended) = mpsc::channel::<()>();
+        let ended = std::sync::Mutex::new(ended);
+        let names = NameResolver::new(Arc::new(move |_| {
+            let _ = ended.lock().unwrap().recv();
+            Ok(Vec::new())
+        }));
+        let settings = ClientSettings {
+            names: names.into(),
+            ..ClientSettings::default()
+        };
+        let error = send(settings, "http://server.invalid/", 20);
+        assert!(matches!(error, Some(Error::TimedOutBeforeSending)));
+
+        let server = HttpServer::start(|_| ServerAction::Stall(Vec::new()));
+        let url = format!("http://{}/", server.address);
+        let error = send(ClientSettings::default(), &url, 1000);
+        assert!(matches!(error, Some(Error::TimedOut)), "{error:?}");
     }
 
     #[test]

@@ -13,6 +13,9 @@ pub enum Error {
     /// The caller's deadline has passed. A timeout of the operating system is `Connect` or `Io`.
     #[error("timed out")]
     TimedOut,
+    /// The deadline of a request has passed before there was a connection, so nothing was sent.
+    #[error("timed out")]
+    TimedOutBeforeSending,
     #[error("the request was cancelled")]
     Cancelled,
     #[error("too many concurrent DNS lookups")]
@@ -83,7 +86,9 @@ impl From<Error> for io::Error {
     fn from(error: Error) -> Self {
         match error {
             Error::Io(error) => error,
-            Error::TimedOut => io::Error::new(ErrorKind::TimedOut, error),
+            Error::TimedOut | Error::TimedOutBeforeSending => {
+                io::Error::new(ErrorKind::TimedOut, error)
+            }
             Error::Truncated => io::Error::new(ErrorKind::UnexpectedEof, error),
             error => io::Error::other(error),
         }

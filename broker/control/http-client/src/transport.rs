@@ -123,7 +123,7 @@ impl Resolver for Dialer {
         timeout: NextTimeout,
     ) -> Result<ResolvedSocketAddrs, ureq::Error> {
         let checked = self.checked_addresses(url, deadline_of(timeout));
-        let checked = checked.map_err(Error::into_ureq)?;
+        let checked = checked.map_err(before_sending)?;
         let mut resolved = self.empty();
         for address in checked.into_iter().take(MAX_CHECKED_ADDRESSES) {
             resolved.push(address);
@@ -140,7 +140,7 @@ impl Connector for Dialer {
         details: &ConnectionDetails,
         _: Option<()>,
     ) -> Result<Option<Connection>, ureq::Error> {
-        self.open(details).map(Some).map_err(Error::into_ureq)
+        self.open(details).map(Some).map_err(before_sending)
     }
 }
 
@@ -186,6 +186,14 @@ impl Transport for Connection {
 
     fn is_tls(&self) -> bool {
         self.tls.is_some()
+    }
+}
+
+/// Converts an error of the lookup, the connection attempt or the TLS handshake.
+fn before_sending(error: Error) -> ureq::Error {
+    match error {
+        Error::TimedOut => Error::TimedOutBeforeSending.into_ureq(),
+        error => error.into_ureq(),
     }
 }
 

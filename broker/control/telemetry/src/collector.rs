@@ -169,7 +169,9 @@ fn exchange(client: &Client, head: Request<()>, body: &[u8]) -> Result<Response<
 
 fn describe(error: &Error) -> String {
     match error {
-        Error::TimedOut => format!("no response within {REQUEST_TIMEOUT:?}"),
+        Error::TimedOut | Error::TimedOutBeforeSending => {
+            format!("no response within {REQUEST_TIMEOUT:?}")
+        }
         Error::Handshake(error) if error.kind() == ErrorKind::UnexpectedEof => {
             TlsFailure::NotTls.to_string()
         }

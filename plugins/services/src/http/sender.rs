@@ -146,7 +146,7 @@ impl Sender {
     fn convert(&self, error: Error) -> HttpError {
         match error {
             Error::Denied(denied) => HttpError::NotGranted(denied.0),
-            Error::TimedOut => HttpError::TimedOut,
+            Error::TimedOut | Error::TimedOutBeforeSending => HttpError::TimedOut,
             Error::Io(error) if error.kind() == ErrorKind::TimedOut => HttpError::TimedOut,
             Error::Invalid(_) | Error::BodyTooLarge(_) => HttpError::Failed(error.to_string()),
             Error::Handshake(error) => {

@@ -61,6 +61,8 @@ pub(crate) fn failed(error: &Error) -> Outcome {
         Error::Connect(_, error) | Error::Resolve(_, error) | Error::Handshake(error) => {
             Outcome::Unreachable(format!("io: {error}"))
         }
+        Error::TimedOutBeforeSending => Outcome::Unreachable(TIMEOUT.into()),
+        Error::NoTls | Error::TooManyLookups => Outcome::Unreachable(format!("io: {error}")),
         Error::Io(error) => {
             let text = format!("io: {error}");
             match error.kind() {
@@ -99,10 +101,15 @@ mod tests {
             Error::Resolve("server.invalid".into(), cause()),
             Error::Connect(([127, 0, 0, 1], 1).into(), cause()),
             Error::Handshake(cause()),
+            Error::TimedOutBeforeSending,
+            Error::TooManyLookups,
+            Error::NoTls,
         ] {
             assert!(matches!(failed(&error), Outcome::Unreachable(_)), "{error}");
         }
-        assert!(matches!(failed(&Error::Io(cause())), Outcome::Retry { .. }));
+        for error in [Error::Io(cause()), Error::TimedOut] {
+            assert!(matches!(failed(&error), Outcome::Retry { .. }), "{error}");
+        }
     }
 
     #[test]
