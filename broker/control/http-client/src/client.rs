@@ -91,7 +91,8 @@ mod tests {
     use dunlin_testkit::http::{HttpServer, ServerAction, response};
 
     use super::*;
-    use crate::{NameResolver, Watchdog};
+    use crate::Watchdog;
+    use crate::tcp::lookup::NameResolver;
 
     const CHUNKED: &str = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n";
 
@@ -124,7 +125,7 @@ mod tests {
             Ok(Vec::new())
         }));
         let settings = ClientSettings {
-            names: names.into(),
+            names,
             ..ClientSettings::default()
         };
         let error = send(settings, "http://server.invalid/", 20);
