@@ -112,6 +112,16 @@ impl SessionDirectory {
         self.ending.insert(client, session);
     }
 
+    /// Returns the clients whose session is hidden.
+    pub fn hidden(&self) -> Vec<ClientHash> {
+        self.ending.iter().map(|entry| *entry.key()).collect()
+    }
+
+    /// Undoes [`hide`](Self::hide).
+    pub fn reveal(&self, client: ClientHash) {
+        self.ending.remove(&client);
+    }
+
     pub fn insert(&self, client: ClientHash, session: PersistentSession) {
         self.sessions.write().insert(client, session);
         self.count_change();

@@ -168,6 +168,8 @@ impl StoredSessions {
     pub fn reconcile(&mut self, state: &ClusterState) -> Vec<Command> {
         let own_store = self.directory.own_store();
         let routes = own_store.and_then(|id| state.store(id));
+        // This is read first, so that a session that ends meanwhile stays hidden.
+        let hidden = self.directory.hidden();
         let mut unrouted = Vec::new();
         let mut sessions = self.persistent_sessions(|record| {
             for (filter, subscription) in &record.subscriptions {
@@ -188,6 +190,15 @@ impl StoredSessions {
         let key = |client: ClientHash| u128::from_be_bytes(client.0);
         sessions.sort_unstable_by_key(|session| key(session.client));
         sessions.dedup_by_key(|session| session.client);
+        let is_stored = |client: ClientHash| {
+            let found = sessions.binary_search_by_key(&key(client), |it| key(it.client));
+            found.is_ok()
+        };
+        // The proposal to end a session is lost if the node is marked as down first. If the client has a new session
+        // here, the old entry stands for it.
+        for client in hidden.into_iter().filter(|client| is_stored(*client)) {
+            self.directory.reveal(client);
+        }
         let is_logged_here = |client| state.session(client).is_some_and(|it| it.store == store);
         let mut differing: Vec<_> = sessions
             .iter()
@@ -207,10 +218,7 @@ impl StoredSessions {
         if has_all_logged {
             return commands;
         }
-        let is_here = |client: ClientHash| {
-            let found = sessions.binary_search_by_key(&key(client), |it| key(it.client));
-            found.is_ok() || self.directory.has_bridge(client)
-        };
+        let is_here = |client| is_stored(client) || self.directory.has_bridge(client);
         for (client, logged) in state.sessions() {
             if logged.store == store && !is_here(client) {
                 let generation = logged.generation;
@@ -297,7 +305,36 @@ mod tests {
     use tokio::sync::mpsc::unbounded_channel;
 
     use super::*;
-    use crate::testing::{MockTransport, id};
+    use crate::testing::{Broker, MockTransport, apply_command, cluster_of_version, id};
+
+    #[tokio::test]
+    async fn a_session_whose_end_was_not_logged_is_ended_again_or_revealed() {
+        let broker = Broker::start();
+        let mut state = cluster_of_version(5);
+        let store = state.member(id(1)).unwrap().store;
+        let directory = Arc::new(SessionDirectory::default());
+        directory.set_cluster(*state.cluster().unwrap());
+        directory.set_own_store(store);
+        let [gone, back] = ["gone", "back"].map(|id| directory.client_hash(id).unwrap());
+        for client in [gone, back] {
+            apply_command(&mut state, 1, Command::BeginSession { client, store });
+            directory.share_sessions(state.session_table());
+            directory.hide(client, state.session(client).unwrap());
+        }
+        broker.connect(&"back".into()).await;
+
+        let (evictions, _ended) = unbounded_channel();
+        let claims = Claims::new(id(1), broker.transport.clone(), evictions, Arc::default());
+        let mut stored =
+            StoredSessions::new(broker.router.clone(), Arc::new(claims), directory.clone());
+        let end = Command::EndSession {
+            client: gone,
+            generation: state.session(gone).unwrap().generation,
+        };
+        assert_eq!(stored.reconcile(&state), [end]);
+        assert_eq!(directory.session(gone), None);
+        assert_eq!(directory.session(back), state.session(back));
+    }
 
     #[tokio::test]
     async fn only_node_queues_are_deleted_with_their_cluster() {
