@@ -48,8 +48,8 @@ fn names(at: &Daemon) -> Vec<String> {
     let status: serde_json::Value = serde_json::from_str(&status).expect("JSON");
     let nodes = status["nodes"].as_array().expect("nodes").iter();
     let names = nodes.map(|node| node["name"].as_str().expect("a name").to_owned());
-    let mut names: Vec<_> = names.collect();
-    names.sort_unstable();
+    let names: Vec<_> = names.collect();
+    assert!(names.is_sorted(), "{names:?}");
     names
 }
 

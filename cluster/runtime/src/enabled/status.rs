@@ -80,6 +80,8 @@ pub async fn status(node: &Node, has_counts: bool) -> Option<Cluster> {
                 .map(|error| add_names_to_node_ids(error).into()),
         }
     });
+    let mut nodes: Vec<_> = members.collect();
+    nodes.sort_by(|one, other| one.name.cmp(&other.name));
     // Session stores of removed nodes that another node takes over but does not serve yet.
     let moving = view.state.stores().filter_map(|(id, store)| {
         let mut members = view.state.members();
@@ -117,7 +119,7 @@ pub async fn status(node: &Node, has_counts: bool) -> Option<Cluster> {
         term: view.term,
         index: view.state.last_applied(),
         voters: view.voters.len(),
-        nodes: members.collect(),
+        nodes,
         moving: moving.collect(),
     })
 }

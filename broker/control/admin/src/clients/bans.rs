@@ -83,12 +83,20 @@ pub async fn list(call: &Call) -> Answer<Bans> {
         }
         bans.push(record);
     }
-    bans.sort_by_key(|ban| ban.until_at.unwrap_or(u64::MAX));
+    sort(&mut bans);
     Ok(Bans {
         bans,
         missing: Vec::new(),
         now_at: call.caller.is_node.then(|| clock.date_ms(clock.wall)),
     })
+}
+
+/// Sorts bans by their end, with permanent ones last, and then by kind and value.
+fn sort(bans: &mut [dunlin_api::bans::Ban]) {
+    bans.sort_by_cached_key(|ban| {
+        let end = ban.until_at.unwrap_or(u64::MAX);
+        (end, ban.kind.clone(), ban.value.clone())
+    });
 }
 
 /// Converts a ban for the API. Its times are converted from the broker's internal clock, which ignores changes of the
@@ -105,6 +113,7 @@ pub fn merge_bans(answers: NodeReplies) -> Answer<Bans> {
     let mut bans: Vec<_> = parts.flat_map(|part| part.bans).collect();
     let mut targets = HashSet::new();
     bans.retain(|ban| targets.insert((ban.kind.clone(), ban.value.clone())));
+    sort(&mut bans);
     let missing = answers.missing;
     Ok(Bans {
         bans,
@@ -267,4 +276,51 @@ async fn forward(call: &Call, request: &NodeRequest) -> (bool, Vec<String>) {
         }
     }
     (has_changed, missing)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn bans_of_all_nodes_are_sorted_by_end_kind_and_value() {
+        let reply = |bans: &[(&str, &str, Option<u64>)]| {
+            let bans = bans
+                .iter()
+                .map(|&(kind, value, until_at)| dunlin_api::bans::Ban {
+                    kind: kind.into(),
+                    value: value.into(),
+                    until_at,
+                    ..Default::default()
+                });
+            NodeReply {
+                node: "node".into(),
+                status: StatusCode::OK,
+                value: json!({ "bans": bans.collect::<Vec<_>>(), "missing": [] }),
+            }
+        };
+        let replies = vec![
+            reply(&[
+                ("user", "a", None),
+                ("client", "c", None),
+                ("user", "y", Some(9)),
+            ]),
+            reply(&[
+                ("client", "c", None),
+                ("client", "b", None),
+                ("user", "z", Some(5)),
+            ]),
+        ];
+        let Ok(merged) = merge_bans(NodeReplies {
+            replies,
+            missing: Vec::new(),
+            limit: 100,
+        }) else {
+            panic!("the lists can be merged");
+        };
+        let values: Vec<_> = merged.bans.iter().map(|ban| &*ban.value).collect();
+        assert_eq!(values, ["z", "y", "b", "c", "a"]);
+    }
 }
