@@ -52,6 +52,7 @@ mod operations;
 mod overview;
 mod page;
 mod peers;
+mod plugin_state;
 mod queue_state;
 mod route;
 mod rules;

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use dunlin_api::cluster::{Cluster, Member};
 use dunlin_api::overview::Problem;
+use dunlin_plugin_loader::plugins::PluginStats;
 use dunlin_router::admission::Verdict;
 use dunlin_router::{BRIDGE_CLIENT_ID_PREFIX, MemoryPressure, Router, Session};
 use dunlin_text::display::{capitalize, format_thousands, node_label};
@@ -16,6 +17,7 @@ use super::members::{describe_sessions, is_running};
 use super::{backlogs, bridges, feeds, flood, refusals};
 use crate::bridge_state;
 use crate::context::Admin;
+use crate::plugin_state::is_paused_only_for_some_users;
 use crate::queue_state::{BACK_PRESSURE_TEXT, ClientQueueState};
 use crate::verdicts;
 
@@ -275,22 +277,35 @@ fn expiring_certificate(listener: &str, file: &Path, left: Option<Duration>) -> 
 fn failing_plugin_problems(admin: &Admin) -> Vec<Problem> {
     let plugins = admin.listeners.borrow().plugins().stats();
     let active = plugins.into_iter().filter(|plugin| !plugin.is_shadow);
-    let problems = active.filter_map(|plugin| {
-        let text = if plugin.breaker == "closed" {
-            format!(
-                "Cannot fetch {}. Only keys that were fetched earlier verify tokens. The broker keeps trying.",
-                plugin.key_set_failure?
-            )
-        } else {
-            "The plugin failed repeatedly and is paused. Requests that it decides are refused until then, and it \
-             derives no messages. See the log for the errors. A changed file is loaded immediately."
-                .to_owned()
-        };
-        let scope = paused_tenants_suffix(&plugin.paused_tenants, plugin.is_paused_outside_tenants);
-        let title = format!("Plugin \"{}\" is failing{scope}", plugin.name);
-        Some(Problem::new("plugin_failing", &plugin.name, title, text, &["bridges"]))
-    });
-    problems.collect()
+    active.filter_map(failing_plugin).collect()
+}
+
+/// Reports a plugin that is paused, or that cannot fetch a key set.
+fn failing_plugin(plugin: PluginStats) -> Option<Problem> {
+    let mut scope = paused_tenants_suffix(&plugin.paused_tenants, plugin.is_paused_outside_tenants);
+    let text = if plugin.breaker == "closed" {
+        format!(
+            "Cannot fetch {}. Only keys that were fetched earlier verify tokens. The broker keeps trying.",
+            plugin.key_set_failure?
+        )
+    } else if is_paused_only_for_some_users(&plugin) {
+        scope.push_str(" for some users");
+        "The plugin failed repeatedly for clients with the same user name and address, and is paused for them. \
+         It still serves other clients. See the log for the errors. A changed file is loaded immediately."
+            .to_owned()
+    } else {
+        "The plugin failed repeatedly and is paused. Requests that it decides are refused until then, and it \
+         derives no messages. See the log for the errors. A changed file is loaded immediately."
+            .to_owned()
+    };
+    let title = format!("Plugin \"{}\" is failing{scope}", plugin.name);
+    Some(Problem::new(
+        "plugin_failing",
+        &plugin.name,
+        title,
+        text,
+        &["bridges"],
+    ))
 }
 
 /// Returns a suffix such as " for tenants a, b" for the problem title "Plugin … is failing". Returns an empty string if
@@ -412,6 +427,28 @@ mod tests {
         assert_eq!(
             paused_tenants_suffix(&tenants, true),
             " for tenants a, b, c and 2 more, and outside the tenants"
+        );
+    }
+
+    #[test]
+    fn a_pause_for_some_users_is_not_reported_as_a_pause_for_all() {
+        let problem = |tenants: &[&str], is_paused_outside_tenants| {
+            let plugin = PluginStats {
+                name: "p".into(),
+                breaker: "open",
+                paused_tenants: tenants.iter().map(ToString::to_string).collect(),
+                is_paused_outside_tenants,
+                ..PluginStats::default()
+            };
+            failing_plugin(plugin).expect("a problem")
+        };
+        let users = problem(&[], false);
+        assert_eq!(users.title, "Plugin \"p\" is failing for some users");
+        assert!(users.text.contains("still serves other clients"));
+        assert_eq!(problem(&[], true).title, "Plugin \"p\" is failing");
+        assert_eq!(
+            problem(&["a"], false).title,
+            "Plugin \"p\" is failing for tenant a"
         );
     }
 

@@ -95,7 +95,7 @@ function plugin(copies, rates, systems) {
     const system = systems.find((other) => idOf(other) === idOf(one));
     const faults = Object.entries(one.faults).filter(([, times]) => times > 0).map(([fault, times]) => `${fault} ${count(times)}`);
     const [shape, state] = one.class === "connector" ? (system ? condition(system) : ["away", "Standby"])
-      : one.breaker === "open" ? ["bad", "Paused after repeated failures"] : [faults.length ? "warn" : "on", "Working"];
+      : one.breaker === "open" ? ["bad", "Some or all calls paused after repeated failures"] : [faults.length ? "warn" : "on", "Working"];
     const note = (isMixed ? `, version ${one.version} (${one.sha256.slice(0, 8)})` : "") + (faults.length ? `. Failed calls: ${faults.join(", ")}.` : "");
     return { node: one.node, shape, state, note };
   });

@@ -4,6 +4,7 @@ use dunlin_router::MemoryPressure;
 
 use super::probes::Health;
 use crate::context::Admin;
+use crate::plugin_state::is_paused_only_for_some_users;
 
 /// Runs all health checks on the running broker, or on the description of its unfinished start.
 pub fn check(broker: Result<&Admin, String>) -> Health {
@@ -37,6 +38,9 @@ fn ok_text(admin: &Admin) -> String {
     for plugin in admin.listeners.borrow().plugins().stats() {
         if plugin.breaker != "closed" && !plugin.is_shadow {
             text.push_str(&format!("; plugin {} fails and is paused", plugin.name));
+            if is_paused_only_for_some_users(&plugin) {
+                text.push_str(" for some users");
+            }
         }
     }
     text + &health_warnings_suffix(admin)
