@@ -131,7 +131,7 @@ fn build<W: World>(
         factory,
         config,
     )
-    .map_err(|fault| format!("{path}: {}", cannot_start(&fault, &limits)))
+    .map_err(|fault| format!("{path}: {}", cannot_start(W::CLASS, &fault, &limits)))
 }
 
 /// Creates a temporary instance to read the plugin's manifest.
@@ -157,15 +157,20 @@ pub(crate) fn describe<W: World>(
     let context = Arc::new(context);
     let mut instance = factory
         .instantiate(&runtime.ticker, &context, Phase::Describing, limits)
-        .map_err(|fault| cannot_start(&fault, limits))?;
+        .map_err(|fault| cannot_start(linked.class, &fault, limits))?;
     let text = instance
         .describe(&runtime.ticker, limits)
         .map_err(|fault| format!("`describe` failed: {fault}"))?;
     Ok((Manifest::parse(linked.class, &text)?, factory))
 }
 
-fn cannot_start(fault: &Fault, limits: &Limits) -> String {
+fn cannot_start(class: PluginClass, fault: &Fault, limits: &Limits) -> String {
     match fault.kind {
+        // A manifest cannot raise the limits of a connector.
+        FaultKind::Memory if class == PluginClass::Connector => format!(
+            "needs more memory than limits.memory ({} bytes): {}; raise it in the connector's settings",
+            limits.memory_bytes, fault.message
+        ),
         FaultKind::Memory => format!(
             "needs more memory than limits.memory ({} bytes): {}; raise it in the plugin's settings, or ask the author to \
              set limits.memory_bytes in the manifest",
@@ -282,6 +287,19 @@ mod tests {
             derives_messages: false,
             limits: RequestedLimits::default(),
             schema: None,
+        }
+    }
+
+    #[test]
+    fn only_the_settings_are_advised_for_the_memory_of_a_connector() {
+        let fault = Fault::new(FaultKind::Memory, "too large");
+        for class in PluginClass::ALL {
+            let advice = cannot_start(class, &fault, &Limits::for_class(class));
+            assert_eq!(
+                advice.contains("manifest"),
+                class != PluginClass::Connector,
+                "{advice}"
+            );
         }
     }
 
