@@ -30,7 +30,7 @@ const CONNECTIONS_PER_POLL: usize = 32;
 const POLLS_BETWEEN_EVENTS: u32 = 1024;
 
 /// Assigns connections to the worker threads.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct Workers {
     senders: Vec<mpsc::Sender<NewConnection>>,
     next: usize,

@@ -83,13 +83,15 @@ mod tests {
 
     use dunlin_auth::AccessPolicy;
     use dunlin_config::Config;
-    use dunlin_connection::{AdmissionLimits, Admissions};
+    use dunlin_connection::topic_history::TopicHistory;
+    use dunlin_connection::{AdmissionLimits, Admissions, Feeds};
     use dunlin_journal::Amount;
     use dunlin_metrics::Registry;
     use dunlin_router::ports::NoStore;
     use dunlin_router::{AttachRequest, Router, SubscribeOutcome, SubscribeRequest};
     use dunlin_time::Clock;
     use dunlin_topic::SubscriptionBuf;
+    use tokio::task::LocalSet;
 
     use super::*;
     use crate::internal_connections::{ConnectorFactory, RemoteSystemConnectionSettings};
@@ -129,23 +131,42 @@ mod tests {
         }
     }
 
+    async fn start_workers(router: &Arc<Router>, clock: Clock, metrics: &Registry) -> Workers {
+        let tasks = LocalSet::new();
+        let history = tasks.run_until(async { TopicHistory::start(0) }).await;
+        let (feeds, traces) = (Feeds::default(), Arc::default());
+        let samples = history.sender();
+        let started = Workers::start(
+            router,
+            clock,
+            metrics,
+            (None, &feeds),
+            &traces,
+            None,
+            samples,
+        );
+        started.await.unwrap().0
+    }
+
     #[tokio::test]
     async fn a_superseded_session_keeps_its_messages_but_not_its_subscriptions() {
         let metrics = Arc::new(Registry::default());
         let counters = metrics.register_thread();
+        let clock = Clock::start();
         let router = Router::new(
             Default::default(),
-            Clock::start(),
+            clock,
             Arc::new(NoStore),
-            metrics,
+            metrics.clone(),
         );
-        let dispatch = RefCell::new(router.dispatch(Some(0), counters.clone()));
+        let workers = start_workers(&router, clock, &metrics).await;
+        let dispatch = RefCell::new(router.dispatch(None, counters.clone()));
         let admissions = Admissions::new(AdmissionLimits::default());
         let settings = RemoteSystemConnectionSettings {
             access: AccessPolicy::allow_all(),
             inflight_bytes: None,
         };
-        let factory = ConnectorFactory::new(Workers::default(), &admissions);
+        let factory = ConnectorFactory::new(workers, &admissions);
         let connector = factory.create(&Config::default(), "db", 0, settings);
 
         // The session without partitions takes precedence.
