@@ -17,7 +17,7 @@ pub(crate) fn hide(headers: &mut HeaderMap) {
     }
 }
 
-/// Restores the name of the field. `head` is the start of a request, without any part of its body.
+/// Restores the name of the field. `head` consists of whole lines of a request's header, without any part of its body.
 pub(crate) fn restore(head: &mut [u8]) {
     for line in head.split_mut(|byte| *byte == b'\n') {
         if let Some((name, [b':', ..])) = line.split_at_mut_checked(STAND_IN.len())

@@ -180,6 +180,28 @@ mod tests {
     }
 
     #[test]
+    fn credentials_keep_their_name_in_a_header_that_exceeds_the_write_buffer() {
+        const BODY: &[u8] = b"authorizatio~: stays";
+        let (sender, requests) = mpsc::channel();
+        let server = HttpServer::start(move |request| {
+            sender.send(request).unwrap();
+            ServerAction::Send(response("200 OK", "", ""))
+        });
+        let client = Client::new(ClientSettings {
+            write_buffer_bytes: 256,
+            ..ClientSettings::default()
+        });
+        // The field fits into the buffer, but not together with the request line.
+        let token = "\u{fc}".repeat(100);
+        let request = Request::post(format!("http://{}/{}", server.address, "a".repeat(100)));
+        let request = request.header("authorization", &token).body(Some(BODY));
+        client.send(request.unwrap(), None).unwrap();
+        let request = requests.recv().unwrap();
+        assert_eq!(request.field("authorization"), Some(&*token));
+        assert_eq!(request.body, BODY);
+    }
+
+    #[test]
     fn a_body_without_its_last_chunk_is_an_error() {
         let read = |chunks: &str| {
             let response = format!("{CHUNKED}{chunks}");

@@ -36,8 +36,9 @@ pub(crate) struct Connection {
     tls: Option<Session>,
     buffers: LazyBuffers,
     reset_ends_body: bool,
-    /// Whether the next write begins a request. `ureq` writes the header and the body separately.
-    is_between_requests: bool,
+    /// Whether the next write is a part of a request's header. `ureq` writes the header in whole lines, in several parts
+    /// if it exceeds the buffer, and separately from the body.
+    expects_head: bool,
 }
 
 impl Dialer {
@@ -85,7 +86,7 @@ impl Dialer {
             tls,
             buffers: LazyBuffers::new(config.input_buffer_size(), config.output_buffer_size()),
             reset_ends_body: settings.reset_ends_body,
-            is_between_requests: true,
+            expects_head: true,
         })
     }
 
@@ -152,8 +153,10 @@ impl Transport for Connection {
     fn transmit_output(&mut self, amount: usize, timeout: NextTimeout) -> Result<(), ureq::Error> {
         self.stream.deadline = deadline_of(timeout);
         let output = &mut self.buffers.output()[..amount];
-        if std::mem::take(&mut self.is_between_requests) {
+        if self.expects_head {
             authorization::restore(output);
+            // The empty line is written together with the last field.
+            self.expects_head = !output.ends_with(b"\r\n\r\n");
         }
         let written = match &mut self.tls {
             Some(tls) => tls.write_all(&mut self.stream, output),
@@ -164,7 +167,7 @@ impl Transport for Connection {
 
     fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, ureq::Error> {
         self.stream.deadline = deadline_of(timeout);
-        self.is_between_requests = true;
+        self.expects_head = true;
         let input = self.buffers.input_append_buf();
         let read = match &mut self.tls {
             Some(tls) => tls.read(&mut self.stream, input),
