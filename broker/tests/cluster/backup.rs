@@ -191,6 +191,7 @@ fn a_node_with_a_part_accepts_no_clients_until_the_other_parts_are_ready() {
     output(backup(&single, "backup"));
     let (first, port) = (restore(&single, &["--part", "1/2"]), free_port());
     let created = output(dunlin(&first, &["cluster", "init"]));
+    assert!(created.contains("with a restored part"), "{created}");
     let join = format!(
         "cluster.join = [\"127.0.0.1:{port}\"]\ncluster.token = \"{}\"\n",
         token_in(&created)

@@ -1,5 +1,6 @@
 //! Implements `dunlin cluster init`, which creates a cluster.
 
+use dunlin_backup::PART_FILE;
 use dunlin_config::Config;
 use dunlin_node::JoinToken;
 use dunlin_os::machine;
@@ -24,6 +25,11 @@ pub fn instructions(config: &Config, start: &str, token: &JoinToken, nodes: u16)
         1 => "one other node".into(),
         _ => format!("{nodes} other nodes"),
     };
+    let data = if config.data_dir.join(PART_FILE).exists() {
+        "a restored part of the backup"
+    } else {
+        "an empty data directory"
+    };
     let join = format!(
         "dunlin serve --join {}:{}",
         machine::hostname(),
@@ -31,7 +37,7 @@ pub fn instructions(config: &Config, start: &str, token: &JoinToken, nodes: u16)
     );
     format!(
         "Created a cluster in {}. Start its first node:\n\n  {start}\n\nWithin a day, {others} may join it with \
-         an empty data directory and this token:\n\n  DUNLIN__CLUSTER__TOKEN={token} {join}\n\nTo read the token \
+         {data} and this token:\n\n  DUNLIN__CLUSTER__TOKEN={token} {join}\n\nTo read the token \
          from a file, use --token-file FILE. `dunlin cluster token` creates a token for more nodes.\nOn a \
          machine without other users, you can also pass the token directly:\n\n  {join} --token {token}\n",
         config.data_dir.display(),

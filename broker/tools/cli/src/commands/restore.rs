@@ -201,20 +201,37 @@ fn describe_backup_origin(archive: &Archive) -> String {
 
 fn next_steps(part: BackupPart, start: &str) -> String {
     let (all, others) = (part.count(), part.count() - 1);
+    // The installed service needs no options, because `cluster init` finds its configuration.
+    let options = start.strip_prefix("dunlin serve").unwrap_or_default();
     if part == BackupPart::WHOLE {
         format!(
             "Start the broker with `{start}`. To make it the first node of a cluster without cluster.secret, run \
-             `dunlin cluster init` before.\n"
+             `dunlin cluster init{options}` before.\n"
         )
     } else if part.is_first() {
         format!(
-            "Restore the other parts on their nodes. Without cluster.secret, then run `dunlin cluster init --nodes \
-             {others}` here. Clients are accepted when all {all} nodes are ready.\n"
+            "Restore the other parts on their nodes. Without cluster.secret, then run \
+             `dunlin cluster init --nodes {others}{options}` here. Clients are accepted when all {all} nodes are ready.\n"
         )
     } else {
         format!(
             "Let this node join the cluster of the node with part 1/{all}. Clients are accepted when all {all} nodes \
              are ready.\n"
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cluster_is_created_in_the_restored_directory() {
+        let (start, first) = ("dunlin serve --data-dir x", "1/3".parse().unwrap());
+        let whole = next_steps(BackupPart::WHOLE, start);
+        assert!(whole.contains("`dunlin cluster init --data-dir x`"));
+        assert!(next_steps(first, start).contains("`dunlin cluster init --nodes 2 --data-dir x`"));
+        let installed = next_steps(BackupPart::WHOLE, "sudo systemctl start dunlin");
+        assert!(installed.contains("`dunlin cluster init`"));
     }
 }
