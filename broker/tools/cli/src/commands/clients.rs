@@ -78,6 +78,7 @@ pub fn details(options: &ApiOptions, client_id: &str) -> Result<()> {
         let field = match (name.as_str(), value) {
             // The field `state` contains the same information as `connected`.
             ("connected", _) | (_, Value::Null | Value::Array(_) | Value::Object(_)) => continue,
+            ("node", node) => line("node", node_cell(node)),
             ("since_at", at) => line("since", format_time_and_age(at.as_u64(), now)),
             ("queue_dropped_at", at) => {
                 line("queue dropped last", format_time_and_age(at.as_u64(), now))
