@@ -112,7 +112,7 @@ pub fn import(
     let disk = disk.context(data_dir.display())?;
     if disk.recovery_report().records > 0 {
         bail!(
-            "{} already contains a store; use a new directory with --data-dir",
+            "{} already contains a store; move it away, or use a new directory with --data-dir",
             data_dir.display()
         );
     }
