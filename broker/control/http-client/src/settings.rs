@@ -26,7 +26,8 @@ pub struct ClientSettings {
     pub connect_timeout: Option<Duration>,
     /// Whether requests get the header fields `User-Agent` and `Accept`, unless they have them.
     pub adds_default_headers: bool,
-    /// Whether a reset of the connection completes a body that has neither a length nor chunks.
+    /// Whether a reset of the connection completes a body that has neither a length nor chunks. Simple servers end
+    /// a response that way if they haven't read the whole request, but it can't be told from truncation.
     pub reset_ends_body: bool,
     /// Size of the write buffer of a connection. The request line and each header field must fit into it.
     pub write_buffer_bytes: usize,
