@@ -71,6 +71,13 @@ impl Forwarder {
             Qos::AtLeastOnce if envelope.recipients == Recipients::RetainedOnly => {
                 DeliveryClass::Awaited
             }
+            // Without a known subscriber, the message doesn't enter the queue for the node. But a client there may be
+            // subscribing right now, and may have read the previous retained message.
+            Qos::AtLeastOnce
+                if subscribed.is_none() && link.must_queue_qos_1_messages(self.thread) =>
+            {
+                DeliveryClass::Awaited
+            }
             Qos::AtLeastOnce if envelope.stamp.is_some() => DeliveryClass::Retained,
             // The message was published with QoS 1, but the node's subscribers only get it with QoS 0. Such messages
             // never enter the queue for an unresponsive node, so this one is sent over the link.

@@ -56,8 +56,8 @@ pub(crate) enum DeliveryClass {
     /// it. Newer QoS 2 messages of its publisher that go through the queue for that node wait too, to keep the order.
     ExactlyOnce,
     /// For messages that are never queued: QoS 2 messages for shared subscriptions, messages that only update the
-    /// retained copy, and QoS 1 messages whose subscribers all have QoS 0. The message stays on the link until the
-    /// receiving node confirms it.
+    /// retained copy, and QoS 1 messages that have no known subscriber or only some with QoS 0. The message stays on the
+    /// link until the receiving node confirms it.
     Awaited,
     /// QoS 0: no publisher waits for the message. It can be lost if the link breaks, and is dropped if
     /// too much is waiting.

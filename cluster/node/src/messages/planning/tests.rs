@@ -12,6 +12,7 @@ use dunlin_time::Clock;
 use dunlin_topic::{CacheLimits, TopicName};
 
 use super::*;
+use crate::frames::messages::{MessageFrame, read_message, read_message_frame};
 use crate::messages::forwarder::Forwarder;
 use crate::messages::hashed_routes::HashedRoutes;
 use crate::testing::MockTransport;
@@ -365,6 +366,39 @@ fn a_message_is_queued_for_a_member_that_only_one_node_cannot_reach() {
             let last = outcomes.find(|outcome| *outcome != ShareOutcome::Sent);
             assert_eq!(last.as_ref(), Some(&expected), "{nodes:?}");
         }
+    }
+}
+
+#[test]
+fn a_retained_message_reaches_subscribers_whose_route_is_not_known_yet() {
+    for (state, is_route_known, expected) in [
+        (Up, false, Recipients::All),
+        (Slow, false, Recipients::All),
+        // The subscribers get it from the queue.
+        (Slow, true, Recipients::RetainedOnly),
+    ] {
+        let (routes, transport) = (Routes::new(), Arc::<MockTransport>::default());
+        let filter = if is_route_known { "t" } else { "other" };
+        let store = routes.subscribe(2, state, filter, [Some(1), None]).store;
+        let link = Arc::new(Link::new(node(2), store, transport.clone(), 2));
+        link.set_up(Epoch(1), 1);
+        if state == Slow {
+            link.start_queueing(|_| ());
+        }
+        routes.0.links.insert(link);
+        let plan = routes.plan(Qos::AtLeastOnce, false, LocalMembers::None);
+        let mut forwarder = Forwarder::new(routes.0, THREAD);
+        forwarder.send(&message(Qos::AtLeastOnce), Some(1), &plan);
+        forwarder.flush();
+
+        let [(_, frame)] = &transport.take()[..] else {
+            panic!("one frame is sent");
+        };
+        let MessageFrame::Batch(_, mut messages) = read_message_frame(frame).unwrap() else {
+            panic!("the frame is a batch");
+        };
+        let (_, envelope) = read_message(&mut messages, Default::default()).unwrap();
+        assert_eq!(envelope.recipients, expected, "{state:?}, {is_route_known}");
     }
 }
 
