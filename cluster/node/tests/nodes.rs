@@ -112,10 +112,14 @@ impl Broker {
     }
 
     async fn session(&self, client_id: &str) -> Arc<Session> {
+        self.session_with_expiry(client_id, 0).await
+    }
+
+    async fn session_with_expiry(&self, client_id: &str, session_expiry: u32) -> Arc<Session> {
         let request = AttachRequest {
             client_id: &client_id.into(),
             clean_start: true,
-            session_expiry: 0,
+            session_expiry,
             will: None,
             worker: 0,
             connection_number: u64::MAX,
@@ -225,6 +229,33 @@ async fn receive(broker: &Broker, session: &Session) -> Vec<u8> {
         }
     });
     timeout(TIMEOUT, taken).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_that_begins_while_the_previous_one_ends_is_in_the_metadata_log() {
+    let (one, token) = Broker::start("one", None).await;
+    let (two, _) = Broker::start("two", Some((&one, &token.unwrap()))).await;
+    let store = one.node.store_id().unwrap();
+    let cluster = one.router.cluster().unwrap();
+    let wait_for_entry_after = async |index: u64| {
+        two.wait_for(|view| {
+            let mut sessions = view.state.sessions();
+            sessions.any(|(_, session)| session.store == store && session.generation.0 > index)
+        })
+        .await;
+        two.node.view().await.unwrap().state.last_applied()
+    };
+    // The previous session has ended after the client was admitted to it.
+    let session = one.session_with_expiry("client", 60).await;
+    cluster.client_connected(&session.client_id, None, None);
+    let index = wait_for_entry_after(0).await;
+
+    // The end of the previous session is announced after the client has connected.
+    one.wait_for(|view| view.state.last_applied() >= index)
+        .await;
+    cluster.session_ended(&session.client_id, true);
+    wait_for_entry_after(index).await;
+    assert_eq!(two.node.is_session_local("client"), Some(false));
 }
 
 #[tokio::test(flavor = "multi_thread")]
