@@ -54,7 +54,7 @@ impl Forwarder {
     }
 
     /// Adds a message to the next batch for a node. `subscribed` is the highest QoS with which
-    /// subscribers get it, or `None` if it is only sent to be retained. Returns `false` if the link does
+    /// known subscribers get it, or `None` if it is only sent to be retained. Returns `false` if the link does
     /// not accept it.
     fn add(
         &mut self,
@@ -63,7 +63,9 @@ impl Forwarder {
         envelope: Envelope<'_>,
         subscribed: Option<Qos>,
     ) -> bool {
-        let qos = subscribed.unwrap_or(message.qos);
+        let qos = confirmed_qos(message, envelope.stamp, subscribed);
+        // Only subscribers above QoS 0 get messages from the queue for their node.
+        let may_be_queued = subscribed > Some(Qos::AtMostOnce);
         let header = self.header();
         // The delivery class depends on the publisher's QoS, so that messages of a publisher stay
         // in order.
@@ -71,24 +73,15 @@ impl Forwarder {
             Qos::AtLeastOnce if envelope.recipients == Recipients::RetainedOnly => {
                 DeliveryClass::Awaited
             }
-            // Without a known subscriber, the message doesn't enter the queue for the node. But a client there may be
-            // subscribing right now, and may have read the previous retained message.
-            Qos::AtLeastOnce
-                if subscribed.is_none() && link.must_queue_qos_1_messages(self.thread) =>
-            {
-                DeliveryClass::Awaited
+            // A retained message is also delivered without a known subscriber: a client may be subscribing right now, and
+            // may have read the previous one.
+            Qos::AtLeastOnce if !may_be_queued && link.must_queue_qos_1_messages(self.thread) => {
+                DeliveryClass::Ordered
             }
             Qos::AtLeastOnce if envelope.stamp.is_some() => DeliveryClass::Retained,
-            // The message was published with QoS 1, but the node's subscribers only get it with QoS 0. Such messages
-            // never enter the queue for an unresponsive node, so this one is sent over the link.
-            Qos::AtLeastOnce
-                if qos == Qos::AtMostOnce && link.must_queue_qos_1_messages(self.thread) =>
-            {
-                DeliveryClass::Awaited
-            }
             Qos::AtLeastOnce => DeliveryClass::Queued,
             Qos::ExactlyOnce if subscribed.is_some() && envelope.shared.is_none() => {
-                DeliveryClass::ExactlyOnce
+                DeliveryClass::Ordered
             }
             Qos::ExactlyOnce => DeliveryClass::Awaited,
             Qos::AtMostOnce => DeliveryClass::AtMostOnce,
@@ -121,6 +114,10 @@ impl Forwarder {
         let is_accepted = link.add(header, class, Some(key), acks, put);
         if !is_accepted && let Some(stamp) = envelope.stamp {
             match envelope.recipients {
+                // The link has started queueing since the class was chosen.
+                _ if class == DeliveryClass::Retained && !may_be_queued && link.is_up() => {
+                    return self.add(link, message, envelope, subscribed);
+                }
                 // Subscribers on the node get a QoS 1 message later from the queue, but the node's
                 // retained message must be updated now.
                 Recipients::All if link.is_up() => {
@@ -236,6 +233,13 @@ impl Forwarder {
     }
 }
 
+/// Returns the QoS that decides whether a publisher waits for another node. A retained message, which has a `stamp`,
+/// keeps the publisher's QoS even if all subscribers have a lower one.
+fn confirmed_qos(message: &MessageParts<'_>, stamp: Option<u64>, subscribed: Option<Qos>) -> Qos {
+    let highest = subscribed.filter(|_| stamp.is_none());
+    highest.unwrap_or(message.qos)
+}
+
 /// Maximum number of nodes that are chosen by load balancing for a shared subscription's message. If none of them has
 /// an available member, the message visits the nodes in the order of their IDs.
 const MAX_PREFERRED_NODES_TRIED: u8 = 4;
@@ -274,11 +278,7 @@ impl ports::Forwarder for Forwarder {
             }
         }
         for store in &plan.stores {
-            // A retained message keeps the publisher's QoS, even if all subscribers have a lower one.
-            let qos = match store.clean.max(store.persistent) {
-                Some(highest) if stamp.is_none() => highest,
-                _ => message.qos,
-            };
+            let subscribed = store.clean.max(store.persistent);
             let link = match store.action {
                 StoreAction::Send => links.get(&NodeId(store.node)),
                 StoreAction::Drop => None,
@@ -288,7 +288,7 @@ impl ports::Forwarder for Forwarder {
                 stamp,
                 ..Envelope::default()
             };
-            if link.is_some_and(|link| self.add(link, message, envelope, Some(qos))) {
+            if link.is_some_and(|link| self.add(link, message, envelope, subscribed)) {
                 forwarded.matched += 1;
                 continue;
             }
@@ -302,6 +302,7 @@ impl ports::Forwarder for Forwarder {
                 }
                 None => {
                     forwarded.matched += 1;
+                    let qos = confirmed_qos(message, stamp, subscribed);
                     forwarded.full += usize::from(qos != Qos::AtMostOnce);
                 }
             }
@@ -326,7 +327,7 @@ impl ports::Forwarder for Forwarder {
         forwarded
     }
 
-    fn wait_for_sent_qos_2(
+    fn wait_for_sent_messages(
         &mut self,
         publisher: SessionId,
         plan: &RemotePlan,
@@ -336,7 +337,7 @@ impl ports::Forwarder for Forwarder {
             if let StoreAction::Queue(_) = store.action
                 && let Some(link) = self.routing.links.load().get(&NodeId(store.node))
             {
-                link.add_waiter_for_qos_2_confirmations(self.thread, publisher, &mut acks);
+                link.wait_for_ordered_messages(self.thread, publisher, &mut acks);
             }
         }
         acks

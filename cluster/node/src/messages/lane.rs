@@ -78,8 +78,8 @@ pub(super) struct OutgoingBatchLane {
     last: u64,
     unconfirmed: VecDeque<Batch>,
     unconfirmed_bytes: usize,
-    /// Publishers of unconfirmed QoS 2 messages, each with the number of the message's batch, oldest first.
-    qos_2_publishers: VecDeque<(SessionId, u64)>,
+    /// Publishers of unconfirmed messages that queued ones must not overtake, each with the number of the message's batch, oldest first.
+    ordered_publishers: VecDeque<(SessionId, u64)>,
     /// Number of unconfirmed batches that were sent over the current connection.
     sent: usize,
     /// Number of calls of [`OutgoingBatchLane::tick_and_build_confirmation_request`] since the last confirmation.
@@ -182,22 +182,22 @@ impl OutgoingBatchLane {
         }
     }
 
-    /// Records that the next batch contains a QoS 2 message of `publisher`. The caller must already have requested a
-    /// confirmation for that batch.
-    pub fn add_qos_2_publisher(&mut self, publisher: SessionId) {
+    /// Records that the next batch contains a message of `publisher` that queued ones must not overtake. The caller must
+    /// already have requested a confirmation for that batch.
+    pub fn add_ordered_publisher(&mut self, publisher: SessionId) {
         let entry = (publisher, self.last + 1);
-        if self.qos_2_publishers.back() != Some(&entry) {
-            self.qos_2_publishers.push_back(entry);
+        if self.ordered_publishers.back() != Some(&entry) {
+            self.ordered_publishers.push_back(entry);
         }
     }
 
-    /// Makes `acks` wait for the confirmation of the QoS 2 messages of `publisher`, if any is missing.
-    pub fn add_waiter_for_qos_2_confirmations(
+    /// Makes `acks` wait for the confirmation of the ordered messages of `publisher`, if any is missing.
+    pub fn wait_for_ordered_messages(
         &mut self,
         publisher: SessionId,
         acks: &mut Option<Arc<PendingAcks>>,
     ) {
-        if self.qos_2_publishers.iter().any(|it| it.0 == publisher) {
+        if self.ordered_publishers.iter().any(|it| it.0 == publisher) {
             self.wait_for_all(acks.get_or_insert_default(), AwaitedConfirmation::Node);
         }
     }
@@ -323,7 +323,7 @@ impl OutgoingBatchLane {
         }
         let last = self.last_confirmed();
         while self
-            .qos_2_publishers
+            .ordered_publishers
             .pop_front_if(|it| it.1 <= last)
             .is_some()
         {}
@@ -389,7 +389,7 @@ impl OutgoingBatchLane {
             node_waiters.append(&mut batch.node_waiters);
         }
         self.unconfirmed_bytes = 0;
-        self.qos_2_publishers.clear();
+        self.ordered_publishers.clear();
         self.has_unnumbered = false;
         self.sent = 0;
         self.ticks_without_confirmation = 0;

@@ -52,12 +52,12 @@ pub(crate) enum DeliveryClass {
     /// For retained QoS 1 messages. If the receiving node does not respond, the message moves to this node's queue for
     /// that node, but its publisher waits until the receiving node has stored the retained copy.
     Retained,
-    /// For QoS 2 messages to non-shared subscriptions. The message stays on the link until the receiving node confirms
-    /// it. Newer QoS 2 messages of its publisher that go through the queue for that node wait too, to keep the order.
-    ExactlyOnce,
-    /// For messages that are never queued: QoS 2 messages for shared subscriptions, messages that only update the
-    /// retained copy, and QoS 1 messages that have no known subscriber or only some with QoS 0. The message stays on the
-    /// link until the receiving node confirms it.
+    /// For QoS 2 messages to non-shared subscriptions, and for QoS 1 messages without a subscriber above QoS 0 while others
+    /// are queued. The message stays on the link until the receiving node confirms it. If its publisher waits for that,
+    /// its newer messages that go through the queue for that node wait too, to keep the order.
+    Ordered,
+    /// For messages that are never queued: QoS 2 messages for shared subscriptions, and messages that only update the
+    /// retained copy. The message stays on the link until the receiving node confirms it.
     Awaited,
     /// QoS 0: no publisher waits for the message. It can be lost if the link breaks, and is dropped if
     /// too much is waiting.
@@ -184,8 +184,8 @@ impl Link {
                 _ => AwaitedConfirmation::Node,
             };
             lane.add_waiter(acks, awaited);
-            if let (DeliveryClass::ExactlyOnce, Some(key)) = (class, key) {
-                lane.add_qos_2_publisher(key.publisher);
+            if let (DeliveryClass::Ordered, Some(key)) = (class, key) {
+                lane.add_ordered_publisher(key.publisher);
             }
         }
         if lane.add(header, put) {
@@ -224,16 +224,16 @@ impl Link {
         });
     }
 
-    /// Makes `acks` wait until the node has confirmed the messages of [`DeliveryClass::ExactlyOnce`] that `publisher`
+    /// Makes `acks` wait until the node has confirmed the messages of [`DeliveryClass::Ordered`] that `publisher`
     /// has published on a thread. Creates `acks` only if a confirmation is missing.
-    pub fn add_waiter_for_qos_2_confirmations(
+    pub fn wait_for_ordered_messages(
         &self,
         thread: u16,
         publisher: SessionId,
         acks: &mut Option<Arc<PendingAcks>>,
     ) {
         let mut lane = self.lanes[2 * usize::from(thread) + 1].lock();
-        lane.add_waiter_for_qos_2_confirmations(publisher, acks);
+        lane.wait_for_ordered_messages(publisher, acks);
         if acks.is_some() {
             self.flush_lane(&mut lane);
         }

@@ -99,17 +99,15 @@ impl SplitLane {
         }
     }
 
-    /// Makes `acks` wait for the confirmation of the QoS 2 messages of `publisher`, both small and large. Call
+    /// Makes `acks` wait for the confirmation of the ordered messages of `publisher`, both small and large. Call
     /// [`SplitLane::flush`] afterwards, which sends the requests for confirmation.
-    pub fn add_waiter_for_qos_2_confirmations(
+    pub fn wait_for_ordered_messages(
         &mut self,
         publisher: SessionId,
         acks: &mut Option<Arc<PendingAcks>>,
     ) {
-        self.small
-            .add_waiter_for_qos_2_confirmations(publisher, acks);
-        self.large
-            .add_waiter_for_qos_2_confirmations(publisher, acks);
+        self.small.wait_for_ordered_messages(publisher, acks);
+        self.large.wait_for_ordered_messages(publisher, acks);
     }
 
     pub fn mode(&self) -> LinkMode {

@@ -65,10 +65,10 @@ impl FanOut {
         if plan.must_wait_for_busy_store(&router.store, origin) {
             return Some(NotAdmitted::Wait(Obstacle::Store));
         }
-        if plan.message.qos == Qos::ExactlyOnce
+        if plan.message.qos != Qos::AtMostOnce
             && level.is_some()
             && let (Some(remote), Some(forwarder)) = (&plan.remote, &mut self.forwarder)
-            && let Some(acks) = forwarder.wait_for_sent_qos_2(plan.message.publisher, remote)
+            && let Some(acks) = forwarder.wait_for_sent_messages(plan.message.publisher, remote)
         {
             return Some(NotAdmitted::Wait(Obstacle::EarlierMessages(acks)));
         }

@@ -370,16 +370,17 @@ fn a_message_is_queued_for_a_member_that_only_one_node_cannot_reach() {
 }
 
 #[test]
-fn a_retained_message_reaches_subscribers_whose_route_is_not_known_yet() {
-    for (state, is_route_known, expected) in [
-        (Up, false, Recipients::All),
-        (Slow, false, Recipients::All),
+fn a_retained_message_is_sent_to_subscribers_that_the_queue_does_not_serve() {
+    for (state, filter, qos, expected) in [
+        // A route may be on its way.
+        (Up, "other", 1, Recipients::All),
+        (Slow, "other", 1, Recipients::All),
+        (Slow, "t", 0, Recipients::All),
         // The subscribers get it from the queue.
-        (Slow, true, Recipients::RetainedOnly),
+        (Slow, "t", 1, Recipients::RetainedOnly),
     ] {
         let (routes, transport) = (Routes::new(), Arc::<MockTransport>::default());
-        let filter = if is_route_known { "t" } else { "other" };
-        let store = routes.subscribe(2, state, filter, [Some(1), None]).store;
+        let store = routes.subscribe(2, state, filter, [Some(qos), None]).store;
         let link = Arc::new(Link::new(node(2), store, transport.clone(), 2));
         link.set_up(Epoch(1), 1);
         if state == Slow {
@@ -388,7 +389,8 @@ fn a_retained_message_reaches_subscribers_whose_route_is_not_known_yet() {
         routes.0.links.insert(link);
         let plan = routes.plan(Qos::AtLeastOnce, false, LocalMembers::None);
         let mut forwarder = Forwarder::new(routes.0, THREAD);
-        forwarder.send(&message(Qos::AtLeastOnce), Some(1), &plan);
+        let forwarded = forwarder.send(&message(Qos::AtLeastOnce), Some(1), &plan);
+        assert_eq!(forwarded.full, 0);
         forwarder.flush();
 
         let [(_, frame)] = &transport.take()[..] else {
@@ -398,8 +400,31 @@ fn a_retained_message_reaches_subscribers_whose_route_is_not_known_yet() {
             panic!("the frame is a batch");
         };
         let (_, envelope) = read_message(&mut messages, Default::default()).unwrap();
-        assert_eq!(envelope.recipients, expected, "{state:?}, {is_route_known}");
+        assert_eq!(envelope.recipients, expected, "{state:?}, {filter}, {qos}");
     }
+}
+
+#[test]
+fn a_queued_message_waits_for_a_retained_one_that_was_sent_before_the_route_arrived() {
+    let routes = Routes::new();
+    let link = routes.subscribe(2, Slow, "other", [Some(1), None]);
+    let plan = || routes.plan(Qos::AtLeastOnce, false, LocalMembers::None);
+    let mut forwarder = Forwarder::new(routes.0.clone(), THREAD);
+    let message = message(Qos::AtLeastOnce);
+    forwarder.send(&message, Some(1), &plan());
+    let mut wait = |publisher| forwarder.wait_for_sent_messages(publisher, &plan());
+    assert!(wait(message.publisher).is_none());
+    let interest = Interest {
+        clean: Some(1),
+        persistent: None,
+    };
+    let before = Interest::default();
+    routes.0.hashed.update(link.store, "t", before, interest);
+    assert!(wait(SessionId::new(1, 7)).is_none());
+    let acks = wait(message.publisher).unwrap();
+    assert!(!acks.is_complete());
+    link.confirmed(Epoch(0), 2 * THREAD + 1, 1);
+    assert!(acks.is_complete() && wait(message.publisher).is_none());
 }
 
 #[test]
@@ -469,7 +494,7 @@ fn qos_2_messages_wait_for_sent_ones_after_the_first_persistent_session_has_subs
     let mut forwarder = Forwarder::new(routes.0.clone(), THREAD);
     let message = message(Qos::ExactlyOnce);
     forwarder.send(&message, None, &plan());
-    let mut wait = |publisher| forwarder.wait_for_sent_qos_2(publisher, &plan());
+    let mut wait = |publisher| forwarder.wait_for_sent_messages(publisher, &plan());
     assert!(wait(message.publisher).is_none());
     let (clean, persistent) = (Some(2), Some(2));
     let interest = Interest { clean, persistent };

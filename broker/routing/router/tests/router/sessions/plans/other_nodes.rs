@@ -270,11 +270,16 @@ async fn direct_and_queued_messages_of_another_node_keep_their_order() {
 }
 
 #[tokio::test]
-async fn a_qos_2_message_is_queued_after_earlier_ones_are_confirmed() {
+async fn a_message_is_queued_after_earlier_ones_are_confirmed() {
+    expect_wait_for_earlier_messages(Qos::AtLeastOnce);
+    expect_wait_for_earlier_messages(Qos::ExactlyOnce);
+}
+
+fn expect_wait_for_earlier_messages(qos: Qos) {
     let other_nodes = nodes();
     let (broker, store) = Broker::in_cluster(Settings::default(), &other_nodes);
     let publication = Publication {
-        qos: Qos::ExactlyOnce,
+        qos,
         ..publication("t", b"1")
     };
     let sender = Sender {
