@@ -8,7 +8,7 @@ use dunlin_meta::NodeId;
 use dunlin_router::Recipients;
 use dunlin_router::ports::{
     self, Forwarded, GroupDestination, PendingAcks, PlanRequest, RemotePlan, ShareOutcome,
-    StoreAction,
+    StoreAction, StoreDelivery,
 };
 use dunlin_session::{MessageParts, SessionId};
 use dunlin_topic::{CacheLimits, MatchCache};
@@ -16,6 +16,7 @@ use dunlin_topic::{CacheLimits, MatchCache};
 use crate::frames::messages::{BatchHeader, Envelope, put_message};
 use crate::messages::groups::RemoteGroup;
 use crate::messages::link::{DeliveryClass, LaneKey, Link};
+use crate::messages::ordered::OrderKey;
 use crate::messages::planning::{self, offline_destination};
 use crate::messages::routes::Route;
 use crate::messages::routing_table::RoutingTable;
@@ -30,6 +31,8 @@ pub(crate) struct Forwarder {
     retained_acks: Arc<PendingAcks>,
     /// Links to other nodes with unsent messages.
     unsent_links: Vec<Arc<Link>>,
+    /// Links on which retained QoS 1 messages have bypassed the queue, and may be unconfirmed.
+    bypassed_links: Vec<Arc<Link>>,
 }
 
 impl Forwarder {
@@ -41,6 +44,7 @@ impl Forwarder {
             acks: None,
             retained_acks: Arc::default(),
             unsent_links: Vec::new(),
+            bypassed_links: Vec::new(),
         }
     }
 
@@ -76,12 +80,15 @@ impl Forwarder {
             // A retained message is also delivered without a known subscriber: a client may be subscribing right now, and
             // may have read the previous one.
             Qos::AtLeastOnce if !may_be_queued && link.must_queue_qos_1_messages(self.thread) => {
-                DeliveryClass::Ordered
+                if envelope.stamp.is_some() {
+                    add_once(&mut self.bypassed_links, link);
+                }
+                DeliveryClass::Ordered(OrderKey::of(message))
             }
             Qos::AtLeastOnce if envelope.stamp.is_some() => DeliveryClass::Retained,
             Qos::AtLeastOnce => DeliveryClass::Queued,
             Qos::ExactlyOnce if subscribed.is_some() && envelope.shared.is_none() => {
-                DeliveryClass::Ordered
+                DeliveryClass::Ordered(OrderKey::of(message))
             }
             Qos::ExactlyOnce => DeliveryClass::Awaited,
             Qos::AtMostOnce => DeliveryClass::AtMostOnce,
@@ -126,13 +133,8 @@ impl Forwarder {
                 _ => link.mark_retained_missed(),
             }
         }
-        if is_accepted
-            && !self
-                .unsent_links
-                .iter()
-                .any(|other| Arc::ptr_eq(other, link))
-        {
-            self.unsent_links.push(link.clone());
+        if is_accepted {
+            add_once(&mut self.unsent_links, link);
         }
         is_accepted
     }
@@ -233,6 +235,12 @@ impl Forwarder {
     }
 }
 
+fn add_once(links: &mut Vec<Arc<Link>>, link: &Arc<Link>) {
+    if !links.iter().any(|other| Arc::ptr_eq(other, link)) {
+        links.push(link.clone());
+    }
+}
+
 /// Returns the QoS that decides whether a publisher waits for another node. A retained message, which has a `stamp`,
 /// keeps the publisher's QoS even if all subscribers have a lower one.
 fn confirmed_qos(message: &MessageParts<'_>, stamp: Option<u64>, subscribed: Option<Qos>) -> Qos {
@@ -329,15 +337,36 @@ impl ports::Forwarder for Forwarder {
 
     fn wait_for_sent_messages(
         &mut self,
-        publisher: SessionId,
+        message: &MessageParts<'_>,
         plan: &RemotePlan,
     ) -> Option<Arc<PendingAcks>> {
+        let is_queued = |store: &&StoreDelivery| matches!(store.action, StoreAction::Queue(_));
+        let queued_for = || {
+            plan.stores
+                .iter()
+                .filter(is_queued)
+                .map(|store| NodeId(store.node))
+        };
+        let thread = self.thread;
         let mut acks = None;
-        for store in &plan.stores {
-            if let StoreAction::Queue(_) = store.action
-                && let Some(link) = self.routing.links.load().get(&NodeId(store.node))
-            {
-                link.wait_for_ordered_messages(self.thread, publisher, &mut acks);
+        let mut wait_for =
+            |link: &Link| link.wait_for_ordered_messages(thread, OrderKey::of(message), &mut acks);
+        if message.qos == Qos::ExactlyOnce {
+            for node in queued_for() {
+                if let Some(link) = self.routing.links.load().get(&node) {
+                    wait_for(link);
+                }
+            }
+        } else if !self.bypassed_links.is_empty() {
+            self.bypassed_links
+                .retain(|link| link.has_ordered_messages(thread));
+            for link in &self.bypassed_links {
+                // A message that bypasses the queue too follows the earlier ones in their lane.
+                if !link.must_queue_qos_1_messages(thread)
+                    || queued_for().any(|node| node == link.node)
+                {
+                    wait_for(link);
+                }
             }
         }
         acks

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use dunlin_meta::Epoch;
 use dunlin_peer::SendError;
 use dunlin_router::ports::PendingAcks;
-use dunlin_session::SessionId;
 
 use crate::frames::messages::BatchHeader;
+use crate::messages::ordered::{OrderKey, OrderedMessages};
 
 /// Maximum size of unconfirmed batches in a lane. Messages that a publisher waits for may exceed
 /// the limit, because the publisher's receive maximum limits them.
@@ -78,8 +78,7 @@ pub(super) struct OutgoingBatchLane {
     last: u64,
     unconfirmed: VecDeque<Batch>,
     unconfirmed_bytes: usize,
-    /// Publishers of unconfirmed messages that queued ones must not overtake, each with the number of the message's batch, oldest first.
-    ordered_publishers: VecDeque<(SessionId, u64)>,
+    ordered: OrderedMessages,
     /// Number of unconfirmed batches that were sent over the current connection.
     sent: usize,
     /// Number of calls of [`OutgoingBatchLane::tick_and_build_confirmation_request`] since the last confirmation.
@@ -182,22 +181,23 @@ impl OutgoingBatchLane {
         }
     }
 
-    /// Records that the next batch contains a message of `publisher` that queued ones must not overtake. The caller must
+    /// Records that the next batch contains a message that newer ones with this key must not overtake. The caller must
     /// already have requested a confirmation for that batch.
-    pub fn add_ordered_publisher(&mut self, publisher: SessionId) {
-        let entry = (publisher, self.last + 1);
-        if self.ordered_publishers.back() != Some(&entry) {
-            self.ordered_publishers.push_back(entry);
-        }
+    pub fn add_ordered_message(&mut self, key: OrderKey) {
+        self.ordered.add(key, self.last + 1);
     }
 
-    /// Makes `acks` wait for the confirmation of the ordered messages of `publisher`, if any is missing.
+    pub fn has_ordered_messages(&self) -> bool {
+        !self.ordered.is_empty()
+    }
+
+    /// Makes `acks` wait for the confirmation of the ordered messages with `key`, if any is missing.
     pub fn wait_for_ordered_messages(
         &mut self,
-        publisher: SessionId,
+        key: OrderKey,
         acks: &mut Option<Arc<PendingAcks>>,
     ) {
-        if self.ordered_publishers.iter().any(|it| it.0 == publisher) {
+        if self.ordered.contains(key) {
             self.wait_for_all(acks.get_or_insert_default(), AwaitedConfirmation::Node);
         }
     }
@@ -321,12 +321,7 @@ impl OutgoingBatchLane {
             confirmed.extend(batch.waiters);
             confirmed.extend(batch.node_waiters);
         }
-        let last = self.last_confirmed();
-        while self
-            .ordered_publishers
-            .pop_front_if(|it| it.1 <= last)
-            .is_some()
-        {}
+        self.ordered.confirm(self.last_confirmed());
         self.assert_invariants();
         confirmed
     }
@@ -389,7 +384,7 @@ impl OutgoingBatchLane {
             node_waiters.append(&mut batch.node_waiters);
         }
         self.unconfirmed_bytes = 0;
-        self.ordered_publishers.clear();
+        self.ordered = OrderedMessages::default();
         self.has_unnumbered = false;
         self.sent = 0;
         self.ticks_without_confirmation = 0;

@@ -31,6 +31,7 @@ use crate::frames::control::BulkFrame;
 use crate::frames::encode;
 use crate::frames::messages::BatchHeader;
 use crate::messages::lane::AwaitedConfirmation;
+use crate::messages::ordered::OrderKey;
 use crate::messages::split_lane::{LARGE_MESSAGE_LANE_BIT, SplitLane};
 
 pub(crate) use crate::messages::lane::{AckWaiters, LinkMode};
@@ -54,8 +55,8 @@ pub(crate) enum DeliveryClass {
     Retained,
     /// For QoS 2 messages to non-shared subscriptions, and for QoS 1 messages without a subscriber above QoS 0 while others
     /// are queued. The message stays on the link until the receiving node confirms it. If its publisher waits for that,
-    /// its newer messages that go through the queue for that node wait too, to keep the order.
-    Ordered,
+    /// newer messages with the same key wait too before they take another way.
+    Ordered(OrderKey),
     /// For messages that are never queued: QoS 2 messages for shared subscriptions, and messages that only update the
     /// retained copy. The message stays on the link until the receiving node confirms it.
     Awaited,
@@ -184,8 +185,8 @@ impl Link {
                 _ => AwaitedConfirmation::Node,
             };
             lane.add_waiter(acks, awaited);
-            if let (DeliveryClass::Ordered, Some(key)) = (class, key) {
-                lane.add_ordered_publisher(key.publisher);
+            if let DeliveryClass::Ordered(order) = class {
+                lane.add_ordered_message(order);
             }
         }
         if lane.add(header, put) {
@@ -224,19 +225,25 @@ impl Link {
         });
     }
 
-    /// Makes `acks` wait until the node has confirmed the messages of [`DeliveryClass::Ordered`] that `publisher`
-    /// has published on a thread. Creates `acks` only if a confirmation is missing.
+    /// Makes `acks` wait until the node has confirmed a thread's messages of [`DeliveryClass::Ordered`] with `key`.
+    /// Creates `acks` only if a confirmation is missing.
     pub fn wait_for_ordered_messages(
         &self,
         thread: u16,
-        publisher: SessionId,
+        key: OrderKey,
         acks: &mut Option<Arc<PendingAcks>>,
     ) {
         let mut lane = self.lanes[2 * usize::from(thread) + 1].lock();
-        lane.wait_for_ordered_messages(publisher, acks);
+        lane.wait_for_ordered_messages(key, acks);
         if acks.is_some() {
             self.flush_lane(&mut lane);
         }
+    }
+
+    /// Returns whether any message of [`DeliveryClass::Ordered`] from a thread is unconfirmed.
+    pub fn has_ordered_messages(&self, thread: u16) -> bool {
+        let lane = self.lanes[2 * usize::from(thread) + 1].lock();
+        lane.has_ordered_messages()
     }
 
     /// Calls `add`, which registers a waiter for confirmations, on each of the batch sequences in `lanes`, and then

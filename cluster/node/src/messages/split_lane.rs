@@ -18,6 +18,7 @@ use crate::frames::messages::BatchHeader;
 use crate::messages::lane::{
     AckWaiters, AwaitedConfirmation, LinkMode, MAX_BATCH_BYTES, OutgoingBatchLane,
 };
+use crate::messages::ordered::OrderKey;
 
 /// Bit in the number of a lane for large messages. The other bits are the number of the small lane.
 pub(super) const LARGE_MESSAGE_LANE_BIT: u16 = 1 << 15;
@@ -99,15 +100,19 @@ impl SplitLane {
         }
     }
 
-    /// Makes `acks` wait for the confirmation of the ordered messages of `publisher`, both small and large. Call
-    /// [`SplitLane::flush`] afterwards, which sends the requests for confirmation.
+    /// Makes `acks` wait for the confirmation of the ordered messages with `key`, both small and large.
+    /// Call [`SplitLane::flush`] afterwards, which sends the requests for confirmation.
     pub fn wait_for_ordered_messages(
         &mut self,
-        publisher: SessionId,
+        key: OrderKey,
         acks: &mut Option<Arc<PendingAcks>>,
     ) {
-        self.small.wait_for_ordered_messages(publisher, acks);
-        self.large.wait_for_ordered_messages(publisher, acks);
+        self.small.wait_for_ordered_messages(key, acks);
+        self.large.wait_for_ordered_messages(key, acks);
+    }
+
+    pub fn has_ordered_messages(&self) -> bool {
+        self.small.has_ordered_messages() || self.large.has_ordered_messages()
     }
 
     pub fn mode(&self) -> LinkMode {

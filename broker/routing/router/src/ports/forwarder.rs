@@ -23,12 +23,11 @@ pub trait Forwarder: Send {
         plan: &RemotePlan,
     ) -> Forwarded;
 
-    /// Keeps the QoS 1 and 2 messages of a publisher in order. If `plan` puts a new message into this node's queue for
-    /// another node while earlier ones that were sent to that node directly are unconfirmed, returns the confirmations
-    /// that the new message must wait for. Returns `None` if it needn't wait.
+    /// Keeps the QoS 1 and 2 messages of a publisher in order. If a new message takes another way to a node than earlier,
+    /// unconfirmed ones, returns the confirmations that it must wait for. Returns `None` if it needn't wait.
     fn wait_for_sent_messages(
         &mut self,
-        publisher: SessionId,
+        message: &MessageParts<'_>,
         plan: &RemotePlan,
     ) -> Option<Arc<PendingAcks>>;
 

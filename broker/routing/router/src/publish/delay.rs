@@ -39,7 +39,7 @@ pub enum Obstacle {
     Store,
     /// The message is above QoS 0, and the queue of a subscriber is full.
     Queue(FullQueue),
-    /// The message must be queued for another node, which has not confirmed earlier messages that were sent directly.
+    /// Another node has not confirmed earlier messages, which this one could overtake because it takes another way.
     EarlierMessages(Arc<PendingAcks>),
 }
 
@@ -68,7 +68,7 @@ impl FanOut {
         if plan.message.qos != Qos::AtMostOnce
             && level.is_some()
             && let (Some(remote), Some(forwarder)) = (&plan.remote, &mut self.forwarder)
-            && let Some(acks) = forwarder.wait_for_sent_messages(plan.message.publisher, remote)
+            && let Some(acks) = forwarder.wait_for_sent_messages(plan.message, remote)
         {
             return Some(NotAdmitted::Wait(Obstacle::EarlierMessages(acks)));
         }

@@ -181,7 +181,7 @@ impl Dispatch {
             Some(NotAdmitted::Wait(obstacle)) => Some(obstacle),
             Some(NotAdmitted::Refuse) => return Ok(Published::refused()),
         };
-        if !plan.needs_owned_message() && !matches!(obstacle, Some(Obstacle::Queue(_))) {
+        if !plan.needs_owned_message() && matches!(obstacle, None | Some(Obstacle::Store)) {
             fan_out.clear_retained_if_limit_reached(router, &plan);
             return Ok(fan_out.forward_without_local_delivery(router, &plan, publication.origin));
         }

@@ -412,7 +412,15 @@ fn a_queued_message_waits_for_a_retained_one_that_was_sent_before_the_route_arri
     let mut forwarder = Forwarder::new(routes.0.clone(), THREAD);
     let message = message(Qos::AtLeastOnce);
     forwarder.send(&message, Some(1), &plan());
-    let mut wait = |publisher| forwarder.wait_for_sent_messages(publisher, &plan());
+    let mut wait = |publisher| {
+        forwarder.wait_for_sent_messages(
+            &MessageParts {
+                publisher,
+                ..message
+            },
+            &plan(),
+        )
+    };
     assert!(wait(message.publisher).is_none());
     let interest = Interest {
         clean: Some(1),
@@ -425,6 +433,28 @@ fn a_queued_message_waits_for_a_retained_one_that_was_sent_before_the_route_arri
     assert!(!acks.is_complete());
     link.confirmed(Epoch(0), 2 * THREAD + 1, 1);
     assert!(acks.is_complete() && wait(message.publisher).is_none());
+}
+
+#[test]
+fn an_unconfirmed_retained_message_only_holds_up_those_that_could_overtake_it() {
+    let routes = Routes::new();
+    let link = routes.subscribe(2, Slow, "t", [Some(1), None]);
+    let mut forwarder = Forwarder::new(routes.0.clone(), THREAD);
+    let queued = message(Qos::AtLeastOnce);
+    let topic = "other";
+    let retained = MessageParts { topic, ..queued };
+    forwarder.send(&retained, Some(1), &RemotePlan::default());
+    let plan = routes.plan(Qos::AtLeastOnce, false, LocalMembers::None);
+    assert!(forwarder.wait_for_sent_messages(&queued, &plan).is_none());
+    let mut wait = || forwarder.wait_for_sent_messages(&retained, &RemotePlan::default());
+    assert!(wait().is_none());
+
+    link.start_draining();
+    link.finish_draining(link.queued_count());
+    let acks = wait().unwrap();
+    assert!(!acks.is_complete());
+    link.confirmed(Epoch(0), 2 * THREAD + 1, 1);
+    assert!(acks.is_complete() && wait().is_none());
 }
 
 #[test]
@@ -494,7 +524,15 @@ fn qos_2_messages_wait_for_sent_ones_after_the_first_persistent_session_has_subs
     let mut forwarder = Forwarder::new(routes.0.clone(), THREAD);
     let message = message(Qos::ExactlyOnce);
     forwarder.send(&message, None, &plan());
-    let mut wait = |publisher| forwarder.wait_for_sent_messages(publisher, &plan());
+    let mut wait = |publisher| {
+        forwarder.wait_for_sent_messages(
+            &MessageParts {
+                publisher,
+                ..message
+            },
+            &plan(),
+        )
+    };
     assert!(wait(message.publisher).is_none());
     let (clean, persistent) = (Some(2), Some(2));
     let interest = Interest { clean, persistent };

@@ -238,7 +238,11 @@ impl Forwarder for OtherNodes {
         Forwarded::default()
     }
 
-    fn wait_for_sent_messages(&mut self, _: SessionId, _: &RemotePlan) -> Option<Arc<PendingAcks>> {
+    fn wait_for_sent_messages(
+        &mut self,
+        _: &MessageParts<'_>,
+        _: &RemotePlan,
+    ) -> Option<Arc<PendingAcks>> {
         self.missing_acks()
     }
 

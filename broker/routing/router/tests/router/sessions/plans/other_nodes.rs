@@ -301,6 +301,26 @@ fn expect_wait_for_earlier_messages(qos: Qos) {
 }
 
 #[tokio::test]
+async fn a_message_that_is_only_forwarded_waits_for_earlier_ones() {
+    let mut other_nodes = nodes();
+    let stores = &mut other_nodes.subscribers.stores;
+    stores.retain(|store| store.action == StoreAction::Send);
+    let (broker, _) = Broker::in_cluster(Settings::default(), &other_nodes);
+    let publication = Publication {
+        qos: Qos::AtLeastOnce,
+        ..publication("t", b"1")
+    };
+    let sender = Sender {
+        waits_at: Some(QueueFillLevel::Full),
+        ..Sender::default()
+    };
+    other_nodes.acks.expect_one_more_ack();
+    let mut dispatch = broker.dispatch.borrow_mut();
+    assert!(dispatch.publish_from_sender(&publication, &sender).is_err());
+    assert!(other_nodes.sent.lock().is_empty());
+}
+
+#[tokio::test]
 async fn a_new_connection_does_not_overtake_its_will_from_another_node() {
     let (broker, _) = Broker::in_cluster(Settings::default(), &OtherNodes::default());
     let watcher = broker.attach("watcher", false).await.unwrap().session;
