@@ -359,7 +359,7 @@ impl ports::Forwarder for Forwarder {
             }
         } else if !self.bypassed_links.is_empty() {
             self.bypassed_links
-                .retain(|link| link.has_ordered_messages(thread));
+                .retain(|link| link.has_ordered_qos_1_messages(thread));
             for link in &self.bypassed_links {
                 // A message that bypasses the queue too follows the earlier ones in their lane.
                 if !link.must_queue_qos_1_messages(thread)

@@ -187,8 +187,8 @@ impl OutgoingBatchLane {
         self.ordered.add(key, self.last + 1);
     }
 
-    pub fn has_ordered_messages(&self) -> bool {
-        !self.ordered.is_empty()
+    pub fn has_ordered_qos_1_messages(&self) -> bool {
+        self.ordered.has_qos_1_messages()
     }
 
     /// Makes `acks` wait for the confirmation of the ordered messages with `key`, if any is missing.
@@ -197,8 +197,17 @@ impl OutgoingBatchLane {
         key: OrderKey,
         acks: &mut Option<Arc<PendingAcks>>,
     ) {
-        if self.ordered.contains(key) {
-            self.wait_for_all(acks.get_or_insert_default(), AwaitedConfirmation::Node);
+        let Some(number) = self.ordered.last_batch(key) else {
+            return;
+        };
+        let acks = acks.get_or_insert_default();
+        let place = number - self.last_confirmed() - 1;
+        match self.unconfirmed.get_mut(place as usize) {
+            Some(batch) => {
+                acks.expect_one_more_ack();
+                batch.node_waiters.push((acks.clone(), 1));
+            }
+            None => self.add_waiter(acks, AwaitedConfirmation::Node),
         }
     }
 

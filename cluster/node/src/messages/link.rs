@@ -240,10 +240,10 @@ impl Link {
         }
     }
 
-    /// Returns whether any message of [`DeliveryClass::Ordered`] from a thread is unconfirmed.
-    pub fn has_ordered_messages(&self, thread: u16) -> bool {
+    /// Returns whether any QoS 1 message of [`DeliveryClass::Ordered`] from a thread is unconfirmed.
+    pub fn has_ordered_qos_1_messages(&self, thread: u16) -> bool {
         let lane = self.lanes[2 * usize::from(thread) + 1].lock();
-        lane.has_ordered_messages()
+        lane.has_ordered_qos_1_messages()
     }
 
     /// Calls `add`, which registers a waiter for confirmations, on each of the batch sequences in `lanes`, and then

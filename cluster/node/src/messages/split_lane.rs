@@ -111,8 +111,8 @@ impl SplitLane {
         self.large.wait_for_ordered_messages(key, acks);
     }
 
-    pub fn has_ordered_messages(&self) -> bool {
-        self.small.has_ordered_messages() || self.large.has_ordered_messages()
+    pub fn has_ordered_qos_1_messages(&self) -> bool {
+        self.small.has_ordered_qos_1_messages() || self.large.has_ordered_qos_1_messages()
     }
 
     pub fn mode(&self) -> LinkMode {

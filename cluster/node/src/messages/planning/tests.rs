@@ -451,6 +451,9 @@ fn an_unconfirmed_retained_message_only_holds_up_those_that_could_overtake_it() 
 
     link.start_draining();
     link.finish_draining(link.queued_count());
+    // A later batch of the lane isn't waited for.
+    link.flush(THREAD);
+    Forwarder::new(routes.0.clone(), THREAD).replace_retained(&queued, 2);
     let acks = wait().unwrap();
     assert!(!acks.is_complete());
     link.confirmed(Epoch(0), 2 * THREAD + 1, 1);
