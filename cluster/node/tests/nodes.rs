@@ -13,16 +13,18 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, SystemTime};
 
 use dunlin_codec::{Qos, RetainHandling, SubscriptionOptions};
+use dunlin_log::MemoryDisk;
 use dunlin_meta::{Command, TokenHash};
 use dunlin_metrics::Registry;
 use dunlin_node::{JoinToken, Node, NodeId, Settings, exchange_queues};
 use dunlin_peer::{Authority, ClusterId, Identity};
-use dunlin_router::ports::{Barrier, NoStore, PendingAcks};
+use dunlin_router::ports::{Barrier, NoStore, PendingAcks, Store};
 use dunlin_router::{
     AttachRequest, Dispatch, Origin, Publication, Router, Session, SubscribeOutcome,
     SubscribeRequest,
 };
 use dunlin_session::SessionId;
+use dunlin_store::DiskStore;
 use dunlin_time::{Clock, Monotonic};
 use dunlin_topic::{SubscriptionBuf, TopicName};
 use tempfile::TempDir;
@@ -94,9 +96,12 @@ impl Broker {
     }
 
     fn launch(settings: Settings, directory: TempDir) -> Self {
+        Self::launch_with_store(settings, directory, Arc::new(NoStore))
+    }
+
+    fn launch_with_store(settings: Settings, directory: TempDir, store: Arc<dyn Store>) -> Self {
         let metrics = Arc::new(Registry::default());
         let clock = Clock::start();
-        let store = Arc::new(NoStore);
         let router = Router::new(Default::default(), clock, store, metrics.clone());
         let address = settings.listen;
         let node = Node::start(settings, &router, clock, None).unwrap();
@@ -233,8 +238,14 @@ async fn receive(broker: &Broker, session: &Session) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_that_begins_while_the_previous_one_ends_is_in_the_metadata_log() {
-    let (one, token) = Broker::start("one", None).await;
-    let (two, _) = Broker::start("two", Some((&one, &token.unwrap()))).await;
+    let directory = TempDir::new().unwrap();
+    let token = dunlin_node::bootstrap(directory.path(), 2).unwrap();
+    let disk = Arc::new(MemoryDisk::default());
+    let sessions = DiskStore::open(disk, Default::default(), &mut |_| ()).unwrap();
+    let settings = settings("one", &directory, free_address());
+    let one = Broker::launch_with_store(settings, directory, Arc::new(sessions));
+    one.wait_until_ready().await;
+    let (two, _) = Broker::start("two", Some((&one, &token))).await;
     let store = one.node.store_id().unwrap();
     let cluster = one.router.cluster().unwrap();
     let wait_for_entry_after = async |index: u64| {
