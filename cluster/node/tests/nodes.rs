@@ -267,6 +267,9 @@ async fn a_session_that_begins_while_the_previous_one_ends_is_in_the_metadata_lo
     cluster.session_ended(&session.client_id, true);
     wait_for_entry_after(index).await;
     assert_eq!(two.node.is_session_local("client"), Some(false));
+    for broker in [&one, &two] {
+        broker.node.stop().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
