@@ -19,7 +19,7 @@ export async function bundle(kind: "auth" | "acl", grants: readonly string[]): P
     outfile: BUNDLE,
     bundle: true,
     format: "esm",
-    target: "es2024",
+    target: "es2025",
     // Selects the variants of packages that don't need Node.js.
     platform: "browser",
     external: ["dunlin:*", "wasi:*"],

@@ -2,7 +2,7 @@
 
 import { spawnSync } from "node:child_process";
 import { writeFileSync } from "node:fs";
-import { createRequire } from "node:module";
+import { fileURLToPath } from "node:url";
 
 import { ENTRY, OUTPUT } from "./paths.ts";
 
@@ -10,12 +10,14 @@ import { ENTRY, OUTPUT } from "./paths.ts";
 export function checkTypes(): void {
   const config = {
     extends: "../../tsconfig.json",
-    compilerOptions: { types: [], noEmit: true },
+    // esbuild compiles the plugin, so the limits of Node.js on imports and syntax don't apply.
+    compilerOptions: { types: [], noEmit: true, module: "preserve", moduleResolution: "bundler", erasableSyntaxOnly: false },
     files: [`../../${ENTRY}`, "../../sdk/build/globals.d.ts"],
     include: [],
   };
   writeFileSync(`${OUTPUT}/tsconfig.json`, JSON.stringify(config));
-  const compiler = createRequire(import.meta.url).resolve("typescript/bin/tsc");
+  // The package doesn't export its program.
+  const compiler = fileURLToPath(new URL("bin/tsc", import.meta.resolve("typescript/package.json")));
   const { status, error } = spawnSync(process.execPath, [compiler, "--project", OUTPUT], { stdio: "inherit" });
   if (error !== undefined) throw error;
   if (status !== 0) {
