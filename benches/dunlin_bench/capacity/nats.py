@@ -16,7 +16,7 @@ LOADS = ["queue", "stream", "retained", "sessions"]
 class Client:
     """A client of the NATS protocol with one subscription."""
 
-    async def open(self, port: int, subject: str, group: str = "") -> "Client":
+    async def open(self, port: int, subject: str, group: str = "") -> Client:
         self.subject = subject
         self.reader, self.writer = await asyncio.open_connection(HOST, port)
         self.writer.write(f'CONNECT {{"verbose":false}}\r\nSUB {subject} {group} 1\r\n'.encode())
