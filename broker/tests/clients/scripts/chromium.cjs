@@ -5,7 +5,6 @@ const fs = require("node:fs");
 const os = require("node:os");
 const path = require("node:path");
 const readline = require("node:readline");
-const WebSocket = require("ws");
 
 /**
  * Time limits for a page to show something and for the whole run. Both are shorter than the limit of the calling test.
@@ -51,15 +50,18 @@ async function address(browser) {
 
 async function openPage(url) {
   const socket = new WebSocket(url);
-  await new Promise((resolve, reject) => socket.on("open", resolve).on("error", reject));
+  await new Promise((resolve, reject) => {
+    socket.onopen = resolve;
+    socket.onerror = ({ error }) => reject(error);
+  });
   const waiting = new Map(), page = new Page();
   let last = 0;
   const send = (method, params = {}, sessionId = undefined) => {
     socket.send(JSON.stringify({ id: ++last, method, params, sessionId }));
     return new Promise((resolve, reject) => waiting.set(last, { resolve, reject }));
   };
-  socket.on("message", (text) => {
-    const { id, method, params, result, error } = JSON.parse(text);
+  socket.addEventListener("message", ({ data }) => {
+    const { id, method, params, result, error } = JSON.parse(data);
     if (!id) return page.record(method, params);
     const { resolve, reject } = waiting.get(id);
     waiting.delete(id);

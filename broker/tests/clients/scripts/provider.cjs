@@ -2,6 +2,7 @@
 "use strict";
 const { once } = require("node:events");
 const http = require("node:http");
+const { Provider } = require("oidc-provider");
 
 /** Claims by login. By default, the provider returns them only from its userinfo endpoint, and not in the ID token. */
 const PEOPLE = {
@@ -28,9 +29,7 @@ exports.startProvider = async function startProvider(dashboardUrl) {
   return { issuer, ready: handler, stop };
 };
 
-async function createHandler(issuer, url) {
-  // `import` ignores NODE_PATH.
-  const { Provider } = await import(require.resolve("oidc-provider"));
+function createHandler(issuer, url) {
   return new Provider(issuer, {
     clients: [{ client_id: "dunlin", client_secret: "secret: of + the & broker", redirect_uris: [url], post_logout_redirect_uris: [url] }],
     pkce: { required: () => true },
