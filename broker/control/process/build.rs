@@ -14,7 +14,7 @@ fn main() {
     println!("cargo::rustc-env=DUNLIN_COMMIT={commit}");
     println!("cargo::rustc-env=DUNLIN_VERSION={version}");
     let rustc = std::env::var("RUSTC").unwrap_or_else(|_| "rustc".into());
-    // Output of the compiler, such as `rustc 1.95.0 (59807616e 2026-04-14)`.
+    // Output of the compiler, such as `rustc 1.100.1 (20ddd0171 2026-11-25)`.
     let version = output_of(Command::new(rustc).arg("--version"));
     let version = version.split(' ').nth(1).unwrap_or(UNKNOWN);
     println!("cargo::rustc-env=DUNLIN_RUST={version}");

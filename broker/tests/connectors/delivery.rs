@@ -1,6 +1,7 @@
 //! Messages reach the remote system in order, also across outages, crashes and replacements of the plugin.
 
 use std::fs;
+use std::mem::DropGuard;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
@@ -112,7 +113,8 @@ fn plugin_and_settings_are_replaced_while_messages_flow() {
             let publish = |n: u32| client.publish("t", n.to_string().as_bytes(), Qos::AtLeastOnce);
             numbers.map(publish).count() as u32
         });
-        let stop_publisher = StopOnDrop(&is_done);
+        // The publishing thread must end even if the test fails.
+        let stop_publisher = DropGuard::new(&is_done, |flag| flag.store(true, Ordering::Relaxed));
         database.wait_for(10);
         // An empty custom section changes the file, but not its behaviour.
         component.extend([0, 2, 1, b'x']);
@@ -134,15 +136,6 @@ fn plugin_and_settings_are_replaced_while_messages_flow() {
         publisher.join().expect("no panic")
     });
     assert_eq!(database.expect_all(count), 0);
-}
-
-/// Sets a flag even if the test fails, so that the publishing thread ends.
-struct StopOnDrop<'f>(&'f AtomicBool);
-
-impl Drop for StopOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
 }
 
 #[test]

@@ -41,7 +41,7 @@ struct Disk<'a> {
 impl Files for Disk<'_> {
     fn read(&self, file: &Path) -> Option<(String, String)> {
         let text = std::fs::read_to_string(file).ok()?;
-        let name = file.strip_prefix(self.root).unwrap_or(file);
+        let name = file.trim_prefix(self.root);
         Some((text, name.display().to_string()))
     }
 }

@@ -99,7 +99,7 @@ impl Cache {
 pub fn certificate_topic(topic: &str) -> Option<String> {
     let owner = tenant::of(topic);
     let (prefix, rest) = tenant::local(topic).split_once(NAMESPACE)?;
-    let mount_point = prefix.strip_suffix(CERTIFICATES).unwrap_or(prefix);
+    let mount_point = prefix.trim_suffix(CERTIFICATES);
     let (group, rest) = rest.split_once('/')?;
     let (kind, publisher) = rest.split_once('/')?;
     let birth = match kind {

@@ -48,7 +48,7 @@ pub fn bytes(json: &mut Writer, bytes: &[u8], data_type: Option<DataType>) -> Re
         Some(DoubleArray) => numbers(json, bytes, f64::from_le_bytes),
         Some(BooleanArray) => booleans(json, bytes),
         Some(StringArray) => json.array(bytes.split_inclusive(|byte| *byte == 0), |json, text| {
-            json.text(text.strip_suffix(b"\0").unwrap_or(text))
+            json.text(text.trim_suffix(b"\0"))
         }),
         _ if bytes.len() > MAX_JSON_BYTES => Err(Error::TooLong),
         _ => json.value(encoding::base64(bytes)),

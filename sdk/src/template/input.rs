@@ -301,7 +301,7 @@ impl<'a> Input<'a> {
     /// Returns the payload without a byte order mark, which parsers may ignore (RFC 8259, section 8.1).
     pub(super) fn json_bytes(&self) -> &'a [u8] {
         let payload = self.fields.payload;
-        payload.strip_prefix(b"\xef\xbb\xbf").unwrap_or(payload)
+        payload.trim_prefix(b"\xef\xbb\xbf")
     }
 
     pub(super) fn metadata(&self, field: Metadata) -> Result<Cow<'a, str>, Reason> {

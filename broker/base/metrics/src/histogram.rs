@@ -57,7 +57,7 @@ impl Histogram {
 
 fn bucket(us: u64) -> usize {
     let quotient = us.saturating_sub(1) / FIRST_BUCKET_BOUND_US;
-    ((u64::BITS - quotient.leading_zeros()) as usize).min(BUCKETS)
+    (quotient.bit_width() as usize).min(BUCKETS)
 }
 
 fn bound_us(bucket: usize) -> u64 {

@@ -45,7 +45,7 @@
 //!
 //! # Sources
 //!
-//! These statements and the Windows service rest on the source of Rust 1.95's standard library, and on these documents:
+//! These statements and the Windows service rest on the source of Rust's standard library, and on these documents:
 //!
 //! For macOS, the manual pages `fcntl(2)`, `fsync(2)`, `rename(2)` and `clock_gettime(3)`.
 //!

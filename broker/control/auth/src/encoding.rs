@@ -43,7 +43,7 @@ impl DecodedText {
             // part.
             let mut mark = [0; 3];
             let mark = BYTE_ORDER_MARK.encode_utf8(&mut mark).as_bytes();
-            let line = line.strip_prefix(mark).unwrap_or(line);
+            let line = line.trim_prefix(mark);
             if let Ok(line) = str::from_utf8(line) {
                 text.push_str(line);
                 continue;

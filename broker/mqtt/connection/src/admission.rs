@@ -403,7 +403,7 @@ impl Slots {
     fn take(&self) -> bool {
         let limit = self.limit.load(Relaxed);
         let next = |taken: u32| (taken < limit).then_some(taken + 1);
-        self.taken.fetch_update(Relaxed, Relaxed, next).is_ok()
+        self.taken.try_update(Relaxed, Relaxed, next).is_ok()
     }
 
     fn free(&self) {

@@ -184,13 +184,7 @@ fn decode_text(element: &Element<'_>) -> Option<String> {
         // TeletexString, which contains Latin-1 in practice
         0x14 => Some(element.content.iter().copied().map(char::from).collect()),
         // BMPString
-        0x1E => {
-            let units = element.content.chunks(2).map(|pair| match *pair {
-                [high, low] => Some(u16::from_be_bytes([high, low])),
-                _ => None,
-            });
-            String::from_utf16(&units.collect::<Option<Vec<_>>>()?).ok()
-        }
+        0x1E => String::from_utf16be(element.content).ok(),
         _ => None,
     }
 }

@@ -83,7 +83,7 @@ fn read(path: &Path) -> Result<Vec<u8>, PemError> {
 
 /// Removes the byte order mark that Windows editors add, because it would hide the first PEM section.
 fn without_byte_order_mark(text: &[u8]) -> &[u8] {
-    text.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(text)
+    text.trim_prefix(b"\xEF\xBB\xBF")
 }
 
 fn explain(error: Error, kind: &'static str) -> PemError {

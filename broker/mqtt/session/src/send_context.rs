@@ -51,7 +51,7 @@ impl PacketFit {
         if maximum_length <= maximum {
             return PacketFit::WithAlias;
         }
-        let packet_id = Some(PacketId::MIN).filter(|_| delivery.qos != Qos::AtMostOnce);
+        let packet_id = (delivery.qos != Qos::AtMostOnce).then_some(PacketId::MIN);
         let forwarded = encoded_properties_for_peer(delivery, context);
         let length = publish_parts(
             delivery,

@@ -177,7 +177,7 @@ impl Topics {
                     &rule.on_side(from.opposite()).prefix,
                 );
                 let rest = topic.as_str();
-                let rest = rest.strip_prefix(own.as_str()).unwrap_or(rest);
+                let rest = rest.trim_prefix(own.as_str());
                 return Some(if other.is_empty() {
                     rest.into()
                 } else {

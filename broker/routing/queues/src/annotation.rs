@@ -1,5 +1,7 @@
 //! User Properties that queues and streams add to messages.
 
+use std::fmt::NumBuffer;
+
 use bytes::Bytes;
 use dunlin_codec::{PropertiesBuf, Property, Qos};
 use dunlin_session::{Message, MessageParts, Provenance, SessionId};
@@ -149,14 +151,9 @@ pub(crate) fn accepted_ms(message: &Message) -> u64 {
 
 /// Appends a User Property with a decimal number. Writes the bytes directly, because formatting and validating the property
 /// would take most of the time of a replay.
-fn put_number_property(out: &mut Vec<u8>, name: &str, mut number: u64) {
-    let mut digits = [0; 20];
-    let digits = &mut digits[..number.checked_ilog10().unwrap_or(0) as usize + 1];
-    for digit in digits.iter_mut().rev() {
-        *digit = b'0' + (number % 10) as u8;
-        number /= 10;
-    }
-    put_user_property(out, name, digits);
+fn put_number_property(out: &mut Vec<u8>, name: &str, number: u64) {
+    let mut digits = NumBuffer::new();
+    put_user_property(out, name, number.format_into(&mut digits).as_bytes());
 }
 
 /// Appends a User Property whose name and value are valid MQTT strings.

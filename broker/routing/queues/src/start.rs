@@ -147,7 +147,7 @@ impl FromStr for Start {
             (_, Some(offset)) => offset.parse().ok().map(Start::Offset),
             _ => parse_time(text)
                 .map(Start::Time)
-                .or_else(|| parse_duration(text.strip_prefix('-').unwrap_or(text)).map(Start::Ago)),
+                .or_else(|| parse_duration(text.trim_prefix('-')).map(Start::Ago)),
         };
         start.ok_or(InvalidStart::UNKNOWN)
     }

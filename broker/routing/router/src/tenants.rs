@@ -348,7 +348,7 @@ impl UsageCounter {
     pub fn increment_up_to(&self, limit: u64) -> bool {
         let next = |value| (value < limit).then_some(value + 1);
         self.0
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, next)
             .is_ok()
     }
 }

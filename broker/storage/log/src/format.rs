@@ -299,8 +299,8 @@ fn next_record(body: &[u8], rest: &mut Range<usize>) -> Option<Range<usize>> {
 }
 
 fn put_u64s<const N: usize>(into: &mut [u8], numbers: [u64; N]) {
-    for (bytes, number) in into.chunks_exact_mut(8).zip(numbers) {
-        bytes.copy_from_slice(&number.to_le_bytes());
+    for (bytes, number) in into.as_chunks_mut().0.iter_mut().zip(numbers) {
+        *bytes = number.to_le_bytes();
     }
 }
 

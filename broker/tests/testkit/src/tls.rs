@@ -53,15 +53,12 @@ impl Identity {
     /// Returns the configuration of a server with this certificate. With `clients`, the server requires a client
     /// certificate from that authority.
     pub fn server(&self, clients: Option<&Authority>) -> Arc<ServerConfig> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier = clients.map_or_else(WebPkiClientVerifier::no_client_auth, |authority| {
             let roots = authority.roots().into();
-            let builder = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider));
+            let builder = WebPkiClientVerifier::builder(roots);
             builder.build().expect("a root")
         });
-        let config = ServerConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .expect("versions")
+        let config = ServerConfig::builder()
             .with_client_cert_verifier(verifier)
             .with_single_cert(vec![self.certificate_der()], self.key_der());
         Arc::new(config.expect("a matching key"))

@@ -175,7 +175,7 @@ impl Broker {
 
     fn describe_connect_error(&self, error: &str) -> String {
         let prefix = format!("cannot connect to {}: ", self.display_address());
-        let error = error.strip_prefix(&prefix).unwrap_or(error);
+        let error = error.trim_prefix(&prefix);
         let advice = match self.transport {
             Transport::Quic { .. } => {
                 "check that the broker has a QUIC listener and that no firewall blocks UDP"

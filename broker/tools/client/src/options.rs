@@ -235,5 +235,5 @@ fn first_line(path: &Path) -> Result<Vec<u8>, String> {
         .split(|byte| *byte == b'\n')
         .next()
         .unwrap_or_default();
-    Ok(line.strip_suffix(b"\r").unwrap_or(line).to_vec())
+    Ok(line.trim_suffix(b"\r").to_vec())
 }

@@ -7,6 +7,7 @@
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::io;
+use std::mem::DropGuard;
 use std::net::UdpSocket;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -72,7 +73,9 @@ async fn run(future: BoxFuture<()>) {
         task,
         runtime: Handle::current(),
     });
-    let _stop = StopOnDrop(&driver);
+    // The future contains its own waker, so it would never be freed without this. A runtime drops its tasks before it stops
+    // its timers, so no writer can poll a stopped timer, which panics.
+    let _stop = DropGuard::new(&driver, |driver| *driver.future.lock() = None);
     poll_fn(|_| driver.poll_locked(&mut driver.future.lock())).await;
 }
 
@@ -119,16 +122,6 @@ impl Wake for Driver {
         } else {
             self.task.wake_by_ref();
         }
-    }
-}
-
-/// Drops the future of a driver together with its task. The future contains its own waker, so it would never be freed
-/// otherwise. A runtime drops its tasks before it stops its timers, so no writer can poll a stopped timer, which panics.
-struct StopOnDrop<'a>(&'a Driver);
-
-impl Drop for StopOnDrop<'_> {
-    fn drop(&mut self) {
-        *self.0.future.lock() = None;
     }
 }
 

@@ -124,7 +124,7 @@ fn parse_schema(text: &str) -> Result<Value, String> {
 
 fn parse(payload: &[u8]) -> Result<Value, String> {
     // Parsers may ignore a byte order mark (RFC 8259, section 8.1).
-    let payload = payload.strip_prefix(b"\xef\xbb\xbf").unwrap_or(payload);
+    let payload = payload.trim_prefix(b"\xef\xbb\xbf");
     let json = serde_json::from_slice(payload).map_err(|error| format!("not JSON: {error}"))?;
     if depth(&json) > MAX_DEPTH {
         return Err(format!("is nested more than {MAX_DEPTH} levels deep"));

@@ -193,7 +193,7 @@ fn client_config(
     if roots.0.is_empty() && !matches!(trust, Some(Trust::Pinned(_))) {
         return Ok(None);
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(dunlin_net::crypto_provider());
     let algorithms = provider.signature_verification_algorithms;
     let builder =
         ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;

@@ -32,7 +32,7 @@ pub(super) struct Lease {
 impl Lease {
     pub(super) fn take(usage: &Arc<Usage>) -> Result<Self, TcpError> {
         let more = |open| (open < MAX_CONNECTIONS).then_some(open + 1);
-        match usage.connections.fetch_update(Relaxed, Relaxed, more) {
+        match usage.connections.try_update(Relaxed, Relaxed, more) {
             Ok(_) => Ok(Self {
                 usage: Arc::clone(usage),
                 buffered_bytes: 0,

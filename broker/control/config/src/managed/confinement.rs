@@ -177,11 +177,7 @@ fn check_host(host: Option<String>, patterns: &[String]) -> Result<(), String> {
 /// Returns the host of a URL or of `HOST:PORT` in lower case, or `None` if that is ambiguous.
 fn host_of(address: &str, is_url: bool) -> Option<String> {
     let host = if is_url {
-        let url: Uri = address
-            .strip_prefix("private:")
-            .unwrap_or(address)
-            .parse()
-            .ok()?;
+        let url: Uri = address.trim_prefix("private:").parse().ok()?;
         let authority = url
             .authority()
             .filter(|authority| !authority.as_str().contains('@'))?;

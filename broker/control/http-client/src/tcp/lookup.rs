@@ -121,7 +121,7 @@ impl LookupPermit {
     fn try_acquire(lookups: &Arc<AtomicUsize>, max: usize) -> Option<Self> {
         let more = |taken| (taken < max).then_some(taken + 1);
         lookups
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, more)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, more)
             .ok()?;
         Some(Self(Arc::clone(lookups)))
     }

@@ -69,7 +69,7 @@ impl BanTarget {
     /// The kind is unknown, or the value doesn't fit it.
     pub fn parse(kind: &str, value: &str) -> Result<Self, InvalidBanTarget> {
         let address = |text: &str| {
-            let address = text.strip_suffix(NETWORK_SUFFIX).unwrap_or(text).parse();
+            let address = text.trim_suffix(NETWORK_SUFFIX).parse();
             address.map(|address: IpAddr| address.to_canonical())
         };
         match (kind, value) {

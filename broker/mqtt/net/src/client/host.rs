@@ -36,7 +36,7 @@ impl Host {
             .and_then(|rest| rest.strip_suffix(']'));
         let host = match in_brackets {
             Some(address) => Self::Address(address.parse::<Ipv6Addr>().ok()?.into()),
-            None => Self::parse(text.strip_suffix('.').unwrap_or(text))?,
+            None => Self::parse(text.trim_suffix('.'))?,
         };
         Some(match host {
             Self::Address(address) => Self::Address(address.to_canonical()),

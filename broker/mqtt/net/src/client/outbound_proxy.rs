@@ -164,7 +164,7 @@ fn parse_local_name(text: &str) -> Option<Host> {
 /// Converts a host that [`Host::parse_canonical`] refuses, to compare it with [`DirectHosts`]. The result is unchecked,
 /// and must not be sent to a proxy.
 fn comparable_host(text: &str) -> Host {
-    let with_zone = text.strip_prefix('[').unwrap_or(text).split_once('%');
+    let with_zone = text.trim_prefix('[').split_once('%');
     match with_zone.and_then(|(address, _)| address.parse::<Ipv6Addr>().ok()) {
         Some(address) => Host::Address(address.to_canonical()),
         None => Host::Name(canonical_name(text)),
@@ -172,7 +172,7 @@ fn comparable_host(text: &str) -> Host {
 }
 
 fn canonical_name(text: &str) -> String {
-    text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase()
+    text.trim_suffix('.').to_ascii_lowercase()
 }
 
 fn is_loopback(host: &Host) -> bool {

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
 
 use super::error::TlsConfigError;
+use crate::crypto::crypto_provider;
 use crate::pem;
 
 /// TLS settings of an outgoing connection.
@@ -58,7 +58,7 @@ fn config_with_pins(
     settings: &TlsSettings,
     pinned: Vec<CertificateDer<'static>>,
 ) -> Result<Arc<ClientConfig>, TlsConfigError> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(crypto_provider());
     let versions: &[_] = if settings.only_tls13 {
         &[&rustls::version::TLS13]
     } else {

@@ -58,8 +58,8 @@ pub enum TunnelFailure {
 impl Authority {
     /// Parses the address of a proxy: `host:port` or `http://host:port`.
     pub fn of_proxy(text: &str) -> Option<Self> {
-        let text = text.strip_prefix("http://").unwrap_or(text);
-        let (host, port) = text.strip_suffix('/').unwrap_or(text).rsplit_once(':')?;
+        let text = text.trim_prefix("http://");
+        let (host, port) = text.trim_suffix('/').rsplit_once(':')?;
         // Without brackets, the end of an IPv6 address would be taken for the port.
         if host.contains(':') && !host.starts_with('[') {
             return None;

@@ -8,13 +8,13 @@ use std::task::{Context, Poll, Waker};
 
 use quinn::crypto::rustls::QuicServerConfig;
 use quinn::{Incoming, ServerConfig};
-use rustls::crypto::ring;
 use rustls::server::ResolvesServerCertUsingSni;
 use socket2::{Domain, Socket, Type};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::address_watch::canonical;
 use super::endpoint::{Endpoint, QuicPort};
+use crate::crypto::crypto_provider;
 use crate::settings::ListenerSettings;
 use crate::wildcard::with_ipv4_fallback;
 
@@ -147,7 +147,7 @@ impl QuicIncoming {
 /// Returns the configuration for packets that arrive before a worker accepts their connection. It needs no
 /// certificate, because workers use the current certificate of the listener.
 fn initial_config(backlog: u32) -> io::Result<ServerConfig> {
-    let tls = rustls::ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let tls = rustls::ServerConfig::builder_with_provider(Arc::new(crypto_provider()))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(io::Error::other)?
         .with_no_client_auth()

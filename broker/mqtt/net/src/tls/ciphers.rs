@@ -1,7 +1,9 @@
 //! Selection of the cipher that costs server and client the least CPU time.
 
 use rustls::CipherSuite;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
+
+use crate::crypto::crypto_provider;
 
 const AES_128_SUITES: [CipherSuite; 3] = [
     CipherSuite::TLS13_AES_128_GCM_SHA256,
@@ -22,7 +24,7 @@ pub(super) fn provider() -> CryptoProvider {
     } else {
         CHACHA20_SUITES
     };
-    let mut provider = ring::default_provider();
+    let mut provider = crypto_provider();
     let suites = &mut provider.cipher_suites;
     suites.sort_by_key(|suite| !fastest.contains(&suite.suite()));
     provider

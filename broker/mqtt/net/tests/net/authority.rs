@@ -207,7 +207,7 @@ impl Authority {
     ) -> TlsConnector {
         let mut roots = RootCertStore::empty();
         roots.add(self.issuer.der().clone()).unwrap();
-        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let builder = ClientConfig::builder_with_provider(Arc::new(dunlin_net::crypto_provider()))
             .with_protocol_versions(&[version])
             .unwrap()
             .with_root_certificates(roots);

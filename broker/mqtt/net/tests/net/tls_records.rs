@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use dunlin_net::{AcceptedConnection, Stream, Transport, handshake};
-use rustls::crypto::ring::{cipher_suite, default_provider};
+use rustls::crypto::ring::cipher_suite;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::version::{TLS12, TLS13};
@@ -265,7 +265,7 @@ async fn negotiate(offered: &[SupportedCipherSuite]) -> SupportedCipherSuite {
     let mut roots = RootCertStore::empty();
     let root = CertificateDer::from_pem_file(authority.file("ca.pem")).unwrap();
     roots.add(root).unwrap();
-    let mut provider = default_provider();
+    let mut provider = dunlin_net::crypto_provider();
     provider.cipher_suites = offered.to_vec();
     let config = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(&[&TLS13])

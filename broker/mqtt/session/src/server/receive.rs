@@ -166,9 +166,7 @@ impl Server {
     /// in order, for messages that aren't stored. Returns their number. Each packet is [`AckKind::SHORT_BYTES`] long.
     #[inline]
     pub fn receive_plain_pubacks(&mut self, now: Now, bytes: &[u8]) -> usize {
-        let packets = bytes
-            .chunks_exact(AckKind::SHORT_BYTES)
-            .map_while(decode_short_ack);
+        let packets = short_acks(bytes);
         let count = packets
             .take_while(|(kind, packet_id)| {
                 *kind == AckKind::Puback && self.outbound.try_puback_oldest(*packet_id)
@@ -185,9 +183,7 @@ impl Server {
     /// caller doesn't learn which packet IDs have changed.
     pub fn receive_plain_qos_2_acks(&mut self, now: Now, bytes: &[u8], out: &mut Vec<u8>) -> usize {
         let version = self.version;
-        let packets = bytes
-            .chunks_exact(AckKind::SHORT_BYTES)
-            .map_while(decode_short_ack);
+        let packets = short_acks(bytes);
         let count = packets
             .take_while(|&(kind, packet_id)| match kind {
                 AckKind::Puback => false,
@@ -354,4 +350,11 @@ impl Server {
             )),
         }
     }
+}
+
+/// Returns the acknowledgements of [`AckKind::SHORT_BYTES`] each at the start of `bytes`.
+#[inline]
+fn short_acks(bytes: &[u8]) -> impl Iterator<Item = (AckKind, PacketId)> {
+    let (packets, _) = bytes.as_chunks::<{ AckKind::SHORT_BYTES }>();
+    packets.iter().map_while(|packet| decode_short_ack(packet))
 }

@@ -147,7 +147,7 @@ fn path_template(url: &str, text: &str) -> Result<(String, Template), String> {
     let template = parse(text, Escape::Url).map_err(|error| error.summary())?;
     let start = match (text.chars().next(), url.contains('?')) {
         _ if url.contains('#') => return Err("cannot be appended to a url with a #".into()),
-        (Some('/'), false) => url.strip_suffix('/').unwrap_or(url),
+        (Some('/'), false) => url.trim_suffix('/'),
         (Some('?'), false) | (Some('&'), true) => url,
         (_, false) => {
             return Err("must begin with / or ?, because it is appended to the url".into());

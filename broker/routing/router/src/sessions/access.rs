@@ -68,7 +68,7 @@ impl SessionAccess {
         let flags = &session.access_flags;
         let set = |before| Some(before & CONNECTED | bits);
         // The update never fails, because `set` always returns a value.
-        let _ = flags.fetch_update(Ordering::Relaxed, Ordering::Relaxed, set);
+        let _ = flags.try_update(Ordering::Relaxed, Ordering::Relaxed, set);
     }
 }
 

@@ -65,7 +65,7 @@ fn check((certificate, key): &Server, settings: Settings<'_>, expected: Result<(
     };
     let client = tls_client(ClientTls::load(&files).unwrap());
     for &version in ALL_VERSIONS {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(dunlin_net::crypto_provider());
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
         let identity = CertifiedKey::new(
             vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()],
