@@ -1,13 +1,13 @@
 # Cluster of three nodes with the ports 1883, 1884 and 1885:
 #
-#   docker load -i dunlin-0.5.0-image-amd64.tar
+#   docker load -i dunlin-0.6.0-image-amd64.tar
 #   echo "SECRET=$(openssl rand -hex 32)" >.env
 #   docker compose up --detach
 #   docker compose exec one dunlin cluster status
 #
 # The ports accept anonymous clients. To require logins, set DUNLIN__ACCESS__PASSWORD_FILE.
 x-node: &node
-  image: dunlin:0.5.0
+  image: dunlin:0.6.0
   restart: unless-stopped
   stop_grace_period: 30s
   environment:
