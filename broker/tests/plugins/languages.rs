@@ -149,9 +149,9 @@ impl Language {
 
     fn tool_version(self) -> String {
         let (tool, argument) = match self {
-            Language::Go => (installed("paho-go/go"), "version"),
-            Language::Typescript => (PathBuf::from("node"), "--version"),
-            Language::Python => (PathBuf::from("python3"), "--version"),
+            Language::Go => ("go", "version"),
+            Language::Typescript => ("node", "--version"),
+            Language::Python => ("python3", "--version"),
         };
         run(Command::new(tool).arg(argument))
     }
@@ -253,12 +253,10 @@ impl Project {
             Language::Go => {
                 let script = Path::new(ROOT).join("sdk/go/replacement");
                 let replacement = run(&mut Command::new(script));
-                let mut edit = Command::new(installed("paho-go/go"));
+                let mut edit = Command::new("go");
                 edit.current_dir(&self.directory);
                 run(edit.args(["mod", "edit", "-replace", &replacement]));
-                let usual = std::env::var("PATH").expect("a path");
-                let path = format!("{}:{usual}", installed("paho-go").display());
-                build.env("PATH", path).env("GOPROXY", "off");
+                build.env("GOPROXY", "off");
                 // Tests with time limits run meanwhile, so the build takes only one core.
                 build.env("GOMAXPROCS", "1");
             }

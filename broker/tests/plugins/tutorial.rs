@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Output};
 
 use dunlin_testkit::{binary, free_port, installed};
@@ -13,14 +13,6 @@ const CACHED_CARGO: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/plugin
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/examples");
 const TEMPLATES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../sdk/templates");
 
-/// Returns the path of a Rust toolchain for WebAssembly: the value of `WASM_RUST`, or else the one that `.ci/setup`
-/// installs on systems whose Rust lacks this target.
-fn wasm_rust() -> Option<PathBuf> {
-    let made = installed("wasm-rust");
-    let given = std::env::var_os("WASM_RUST").map(PathBuf::from);
-    given.or(made.join("ready").is_file().then_some(made))
-}
-
 /// Runs a shell script whose `PATH` has the tested `dunlin`, and a `cargo` that doesn't repeat a build.
 fn run(script: &str, directory: &Path) -> Output {
     let tools = directory.join("path");
@@ -28,18 +20,15 @@ fn run(script: &str, directory: &Path) -> Output {
     symlink(binary(), tools.join("dunlin")).expect("a link");
     symlink(CACHED_CARGO, tools.join("cargo")).expect("a link");
     let path = std::env::var("PATH").expect("a path");
-    let mut shell = Command::new("bash");
-    shell
+    Command::new("bash")
         .args(["-euc", script])
         .current_dir(directory)
         .env("PATH", format!("{}:{path}", tools.display()))
         .env("CARGO", env!("CARGO"))
         .env("BUILDS", installed("plugin-builds"))
-        .env("DUNLIN__ADMIN__ADDRESS", "off");
-    if let Some(rust) = wasm_rust() {
-        shell.env("WASM_RUST", rust);
-    }
-    shell.output().expect("bash")
+        .env("DUNLIN__ADMIN__ADDRESS", "off")
+        .output()
+        .expect("bash")
 }
 
 fn succeeds(script: &str, directory: &Path) -> String {

@@ -37,10 +37,11 @@ name = "dunlin-sdk"
 description = "SDK for plugins of the Dunlin MQTT broker"
 version = "0.1.0"
 edition = "2024"
+rust-version = "1.100"
 license = "Apache-2.0"
 
 [dependencies]
-flate2 = { version = "1.1.11", default-features = false, features = ["rust_backend"] }
+flate2 = { version = "1.2", default-features = false, features = ["rust_backend"] }
 serde = { version = "1", features = ["derive"] }
 serde_json = { version = "1", default-features = false, features = ["std"] }
 

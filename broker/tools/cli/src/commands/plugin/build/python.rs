@@ -7,7 +7,7 @@ use std::process::Command;
 use dunlin_config::schema::text_file::read_text;
 
 use super::project::{Kind, Project};
-use super::tool;
+use super::tool::{self, Requirement};
 use crate::error::{Context, Result};
 
 /// Script that installs the pinned componentize-py and the project's dependencies.
@@ -16,8 +16,17 @@ const INSTALLER: &str = include_str!("../../../../../../../sdk/python/install.py
 /// Python program that runs componentize-py. Its launcher in `.venv` stops working when the project is moved.
 const COMPILER: &str = "import componentize_py; componentize_py.script()";
 
-const INSTALL_PYTHON: &str = "install Python 3.11 or newer from https://www.python.org/downloads, \
-                              or on Debian and Ubuntu run: sudo apt install python3 python3-venv";
+const PYTHON: Requirement = Requirement {
+    language: "Python",
+    version: "3.15",
+    install: "install it from https://www.python.org/downloads, or with pyenv or uv",
+};
+
+/// A virtual environment keeps the release that has created it.
+const PYTHON_IN_VENV: Requirement = Requirement {
+    install: "delete the directory .venv, and build again",
+    ..PYTHON
+};
 
 const SYSTEM_PYTHON: &str = if cfg!(windows) { "python" } else { "python3" };
 
@@ -34,7 +43,7 @@ const VENV_PYTHON: &str = if cfg!(windows) {
 /// Python is missing, a package cannot be installed, or importing the plugin fails.
 pub(super) fn compile(project: &Project) -> Result<Vec<u8>> {
     let venv = project.directory.join(".venv");
-    create_venv(&venv)?;
+    create_venv(&project.directory, &venv)?;
     install_packages(project, &venv)?;
 
     let module = match project.kind {
@@ -51,21 +60,21 @@ pub(super) fn compile(project: &Project) -> Result<Vec<u8>> {
         .arg(&output);
     // A backtrace of the compiler itself would bury the exception of the plugin.
     compiler.env("RUST_LIB_BACKTRACE", "0");
-    tool::run(&mut compiler, INSTALL_PYTHON).context("cannot compile the plugin")?;
+    tool::run(&mut compiler).context("cannot compile the plugin")?;
     fs::read(&output).with_context(|| format!("cannot read {}", output.display()))
 }
 
 /// Creates the virtual environment, unless it has an interpreter.
-fn create_venv(venv: &Path) -> Result<()> {
+fn create_venv(directory: &Path, venv: &Path) -> Result<()> {
     if venv.join(VENV_PYTHON).is_file() {
-        return Ok(());
+        return PYTHON_IN_VENV.check(python_in(venv, directory).arg("--version"));
     }
+    PYTHON.check(Command::new(SYSTEM_PYTHON).arg("--version"))?;
     // The installer adds pip, and names the package for it if this Python has none.
     let mut python = Command::new(SYSTEM_PYTHON);
     python.args(["-I", "-m", "venv", "--clear", "--without-pip"]);
     python.arg(venv);
-    tool::run(&mut python, INSTALL_PYTHON)
-        .with_context(|| format!("cannot create {}", venv.display()))
+    tool::run(&mut python).with_context(|| format!("cannot create {}", venv.display()))
 }
 
 /// Runs the installer, unless it has already succeeded with the same inputs.
@@ -88,7 +97,7 @@ fn install_packages(project: &Project, venv: &Path) -> Result<()> {
     write(&script, INSTALLER)?;
     let mut installer = python_in(venv, &project.directory);
     installer.arg(script).arg(decoded);
-    tool::run(&mut installer, INSTALL_PYTHON).context("cannot install the packages in .venv")?;
+    tool::run(&mut installer).context("cannot install the packages in .venv")?;
     write(&record, &inputs)
 }
 

@@ -8,9 +8,14 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::error::{Context, Error, Result, bail, format_err};
+use super::tool::Requirement;
+use crate::error::{Context, Error, Result, bail};
 
-const INSTALL: &str = "install Rust with `curl -sSf https://sh.rustup.rs | sh`";
+const RUST: Requirement = Requirement {
+    language: "Rust",
+    version: env!("CARGO_PKG_RUST_VERSION"),
+    install: "run `rustup update`, or install it with `curl -sSf https://sh.rustup.rs | sh`",
+};
 
 /// Targets for plugins. The first is preferred, because its components import no WASI, so they are smaller and load in all
 /// versions of Dunlin.
@@ -25,10 +30,6 @@ const STACK_BYTES: u32 = 65_536;
 /// Rust toolchain that can compile to WebAssembly.
 struct Toolchain {
     target: &'static str,
-    /// Path of the compiler, if it is not the default one.
-    rustc: Option<PathBuf>,
-    /// Directory of the compiler's shared libraries.
-    libraries: Option<PathBuf>,
     /// Path of `wasm-component-ld`.
     linker: PathBuf,
     /// Directory with the linker that `wasm-component-ld` calls.
@@ -76,30 +77,29 @@ fn check_exports(component: &[u8]) -> Result<()> {
 
 impl Toolchain {
     fn find(directory: &Path) -> Result<Self> {
-        let ask = |arguments: &[&str]| {
-            let output = Command::new("rustc")
-                .current_dir(directory)
-                .args(arguments)
-                .output();
-            let output =
-                output.map_err(|error| format_err!("cannot run rustc: {error}; {INSTALL}"))?;
-            Ok::<_, Error>(String::from_utf8_lossy(&output.stdout).into_owned())
+        let rustc = || {
+            let mut rustc = Command::new("rustc");
+            rustc.current_dir(directory);
+            rustc
         };
-        let sysroot = PathBuf::from(ask(&["--print", "sysroot"])?.trim());
-        let version = ask(&["-vV"])?;
-        let host = version.lines().find_map(|line| line.strip_prefix("host: "));
-        let host = host.context("rustc -vV printed no host; check that it is the Rust compiler")?;
+        RUST.check(rustc().arg("--version"))?;
+        let print = |item: &str| {
+            let output = rustc().args(["--print", item]).output();
+            let printed = output.context("cannot run rustc")?.stdout;
+            Ok::<_, Error>(String::from_utf8_lossy(&printed).trim().to_owned())
+        };
+        let sysroot = PathBuf::from(print("sysroot")?);
+        let host = print("host-tuple")?;
         let tools = sysroot.join("lib/rustlib").join(host).join("bin");
         let linker = tools.join(format!("wasm-component-ld{}", env::consts::EXE_SUFFIX));
         if !linker.is_file() {
-            bail!("{} not found; {INSTALL}", linker.display());
+            bail!(
+                "{} not found; install Rust with rustup, from https://rustup.rs",
+                linker.display()
+            );
         }
-        let other_rust = env::var_os("WASM_RUST").map(|rust| PathBuf::from(rust).join("usr"));
-        let libraries = format!("lib/{}-linux-gnu", env::consts::ARCH);
         Ok(Toolchain {
-            target: installed_target(other_rust.as_ref().unwrap_or(&sysroot))?,
-            rustc: other_rust.as_ref().map(|rust| rust.join("bin/rustc")),
-            libraries: other_rust.map(|rust| rust.join(libraries)),
+            target: installed_target(&sysroot)?,
             linker,
             linker_directory: tools.join("gcc-ld"),
         })
@@ -124,12 +124,6 @@ impl Toolchain {
                 format!("-Clink-arg=-zstack-size={STACK_BYTES}"),
             )
             .stderr(Stdio::inherit());
-        if let Some(rustc) = &self.rustc {
-            cargo.env("RUSTC", rustc);
-        }
-        if let Some(libraries) = &self.libraries {
-            cargo.env("LD_LIBRARY_PATH", libraries);
-        }
         let output = cargo.output();
         let output = output.context("cannot run cargo")?;
         if !output.status.success() {

@@ -5,10 +5,14 @@ use std::fs;
 use std::process::{Command, Stdio};
 
 use super::project::{Kind, Project};
-use super::tool;
+use super::tool::{self, Requirement};
 use crate::error::{Context, Result, bail};
 
-const INSTALL: &str = "install Node.js 20.20 or newer and npm with `sudo snap install node --classic` or `brew install node`, or from https://nodejs.org";
+const NODE: Requirement = Requirement {
+    language: "Node.js",
+    version: "26",
+    install: "install it with `sudo snap install node --classic --channel 26` or `brew install node`, or from https://nodejs.org",
+};
 
 const NPM: &str = if cfg!(windows) { "npm.cmd" } else { "npm" };
 
@@ -27,16 +31,18 @@ pub(super) fn compile(project: &Project) -> Result<Vec<u8>> {
             project.directory.display()
         );
     }
+    let node = || {
+        let mut node = Command::new("node");
+        node.current_dir(&project.directory);
+        node
+    };
+    NODE.check(node().arg("--version"))?;
     install_packages(project)?;
     let kind = match project.kind {
         Kind::Auth => "auth",
         Kind::Acl => "acl",
     };
-    let mut node = Command::new("node");
-    node.current_dir(&project.directory)
-        .args(["--import", "tsx", SCRIPT, kind])
-        .args(&project.grants);
-    tool::run(&mut node, INSTALL)?;
+    tool::run(node().args([SCRIPT, kind]).args(&project.grants))?;
     let path = project.build.join("typescript").join("plugin.wasm");
     fs::read(&path).with_context(|| format!("cannot read {}", path.display()))
 }
@@ -51,7 +57,7 @@ fn install_packages(project: &Project) -> Result<()> {
     // Install scripts prepare native code, which a plugin cannot use.
     let mut install = npm(project, "install");
     install.args(["--ignore-scripts", "--no-audit", "--no-fund"]);
-    tool::run(&mut install, INSTALL)
+    tool::run(&mut install)
 }
 
 fn npm(project: &Project, subcommand: &str) -> Command {

@@ -7,10 +7,14 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 
 use crate::commands::plugin::build::project::Project;
-use crate::commands::plugin::build::tool::run;
+use crate::commands::plugin::build::tool::{Requirement, run};
 use crate::error::{Context, Result, format_err};
 
-const INSTALL: &str = "install Go 1.25 or later with `sudo snap install go --classic` or `brew install go`, or from https://go.dev/dl";
+const GO: Requirement = Requirement {
+    language: "Go",
+    version: "1.27",
+    install: "install it with `sudo snap install go --classic` or `brew install go`, or from https://go.dev/dl",
+};
 
 /// Go module that the generated bindings of the SDK import.
 const BINDINGS_MODULE: &str = "go.bytecodealliance.org/pkg";
@@ -26,9 +30,9 @@ pub(super) fn compile(project: &Project) -> Result<Vec<u8>> {
         go.current_dir(&project.directory);
         go
     };
-    // A separate step, so that a missing compiler doesn't get the advice for a failed download.
-    run(go().arg("version"), INSTALL)?;
-    run(go().args(["mod", "tidy"]), INSTALL).map_err(|error| {
+    // In the project's directory, Go switches to the release in `go.mod` if it may download one.
+    GO.check(go().arg("version"))?;
+    run(go().args(["mod", "tidy"])).map_err(|error| {
         format_err!(
             "cannot resolve the Go modules: {error}; if {BINDINGS_MODULE} cannot be downloaded, check GOPROXY, or use a \
              local copy: go mod edit -replace {BINDINGS_MODULE}=DIRECTORY"
@@ -53,6 +57,6 @@ pub(super) fn compile(project: &Project) -> Result<Vec<u8>> {
         ))
         .arg("-o")
         .arg(&module);
-    run(&mut build, INSTALL)?;
+    run(&mut build)?;
     fs::read(&module).with_context(|| format!("cannot read {}", module.display()))
 }
