@@ -55,6 +55,7 @@ mod slow_disk;
 mod slow_link;
 mod status;
 mod stored;
+mod stored_catalog;
 mod suspended;
 mod tenant_admins;
 mod tenants;

@@ -7,7 +7,7 @@ use dunlin_testkit::binary;
 
 /// The commit of the earlier release that compatibility tests use. `.ci/reference` builds its binary from the history.
 /// After each release, set this to the commit of that release.
-pub const REFERENCE: &str = "65bdddd4";
+pub const REFERENCE: &str = "6606df2f";
 
 /// Returns the path of the earlier release's binary. `DUNLIN_TEST_OLD` overrides it.
 pub fn reference_binary() -> PathBuf {

@@ -38,14 +38,14 @@ fn settings() -> String {
 }
 
 /// Commits of the releases whose data directories are archived.
-const RELEASES: [&str; 4] = ["5baadb1", "331779a2", "92f258fe", REFERENCE];
+const RELEASES: [&str; 5] = ["5baadb1", "331779a2", "92f258fe", "65bdddd4", REFERENCE];
 
-fn archive(release: &str, name: &str) -> PathBuf {
+pub fn archive(release: &str, name: &str) -> PathBuf {
     let stored = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/cluster/stored");
     Path::new(stored).join(format!("{release}-{name}.tar.gz"))
 }
 
-fn tar(arguments: &[&str], archive: &Path, directory: &Path) {
+pub fn tar(arguments: &[&str], archive: &Path, directory: &Path) {
     let mut tar = Command::new("tar");
     let tar = tar.args(arguments).arg(archive).arg("-C").arg(directory);
     let status = tar.arg("dunlin-data").status().expect("tar is there");
@@ -53,7 +53,7 @@ fn tar(arguments: &[&str], archive: &Path, directory: &Path) {
 }
 
 /// Unpacks an archived data directory of the earlier release into a temporary directory.
-fn unpacked(release: &str, name: &str) -> TempDir {
+pub fn unpacked(release: &str, name: &str) -> TempDir {
     let directory = TempDir::new().expect("a directory");
     tar(&["-xzf"], &archive(release, name), directory.path());
     directory
@@ -423,7 +423,7 @@ fn fill_cluster() -> TempDir {
 
 /// Makes the unpacked logs below this directory look like the original files after a restart of the machine, as in an
 /// upgrade. A node would otherwise notice that they are copies, and wait for other nodes that may have newer data.
-fn mark_as_original(directory: &Path) {
+pub fn mark_as_original(directory: &Path) {
     for entry in directory.read_dir().expect("a directory") {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
