@@ -17,6 +17,7 @@
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-simple</artifactId>
+      <!-- Kafka requires version 1.7 of the API. -->
       <version>1.7.36</version>
     </dependency>
   </dependencies>

@@ -24,7 +24,7 @@ jobs:
     timeout-minutes: 60
     container:
       # .ci/setup needs Debian 12 and root.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Tests create namespaces with full disks and failing networks, kill processes that have children, and listen on ::1.
       options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
     steps:
@@ -64,7 +64,7 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - run: rustup toolchain install 1.95 --profile minimal --component clippy && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal --component clippy && rustup default 1.100
       - run: cargo clippy --locked --package dunlin --package dunlin-os --lib --bins -- -D warnings
       # The ignored test installs the Windows service. The scale makes 20 kills of each test in `faults`.
       - run: >-

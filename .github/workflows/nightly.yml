@@ -15,7 +15,7 @@ jobs:
   simulator:
     runs-on: ubuntu-24.04
     timeout-minutes: 240
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v6
         with:
@@ -35,7 +35,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Tests listen on ::1.
       options: --init --sysctl net.ipv6.conf.all.disable_ipv6=0
     steps:
@@ -48,7 +48,7 @@ jobs:
   fuzz:
     runs-on: ubuntu-24.04
     timeout-minutes: 240
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v6
         with:

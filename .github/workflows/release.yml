@@ -40,7 +40,7 @@ jobs:
     needs: version
     runs-on: ubuntu-24.04
     timeout-minutes: 180
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v6
         with:
@@ -49,9 +49,8 @@ jobs:
       - name: Install cross compilers and emulators
         run: |
           apt-get update
-          apt-get install --yes --no-install-recommends python3 qemu-user-static \
+          apt-get install --yes --no-install-recommends qemu-user-static \
             gcc-aarch64-linux-gnu libc6-dev-arm64-cross gcc-arm-linux-gnueabihf libc6-dev-armhf-cross
-          rustup target add aarch64-unknown-linux-gnu armv7-unknown-linux-gnueabihf
       - run: .github/release/make dist
       - name: List the components of the binaries and images
         run: |
@@ -82,7 +81,7 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       - name: Build and start the program
         run: |
           cargo build --release --locked --package dunlin

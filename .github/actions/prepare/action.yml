@@ -16,3 +16,6 @@ runs:
         init-shell: none
         generate-run-shell: false
         post-cleanup: none
+    # Debian 12 has older releases of all languages.
+    - run: .ci/languages /opt/languages && echo /opt/languages/bin >>"$GITHUB_PATH"
+      shell: bash

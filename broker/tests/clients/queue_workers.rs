@@ -43,7 +43,7 @@ fn mqtt_js() {
 fn paho_go() {
     let broker = start_broker();
     let program = broker.file("worker");
-    let mut build = Command::new(installed("paho-go/go"));
+    let mut build = Command::new("go");
     build
         .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/clients/paho-go"))
         .env("CGO_ENABLED", "0")
