@@ -1,5 +1,5 @@
 module dunlin
 
-go 1.25.0
+go 1.27.1
 
-require go.bytecodealliance.org/pkg v0.2.2
+require go.bytecodealliance.org/pkg v0.4.0

@@ -67,11 +67,11 @@ func verifyToken(keySet, token string) (string, error) {
 		return result.Ok(), nil
 	}
 	switch failure := result.Err(); failure.Tag() {
-	case crypto.TokenErrorExpired:
+	case crypto.TokenError_Expired:
 		return "", ErrTokenExpired
-	case crypto.TokenErrorClaims:
+	case crypto.TokenError_Claims:
 		return "", ErrTokenClaims
-	case crypto.TokenErrorUnavailable:
+	case crypto.TokenError_Unavailable:
 		return "", fmt.Errorf("%w: %s", ErrKeysUnavailable, failure.Unavailable())
 	default:
 		return "", ErrTokenInvalid
@@ -113,9 +113,9 @@ func send(request HTTPRequest) (HTTPResponse, error) {
 		return HTTPResponse{Status: int(response.Status), Headers: headers, Body: response.Body}, nil
 	}
 	switch failure := result.Err(); failure.Tag() {
-	case http.ErrorNotGranted:
+	case http.Error_NotGranted:
 		return HTTPResponse{}, fmt.Errorf("%w: %s", ErrNotGranted, failure.NotGranted())
-	case http.ErrorTimedOut:
+	case http.Error_TimedOut:
 		return HTTPResponse{}, ErrTimeout
 	default:
 		return HTTPResponse{}, errors.New(failure.Failed())

@@ -12,7 +12,7 @@ import (
 )
 
 // effects has the values of the plugin API, whose order differs: an empty Answer must not allow anything.
-var effects = [...]api.Effect{Next: api.EffectNext, Allow: api.EffectAllow, Deny: api.EffectDeny}
+var effects = [...]api.Effect{Next: api.Effect_Next, Allow: api.Effect_Allow, Deny: api.Effect_Deny}
 
 func register(plugin Plugin) {
 	guest.Configure = func(config string) error { return dunlin.Configure(plugin, config) }
