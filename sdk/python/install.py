@@ -4,16 +4,11 @@
 """
 
 import importlib.util
-import platform
 import subprocess
 import sys
+import tomllib
 
-COMPILER = "componentize-py==0.25.1"
-
-try:
-    import tomllib
-except ModuleNotFoundError:
-    sys.exit(f".venv has Python {platform.python_version()}; install Python 3.11 or newer, and delete .venv")
+COMPILER = "componentize-py==0.26.0"
 
 
 def read_dependencies(path: str) -> list[str]:

@@ -14,8 +14,8 @@ TRAPPED = 70
 
 PRELUDE = f"""
 import os
-from wit_world.exports import acl, auth
-from wit_world.imports import http, log, types
+from wit.exports.dunlin.plugin_v0_1 import acl, auth
+from wit.imports.dunlin.plugin_v0_1 import http, log, types
 from componentize_py_types import Err
 os.abort = lambda: os._exit({TRAPPED})
 log.write = lambda level, line: print(level.name, line)
@@ -63,6 +63,12 @@ def test_questions_and_answers_are_converted(tmp_path: Path) -> None:
     assert run(tmp_path, plugin, AUTHORIZE) == (0, "[Answer(effect=<Effect.DENY: 1>, ttl_ms=1500, scope='receive/2')]\n")
 
 
+def test_lazy_imports_work_without_files(tmp_path: Path) -> None:
+    # tomllib has a lazy import of its own, for numbers.
+    plugin = "lazy from tomllib import loads\nlazy import missing\n" + auth_plugin("return Unavailable(str(loads('a = 1.5')))")
+    assert run(tmp_path, plugin, AUTHENTICATE) == (0, "Outcome_Denied(value=Denial_Unavailable(value=\"{'a': 1.5}\"))\n")
+
+
 @pytest.mark.parametrize(
     ("plugin", "calls", "line"),
     [
@@ -87,6 +93,7 @@ def test_faults_are_logged_and_trap(tmp_path: Path, plugin: str, calls: str, lin
     ("plugin", "message"),
     [
         ("from dunlin import http\n" + auth_plugin("pass"), 'add "http" to `grants` in plugin.json'),
+        ("lazy from dunlin import http\n" + auth_plugin("pass"), 'add "http" to `grants` in plugin.json'),
         ("import dunlin.crypto\n" + auth_plugin("pass"), 'add "crypto" to `grants` in plugin.json'),
         (acl_plugin("pass"), "must define `class Plugin(dunlin.Auth)`"),
         ("class Plugin(Auth): pass", "must define the method `authenticate`"),

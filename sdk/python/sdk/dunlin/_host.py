@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from json import loads
-from typing import Any, Literal, Protocol, TypeAlias
+from typing import Any, Literal, Protocol
 
-Level: TypeAlias = Literal["error", "warn", "info", "debug"]
+type Level = Literal["error", "warn", "info", "debug"]
 
 
 @dataclass(frozen=True)

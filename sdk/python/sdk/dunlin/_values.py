@@ -5,9 +5,8 @@ the type of a value, because it may be a secret.
 """
 
 from collections.abc import Mapping, Sequence
-from typing import TypeAlias
 
-Pairs: TypeAlias = Mapping[str, str] | Sequence[tuple[str, str]]
+type Pairs = Mapping[str, str] | Sequence[tuple[str, str]]
 """Names and values. A sequence can contain a name more than once."""
 
 U32_MAX = 2**32 - 1

@@ -3,11 +3,11 @@
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from dataclasses import KW_ONLY, dataclass
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from ._values import check_choice, check_seconds, check_text
 
-Action: TypeAlias = Literal["publish", "receive", "subscribe"]
+Action = Literal["publish", "receive", "subscribe"]
 """Action that needs authorization. Messages for a subscription are authorized separately, with `receive`."""
 
 

@@ -4,7 +4,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from types import EllipsisType
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from ._values import Pairs, check_choice, check_seconds, check_text, check_type, to_list
 
@@ -133,7 +133,8 @@ class Continue:
         check_type("state", self.state, bytes)
 
 
-Outcome: TypeAlias = Grant | Denied | Unavailable | Next | Continue
+# Not a `type` statement, whose value `isinstance` would refuse.
+Outcome = Grant | Denied | Unavailable | Next | Continue
 """Result of an authentication request."""
 
 

@@ -1,7 +1,8 @@
-"""Exports of an ACL plugin. componentize-py calls `Plugin()` and `Acl()` to get the exported interfaces."""
+"""Exports of an ACL plugin. componentize-py creates one object of each class that `guest` registers."""
 
-from wit_world.exports import acl as wit
-from wit_world.imports import types
+from wit.exports.dunlin.plugin_v0_1 import acl as wit
+from wit.exports.dunlin.plugin_v0_1 import plugin
+from wit.imports.dunlin.plugin_v0_1 import types
 
 from .. import acl
 from .._values import U32_MAX
@@ -19,10 +20,13 @@ EFFECTS = {"allow": wit.Effect.ALLOW, "deny": wit.Effect.DENY, "next": wit.Effec
 _lifecycle = Lifecycle(acl.Acl)  # type: ignore[type-abstract]
 
 
-def Plugin() -> Lifecycle[acl.Acl]:
-    return _lifecycle
+@plugin.guest
+class Plugin:
+    describe = _lifecycle.describe
+    configure = _lifecycle.configure
 
 
+@wit.guest
 class Acl:
     @traps
     def authorize(self, who: types.Client, questions: list[wit.Question]) -> list[wit.Answer]:

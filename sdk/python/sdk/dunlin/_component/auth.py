@@ -1,10 +1,14 @@
-"""Exports of an auth plugin. componentize-py calls `Plugin()` and `Auth()` to get the exported interfaces."""
+"""Exports of an auth plugin. componentize-py creates one object of each class that `guest` registers."""
 
 import math
 
-from wit_world.exports import auth as wit
-from wit_world.imports import client_certificate
-from wit_world.imports.client_certificate import NameType, alternative_names
+from wit.exports.dunlin.plugin_v0_1 import auth as wit
+from wit.exports.dunlin.plugin_v0_1 import plugin
+from wit.imports.dunlin.plugin_v0_1 import client_certificate
+from wit.imports.dunlin.plugin_v0_1.client_certificate import (
+    NameType,
+    alternative_names,
+)
 
 from .. import auth
 from .._values import U32_MAX, to_list
@@ -27,10 +31,13 @@ DENIALS: dict[str, wit.Denial] = {
 _lifecycle = Lifecycle(auth.Auth)  # type: ignore[type-abstract]
 
 
-def Plugin() -> Lifecycle[auth.Auth]:
-    return _lifecycle
+@plugin.guest
+class Plugin:
+    describe = _lifecycle.describe
+    configure = _lifecycle.configure
 
 
+@wit.guest
 class Auth:
     @traps
     def authenticate(self, request: wit.Request) -> wit.Outcome:

@@ -8,7 +8,6 @@ import functools
 import os
 import traceback
 from collections.abc import Callable
-from typing import ParamSpec, TypeVar
 
 from .. import _log
 
@@ -16,11 +15,8 @@ MAX_MESSAGE_CHARACTERS = 1000
 MAX_FRAMES = 20
 MAX_CHAINED_EXCEPTIONS = 4
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-def traps(function: Callable[P, T]) -> Callable[P, T]:
+def traps[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     """Makes a function log any exception and then trap. The broker fails the call, and replaces the instance."""
 
     @functools.wraps(function)

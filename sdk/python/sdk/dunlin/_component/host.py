@@ -3,7 +3,7 @@
 import math
 
 from componentize_py_types import Err
-from wit_world.imports import log, metrics
+from wit.imports.dunlin.plugin_v0_1 import log, metrics
 
 from .._host import HttpRequest, HttpResponse, Level
 from .._values import U32_MAX
@@ -12,9 +12,9 @@ from .manifest import GRANTS
 
 # These bindings only exist with their grants. Without them, `snapshot.load` refuses the modules that would call them.
 if "crypto" in GRANTS:
-    from wit_world.imports import crypto
+    from wit.imports.dunlin.plugin_v0_1 import crypto
 if "http" in GRANTS:
-    from wit_world.imports import http
+    from wit.imports.dunlin.plugin_v0_1 import http
 
 
 class Broker:

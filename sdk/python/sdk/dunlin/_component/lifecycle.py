@@ -1,17 +1,14 @@
 """Functions that every plugin exports."""
 
 import json
-from typing import Generic, TypeVar
 
 from componentize_py_types import Err
 
 from ..errors import ConfigError
 from . import faults, manifest, snapshot
 
-T = TypeVar("T")
 
-
-class Lifecycle(Generic[T]):
+class Lifecycle[T]:
     """Implementation of the interface `plugin`, which owns the object of the author's class."""
 
     instance: T

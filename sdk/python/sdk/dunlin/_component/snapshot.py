@@ -1,11 +1,11 @@
 """Contents of the snapshot from which instances start."""
 
+import contextlib
 import gc
 import importlib
 import logging
 import sys
 from importlib.machinery import PathFinder
-from typing import TypeVar
 
 from .. import _host, _log
 from .host import Broker
@@ -40,10 +40,8 @@ LAZY_MODULES = (
     "encodings.utf_32_le",
 )
 
-T = TypeVar("T")
 
-
-def load(base: type[T]) -> type[T]:
+def load[T](base: type[T]) -> type[T]:
     """Imports the plugin during the build, and returns its class."""
     root = logging.getLogger()
     root.addHandler(_log.Handler())
@@ -57,6 +55,7 @@ def load(base: type[T]) -> type[T]:
     missing = getattr(plugin, "__abstractmethods__", ())
     if missing:
         raise TypeError(f"the class `Plugin` in plugin.py must define the method `{min(missing)}`")
+    _load_lazy_imports()
     for grant in ("crypto", "http"):
         if f"dunlin.{grant}" in sys.modules and grant not in GRANTS:
             raise RuntimeError(f'the plugin imports dunlin.{grant}; add "{grant}" to `grants` in plugin.json')
@@ -73,3 +72,15 @@ def start() -> None:
     _host.installed = Broker()
     # Without this finder, importing a module that isn't in the snapshot fails at once with ModuleNotFoundError.
     sys.meta_path = [finder for finder in sys.meta_path if finder is not PathFinder]
+
+
+def _load_lazy_imports() -> None:
+    """Loads the modules of all `lazy import` statements, also those of libraries, while their files still exist."""
+    tried: set[str] = set()
+    # These modules can have lazy imports of their own.
+    while pending := sys.lazy_modules - tried:
+        tried |= pending
+        for name in sorted(pending):
+            # For `lazy from a import b`, the set also has `a.b`, which need not be a module. Others are optional.
+            with contextlib.suppress(ImportError):
+                importlib.import_module(name)
