@@ -67,10 +67,10 @@ struct Block<'a> {
 
 fn blocks(text: &str) -> Vec<Block<'_>> {
     let parts: Vec<_> = text.split("\n```").collect();
-    let blocks = parts.chunks_exact(2).map(|pair| {
-        let (language, code) = pair[1].split_once('\n').expect("a block with code");
+    let blocks = parts.as_chunks().0.iter().map(|&[introduction, block]| {
+        let (language, code) = block.split_once('\n').expect("a block with code");
         Block {
-            introduction: pair[0],
+            introduction,
             language,
             code,
         }

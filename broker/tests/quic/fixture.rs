@@ -77,7 +77,7 @@ impl Authority {
 
     /// Returns the TLS configuration of a client that trusts this authority.
     pub fn tls_client(&self, identity: Option<&tls::Identity>) -> rustls::ClientConfig {
-        let builder = rustls::ClientConfig::builder().with_root_certificates(self.0.roots());
+        let builder = dunlin_testkit::tls::client_trusting(self.0.roots());
         if let Some(identity) = identity {
             let chain = vec![identity.certificate_der()];
             builder

@@ -5,11 +5,11 @@ use std::net::TcpStream;
 use std::sync::Arc;
 
 use dunlin_codec::{Connect, Packet, Version, encode};
-use dunlin_testkit::tls::Identity;
+use dunlin_testkit::tls::{Identity, client_trusting};
 use dunlin_testkit::{Daemon, dial};
 use rustix::process::Signal;
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use rustls::{ClientConnection, RootCertStore, StreamOwned};
 
 type Tls = StreamOwned<ClientConnection, TcpStream>;
 
@@ -17,9 +17,7 @@ type Tls = StreamOwned<ClientConnection, TcpStream>;
 fn connect(daemon: &Daemon, trusted: &Identity) -> std::io::Result<Tls> {
     let mut roots = RootCertStore::empty();
     roots.add(trusted.certificate_der()).expect("a certificate");
-    let config = ClientConfig::builder()
-        .with_root_certificates(roots)
-        .with_no_client_auth();
+    let config = client_trusting(roots).with_no_client_auth();
     let name = ServerName::try_from("localhost").expect("a name");
     let client = ClientConnection::new(Arc::new(config), name).expect("a configuration");
     let mut stream = StreamOwned::new(client, dial(daemon.listener(0)));

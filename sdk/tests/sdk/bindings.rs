@@ -98,7 +98,7 @@ fn component_type(wit_directory: &Path, world: &str) -> Vec<u8> {
     let world = resolve
         .select_world(&[package], Some(world))
         .expect("the world exists");
-    wit_component::metadata::encode(&resolve, world, StringEncoding::UTF8, None)
+    wit_component::metadata::encode(&resolve, world, StringEncoding::UTF8, None, false)
         .expect("a world can be encoded")
 }
 

@@ -61,7 +61,7 @@ impl SystemSettings for ConnectorSettings {
         checked.topics.extend(incoming);
         checked.check()?;
         let outgoing = Topics::new(&settings.rules())?;
-        let incoming = Some(Topics::new(&incoming_rules)?).filter(|_| !incoming_rules.is_empty());
+        let incoming = (!incoming_rules.is_empty()).then_some(Topics::new(&incoming_rules)?);
         let (plugins, dead_letters) = (
             self.plugin.0.subscribe(),
             settings.dead_letter_topic.clone(),

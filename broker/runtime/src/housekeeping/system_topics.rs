@@ -78,7 +78,7 @@ impl SystemTopics {
         dispatch: &RefCell<Dispatch>,
     ) -> Infallible {
         if interval.is_zero() {
-            return std::future::pending().await;
+            std::future::pending::<!>().await;
         }
         let mut next = Instant::now();
         loop {

@@ -8,10 +8,12 @@ use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType,
     IsCa, KeyIdMethod, KeyPair, RevokedCertParams, SanType, date_time_ymd,
 };
+use rustls::client::WantsClientCert;
+use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
-use rustls::{RootCertStore, ServerConfig};
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore, ServerConfig};
 
 /// A certificate and its private key, in PEM format.
 pub struct Identity {
@@ -53,12 +55,15 @@ impl Identity {
     /// Returns the configuration of a server with this certificate. With `clients`, the server requires a client
     /// certificate from that authority.
     pub fn server(&self, clients: Option<&Authority>) -> Arc<ServerConfig> {
+        let provider = provider();
         let verifier = clients.map_or_else(WebPkiClientVerifier::no_client_auth, |authority| {
             let roots = authority.roots().into();
-            let builder = WebPkiClientVerifier::builder(roots);
+            let builder = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider));
             builder.build().expect("a root")
         });
-        let config = ServerConfig::builder()
+        let config = ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .expect("versions")
             .with_client_cert_verifier(verifier)
             .with_single_cert(vec![self.certificate_der()], self.key_der());
         Arc::new(config.expect("a matching key"))
@@ -139,6 +144,19 @@ impl Authority {
             key: key.serialize_pem(),
         }
     }
+}
+
+/// Returns the configuration of a client that trusts these roots, without its own certificate yet.
+pub fn client_trusting(roots: RootCertStore) -> ConfigBuilder<ClientConfig, WantsClientCert> {
+    ClientConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .expect("versions")
+        .with_root_certificates(roots)
+}
+
+#[expect(deprecated, reason = "the broker uses this provider too")]
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
 }
 
 /// Returns the parameters of a certificate with a common name and these host names.

@@ -191,12 +191,12 @@ pub fn componentize_with(world: &str, mut module: Vec<u8>) -> Vec<u8> {
     let world = resolve
         .select_world(&[package], None)
         .expect("there is one world");
-    embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8)
+    embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8, false)
         .expect("a core module");
     ComponentEncoder::default()
         .validate(true)
         .module(&module)
-        .and_then(|mut encoder| encoder.encode())
+        .and_then(|encoder| encoder.encode())
         .expect("a module that fits its world")
 }
 

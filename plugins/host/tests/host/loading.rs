@@ -14,7 +14,7 @@ use dunlin_plugins::{
     Host, HostSettings, Limits, Plugin, PluginClass, PluginSettings, parse_cases, replay,
 };
 use parking_lot::RwLock;
-use wit_component::dummy_module;
+use wit_component::{IndexType, dummy_module};
 use wit_parser::{ManglingAndAbi, Resolve};
 
 use crate::common::{
@@ -110,7 +110,7 @@ fn all_worlds_are_supported() {
             .expect("a world");
         // This component contains every import and export of the world, but all functions trap. So
         // linking succeeds and `describe` fails.
-        let module = dummy_module(&resolve, world, ManglingAndAbi::Standard32);
+        let module = dummy_module(&resolve, world, ManglingAndAbi::Standard32, IndexType::I32);
         let component = componentize(class.world(), module);
         let error = test_host
             .load_error(&test_host.settings(&component))

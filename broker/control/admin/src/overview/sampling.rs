@@ -24,7 +24,7 @@ pub async fn run(admin: Rc<Admin>) {
     let metrics = admin.router.metrics();
     let mut before = Counts::of(metrics);
     let (mut last_incident, mut own_drops) = (0, 0);
-    for second in 1_u64.. {
+    for second in 1..=u64::MAX {
         // After a late sample, the next tick can be so near that a few messages would look like a high rate.
         let earliest = Instant::now() + SAMPLE_INTERVAL / 2;
         while Instant::now() < earliest {

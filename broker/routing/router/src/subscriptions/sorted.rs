@@ -205,7 +205,7 @@ impl Entry {
     /// and the client ID if the entry has a session.
     fn key_from(&self, start: usize) -> impl Iterator<Item = u8> {
         let client = self.session.iter();
-        let client = client.flat_map(|session| [b' '].into_iter().chain(session.client_id.bytes()));
+        let client = client.flat_map(|session| " ".bytes().chain(session.client_id.bytes()));
         self.text.as_bytes()[start..].iter().copied().chain(client)
     }
 

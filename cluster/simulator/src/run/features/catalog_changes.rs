@@ -260,13 +260,9 @@ impl Operator {
                 return Some(format!("node {index} has another catalog than the cluster"));
             }
         }
-        for index in 0..world.max_members {
-            let disk = world.cluster.machines[index]
-                .machine
-                .data
-                .borrow()
-                .catalog
-                .clone();
+        let machines = &world.cluster.machines[..world.max_members];
+        for (index, slot) in machines.iter().enumerate() {
+            let disk = slot.machine.data.borrow().catalog.clone();
             match CatalogFiles::new(Arc::new(disk)).read(Selection::All) {
                 Ok(stored) if stored == logged => {}
                 Ok(stored) => {

@@ -56,7 +56,7 @@ pub fn payloads_arrive_unchanged_with_each_codec(server: &Server) {
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
         let mut client = Client::producer(server, json!({"topic": "codecs", "compression": codec}));
         client.send(payloads.iter().map(|payload| message("a", &payload[..])));
-        expected.extend(payloads.join(&b'|').into_iter().chain([b'|']));
+        expected.extend(payloads.join(&b'|').into_iter().chain(*b"|"));
     }
     assert!(server.read_bytes("codecs", "%s|", &[]) == expected);
 }

@@ -22,7 +22,8 @@ impl RejectedMessageFinder {
     ) -> Option<Duration> {
         let trial = match std::mem::replace(&mut self.step, Step::Idle) {
             Step::Sent(trial) => {
-                Some(trial).filter(|_| !std::mem::take(&mut self.control.has_failed))
+                let has_failed = std::mem::take(&mut self.control.has_failed);
+                (!has_failed).then_some(trial)
             }
             Step::AwaitingStatusProbe => {
                 self.control.has_failed = true;

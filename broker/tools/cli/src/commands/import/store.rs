@@ -284,8 +284,8 @@ fn convert_message(stored: &database::Message<'_>, scratch: &mut Vec<u8>) -> Opt
         publisher: SessionId::SERVER,
         qos: Qos::from_u8(stored.qos)?,
         retain: stored.retain,
-        expires: Some(WallTime(0) + Duration::from_secs(stored.expires_at_secs))
-            .filter(|_| stored.expires_at_secs > 0),
+        expires: (stored.expires_at_secs > 0)
+            .then(|| WallTime(0) + Duration::from_secs(stored.expires_at_secs)),
         topic: stored.topic,
         forwarded: &forwarded,
         provenance: &[],

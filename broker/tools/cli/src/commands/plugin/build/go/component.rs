@@ -17,8 +17,9 @@ pub(super) fn encode(project: &Project, mut module: Vec<u8>) -> Result<Vec<u8>> 
         .push_dir(project.build.join("wit"))
         .and_then(|(package, _)| {
             let world = resolve.select_world(&[package], Some("plugin"))?;
-            embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8)?;
-            let encoder = ComponentEncoder::default().validate(true).module(&module)?;
+            embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8, false)?;
+            let mut encoder = ComponentEncoder::default();
+            encoder.validate(true).module(&module)?;
             encoder.adapter(ADAPTER_NAME, ADAPTER)?.encode()
         });
     // Only the alternate format has the causes of the error.

@@ -12,7 +12,7 @@ use crate::error::{Context, Result, format_err};
 
 const GO: Requirement = Requirement {
     language: "Go",
-    version: "1.27",
+    version: "1.27.1",
     install: "install it with `sudo snap install go --classic` or `brew install go`, or from https://go.dev/dl",
 };
 
