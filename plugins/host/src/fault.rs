@@ -105,6 +105,8 @@ impl Fault {
         }
         let kind = match error.downcast_ref::<Trap>() {
             Some(Trap::Interrupt) => FaultKind::Deadline,
+            // The answer exceeds `limits.answer_bytes`.
+            Some(Trap::HostcallFuelExhausted) => FaultKind::InvalidAnswer,
             Some(_) if refused_memory => FaultKind::Memory,
             Some(_) => FaultKind::Trap,
             // Other errors usually come from decoding the plugin's return value or its arguments to
@@ -220,6 +222,10 @@ mod tests {
         );
         assert_eq!(kind(HostTrap::Exit.into(), false), FaultKind::Trap);
         assert_eq!(kind(HostTrap::Exit.into(), true), FaultKind::Memory);
+        assert_eq!(
+            kind(Trap::HostcallFuelExhausted.into(), true),
+            FaultKind::InvalidAnswer
+        );
         let other = wasmtime::Error::msg("invalid utf-8");
         assert_eq!(kind(other, false), FaultKind::InvalidAnswer);
     }
