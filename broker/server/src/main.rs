@@ -9,8 +9,7 @@ use dunlin_allocator::Allocator;
 static ALLOCATOR: Allocator = Allocator;
 
 fn main() -> ExitCode {
-    // Disable huge pages first, because this doesn't affect memory that is already in use.
-    dunlin_allocator::allow_large_pages(false);
+    dunlin_allocator::initialize();
     #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
     dunlin_process::static_resolver::use_builtin_resolvers();
     let command = dunlin_cli::parse_arguments().into_command();

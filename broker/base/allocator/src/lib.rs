@@ -3,6 +3,19 @@
 //! The broker and its benchmarks share this crate. It doesn't decide when memory is returned. Start reading at [`Allocator`].
 
 pub use mimalloc::MiMalloc as Allocator;
+use mimalloc::sys::{mi_option_allow_thp, mi_option_arena_purge_mult, mi_option_purge_delay};
+
+/// Prepares the allocator for a process that keeps to a memory budget. Call this first, because it doesn't affect memory
+/// that is already in use.
+pub fn initialize() {
+    allow_large_pages(false);
+    if std::env::var_os("MIMALLOC_ALLOW_THP").is_none() {
+        // The default of 2 only returns whole huge pages, so a fragmented heap would stay resident.
+        mimalloc::option_set(mi_option_allow_thp, 1);
+    }
+    // By default, memory is kept four times as long as the purge delay says.
+    mimalloc::option_set(mi_option_arena_purge_mult, 1);
+}
 
 /// Sets whether the process may use huge pages of 2 MiB. They speed up lookups, but an idle broker needs 15 MiB more
 /// memory with them. The environment variable `MIMALLOC_ALLOW_THP` takes precedence.
@@ -20,7 +33,7 @@ pub fn adapt_to_limit(limit: Option<u64>, partitions: u64) {
     if let Some(delay_ms) = limit.and_then(|limit| purge_delay_ms(limit, partitions))
         && std::env::var_os("MIMALLOC_PURGE_DELAY").is_none()
     {
-        mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, delay_ms.into());
+        mimalloc::option_set(mi_option_purge_delay, delay_ms.into());
     }
 }
 
@@ -59,6 +72,9 @@ mod tests {
 
     use super::*;
 
+    #[global_allocator]
+    static ALLOCATOR: Allocator = Allocator;
+
     /// The memory for each session and retained message assumes that no room is added for alignment.
     #[test]
     #[allow(unsafe_code, reason = "allocators only have unsafe functions")]
@@ -76,6 +92,25 @@ mod tests {
                 assert_eq!(usable, size);
             }
         }
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn gaps_between_live_blocks_are_returned() {
+        let resident_pages = || {
+            let sizes = std::fs::read_to_string("/proc/self/statm").unwrap();
+            sizes.split(' ').nth(1).unwrap().parse::<usize>().unwrap()
+        };
+        initialize();
+        let start = resident_pages();
+        let mut blocks = Vec::from_iter((0..256).map(|_| vec![1_u8; 250_000]));
+        let used = resident_pages() - start;
+        // No gap is as large as a huge page.
+        let kept = Vec::from_iter(blocks.drain(..).step_by(4));
+        release_unused();
+        let left = resident_pages() - start;
+        assert!(left < used / 2, "{left} of {used} pages");
+        drop(kept);
     }
 
     #[test]
