@@ -37,7 +37,7 @@ def main() -> None:
     dependencies = read_dependencies(sys.argv[1])
     if importlib.util.find_spec("pip") is None:
         if importlib.util.find_spec("ensurepip") is None:
-            sys.exit("Python lacks the module ensurepip; on Debian and Ubuntu, run: sudo apt install python3-venv")
+            sys.exit("Python lacks the module ensurepip; on Debian and Ubuntu, run: sudo apt install python3.15-venv")
         run_module("ensurepip")
     run_module("pip", "install", "--quiet", "--disable-pip-version-check", "--", COMPILER, *dependencies)
 

@@ -22,7 +22,7 @@ pub fn start_shifted(toml: &str) -> (Daemon, File) {
 pub fn start_shifted_in(directory: TempDir, toml: &str, shift_ms: i64) -> (Daemon, File) {
     let [library, path] = ["clocks.so", "shifts"].map(|name| directory.path().join(name));
     let built = Command::new("cc")
-        .args(["-shared", "-fPIC", "-o"])
+        .args(["-std=c23", "-shared", "-fPIC", "-o"])
         .arg(&library)
         .arg(concat!(
             env!("CARGO_MANIFEST_DIR"),

@@ -1,5 +1,6 @@
 /* Preloaded library that simulates disk faults. Each of these environment variables contains the path of a file. While
  * that file exists, syncs fail (FAIL_SYNC_WHILE), syncs block (HOLD_SYNC_WHILE) or reads block (HOLD_READ_WHILE). */
+#define _GNU_SOURCE
 #include <errno.h>
 #include <linux/magic.h>
 #include <stdlib.h>

@@ -19,7 +19,7 @@ pub enum Fault {
 pub fn dunlin(directory: &Path, fault: Fault, sign: &Path) -> Command {
     let library = directory.join("disk.so");
     let built = Command::new("cc")
-        .args(["-shared", "-fPIC", "-o"])
+        .args(["-std=c23", "-shared", "-fPIC", "-o"])
         .arg(&library)
         .arg(concat!(
             env!("CARGO_MANIFEST_DIR"),

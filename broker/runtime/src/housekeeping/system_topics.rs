@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use dunlin_codec::Qos;
@@ -76,7 +75,7 @@ impl SystemTopics {
         interval: Duration,
         listeners: &RefCell<Listeners>,
         dispatch: &RefCell<Dispatch>,
-    ) -> Infallible {
+    ) -> ! {
         if interval.is_zero() {
             std::future::pending::<!>().await;
         }

@@ -15,20 +15,7 @@ const PROCESS_TIMEOUT: Duration = Duration::from_secs(300);
 /// Returns the path of the `dunlin` binary that Cargo has built together with this test.
 pub fn binary() -> &'static str {
     static PATH: LazyLock<String> = LazyLock::new(|| {
-        std::env::var("CARGO_BIN_EXE_dunlin").unwrap_or_else(|_| {
-            // Without Cargo's environment, only the location of the test is known: target/PROFILE/deps/TEST.
-            let test = std::env::current_exe().expect("the path of this test");
-            let binary = test
-                .parent()
-                .expect("a folder")
-                .with_file_name("dunlin")
-                .with_extension(std::env::consts::EXE_EXTENSION);
-            assert!(
-                binary.is_file(),
-                "{binary:?} is missing; run `cargo build -p dunlin`"
-            );
-            binary.to_str().expect("a path in UTF-8").to_owned()
-        })
+        std::env::var("CARGO_BIN_EXE_dunlin").expect("Cargo or nextest runs this test")
     });
     &PATH
 }
