@@ -3,3 +3,6 @@
 The build imports `auth` or `acl`, and stores the interpreter's memory in the component. Each instance starts from that
 snapshot, and cannot read files.
 """
+
+# The snapshot needs this module in any case. Compiling it takes megabytes, which the modules after it can reuse.
+import inspect  # noqa: F401
