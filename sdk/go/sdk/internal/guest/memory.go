@@ -43,6 +43,7 @@ func Leave() {
 		collectAtBytes = live + max(live/2, minGarbageBytes)
 	}
 	// Even without a collection, an allocation that grows the heap can read the monotonic clock.
+	// cabi_realloc pauses the clock too, but only after its prologue, which can allocate a larger stack.
 	pauseClock(true)
 }
 
