@@ -4,6 +4,7 @@ Arguments: TCP port, WebSocket port, user name, password, callback API (1 or 2),
 """
 
 import itertools
+import logging
 import sys
 
 import paho.mqtt.client as mqtt
@@ -18,6 +19,9 @@ CALLBACK_API, COUNT = map(int, sys.argv[5:7])
 # Maximum number of unacknowledged messages. At QoS 2, paho-mqtt counts received messages as acknowledged ones and would
 # exceed the 20 that Mosquitto accepts by default.
 WINDOW = 20
+
+# The modules `publish` and `subscribe` of paho-mqtt 2.2 log this error after their own, successful disconnect.
+logging.getLogger(mqtt.__name__).addFilter(lambda record: "MQTT_CS_DISCONNECTED" not in record.getMessage())
 
 
 def client(transport, protocol, password=PASSWORD):
