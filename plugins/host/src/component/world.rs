@@ -22,6 +22,9 @@ const SUPPORTED_PREFIX: &str = "0.1.";
 /// Version of the plugin API in `sdk/wit`.
 const CURRENT_VERSION: &str = "0.1.0";
 
+/// Import that componentize-py adds to each component. It has only types. Linking fails if it asks for a function.
+const PYTHON_TYPES: &str = "componentize-py:init/types";
+
 /// Detects the WIT world of a component from the names of its imports and exports. Types are
 /// checked during linking.
 ///
@@ -32,7 +35,8 @@ pub(crate) fn detect(engine: &Engine, component: &Component) -> Result<DetectedW
     let exports: Vec<&str> = shape.exports(engine).map(|(name, _)| name).collect();
     let class = class(&exports)?;
     let mut imports: Vec<String> = Vec::new();
-    for (name, _) in shape.imports(engine) {
+    let names = shape.imports(engine).map(|(name, _)| name);
+    for name in names.filter(|name| *name != PYTHON_TYPES) {
         let interface = allowed_interface_of_import(class, name)?.to_owned();
         if !imports.contains(&interface) {
             imports.push(interface);
