@@ -6,7 +6,7 @@ use std::sync::Arc;
 pub use rcgen::ExtendedKeyUsagePurpose as Purpose;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType,
-    IsCa, KeyIdMethod, KeyPair, RevokedCertParams, SanType, date_time_ymd,
+    IsCa, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SanType, date_time_ymd,
 };
 use rustls::client::WantsClientCert;
 use rustls::crypto::{CryptoProvider, ring};
@@ -75,6 +75,8 @@ impl Authority {
     pub fn new(name: &str) -> Authority {
         let mut params = named(name, &[]);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        // Strict clients, such as aioquic, require this extension and the identifier in `sign`.
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         Authority(CertifiedIssuer::self_signed(params, new_key()).expect("an authority"))
     }
 
@@ -138,6 +140,8 @@ impl Authority {
 
     fn sign(&self, params: &CertificateParams) -> Identity {
         let key = new_key();
+        let mut params = params.clone();
+        params.use_authority_key_identifier_extension = true;
         let certificate = params.signed_by(&key, &self.0);
         Identity {
             certificate: certificate.expect("a certificate").pem(),
