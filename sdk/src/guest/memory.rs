@@ -7,6 +7,14 @@ use std::{
     ptr::{self, NonNull},
 };
 
+/// Declares imports of the bindings. They need no stubs for other targets, where this module isn't compiled.
+macro_rules! extern_wasm {
+    ($imports:item) => {
+        $imports
+    };
+}
+pub(crate) use extern_wasm;
+
 /// Allocates or resizes memory for the broker (`realloc` of the canonical ABI).
 ///
 /// # Safety
