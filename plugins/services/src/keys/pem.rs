@@ -132,7 +132,8 @@ mod tests {
     proptest! {
         #[test]
         fn damaged_keys_do_not_panic(at in 0usize..91, byte: u8, cut in 0usize..91) {
-            let der = rcgen::KeyPair::generate().unwrap().subject_public_key_info();
+            let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
+            let der = key.unwrap().subject_public_key_info();
             let mut bytes = der.clone();
             bytes[at] = byte;
             if at < 27 && bytes != der {
