@@ -74,6 +74,16 @@ fn commands_find_the_created_token() {
 }
 
 #[test]
+fn commands_send_a_token_that_is_not_ascii() {
+    const TOKEN: &str = "gr\u{fc}ne-wiese-hinter-dem-haus";
+    let daemon = Daemon::with(&format!(
+        "admin.address = '127.0.0.1:0'\nadmin.token = '{TOKEN}'\n"
+    ));
+    let (is_success, output) = dunlin(&daemon, &["clients", "--admin-token", TOKEN]);
+    assert!(is_success && output.contains("CLIENT"), "{output}");
+}
+
+#[test]
 fn the_first_user_ends_anonymous_access_permanently() {
     let mut daemon = daemon("", "");
     let local = Connect {

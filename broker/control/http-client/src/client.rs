@@ -169,7 +169,7 @@ mod tests {
         // The second request reuses the connection.
         for _ in 0..2 {
             let request = Request::post(format!("http://{}/", server.address));
-            let request = request.header("authorization", "Bearer gr\u{fc}n");
+            let request = request.header("authorization", "Bearer gr\u{fc}n".as_bytes());
             client
                 .send(request.body(Some(BODY)).unwrap(), None)
                 .unwrap();
@@ -194,7 +194,9 @@ mod tests {
         // The field fits into the buffer, but not together with the request line.
         let token = "\u{fc}".repeat(100);
         let request = Request::post(format!("http://{}/{}", server.address, "a".repeat(100)));
-        let request = request.header("authorization", &token).body(Some(BODY));
+        let request = request
+            .header("authorization", token.as_bytes())
+            .body(Some(BODY));
         client.send(request.unwrap(), None).unwrap();
         let request = requests.recv().unwrap();
         assert_eq!(request.field("authorization"), Some(&*token));

@@ -223,8 +223,8 @@ fn headers(config: &OpenTelemetryConfig) -> Result<HeaderMap, TelemetryError> {
             .as_str()
             .ok_or_else(|| error("needs text, or a table with from_file or from_env"))?;
         let name = HeaderName::try_from(name).map_err(|_| error("is not a valid header name"))?;
-        let value =
-            HeaderValue::try_from(text).map_err(|_| error("contains a control character"))?;
+        let value = HeaderValue::from_bytes(text.as_bytes())
+            .map_err(|_| error("contains a control character"))?;
         Ok((name, value))
     };
     table
@@ -238,6 +238,15 @@ fn headers(config: &OpenTelemetryConfig) -> Result<HeaderMap, TelemetryError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn header_values_need_not_be_ascii() {
+        let loaded = dunlin_config::load::from_toml(
+            "[opentelemetry]\nendpoint = 'http://127.0.0.1:4318'\nheaders.site = 'K\u{f6}ln'",
+        );
+        let headers = headers(&loaded.expect("valid").config.opentelemetry).expect("valid");
+        assert_eq!(headers["site"].as_bytes(), "K\u{f6}ln".as_bytes());
+    }
 
     #[test]
     fn retry_after_has_seconds_or_a_date_and_is_limited() {

@@ -55,8 +55,8 @@ impl Target {
     /// # Errors
     /// The text is not a valid header value.
     pub fn set_content_type(&mut self, text: &str) -> Result<(), String> {
-        let value =
-            HeaderValue::from_str(text).map_err(|error| format!("content_type: {error}"))?;
+        let value = HeaderValue::from_bytes(text.as_bytes())
+            .map_err(|error| format!("content_type: {error}"))?;
         self.headers.insert(CONTENT_TYPE, value);
         Ok(())
     }

@@ -209,7 +209,8 @@ impl ApiClient {
         if let Some(token) = self.credentials.token() {
             // A token from a file may end with a line break.
             let token = token.trim_end_matches(['\r', '\n']);
-            request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+            // As text, only ASCII would be accepted.
+            request = request.header(AUTHORIZATION, format!("Bearer {token}").into_bytes());
         }
         let body = body.map_or(String::new(), Value::to_string);
         let request = request.body(Some(body.as_bytes()))?;
