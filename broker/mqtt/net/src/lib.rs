@@ -42,7 +42,7 @@ mod wildcard;
 mod wrong_protocol;
 
 pub use certificate::{AlternativeNames, ClientCertificate};
-pub use crypto::crypto_provider;
+pub use crypto::{crypto_provider, server_crypto_provider};
 pub use forwarded::{AddressRange, is_forwarding_header};
 pub use handshake::{HandshakeError, Peer, Protocol, Transport, accept_tls, handshake};
 pub use listener::{AcceptedConnection, BindError, Listener};

@@ -23,6 +23,7 @@ use tokio::sync::Notify;
 use webpki::EndEntityCert;
 
 use crate::certificate::ClientCertificate;
+use crate::crypto::{crypto_provider, server_crypto_provider};
 use crate::pem;
 use crate::revocation::{CertificateSerial, ClientAuthorities, RevocationLists, has_signed};
 use crate::settings::{SettingsError, TlsSettings, TlsVersion};
@@ -47,6 +48,8 @@ struct LoadedTls {
     /// Configuration that follows the client's order of preference for cipher suites. Used for clients that list
     /// ChaCha20 first, which indicates that AES is slow on their CPU.
     client_order_config: Arc<ServerConfig>,
+    /// Like `client_order_config`, but also with the key exchange P-384. Used for clients that may prefer it.
+    p384_config: Arc<ServerConfig>,
     authorities: Arc<ClientAuthorities>,
     expiry: Option<SystemTime>,
 }
@@ -110,7 +113,9 @@ impl Tls {
     ) -> Result<(Box<TlsStream<S>>, Option<Box<ClientCertificate>>), TlsError> {
         let loaded = &self.loaded;
         let select_config = |hello: &[u8]| {
-            if ciphers::prefers_chacha20(hello) {
+            if !ciphers::prefers_cheap_group(hello) {
+                loaded.p384_config.clone()
+            } else if ciphers::prefers_chacha20(hello) {
                 loaded.client_order_config.clone()
             } else {
                 loaded.config.clone()
@@ -145,25 +150,44 @@ fn load(settings: &TlsSettings) -> Result<(LoadedTls, RevocationLists), Settings
     let private = pem::read_private_key(key.path).map_err(|problem| key.error(problem))?;
     let expiry = chain.first().and_then(expiry_of);
 
-    let provider = Arc::new(ciphers::provider());
+    let provider = Arc::new(ciphers::fastest_first(server_crypto_provider()));
     let versions: &[_] = match settings.minimum_version {
         TlsVersion::Tls12 => &[&rustls::version::TLS13, &rustls::version::TLS12],
         TlsVersion::Tls13 => &[&rustls::version::TLS13],
     };
     let clients = Arc::new(client_verifier(settings, Arc::clone(&provider))?);
-    let builder = ServerConfig::builder_with_provider(provider)
-        .with_protocol_versions(versions)
-        .map_err(|error| SettingsError::new("tls.minimum_version", error.to_string()))?
-        .with_client_cert_verifier(clients.clone());
-    let mut config = builder
-        .with_single_cert(chain, private)
-        .map_err(|error| match error {
-            rustls::Error::InconsistentKeys(_) => {
-                key.error(format!("is not the key of {}", certificate.path.display()))
-            }
-            error @ rustls::Error::InvalidCertificate(_) => certificate.error(explain(&error)),
-            error => key.error(error.to_string()),
-        })?;
+    let build = |provider| {
+        let builder = ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(versions)
+            .map_err(|error| SettingsError::new("tls.minimum_version", error.to_string()))?
+            .with_client_cert_verifier(clients.clone());
+        let mut config = builder
+            .with_single_cert(chain.clone(), private.clone_key())
+            .map_err(|error| match error {
+                rustls::Error::InconsistentKeys(_) => {
+                    key.error(format!("is not the key of {}", certificate.path.display()))
+                }
+                error @ rustls::Error::InvalidCertificate(_) => certificate.error(explain(&error)),
+                error => key.error(error.to_string()),
+            })?;
+        configure(&mut config, settings)?;
+        Ok::<_, SettingsError>(config)
+    };
+    let mut config = build(provider)?;
+    let client_order_config = Arc::new(config.clone());
+    config.ignore_client_order = true;
+    let loaded = LoadedTls {
+        config: Arc::new(config),
+        client_order_config,
+        p384_config: Arc::new(build(Arc::new(crypto_provider()))?),
+        authorities: clients.authorities.clone(),
+        expiry,
+    };
+    Ok((loaded, clients.lists.clone()))
+}
+
+/// Applies the settings for ALPN and session resumption.
+fn configure(config: &mut ServerConfig, settings: &TlsSettings) -> Result<(), SettingsError> {
     config.alpn_protocols = settings
         .alpn
         .iter()
@@ -180,15 +204,7 @@ fn load(settings: &TlsSettings) -> Result<(LoadedTls, RevocationLists), Settings
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
     }
-    let client_order_config = Arc::new(config.clone());
-    config.ignore_client_order = true;
-    let loaded = LoadedTls {
-        config: Arc::new(config),
-        client_order_config,
-        authorities: clients.authorities.clone(),
-        expiry,
-    };
-    Ok((loaded, clients.lists.clone()))
+    Ok(())
 }
 
 /// Whether clients may resume TLS sessions. rustls doesn't verify the client certificate again when a session is

@@ -34,7 +34,7 @@ fn provider() -> Arc<CryptoProvider> {
             ring::cipher_suite::TLS13_AES_128_GCM_SHA256,
             ring::cipher_suite::TLS13_CHACHA20_POLY1305_SHA256,
         ],
-        ..dunlin_net::crypto_provider()
+        ..dunlin_net::server_crypto_provider()
     })
 }
 

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use dunlin_net::{AcceptedConnection, Stream, Transport, handshake};
-use rustls::crypto::ring::cipher_suite;
+use rustls::crypto::CryptoProvider;
+use rustls::crypto::ring::{cipher_suite, kx_group};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::version::{TLS12, TLS13};
 use rustls::{
-    AlertDescription, ClientConfig, ClientConnection, RootCertStore, SupportedCipherSuite,
-    SupportedProtocolVersion,
+    AlertDescription, ClientConfig, ClientConnection, HandshakeKind, RootCertStore,
+    SupportedCipherSuite, SupportedProtocolVersion,
 };
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, duplex};
 
@@ -260,20 +261,43 @@ async fn an_endless_handshake_message_is_refused() {
     assert_eq!(error, "TLS: the handshake message is larger than 64 KiB");
 }
 
-async fn negotiate(offered: &[SupportedCipherSuite]) -> SupportedCipherSuite {
+async fn connect_with_provider(provider: CryptoProvider) -> ClientConnection {
     let authority = Authority::new("Test authority");
     let mut roots = RootCertStore::empty();
     let root = CertificateDer::from_pem_file(authority.file("ca.pem")).unwrap();
     roots.add(root).unwrap();
-    let mut provider = dunlin_net::crypto_provider();
-    provider.cipher_suites = offered.to_vec();
     let config = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(&[&TLS13])
         .unwrap()
         .with_root_certificates(roots)
         .with_no_client_auth();
     let (_, client) = connect_with(&authority, config, LARGE_PIPE_BYTES).await;
-    client.tls.negotiated_cipher_suite().unwrap()
+    client.tls
+}
+
+async fn negotiate(offered: &[SupportedCipherSuite]) -> SupportedCipherSuite {
+    let mut provider = dunlin_net::crypto_provider();
+    provider.cipher_suites = offered.to_vec();
+    let client = connect_with_provider(provider).await;
+    client.negotiated_cipher_suite().unwrap()
+}
+
+#[tokio::test]
+async fn the_first_key_exchange_of_the_client_needs_no_retry() {
+    use kx_group::{SECP256R1, SECP384R1, X25519};
+    for groups in [
+        &[X25519, SECP256R1, SECP384R1][..],
+        &[SECP256R1, SECP384R1],
+        &[SECP384R1, X25519],
+        &[SECP384R1],
+    ] {
+        let mut provider = dunlin_net::crypto_provider();
+        provider.kx_groups = groups.to_vec();
+        let client = connect_with_provider(provider).await;
+        let selected = client.negotiated_key_exchange_group().unwrap();
+        assert_eq!(selected.name(), groups[0].name());
+        assert_eq!(client.handshake_kind(), Some(HandshakeKind::Full));
+    }
 }
 
 #[tokio::test]
