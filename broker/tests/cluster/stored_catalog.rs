@@ -48,7 +48,7 @@ fn store_everything(node: &Daemon) {
     assert!(set.status().expect("it runs").success());
 
     // The stream's message must outlast the archive.
-    let stream = json!({ "topics": ["jobs/#"], "max_age": "36500d" });
+    let stream = json!({ "topics": ["jobs/#"], "max_age": "unlimited" });
     succeed(node, "PUT", FEEDS[0], &json!({ "topics": ["jobs/#"] }));
     succeed(node, "PUT", FEEDS[1], &stream);
     expect_messages(node, 0);
