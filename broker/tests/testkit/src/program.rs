@@ -15,7 +15,20 @@ const PROCESS_TIMEOUT: Duration = Duration::from_secs(300);
 /// Returns the path of the `dunlin` binary that Cargo has built together with this test.
 pub fn binary() -> &'static str {
     static PATH: LazyLock<String> = LazyLock::new(|| {
-        std::env::var("CARGO_BIN_EXE_dunlin").expect("Cargo or nextest runs this test")
+        std::env::var("CARGO_BIN_EXE_dunlin").unwrap_or_else(|_| {
+            // Tests of other packages only know their own location, which is below target/PROFILE/build.
+            let test = std::env::current_exe().expect("the path of this test");
+            let build = test.ancestors().find(|folder| folder.ends_with("build"));
+            let binary = build
+                .expect("a folder of Cargo")
+                .with_file_name("dunlin")
+                .with_extension(std::env::consts::EXE_EXTENSION);
+            assert!(
+                binary.is_file(),
+                "{binary:?} is missing; run `cargo build -p dunlin`"
+            );
+            binary.to_str().expect("a path in UTF-8").to_owned()
+        })
     });
     &PATH
 }
