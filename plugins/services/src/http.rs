@@ -88,7 +88,6 @@ impl HttpClient {
         };
         let settings = ClientSettings {
             names,
-            reset_ends_body: true,
             ..ClientSettings::default()
         };
         let sender = Sender::new(guard, tls.clone(), proxy, MAX_BODY_BYTES, settings);
@@ -108,7 +107,10 @@ impl HttpClient {
 
     /// Like [`send`](Self::send), but returns a redirect that would drop the credentials in the body or the query. Its
     /// target, such as a maintenance page, could respond with a success without having seen them.
+    ///
+    /// Fails for a success with an empty body of unannounced length, because the service may have died before it sent
+    /// its refusal.
     pub fn send_login(&self, request: &Request, deadline: Instant) -> Result<Response, HttpError> {
-        self.sender.send(request, Redirects::KeepingData, deadline)
+        self.sender.send(request, Redirects::OfLogin, deadline)
     }
 }

@@ -1,7 +1,7 @@
 //! Plugin that authenticates clients with a web service.
 //!
 //! ```text
-//!   200, 201                        granted, unless the body has another verdict
+//!   200, 201                        the body decides; an empty one grants
 //!   401, 403                        denied
 //!   204, 404                        the next plugin is asked
 //!   anything else                   unavailable

@@ -36,7 +36,12 @@ fn service_request_follows_configuration() {
 
 #[test]
 fn response_is_cached_per_credentials_until_it_expires() {
-    mock::http(|_| Ok(http::Response::new(200, r#"{"ttl": 3600}"#)));
+    mock::http(|_| {
+        Ok(http::Response::new(
+            200,
+            r#"{"result": "allow", "ttl": 3600}"#,
+        ))
+    });
     let mut plugin: AuthHttp = cases::configure(
         r#"{"url": "https://auth.example/", "cache": {"granted": 60},
             "body": {"form": {"u": "%{username}", "p": "%{password}"}}}"#,
@@ -73,8 +78,8 @@ fn the_body_of_status_200_decides() {
         r#"{"result": "allow"}"#,
         r#"{"result": "ok"}"#,
         r#"{"Ok": true, "Error": ""}"#,
-        r#"{"error": null}"#,
-        r#"{"error": 0}"#,
+        r#"{"result": "allow", "error": null}"#,
+        "",
         "ok\n",
         "allow",
     ] {
@@ -112,6 +117,29 @@ fn the_body_of_status_200_decides() {
     }
 }
 
+#[test]
+fn a_body_without_a_decision_admits_nobody() {
+    let mut plugin = caching_plugin();
+    for body in [
+        "{}",
+        r#"{"authenticated": false}"#,
+        r#"{"allow": true}"#,
+        r#"{"code": 401}"#,
+        r#"{"error": null}"#,
+        r#"{"error": 0}"#,
+        r#"{"rules": []}"#,
+        r#"{"attributes": {"site": "x"}}"#,
+        "welcome",
+    ] {
+        mock::http(move |_| Ok(http::Response::new(200, body)));
+        let outcome = plugin.authenticate(&Request::new("c").login("alice", "x"));
+        let Outcome::Denied(Denial::Unavailable(reason)) = outcome else {
+            panic!("{body}: {outcome:?}");
+        };
+        assert!(reason.contains(r#""result": "allow""#), "{reason}");
+    }
+}
+
 /// Creates a plugin with a cache, whose requests contain only the user name.
 fn caching_plugin() -> AuthHttp {
     let config = r#"{"url": "https://auth.example/", "cache": {"granted": 600}, "body": {"json": "%{username}"}}"#;
@@ -124,7 +152,7 @@ fn cache_does_not_outlive_expire_at() {
     mock::http(|_| {
         Ok(http::Response::new(
             200,
-            r#"{"expire_at": 1060, "ttl": 300}"#,
+            r#"{"result": "allow", "expire_at": 1060, "ttl": 300}"#,
         ))
     });
     let mut plugin = caching_plugin();
@@ -143,7 +171,7 @@ fn cache_does_not_pass_values_of_one_client_to_another() {
     mock::http(|_| {
         Ok(http::Response::new(
             200,
-            r#"{"acl": {"pub": ["${cert_common_name}"]}}"#,
+            r#"{"result": "allow", "acl": {"pub": ["${cert_common_name}"]}}"#,
         ))
     });
     for name in ["one", "two"] {
@@ -156,7 +184,12 @@ fn cache_does_not_pass_values_of_one_client_to_another() {
         expected.attributes = vec![(RELATIVE_RULES.into(), String::new())];
         assert_eq!(plugin.authenticate(&request), Outcome::Granted(expected));
     }
-    mock::http(|_| Ok(http::Response::new(200, r#"{"clientid_override": "c"}"#)));
+    mock::http(|_| {
+        Ok(http::Response::new(
+            200,
+            r#"{"result": "allow", "clientid_override": "c"}"#,
+        ))
+    });
     let mut ask = |client_id| plugin.authenticate(&Request::new(client_id).login("bob", "x"));
     assert_eq!(ask("c"), Outcome::Granted(Grant::to("bob")));
     assert!(matches!(ask("d"), Outcome::Denied(_)));
@@ -245,7 +278,7 @@ fn an_unusable_tenant_becomes_one_that_the_broker_refuses() {
     mock::http(|_| {
         Ok(http::Response::new(
             200,
-            r#"{"attributes": {"tenant": {}}}"#,
+            r#"{"result": "allow", "attributes": {"tenant": {}}}"#,
         ))
     });
     let outcome = caching_plugin().authenticate(&Request::new("c").login("alice", "x"));
@@ -260,7 +293,7 @@ fn attributes_cannot_make_a_superuser() {
     mock::http(|_| {
         Ok(http::Response::new(
             200,
-            r#"{"attributes": {"$superuser": true}}"#,
+            r#"{"result": "allow", "attributes": {"$superuser": true}}"#,
         ))
     });
     let outcome = caching_plugin().authenticate(&Request::new("c").login("alice", "x"));

@@ -2,6 +2,10 @@
 
 use serde_json::{Map, Value};
 
+/// Problem of a response without a decision, with its fix.
+pub const NO_DECISION: &str =
+    r#"no decision; to accept a client, send "result": "allow" in a JSON object"#;
+
 /// Decision of the service, from the most permissive to the strictest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
@@ -21,7 +25,10 @@ impl Verdict {
         }
     }
 
-    /// Returns the strictest decision in the fields of a JSON object. An object without a decision allows the client.
+    /// Returns the strictest decision in the fields of a JSON object.
+    ///
+    /// # Errors
+    /// If the object has no decision, or an unknown one.
     pub fn from_fields(fields: &Map<String, Value>) -> Result<Self, &'static str> {
         let mut strictest = None;
         let mut has_error = false;
@@ -35,12 +42,13 @@ impl Verdict {
                 _ => {}
             }
         }
-        Ok(match strictest {
-            Some(verdict) => verdict,
+        match strictest {
+            Some(verdict) => Ok(verdict),
             // A response with an `error` but without `ok` denies the client, as it does in mosquitto-go-auth.
-            None if has_error => Verdict::Deny,
-            None => Verdict::Allow,
-        })
+            None if has_error => Ok(Verdict::Deny),
+            // The service may refuse the client with a field of its own, such as `"authenticated": false`.
+            None => Err(NO_DECISION),
+        }
     }
 
     /// Returns the decision that EMQX takes from the fields of a response.

@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Instant;
 
+use dunlin_http_client::http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
 use dunlin_http_client::{Body, Client, ClientSettings, Error, http};
 use dunlin_net::client::OutboundProxy;
 
@@ -26,6 +27,8 @@ const MAX_IDLE_CONNECTIONS: usize = 32;
 /// Maximum number of idle connections to one origin.
 const MAX_IDLE_PER_ORIGIN: usize = 16;
 
+const UNANNOUNCED_EMPTY_BODY: &str = "the service closed the connection without a body; if that is intended, let it send `Content-Length: 0`";
+
 /// Connection pool and rules of an HTTP client.
 #[derive(Debug)]
 pub(super) struct Sender {
@@ -44,7 +47,7 @@ pub(super) enum Redirects {
     OfSafeMethods,
     /// All except those that drop the body or the query. Status 303 may, because it points to the result of a request
     /// that the server has handled (RFC 9110, 15.4.4).
-    KeepingData,
+    OfLogin,
 }
 
 impl Sender {
@@ -81,12 +84,18 @@ impl Sender {
         deadline: Instant,
     ) -> Result<Response, HttpError> {
         let mut exchange = PreparedRequest::new(request, self.max_body_bytes)?;
+        let is_login = redirects == Redirects::OfLogin;
         for _ in 0..=MAX_REDIRECTS {
-            let response = self.exchange(&exchange, deadline)?;
+            let incoming = self.exchange(&exchange, deadline)?;
+            let is_delimited = is_delimited(&exchange.method, &incoming);
+            let response = self.read(incoming)?;
+            if is_login && !is_delimited && is_empty_success(&response) {
+                return Err(HttpError::Failed(UNANNOUNCED_EMPTY_BODY.into()));
+            }
             if redirects == Redirects::OfSafeMethods && !exchange.method.is_safe() {
                 return Ok(response);
             }
-            let must_keep_data = redirects == Redirects::KeepingData && response.status != 303;
+            let must_keep_data = is_login && response.status != 303;
             match exchange.follow_redirect(&response)? {
                 None => return Ok(response),
                 Some(next) if must_keep_data && next.lacks_data_of(&exchange) => {
@@ -100,12 +109,12 @@ impl Sender {
         )))
     }
 
-    /// Sends a single request without following redirects.
+    /// Sends a single request, and waits for the header of its response.
     fn exchange(
         &self,
         exchange: &PreparedRequest,
         deadline: Instant,
-    ) -> Result<Response, HttpError> {
+    ) -> Result<http::Response<Body>, HttpError> {
         let origin = &exchange.url.origin;
         if self.grants.addresses(origin).is_none() {
             return Err(HttpError::NotGranted(format!(
@@ -113,7 +122,7 @@ impl Sender {
             )));
         }
         let response = self.client.send(exchange.to_http()?, Some(deadline));
-        self.read(response.map_err(|error| self.convert(error))?)
+        response.map_err(|error| self.convert(error))
     }
 
     /// Reads a complete HTTP response, and returns an error if it exceeds a limit.
@@ -155,4 +164,18 @@ impl Sender {
             error => HttpError::Failed(format!("io: {}", TcpError::from(error))),
         }
     }
+}
+
+/// Returns whether the end of a response's body can be told from a lost connection (RFC 9112, 6.3).
+fn is_delimited(method: &http::Method, response: &http::Response<Body>) -> bool {
+    if *method == http::Method::HEAD || response.status() == http::StatusCode::NO_CONTENT {
+        return true;
+    }
+    let headers = response.headers();
+    // The client refuses all other codings than `chunked`.
+    headers.contains_key(TRANSFER_ENCODING) || headers.contains_key(CONTENT_LENGTH)
+}
+
+fn is_empty_success(response: &Response) -> bool {
+    (200..300).contains(&response.status) && response.body.trim_ascii().is_empty()
 }

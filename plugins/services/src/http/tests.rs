@@ -4,6 +4,7 @@
 //! even if a check is missing. Tests of these checks with such addresses are in `address.rs`,
 //! `allowed_origins.rs` and `guard.rs`, and use no sockets.
 
+use std::io::{BufReader, Write};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, mpsc};
@@ -13,7 +14,7 @@ use dunlin_http_client::tcp::Lookup;
 
 use super::*;
 use crate::test_server::{
-    ServerAction, TEST_TIMEOUT, TestCa, TestServer, ok_response, redirect_response,
+    ReceivedRequest, ServerAction, TEST_TIMEOUT, TestCa, TestServer, ok_response, redirect_response,
 };
 
 /// Deadline for requests that are expected to time out.
@@ -267,6 +268,52 @@ fn a_login_follows_no_redirect_that_drops_its_credentials() {
         let response = client_for(&[&server]).send_login(&request, Instant::now() + TEST_TIMEOUT);
         assert_eq!(response.unwrap().status, expected, "{method} {status}");
     }
+}
+
+#[test]
+fn a_login_takes_an_empty_success_only_if_its_length_is_announced() {
+    for (text, is_complete) in [
+        ("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", true),
+        (
+            "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
+            true,
+        ),
+        ("HTTP/1.1 204 No Content\r\n\r\n", true),
+        ("HTTP/1.0 200 OK\r\n\r\nallow", true),
+        ("HTTP/1.0 401 Unauthorized\r\n\r\n", true),
+        ("HTTP/1.0 200 OK\r\n\r\n", false),
+        ("HTTP/1.1 201 Created\r\n\r\n\n", false),
+        ("HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\n", false),
+        (
+            "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n",
+            false,
+        ),
+        (
+            "HTTP/1.0 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n",
+            false,
+        ),
+    ] {
+        let server = TestServer::new(move |_| ServerAction::Cut(text.into()));
+        let request = get(&server.url("/"));
+        let answer = client_for(&[&server]).send_login(&request, Instant::now() + TEST_TIMEOUT);
+        assert_eq!(answer.is_ok(), is_complete, "{text:?}: {answer:?}");
+    }
+}
+
+#[test]
+fn a_reset_does_not_complete_a_body() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let origin = format!("http://{}", listener.local_addr().unwrap());
+    let server = std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept().unwrap();
+        ReceivedRequest::read(&mut BufReader::new(&stream)).unwrap();
+        stream.write_all(b"HTTP/1.0 200 OK\r\n\r\nok").unwrap();
+        // Without time to linger, closing the socket sends a reset.
+        let socket = socket2::SockRef::from(&stream);
+        socket.set_linger(Some(Duration::ZERO)).unwrap();
+    });
+    assert!(is_failure(send(&http(&[&origin]), &get(&origin))));
+    server.join().unwrap();
 }
 
 #[test]
