@@ -56,7 +56,7 @@ fn key_sets_use_the_authorities_of_the_plugin_and_a_wrong_one_raises_an_alarm() 
     let authority = Authority::new("company");
     let provider = Provider::start(Some(authority.issue(&["127.0.0.1"]).server(None)));
     let keys = format!(
-        "grants.crypto = true\nkey_sets = [{{ name = 'main', url = '{}/keys' }}]\nconfig.key_set = 'main'\n{AUTHORITIES}",
+        "grants.crypto = true\nkey_sets = [{{ name = 'main', url = '{}/keys', audiences = ['dunlin'] }}]\nconfig.key_set = 'main'\n{AUTHORITIES}",
         provider.issuer
     );
     let daemon = start(&authority, "auth-jwt", &keys);

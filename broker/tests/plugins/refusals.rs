@@ -74,6 +74,11 @@ fn refused_logins_name_the_plugin_and_the_user() {
             "token malformed or not signed",
         ),
         ("endless", token(r#"{"sub":"pump"}"#), "no `exp`"),
+        (
+            "foreign",
+            token(r#"{"sub":"pump","exp":4102444800,"aud":"wiki"}"#),
+            "`audiences`",
+        ),
     ] {
         assert_eq!(
             login(&daemon, user, Some(&password)).1,

@@ -114,8 +114,8 @@ impl KeySets {
         match self.sets.get(key_set) {
             Some(set) => match set.verify(token, now_seconds) {
                 // The outage of one issuer must not keep the tokens of another one from the next plugin.
-                Err(TokenError::Unavailable(_)) if set.refuses_claims(token) => {
-                    Err(TokenError::Claims)
+                Err(outage @ TokenError::Unavailable(_)) => {
+                    Err(set.refusal_of_claims(token).unwrap_or(outage))
                 }
                 verified => verified,
             },
@@ -192,11 +192,10 @@ impl KeySet {
         Ok(claims.to_owned())
     }
 
-    /// Returns whether no key could make a token valid.
-    fn refuses_claims(&self, token: &str) -> bool {
-        UnverifiedToken::parse(token).is_some_and(|token| {
-            check_claims(&token.claims, &self.issuers, &self.audiences).is_err()
-        })
+    /// Returns the reason why no key could make a token valid, if there is one.
+    fn refusal_of_claims(&self, token: &str) -> Option<TokenError> {
+        let token = UnverifiedToken::parse(token)?;
+        check_claims(&token.claims, &self.issuers, &self.audiences).err()
     }
 
     fn check_signature(

@@ -86,14 +86,15 @@ pub(crate) fn verify_token(key_set: &str, token: &str) -> Result<String, TokenEr
         TOKENS.set(Some(answer));
         return answered;
     }
-    let (secret, now) = with(|broker| {
+    let (secret, audiences, now) = with(|broker| {
         (
             broker.keys.get(key_set).cloned(),
+            broker.audiences.get(key_set).cloned().unwrap_or_default(),
             broker.wall + broker.elapsed(),
         )
     });
     match secret {
-        Some(secret) => token::verify(&secret, token, now),
+        Some(secret) => token::verify(&secret, &audiences, token, now),
         None => Err(TokenError::Unavailable(format!(
             "unknown key set {key_set}"
         ))),

@@ -62,6 +62,13 @@ pub fn keys(key_set: impl Into<String>, secret: impl Into<Vec<u8>>) {
     with(|broker| broker.keys.insert(key_set.into(), secret.into()));
 }
 
+/// Sets the `audiences` of a key set added by [`keys`]. A token's `aud` must name one of them. Without
+/// any, only tokens without `aud` are accepted.
+pub fn audiences(key_set: impl Into<String>, audiences: &[&str]) {
+    let audiences = audiences.iter().map(|name| (*name).to_owned()).collect();
+    with(|broker| broker.audiences.insert(key_set.into(), audiences));
+}
+
 /// Creates a token with these claims (a JSON object) for a key set added by [`keys`].
 ///
 /// # Panics

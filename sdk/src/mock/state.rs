@@ -34,6 +34,8 @@ pub(super) struct Broker {
     pub running_since: Option<Instant>,
     pub random: u64,
     pub keys: BTreeMap<String, Vec<u8>>,
+    /// Accepted audiences by key set.
+    pub audiences: BTreeMap<String, Vec<String>>,
     pub passwords: BTreeMap<String, Vec<u8>>,
     pub metadata: BTreeMap<(usize, Metadata), String>,
     pub alternative_names: Vec<(NameType, String)>,
@@ -54,6 +56,7 @@ impl Default for Broker {
             running_since: None,
             random: 0,
             keys: BTreeMap::new(),
+            audiences: BTreeMap::new(),
             passwords: BTreeMap::new(),
             metadata: BTreeMap::new(),
             alternative_names: Vec::new(),

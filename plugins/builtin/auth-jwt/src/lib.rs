@@ -120,8 +120,14 @@ impl Auth for AuthJwt {
                 // The broker adds the cause to its own message about the refusal.
                 Refused::Deny => Outcome::Denied(Denial::BadCredentials),
                 Refused::Next => {
+                    let hint = match error {
+                        TokenError::Claims => {
+                            "; check `exp`, and `issuers` and `audiences` of the key set"
+                        }
+                        _ => "",
+                    };
                     log::info(format!(
-                        "token of client {:.128} left to the next plugin: {error:?}",
+                        "token of client {:.128} left to the next plugin: {error:?}{hint}",
                         request.client_id
                     ));
                     Outcome::Next

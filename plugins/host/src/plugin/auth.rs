@@ -257,9 +257,8 @@ fn describe_refusal(error: &TokenError) -> &'static str {
         TokenError::Invalid => "token malformed or not signed with an accepted key",
         TokenError::TooLarge(_) => "token too large",
         TokenError::Expired => "token expired or not valid yet",
-        TokenError::Claims => {
-            "token has a wrong issuer or audience, no `exp`, or a malformed claim"
-        }
+        TokenError::Claims => "token has a wrong issuer, no `exp`, or a malformed claim",
+        TokenError::Audience => "token's `aud` is not among the `audiences` of the key set",
         TokenError::Unavailable(_) => "key for the token unavailable",
     }
 }

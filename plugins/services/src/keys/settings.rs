@@ -14,8 +14,8 @@ pub struct KeySetSettings {
     pub source: KeySource,
     /// Accepted values of `iss`. An empty list accepts any issuer or none.
     pub issuers: Vec<String>,
-    /// Accepted audiences. `aud` must contain one of them. An empty list accepts any audience or
-    /// none.
+    /// Accepted audiences. `aud` must contain one of them. An empty list accepts only tokens
+    /// without `aud`.
     pub audiences: Vec<String>,
     /// Accepted values of `alg`: `HS256`, `HS384`, `HS512`, `RS256`, `RS384`, `RS512`, `PS256`,
     /// `PS384`, `PS512`, `ES256`, `ES384`, `EdDSA` or its synonym `Ed25519`. An empty list accepts
@@ -58,12 +58,15 @@ pub enum TokenError {
     /// The token has expired (`exp`) or is not valid yet (`nbf`).
     #[error("the token has expired or is not valid yet")]
     Expired,
-    /// `exp` is missing, a claim is invalid, or `iss` or `aud` is not accepted.
+    /// `exp` is missing, a claim is invalid, or `iss` is not accepted.
     #[error(
-        "the token's claims are not accepted: `exp` is missing, a claim is malformed, or `iss` or `aud` is not among \
-         the configured values"
+        "the token's claims are not accepted: `exp` is missing, a claim is malformed, or `iss` is not among the \
+         configured values"
     )]
     Claims,
+    /// `aud` names none of the accepted audiences, or is missing although there are some.
+    #[error("the token's `aud` is not among the `audiences` of the key set")]
+    Audience,
     /// The token can't be verified now: the key set doesn't exist, or the token's key has not been
     /// downloaded yet, so a later attempt may succeed. Contains the reason.
     #[error("{0}")]

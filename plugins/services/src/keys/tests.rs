@@ -376,11 +376,11 @@ fn times_issuer_and_audience_are_checked_after_the_signature() {
         ),
         (
             r#"{"exp":1000300,"iss":"https://idp.example","aud":"web"}"#,
-            Some(TokenError::Claims),
+            Some(TokenError::Audience),
         ),
         (
             r#"{"exp":1000300,"iss":"https://idp.example"}"#,
-            Some(TokenError::Claims),
+            Some(TokenError::Audience),
         ),
         (
             r#"{"iss":"https://idp.example","aud":"mqtt"}"#,

@@ -96,8 +96,8 @@ fn deserialize_present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     T::deserialize(from).map(Some)
 }
 
-/// Checks the claims of a verified token and returns its validity period. An empty list accepts any
-/// issuer or audience, or none.
+/// Checks the claims of a verified token and returns its validity period. Without `issuers`, any
+/// issuer is accepted. Without `audiences`, only tokens without `aud` are.
 pub(super) fn check_claims(
     claims: &[u8],
     issuers: &[String],
@@ -109,13 +109,14 @@ pub(super) fn check_claims(
     if !issuers.is_empty() && !issuer.is_some_and(|issuer| accepted(issuers, issuer)) {
         return Err(TokenError::Claims);
     }
-    let audience = match &claims.aud {
-        None => &[][..],
-        Some(Audience::One(one)) => std::slice::from_ref(one),
-        Some(Audience::Many(many)) => many,
+    // A token with `aud` is only meant for the recipients that it names (RFC 7519, 4.1.3).
+    let is_for_broker = match &claims.aud {
+        None => audiences.is_empty(),
+        Some(Audience::One(one)) => accepted(audiences, one),
+        Some(Audience::Many(many)) => many.iter().any(|one| accepted(audiences, one)),
     };
-    if !audiences.is_empty() && !audience.iter().any(|one| accepted(audiences, one)) {
-        return Err(TokenError::Claims);
+    if !is_for_broker {
+        return Err(TokenError::Audience);
     }
     let seconds = |date: f64| date as u64; // Saturates; a date before 1970 is 1970.
     Ok(Validity {
@@ -282,6 +283,18 @@ mod tests {
         for (claims, fit) in table {
             let check = check_claims(claims.as_bytes(), &issuers, &audiences);
             assert_eq!(check.is_ok(), fit, "{claims}");
+        }
+    }
+
+    #[test]
+    fn without_audiences_only_tokens_without_aud_are_accepted() {
+        assert_eq!(check(r#"{"exp":9}"#, 1), Ok(()));
+        for claims in [
+            r#"{"exp":9,"aud":"wiki"}"#,
+            r#"{"exp":9,"aud":["wiki"]}"#,
+            r#"{"exp":9,"aud":[]}"#,
+        ] {
+            assert_eq!(check(claims, 1), Err(TokenError::Audience), "{claims}");
         }
     }
 

@@ -119,7 +119,7 @@ impl Provider {
             Err(TokenError::Expired) => {
                 "has expired or is not valid yet: get a new one, or check the clocks"
             }
-            Err(TokenError::Claims) => {
+            Err(TokenError::Claims | TokenError::Audience) => {
                 "has no expiry, or another issuer or audience than `admin.oidc` names"
             }
         };

@@ -91,7 +91,7 @@ section! {
         /// Accepted issuers (`iss`) of tokens; all if empty.
         pub issuers: Vec<String> = Vec::new(),
         /// Accepted audiences (`aud`) of tokens. A token needs at least one of them; if the list is
-        /// empty, all are accepted.
+        /// empty, only tokens without `aud` are accepted.
         pub audiences: Vec<String> = Vec::new(),
         /// Accepted signature algorithms of tokens; if the list is empty, all that fit the keys.
         pub algorithms: Vec<String> = Vec::new(),

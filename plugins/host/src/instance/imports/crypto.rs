@@ -53,7 +53,7 @@ impl Host for CryptoImport<'_> {
         Ok(verified.map_err(|error| match error {
             TokenError::Invalid | TokenError::TooLarge(_) => WitTokenError::Invalid,
             TokenError::Expired => WitTokenError::Expired,
-            TokenError::Claims => WitTokenError::Claims,
+            TokenError::Claims | TokenError::Audience => WitTokenError::Claims,
             TokenError::Unavailable(what) => WitTokenError::Unavailable(what),
         }))
     }
