@@ -16,6 +16,8 @@ pub enum PemError {
     Missing(&'static str),
     #[error("is not PEM: {0}")]
     Malformed(Error),
+    #[error("has a PEM section without its BEGIN or END line")]
+    Incomplete,
     #[error(
         "is encrypted with a passphrase, which is not supported; decrypt it with: openssl pkey -in {0} -out NEW.key"
     )]
@@ -31,13 +33,45 @@ const MAX_FILE_BYTES: u64 = 256 << 20;
 /// # Errors
 /// The file is unreadable or invalid, or has no such section. The message is phrased to follow the file name.
 pub fn read_sections<T: PemObject>(path: &Path, kind: &'static str) -> Result<Vec<T>, PemError> {
-    let text = read(path)?;
-    let found: Result<Vec<T>, _> = T::pem_slice_iter(without_byte_order_mark(&text)).collect();
-    match found {
-        Ok(found) if !found.is_empty() => Ok(found),
-        Ok(_) => Err(PemError::Missing(kind)),
-        Err(error) => Err(explain(error, kind)),
+    let found = parse_sections(&read(path)?)?;
+    if found.is_empty() {
+        return Err(PemError::Missing(kind));
     }
+    Ok(found)
+}
+
+/// Parses all PEM sections of type `T` in a text, which may have been joined from files in any encoding.
+///
+/// The parser of rustls alone would silently skip each section whose `BEGIN` doesn't start a line.
+///
+/// # Errors
+/// A section of any type is incomplete or invalid. The message is phrased to follow the file name.
+pub fn parse_sections<T: PemObject>(text: &[u8]) -> Result<Vec<T>, PemError> {
+    let mut found = Vec::new();
+    let mut section = String::new();
+    for line in text.split(|byte| matches!(byte, b'\n' | b'\r')) {
+        for line in repair_line(line).lines().map(str::trim) {
+            let is_begin = line.starts_with("-----BEGIN ");
+            let is_end = line.starts_with("-----END ");
+            let is_open = !section.is_empty();
+            if (is_begin && is_open) || (is_end && !is_open) {
+                return Err(PemError::Incomplete);
+            }
+            if is_begin || is_open {
+                section.push_str(line);
+                section.push('\n');
+            }
+            if is_end {
+                let parsed = T::pem_slice_iter(section.as_bytes()).next();
+                found.extend(parsed.transpose().map_err(PemError::Malformed)?);
+                section.clear();
+            }
+        }
+    }
+    if !section.is_empty() {
+        return Err(PemError::Incomplete);
+    }
+    Ok(found)
 }
 
 /// Reads a private key.
@@ -51,8 +85,10 @@ pub fn read_private_key(path: &Path) -> Result<PrivateKeyDer<'static>, PemError>
     if text.windows(9).any(|word| word == b"ENCRYPTED") {
         return Err(PemError::Encrypted(path.into()));
     }
-    PrivateKeyDer::from_pem_slice(without_byte_order_mark(&text))
-        .map_err(|error| explain(error, "private key"))
+    let keys: Vec<PrivateKeyDer<'static>> = parse_sections(&text)?;
+    keys.into_iter()
+        .next()
+        .ok_or(PemError::Missing("private key"))
 }
 
 /// Returns the `.pem` and `.crt` files in a directory, sorted by name. If `path` is not a directory, returns only
@@ -81,14 +117,70 @@ fn read(path: &Path) -> Result<Vec<u8>, PemError> {
     Ok(text)
 }
 
-/// Removes the byte order mark that Windows editors add, because it would hide the first PEM section.
-fn without_byte_order_mark(text: &[u8]) -> &[u8] {
-    text.trim_prefix(b"\xEF\xBB\xBF")
+/// Removes what editors add to a line, and splits it where a file without a final line break was joined to the next.
+fn repair_line(line: &[u8]) -> String {
+    // PEM is printable ASCII, so this drops byte order marks and the zero bytes of UTF-16.
+    let printable = line.iter().filter(|byte| (b' '..=b'~').contains(*byte));
+    let line: String = printable.map(|byte| char::from(*byte)).collect();
+    if line.trim_start().starts_with("-----END ") {
+        return line.replace("-----BEGIN ", "\n-----BEGIN ");
+    }
+    line
 }
 
-fn explain(error: Error, kind: &'static str) -> PemError {
-    match error {
-        Error::NoItemsFound => PemError::Missing(kind),
-        error => PemError::Malformed(error),
+#[cfg(test)]
+mod tests {
+    use rustls::pki_types::CertificateDer;
+
+    use super::*;
+
+    const FIRST: &str = "-----BEGIN CERTIFICATE-----\nAQ==\n-----END CERTIFICATE-----";
+    const SECOND: &str = "-----BEGIN CERTIFICATE-----\nAg==\n-----END CERTIFICATE-----";
+
+    /// Returns the joined contents of all certificates.
+    fn contents(text: &[u8]) -> Result<Vec<u8>, PemError> {
+        let found: Vec<CertificateDer<'static>> = parse_sections(text)?;
+        Ok(found.iter().flat_map(|der| der.to_vec()).collect())
+    }
+
+    #[test]
+    fn joined_files_lose_no_section() {
+        for joint in [
+            "\n",
+            "",
+            " ",
+            "\n  ",
+            "\r\n\u{FEFF}",
+            "\u{FEFF}",
+            "\n\u{1A}",
+            "\nsubject=b\n",
+        ] {
+            let text = format!("\u{FEFF}{FIRST}{joint}{SECOND}");
+            let little_endian = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            let big_endian = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
+            for bytes in [text.into_bytes(), little_endian, big_endian] {
+                assert_eq!(contents(&bytes).unwrap(), [1, 2], "{joint:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn incomplete_sections_are_errors() {
+        for text in [
+            format!("-----BEGIN X509 CRL-----\nAQ==\n{SECOND}"),
+            format!("{FIRST}\n-----BEGIN CERTIFICATE-----\nAg=="),
+            format!("{FIRST}\ncomment{SECOND}"),
+        ] {
+            let result = contents(text.as_bytes());
+            assert!(matches!(result, Err(PemError::Incomplete)), "{text}");
+        }
+    }
+
+    #[test]
+    fn comments_and_other_types_are_skipped() {
+        let comment = format!("# {}", FIRST.replace('\n', "\n# "));
+        let list = FIRST.replace("CERTIFICATE", "X509 CRL");
+        let text = format!("{comment}\n{list}\n{SECOND}");
+        assert_eq!(contents(text.as_bytes()).unwrap(), [2]);
     }
 }

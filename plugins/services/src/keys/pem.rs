@@ -1,6 +1,6 @@
 //! Parser for public keys in PEM format (RFC 7468, 13; RFC 5280, 4.1.2.7; RFC 8017, A.1.1).
 
-use rustls::pki_types::pem::PemObject;
+use dunlin_net::pem::parse_sections;
 use rustls::pki_types::{SubjectPublicKeyInfoDer, alg_id};
 
 use super::algorithm::KeyType;
@@ -15,8 +15,9 @@ const SEQUENCE: u8 = 0x30;
 /// Parses one or more `BEGIN PUBLIC KEY` blocks of a PEM text.
 pub(super) fn parse(text: &[u8]) -> Result<Vec<Key>, String> {
     let mut keys = Vec::new();
-    for info in SubjectPublicKeyInfoDer::pem_slice_iter(text) {
-        let info = info.map_err(|error| format!("not PEM: {error}"))?;
+    let sections: Vec<SubjectPublicKeyInfoDer<'static>> =
+        parse_sections(text).map_err(|error| format!("the text {error}"))?;
+    for info in sections {
         if keys.len() == MAX_KEYS {
             return Err(format!("more than {MAX_KEYS} keys"));
         }

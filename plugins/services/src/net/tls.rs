@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use dunlin_http_client::{Error, Tls};
 use dunlin_net::client::Host;
-use rustls::pki_types::pem::PemObject;
+use dunlin_net::pem::parse_sections;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 
@@ -168,15 +168,10 @@ impl TrustedRoots {
 
     /// Adds the certificates of a PEM text, which must contain at least one.
     fn add(&mut self, pem: &str) -> Result<(), String> {
-        let before = self.0.len();
-        for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
-            let certificate = certificate.map_err(|error| format!("not PEM: {error}"))?;
+        for certificate in certificate_chain(pem)? {
             self.0
                 .add(certificate)
                 .map_err(|error| format!("not a root certificate: {error}"))?;
-        }
-        if self.0.len() == before {
-            return Err("the text contains no certificate".to_owned());
         }
         Ok(())
     }
@@ -224,27 +219,22 @@ fn parse_file<T>(
         Ok(bytes) if bytes as u64 > MAX_FILE_BYTES => {
             Err(format!("larger than {} MiB", MAX_FILE_BYTES >> 20))
         }
-        Ok(_) => {
-            // PEM is ASCII, so removing all other bytes drops byte order marks and the zero bytes
-            // of UTF-16.
-            pem.retain(|byte| (1..0x80).contains(byte));
-            parse(&String::from_utf8_lossy(&pem))
-        }
+        Ok(_) => parse(&String::from_utf8_lossy(&pem)),
     };
     parsed.map_err(|error| SettingsError::File(path.into(), error))
 }
 
 fn certificate_chain(pem: &str) -> Result<Vec<CertificateDer<'static>>, String> {
-    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
-    match chain {
+    match parse_sections::<CertificateDer<'static>>(pem.as_bytes()) {
         Ok(chain) if chain.is_empty() => Err("the file contains no certificate".to_owned()),
         Ok(chain) => Ok(chain),
-        Err(error) => Err(format!("not PEM: {error}")),
+        Err(error) => Err(format!("the file {error}")),
     }
 }
 
 fn private_key(pem: &str) -> Result<PrivateKeyDer<'static>, String> {
     // The error omits the details, because they may contain parts of the key.
-    PrivateKeyDer::from_pem_slice(pem.as_bytes())
-        .map_err(|_| "the file contains no unencrypted private key in PEM format".to_owned())
+    let keys: Vec<PrivateKeyDer<'static>> = parse_sections(pem.as_bytes()).unwrap_or_default();
+    let first = keys.into_iter().next();
+    first.ok_or_else(|| "the file contains no unencrypted private key in PEM format".to_owned())
 }
