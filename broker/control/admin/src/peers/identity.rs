@@ -18,16 +18,24 @@ pub fn request(caller: &Caller) -> Request {
 }
 
 /// Returns the caller that another node has described.
-pub fn caller(described: ApiCaller) -> Caller {
-    Caller {
+///
+/// # Errors
+/// The role is unknown. A newer release may have one that permits less than any role of this release.
+pub fn caller(described: ApiCaller) -> Result<Caller, String> {
+    let Some(role) = AdminRole::from_text(&described.role) else {
+        let role = described.role;
+        return Err(format!(
+            "this node doesn't know the role {role:?}: update it"
+        ));
+    };
+    Ok(Caller {
         name: described.name,
         token: None,
-        // Newer releases may have roles that this one doesn't know. Callers with such a role may only read.
-        role: AdminRole::from_text(&described.role).unwrap_or(AdminRole::Read),
+        role,
         tenant: described.tenant,
         address: described.address,
         is_node: true,
-    }
+    })
 }
 
 #[cfg(test)]
@@ -35,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn callers_keep_their_identity_and_may_only_read_with_an_unknown_role() {
+    fn callers_keep_their_identity_and_are_refused_with_an_unknown_role() {
         for role in [AdminRole::Metrics, AdminRole::Operate, AdminRole::Admin] {
             let sent = Caller {
                 tenant: Some("acme".into()),
@@ -51,9 +59,9 @@ mod tests {
             else {
                 panic!("not an API request");
             };
-            assert_eq!(caller(described.clone()), sent);
+            assert_eq!(caller(described.clone()), Ok(sent));
             described.role = "emperor".into();
-            assert_eq!(caller(described).role, AdminRole::Read);
+            assert!(caller(described).is_err());
         }
     }
 }

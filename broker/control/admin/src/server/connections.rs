@@ -189,9 +189,12 @@ fn refuse_stream(mut refusal: Reply) -> Reply {
 pub async fn serve_node(stream: Box<dyn ByteStream>, caller: ApiCaller, startup: Rc<Startup>) {
     let caller = identity::caller(caller);
     let answer = service_fn(|request: Request<Incoming>| async {
-        let reply = match startup.admin() {
-            Ok(admin) => dispatch::handle(admin.clone(), caller.clone(), request).await,
-            Err(starting) => reply::error(StatusCode::SERVICE_UNAVAILABLE, &starting),
+        let reply = match (&caller, startup.admin()) {
+            (Ok(caller), Ok(admin)) => {
+                dispatch::handle(admin.clone(), caller.clone(), request).await
+            }
+            (Ok(_), Err(starting)) => reply::error(StatusCode::SERVICE_UNAVAILABLE, &starting),
+            (Err(refusal), _) => reply::error(StatusCode::FORBIDDEN, refusal),
         };
         Ok::<_, Infallible>(reply)
     });
