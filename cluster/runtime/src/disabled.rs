@@ -322,6 +322,8 @@ pub fn run_store_copier_process(_: LoadedConfig) -> io::Result<()> {
 /// Another node of the cluster. Never constructed in this build.
 pub struct Member {
     pub name: String,
+    /// Whether this is a process that serves the sessions of a failed node.
+    pub is_failover_instance: bool,
 }
 
 impl Member {

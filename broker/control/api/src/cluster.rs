@@ -262,6 +262,11 @@ responses! {
         pub round_trip_us: Option<u64>,
         /// Reason why there is no link to the node.
         pub error: Option<String>,
+    } optional {
+        /// For a failover instance, the ID of the node that runs it.
+        pub parent_id: Option<String>,
+        /// For a failover instance, the ID of the node whose sessions it serves, unless that node was removed.
+        pub failed_node_id: Option<String>,
     }
 
     /// Replica that may lack acknowledged changes.

@@ -6,6 +6,8 @@ use dunlin_text::display::node_label;
 /// Another node of the cluster.
 pub struct Member {
     pub name: String,
+    /// Whether this is a process that serves the sessions of a failed node.
+    pub is_failover_instance: bool,
     pub(super) id: NodeId,
     /// Failover instance that is ready with this member's session store.
     failover_instance: Option<NodeId>,
@@ -32,6 +34,7 @@ pub async fn other_members(node: &Node) -> Vec<Member> {
     let others = members.filter(|member| member.id != node.id());
     let others = others.map(|member| Member {
         name: member.name.clone(),
+        is_failover_instance: view.state.failover_parent(member.id).is_some(),
         id: member.id,
         failover_instance: ready_failover_instance(&view.state, member.id),
     });

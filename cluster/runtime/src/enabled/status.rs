@@ -50,6 +50,8 @@ pub async fn status(node: &Node, has_counts: bool) -> Option<Cluster> {
         } else {
             Vec::new()
         };
+        let parent = view.state.failover_parent(id);
+        let failed_node = parent.and(view.state.preferred_owner(member.store));
         Member {
             id: id.to_string(),
             name: member.node.name.clone(),
@@ -61,7 +63,9 @@ pub async fn status(node: &Node, has_counts: bool) -> Option<Cluster> {
             unready_reason: health.unready_reason(id).map(Into::into),
             role: if is_voter { "voter" } else { "learner" }.into(),
             leader: health.leader() == Some(id),
-            failover_instance: view.state.failover_parent(id).is_some(),
+            failover_instance: parent.is_some(),
+            parent_id: parent.map(|parent| parent.to_string()),
+            failed_node_id: failed_node.map(|failed| failed.node.id.to_string()),
             this: id == node.id(),
             applied,
             sessions: sessions_in(member.store),

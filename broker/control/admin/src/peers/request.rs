@@ -137,29 +137,26 @@ impl NodeRequest {
 
     /// Sends the request to all other nodes. Returns their replies and the names of nodes that didn't reply.
     pub async fn send_to_all(&self, cluster: &Cluster) -> (Vec<NodeReply>, Vec<String>) {
-        into_replies_and_missing(self.fetch_from_each(cluster, |_| true).await)
+        let members = cluster.other_members().await;
+        into_replies_and_missing(self.fetch_from_each(cluster, members).await)
     }
 
     /// Like [`send_to_all`](Self::send_to_all), for a request about the contents of session stores. Leaves out a node
     /// that is down or starting if its failover instance has answered.
     pub async fn send_to_all_stores(&self, cluster: &Cluster) -> (Vec<NodeReply>, Vec<String>) {
-        let outcomes = self.fetch_from_each(cluster, |_| true).await;
+        let members = cluster.other_members().await;
+        let outcomes = self.fetch_from_each(cluster, members).await;
         let (mut kept, mut failed): (Vec<_>, Vec<_>) = outcomes.into_iter().partition(has_answered);
         failed.retain(|(node, _)| !kept.iter().any(|(other, _)| node.is_served_by(other)));
         kept.append(&mut failed);
         into_replies_and_missing(kept)
     }
 
-    /// Sends the request to the other nodes whose names are selected. The error of a node that is too slow is
+    /// Sends the request to each of `members`. The error of a node that is too slow is
     /// [`Elapsed`](tokio::time::error::Elapsed).
-    pub async fn fetch_from_each(
-        &self,
-        cluster: &Cluster,
-        is_selected: impl Fn(&str) -> bool,
-    ) -> Vec<Outcome> {
+    pub async fn fetch_from_each(&self, cluster: &Cluster, members: Vec<Member>) -> Vec<Outcome> {
         let mut tasks = JoinSet::new();
-        let members = cluster.other_members().await.into_iter();
-        for member in members.filter(|member| is_selected(&member.name)) {
+        for member in members {
             let (request, cluster) = (self.clone(), cluster.clone());
             tasks.spawn_local(async move {
                 let reply = request.fetch(&cluster, &member);

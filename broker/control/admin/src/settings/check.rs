@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use dunlin_api::settings::{CHECK, CHECK_FAILED, CHECK_TOO_SLOW, NodeSettings, SettingsCandidate};
+use dunlin_cluster_runtime::Member;
 use dunlin_config::PluginSchemas;
 use dunlin_config::managed::ManagedSettings;
 use dunlin_control::files_lack_majority;
-use dunlin_text::display::split_instance_name;
 use hyper::StatusCode;
 use tokio::task::spawn_local;
 use tokio::time::error::Elapsed;
@@ -69,9 +69,7 @@ pub async fn check_on_all_nodes(
     dry_run: bool,
 ) -> Answer<Checked> {
     let admin = &call.admin;
-    let mut nodes = status::of_all_nodes(admin, 0).await;
-    // Failover instances get the settings and their files from their node.
-    nodes.retain(|node| split_instance_name(&node.node).is_none());
+    let (mut nodes, reachable_members) = nodes_to_check(admin).await;
     let reachable: Vec<_> = nodes
         .iter()
         .filter(|node| node.state != UNREACHABLE)
@@ -91,7 +89,7 @@ pub async fn check_on_all_nodes(
     };
     let request = NodeRequest::on_behalf_of(&call.caller, CHECK.request().body(&candidate));
     let own = check_in_task(admin, next.clone(), dry_run);
-    let others = request.fetch_from_each(&admin.cluster, |name| reachable.contains(&name));
+    let others = request.fetch_from_each(&admin.cluster, reachable_members);
     let (own, others) = tokio::join!(timeout(CHANGE_TIMEOUT, own), others);
     let own = own.unwrap_or_else(|_| Err(CHECK_TOO_SLOW.into()));
 
@@ -112,6 +110,29 @@ pub async fn check_on_all_nodes(
         schemas,
         access_plugins,
     })
+}
+
+/// Returns the state of each node, and the other nodes that are reachable. Leaves out failover instances, which get the
+/// settings and their files from their node.
+async fn nodes_to_check(admin: &Admin) -> (Vec<NodeSettings>, Vec<Member>) {
+    let mut nodes = Vec::new();
+    let cluster = admin.cluster.brief_status().await.unwrap_or_default();
+    let own = cluster.nodes.iter().find(|member| member.this);
+    if own.is_none_or(|own| !own.failover_instance) {
+        nodes.push(status::of_this_node(admin, 0));
+    }
+    let mut reachable = Vec::new();
+    for (member, node) in status::of_other_members(admin, 0).await {
+        if member.is_failover_instance {
+            continue;
+        }
+        if node.state != UNREACHABLE {
+            reachable.push(member);
+        }
+        nodes.push(node);
+    }
+    nodes.sort_by(|one, other| one.node.cmp(&other.node));
+    (nodes, reachable)
 }
 
 pub async fn check_for_node(call: &Call, candidate: SettingsCandidate) -> Answer<NoContent> {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dunlin_api::settings::{NodeSettings, STATUS, SettingsStatus};
-use dunlin_text::display::split_instance_name;
+use dunlin_cluster_runtime::Member;
 use tokio::time::{Instant, sleep};
 
 use crate::access::change::requested_version;
@@ -48,30 +48,34 @@ async fn add_start_errors(admin: &Admin, nodes: &mut [NodeSettings]) {
 }
 
 /// Returns the state of each node. Includes the failover instances that reply, because they enforce access rules too.
-pub async fn of_all_nodes(admin: &Admin, version: u64) -> Vec<NodeSettings> {
-    let request = NodeRequest::from_this_node(STATUS.request().with("version", version));
-    let (replies, mut missing) = request.send_to_all(&admin.cluster).await;
+async fn of_all_nodes(admin: &Admin, version: u64) -> Vec<NodeSettings> {
+    let others = of_other_members(admin, version).await;
     let mut nodes = vec![of_this_node(admin, version)];
-    for reply in replies {
-        match reply
-            .parse::<SettingsStatus>()
-            .and_then(|mut status| status.nodes.pop())
-        {
-            Some(state) => nodes.push(NodeSettings {
-                node: reply.node,
-                ..state
-            }),
-            None => missing.push(reply.node),
+    for (member, node) in others {
+        if !member.is_failover_instance || node.state != UNREACHABLE {
+            nodes.push(node);
         }
     }
-    missing.retain(|name| split_instance_name(name).is_none());
-    nodes.extend(missing.into_iter().map(|node| NodeSettings {
-        node,
-        state: UNREACHABLE.into(),
-        ..NodeSettings::default()
-    }));
     nodes.sort_by(|one, other| one.node.cmp(&other.node));
     nodes
+}
+
+/// Returns each other member of the cluster with its state.
+pub async fn of_other_members(admin: &Admin, version: u64) -> Vec<(Member, NodeSettings)> {
+    let request = NodeRequest::from_this_node(STATUS.request().with("version", version));
+    let members = admin.cluster.other_members().await;
+    let mut states = Vec::new();
+    for (member, reply) in request.fetch_from_each(&admin.cluster, members).await {
+        let status = reply.ok().and_then(|reply| reply.parse::<SettingsStatus>());
+        let reported = status.and_then(|mut status| status.nodes.pop());
+        let mut node = reported.unwrap_or_else(|| NodeSettings {
+            state: UNREACHABLE.into(),
+            ..NodeSettings::default()
+        });
+        node.node.clone_from(&member.name);
+        states.push((member, node));
+    }
+    states
 }
 
 /// Waits a limited time until no reachable node is still applying this version.
@@ -86,7 +90,7 @@ pub async fn wait_until_applied(admin: &Admin, version: u64) -> Vec<NodeSettings
     }
 }
 
-fn of_this_node(admin: &Admin, version: u64) -> NodeSettings {
+pub fn of_this_node(admin: &Admin, version: u64) -> NodeSettings {
     let progress = &admin.catalog.settings;
     let has_version = admin.catalog.current().settings().version() >= version;
     let error = progress.error().filter(|_| has_version);

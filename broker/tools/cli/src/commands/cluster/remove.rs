@@ -188,19 +188,15 @@ fn check_removal(status: &Cluster, node: &Member, with_sessions: bool) -> Result
     if can_copy_data_before_removal(node) {
         return Ok(());
     }
-    // The node may also serve the sessions of failed nodes, in failover instances with names such as "node-2 beside
-    // node-1", where node-2 has failed. These sessions are safe if another node has a replica.
-    let failover_suffix = format!(" beside {name}");
     // After a failover, the node's own sessions are on another node.
-    let failover_prefix = format!("{name} beside ");
-    let is_failed_over = status
-        .nodes
-        .iter()
-        .any(|other| other.name.starts_with(&failover_prefix) && other.status == "ready");
+    let mut ready = status.nodes.iter().filter(|other| other.status == "ready");
+    let is_failed_over = ready.any(|other| serves_sessions_of(status, other, node));
+    // The node may also serve the sessions of failed nodes. These are safe if another node has a replica.
     let is_served_here =
-        |it: &&Member| it.id == node.id && !is_failed_over || it.name.ends_with(&failover_suffix);
+        |other: &&Member| other.id == node.id && !is_failed_over || may_run_on(other, node);
     let served = status.nodes.iter().filter(is_served_here);
     let unreplicated = served.filter(|it| it.copy.is_none()).map(|it| it.sessions);
+    // A second node with this name can only add sessions to confirm.
     let moving = status.moving.iter().filter(|it| it.to == node.name);
     let lost = unreplicated.chain(moving.map(|it| it.sessions));
     match lost.flatten().sum::<usize>() {
@@ -209,6 +205,35 @@ fn check_removal(status: &Cluster, node: &Member, with_sessions: bool) -> Result
              messages. Use --with-sessions to confirm"
         )),
         _ => Ok(()),
+    }
+}
+
+/// Returns whether `instance` is certain to be a failover instance with the sessions of `node`.
+fn serves_sessions_of(status: &Cluster, instance: &Member, node: &Member) -> bool {
+    if !instance.failover_instance {
+        return false;
+    }
+    if instance.parent_id.is_some() {
+        return instance.failed_node_id.as_ref() == Some(&node.id);
+    }
+    // Release 0.5.0 only reports the name "FAILED beside PARENT", which must fit no other node.
+    let fits = |other: &&Member| {
+        instance
+            .name
+            .starts_with(&format!("{} beside ", other.name))
+    };
+    let candidates = status.nodes.iter().filter(fits);
+    candidates.map(|other| &other.id).eq([&node.id])
+}
+
+/// Returns whether `instance` may be a failover instance that `node` runs.
+fn may_run_on(instance: &Member, node: &Member) -> bool {
+    match &instance.parent_id {
+        Some(parent) => *parent == node.id,
+        // Release 0.5.0 only reports the name "FAILED beside PARENT".
+        None => {
+            instance.failover_instance && instance.name.ends_with(&format!(" beside {}", node.name))
+        }
     }
 }
 
@@ -287,6 +312,43 @@ mod tests {
     }
 
     #[test]
+    fn only_its_own_failover_instance_saves_the_sessions_of_a_node() {
+        let mut status = json!({ "nodes": [
+            { "id": "1", "name": "a", "role": "voter", "status": "down", "sessions": 7 },
+            { "id": "2", "name": "b", "role": "voter", "status": "ready" },
+            { "id": "3", "name": "c", "role": "learner", "status": "down" },
+            { "id": "4", "name": "a beside b", "role": "learner", "status": "ready" },
+        ] });
+        check_first(&status, false).expect_err("4 is an ordinary node");
+        status["nodes"][3]["failover_instance"] = json!(true);
+        assert_eq!(check_first(&status, false), Ok(()));
+        status["nodes"][2]["name"] = json!("a");
+        check_first(&status, false).expect_err("the name fits two nodes");
+        status["nodes"][3]["parent_id"] = json!("2");
+        status["nodes"][3]["failed_node_id"] = json!("3");
+        check_first(&status, false).expect_err("4 serves another node");
+        status["nodes"][3]["failed_node_id"] = json!("1");
+        assert_eq!(check_first(&status, false), Ok(()));
+    }
+
+    #[test]
+    fn the_sessions_of_failover_instances_count_for_their_parent() {
+        let mut status = json!({ "nodes": [
+            { "id": "1", "name": "a", "role": "voter", "status": "ready" },
+            { "id": "2", "name": "b", "role": "voter", "status": "ready" },
+            { "id": "3", "name": "c beside a", "role": "learner", "status": "ready", "sessions": 2 },
+        ] });
+        assert_eq!(check_first(&status, false), Ok(()));
+        status["nodes"][2]["failover_instance"] = json!(true);
+        check_first(&status, false).expect_err("sessions would be lost");
+        status["nodes"][2]["parent_id"] = json!("2");
+        assert_eq!(check_first(&status, false), Ok(()));
+        status["nodes"][2]["parent_id"] = json!("1");
+        status["nodes"][0]["name"] = json!("renamed");
+        check_first(&status, false).expect_err("sessions would be lost");
+    }
+
+    #[test]
     fn deleting_sessions_must_be_confirmed() {
         let nodes = [("a", "voter", "ready", 7), ("b", "voter", "ready", 0)];
         let error = check(&nodes, false).expect_err("sessions would be lost");
@@ -295,12 +357,6 @@ mod tests {
             "{error}"
         );
         assert_eq!(check(&nodes, true), Ok(()));
-        let nodes = [
-            ("a", "voter", "ready", 0),
-            ("b", "voter", "ready", 0),
-            ("c beside a", "learner", "ready", 2),
-        ];
-        check(&nodes, false).expect_err("sessions would be lost");
         let mut status = json!({ "nodes": [
             { "id": "a", "name": "a", "role": "voter", "status": "ready", "sessions": 1, "copy": "b" },
             { "id": "b", "name": "b", "role": "voter", "status": "ready", "sessions": 0 },
