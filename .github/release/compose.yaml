@@ -5,7 +5,8 @@
 #   docker compose up --detach
 #   docker compose exec one dunlin cluster status
 #
-# The ports accept anonymous clients. To require logins, set DUNLIN__ACCESS__PASSWORD_FILE.
+# The ports accept anonymous clients, so only this machine can reach them. Before you remove 127.0.0.1 from `ports`,
+# replace DUNLIN__ACCESS__ALLOW_ANONYMOUS with DUNLIN__ACCESS__PASSWORD_FILE.
 x-node: &node
   image: dunlin:0.6.0
   restart: unless-stopped
@@ -16,8 +17,8 @@ x-node: &node
     DUNLIN__CLUSTER__SECRET: ${SECRET:?create a secret as described at the top of this file}
 
 services:
-  one: { <<: *node, hostname: one, ports: ["1883:1883"], volumes: ["one:/data"] }
-  two: { <<: *node, hostname: two, ports: ["1884:1883"], volumes: ["two:/data"] }
-  three: { <<: *node, hostname: three, ports: ["1885:1883"], volumes: ["three:/data"] }
+  one: { <<: *node, hostname: one, ports: ["127.0.0.1:1883:1883"], volumes: ["one:/data"] }
+  two: { <<: *node, hostname: two, ports: ["127.0.0.1:1884:1883"], volumes: ["two:/data"] }
+  three: { <<: *node, hostname: three, ports: ["127.0.0.1:1885:1883"], volumes: ["three:/data"] }
 
 volumes: { one: {}, two: {}, three: {} }
