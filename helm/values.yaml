@@ -79,7 +79,7 @@ scaleDown:
 drainSeconds: 30 # time in which a stopping node redirects its clients and prepares the handover of its sessions
 networkPolicy: true # restricts the port for connections between nodes to the nodes
 preStopSeconds: auto # time for load balancers to notice that a node stops; auto is 30 with external.enabled, or else 5
-podAntiAffinityPreset: soft # hard never places two nodes on one machine; recommended for production
+podAntiAffinityPreset: hard # each node needs its own machine; soft lets nodes share one, as for a test
 pod: {} # affinity, annotations, imagePullSecrets, labels, nodeSelector, priorityClassName, tolerations, ...
 
 persistence:

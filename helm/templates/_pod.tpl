@@ -43,7 +43,8 @@
 {{- $zones := merge (dict "topologyKey" "topology.kubernetes.io/zone") $spread }}
 {{- $hosts := merge (dict "topologyKey" "kubernetes.io/hostname") $spread }}
 {{- $pod := merge (deepCopy .Values.pod) (dict "topologySpreadConstraints" (list $zones $hosts)) }}
-{{- if eq (toString .Values.podAntiAffinityPreset) "hard" }}
+{{- /* Independent of `replicas`, because a rule that came or went would restart all nodes during scaling. */}}
+{{- if ne (toString .Values.podAntiAffinityPreset) "soft" }}
 {{- $required := "requiredDuringSchedulingIgnoredDuringExecution" }}
 {{- $terms := append (dig "affinity" "podAntiAffinity" $required list $pod) (pick $hosts "topologyKey" "labelSelector") }}
 {{- $pod = mergeOverwrite $pod (dict "affinity" (dict "podAntiAffinity" (dict $required $terms))) }}

@@ -543,6 +543,7 @@ def release():
 
     def install(replicas):
         small = {"replicas": replicas, "resources.requests.cpu": "50m", "resources.requests.memory": "128Mi"}
+        small["podAntiAffinityPreset"] = "soft"
         begin = time.monotonic()
         run(HELM, "upgrade", "--install", "dunlin", CHART, *arguments(small), "--wait", "--timeout=4m")
         expect(replicas)

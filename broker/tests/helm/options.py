@@ -17,7 +17,6 @@ CONTAINER = {"name": "helper", "image": "busybox"}
 # Values for the objects and fields that the chart does not create by default.
 EXTENSIONS: Values = {
     "commonLabels": {"team": "iot", "app.kubernetes.io/name": "other"},
-    "podAntiAffinityPreset": "hard",
     "persistence.enabled": False,
     "backup": {"interval": "1d", "keep": 3, "existingClaim": "saved"},
     "openshift": True,
@@ -43,8 +42,16 @@ def pods(objects: Objects) -> list[Any]:
 
 def options() -> None:
     """Tests that each value changes the intended fields."""
-    for test in [extensions, security, external_service, pre_stop, cluster_keys, feeds, disks, managed, name, old_image, reused_values]:
+    tests = [extensions, placement, security, external_service, pre_stop, cluster_keys, feeds, disks, managed, name, old_image]
+    for test in [*tests, reused_values]:
         test()
+
+
+def placement() -> None:
+    [rule] = node({})["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
+    assert rule["topologyKey"] == "kubernetes.io/hostname"
+    assert node({"replicas": 1}) == node({}), "scaling must restart no node"
+    assert "affinity" not in node({"podAntiAffinityPreset": "soft"})
 
 
 def extensions() -> None:
