@@ -115,7 +115,7 @@ pub use node::scrub::{MetadataScrub, MetadataScrubber};
 pub use problems::MISSING_FILE_DIGEST;
 pub use problems::health::{ClusterHealth, MemberState, UnavailableStore};
 pub use problems::problem::{ClusterProblem, ClusterProblemKind};
-pub use problems::settings::SETTING_DIGEST_PREFIX;
+pub use problems::settings::{SETTING_DIGEST_PREFIX, SETTINGS_MARKER};
 pub use serving::evictions::run_evictions;
 pub use serving::exchange::{NODE_LISTENER, exchange_queues};
 pub use serving::holding::WaitingSessionLocator;

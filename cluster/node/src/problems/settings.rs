@@ -6,18 +6,21 @@ use dunlin_meta::{ClusterState, MemberStatus};
 
 use super::problem::{ClusterProblem, ClusterProblemKind};
 
-/// Prefix of the name of a digest that stands for a setting, not for a file. The key of the setting follows. The prefix
-/// alone marks a node that reports its settings, even if all have their defaults.
+/// Prefix of the name of a digest that stands for a setting, not for a file. The key of the setting follows.
 pub const SETTING_DIGEST_PREFIX: &str = "setting ";
+/// Key that marks a node that reports its settings, even if all have their defaults. Defaults aren't reported, so each
+/// release that changes some needs another marker, and only compares its own nodes.
+pub const SETTINGS_MARKER: &str = "defaults 2";
 /// Maximum number of keys that the problem names.
 const MAX_KEYS_LISTED: usize = 10;
 
 pub(super) fn find_differences(state: &ClusterState) -> Option<ClusterProblem> {
+    let marker = format!("{SETTING_DIGEST_PREFIX}{SETTINGS_MARKER}");
     let up = state
         .members()
         .filter(|member| member.status != MemberStatus::Down);
     let mut reporting: Vec<_> = up
-        .filter(|member| member.digests.contains_key(SETTING_DIGEST_PREFIX))
+        .filter(|member| member.digests.contains_key(&marker))
         .collect();
     reporting.sort_by_key(|member| &member.node.name);
     let names: BTreeSet<_> = reporting

@@ -8,6 +8,7 @@ use std::time::Duration;
 use dunlin_config::Config;
 use dunlin_node::{
     ClusterProblem, MISSING_FILE_DIGEST, Node, NodeCondition, NodeMemory, SETTING_DIGEST_PREFIX,
+    SETTINGS_MARKER,
 };
 use dunlin_os::linux::ProcessMemory;
 use dunlin_os::machine;
@@ -123,7 +124,7 @@ pub fn file_digests(config: &Config) -> BTreeMap<String, [u8; 32]> {
 
 /// Returns SHA-256 digests of the settings that should be the same on all nodes.
 pub fn setting_digests(config: &Config) -> impl Iterator<Item = (String, [u8; 32])> {
-    let marker = (String::new(), String::new());
+    let marker = (SETTINGS_MARKER.to_owned(), String::new());
     let values = config.shared_values().into_iter().chain([marker]);
     values.map(|(key, value)| {
         (
