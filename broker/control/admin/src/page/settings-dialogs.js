@@ -27,7 +27,7 @@ const EXAMPLES = {
   Tenant: '[[tenants]]\nname = "acme"\nmax_connections = 1000\n',
   Limit: "[limits]\nconnections = 10000\n",
   Webhook: '[[webhooks]]\nname = "pager"\nurl = "https://pager.example.org/mqtt"\ntopics = ["alerts/#"]\n',
-  Bridge: '[[bridges]]\nname = "cloud"\naddresses = ["mqtt.example.org:1883"]\ntopics = [{ filter = "up/#", qos = 1 }]\n',
+  Bridge: '[[bridges]]\nname = "cloud"\naddresses = ["mqtt.example.org:1883"]\ntopics = [{ filter = "up/#" }]\n',
   Plugin: '[[plugins]]\nname = "auth"\npath = ""\n',
   "Admin token": '[[admin.tokens]]\nname = "grafana"\nrole = "read"\ntoken = ""\n',
   Other: "",

@@ -164,7 +164,8 @@ fn parse_topic(line: &Line) -> Result<Vec<(&'static str, Value)>, String> {
     if !["out", "in", "both"].contains(&direction.as_str()) {
         return Err(format!("needs out, in or both, not {direction:?}"));
     }
-    let qos = word(1).unwrap_or("0");
+    // Mosquitto's default of 0 would lose acknowledged messages while the brokers are disconnected.
+    let qos = word(1).unwrap_or("1");
     let qos = parse_integer(qos).ok().filter(|qos| (0..=2).contains(qos));
     let qos = qos.ok_or("needs a QoS from 0 to 2 after the direction")?;
     let prefix = |at| match word(at) {

@@ -86,6 +86,14 @@ mod tests {
     }
 
     #[test]
+    fn a_topic_has_qos_1_by_default() {
+        let text = HEAD.replace("{ qos = 1 }", "{}, { qos = 0 }");
+        let config = from_toml(&text).expect("valid").config;
+        let topics = &config.remote_systems.bridges[0].topics;
+        assert_eq!([topics[0].qos, topics[1].qos], [1, 0]);
+    }
+
+    #[test]
     fn invalid_notification_topics_only_disable_notifications() {
         let wildcards = "remote_clientid = \"x/+/#\"";
         for (more, warned) in [

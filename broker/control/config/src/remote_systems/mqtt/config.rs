@@ -123,8 +123,9 @@ section! {
         pub filter: String = "#".into(),
         /// Direction in which messages on these topics are forwarded.
         pub direction: BridgeDirection = BridgeDirection::Out,
-        /// Maximum QoS of forwarded messages.
-        pub qos: u8 = 0; 0..=2,
+        /// Maximum QoS of forwarded messages. With 0, messages are lost while the brokers are
+        /// disconnected, even if they were acknowledged to their publishers.
+        pub qos: u8 = 1; 0..=2,
         /// Prefix of the topics on the local broker.
         pub local_prefix: String = String::new(),
         /// Prefix of the topics on the remote broker.

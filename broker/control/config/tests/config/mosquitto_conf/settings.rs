@@ -192,7 +192,8 @@ fn queue_limits_and_session_expiry_are_converted() {
 fn bridges_are_converted() {
     let loaded = load_valid(
         "listener 1883\nconnection my/cloud 1\naddress a b:2 [::1] fd00::7:1884\ntopic # both 2 l/ \"\"\n\
-         topic \"\" in 1 here there\ntopic plain\nremote_username u\nremote_password p w\nlocal_username l\n\
+         topic \"\" in 1 here there\ntopic plain\ntopic lossy in 0\n\
+         remote_username u\nremote_password p w\nlocal_username l\n\
          cleansession true\nkeepalive_interval 30\nstart_type lazy\nthreshold 3\n\
          restart_timeout 2 9\nbridge_cafile ca.pem\nbridge_capath certs\nbridge_alpn mqtt\n\
          bridge_certfile c.pem\nbridge_keyfile k.pem\nbridge_tls_version tlsv1.3\n\
@@ -219,7 +220,8 @@ fn bridges_are_converted() {
         [
             ("#", BridgeDirection::Both, 2, ("l/", "")),
             ("", BridgeDirection::In, 1, ("here", "there")),
-            ("plain", BridgeDirection::Out, 0, ("", "")),
+            ("plain", BridgeDirection::Out, 1, ("", "")),
+            ("lossy", BridgeDirection::In, 0, ("", "")),
         ]
     );
     let password = first
