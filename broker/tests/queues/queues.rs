@@ -1,6 +1,6 @@
 //! Storage, limits and addresses of a queue.
 
-use dunlin_codec::{Property, Publish, Qos, ReasonCode, Version};
+use dunlin_codec::{Properties, Property, Publish, Qos, ReasonCode, SubscriptionOptions, Version};
 use dunlin_testkit::{Client, Daemon, LISTENER, properties};
 use rustix::process::Signal;
 
@@ -54,6 +54,40 @@ fn each_message_goes_to_one_worker_with_any_address_and_version() {
         assert_eq!(Received::by(&mut worker).text, text);
         workers.push(worker);
     }
+}
+
+#[test]
+fn a_worker_with_qos_0_is_refused() {
+    let mut daemon = Daemon::with(&queue(""));
+    publish(&daemon, &[("jobs/a", "kept")]);
+    let mut careless = daemon.client("careless");
+    let filters = ["$queue/jobs", "$share/jobs/jobs/#"];
+    let filters = filters.map(|filter| (filter, SubscriptionOptions::default()));
+    assert_eq!(
+        careless.subscribe_all(&filters, Properties::EMPTY),
+        [ReasonCode::ImplementationSpecificError; 2]
+    );
+    let line = daemon.expect_log("subscribe refused");
+    assert!(line.contains("allow_qos0"), "{line}");
+    let mut worker = consumer(&daemon, "worker", "$queue/jobs", 10);
+    assert_eq!(take(&mut worker, 1), ["kept"]);
+}
+
+#[test]
+fn a_worker_with_qos_0_gets_messages_only_while_the_queue_allows_it() {
+    let mut daemon = Daemon::with(&queue("allow_qos0 = true"));
+    let mut careless = daemon.client("careless");
+    careless.subscribe("$queue/jobs", Qos::AtMostOnce);
+    publish(&daemon, &[("jobs/a", "taken")]);
+    assert_eq!(Received::by(&mut careless).text, "taken");
+
+    daemon.configure(&format!("{}{LISTENER}", queue("")));
+    daemon.signal(Signal::HUP);
+    daemon.expect_log("subscription without effect");
+    publish(&daemon, &[("jobs/a", "kept")]);
+    let mut worker = consumer(&daemon, "worker", "$queue/jobs", 10);
+    assert_eq!(take(&mut worker, 1), ["kept"]);
+    careless.ping();
 }
 
 #[test]

@@ -6,7 +6,7 @@ use serde_json::{Map, Value as Json};
 use crate::schema::json;
 use crate::schema::setting::{Reader, Setting};
 use crate::schema::tree::{Node, Origin};
-use crate::sections::feeds::{InvalidFeed, QueueConfig, StreamConfig};
+use crate::sections::feeds::{InvalidFeed, QueueConfig, StreamConfig, invalid};
 
 /// Converts the settings of a queue or stream. A key with the value `null` has its default.
 ///
@@ -18,6 +18,14 @@ pub fn parse_feed(id: &FeedId, settings: &Map<String, Json>) -> Result<Definitio
     if table.get("name").is_some() {
         let (key, problem) = ("name".into(), "belongs into the path".into());
         return Err(InvalidFeed { key, problem });
+    }
+    // These settings are replicated as written. A node of 0.5.0 would take a definition with this key for invalid, and
+    // stop adding messages to the queue.
+    if id.kind() == FeedKind::Queue && table.get("allow_qos0").is_some() {
+        return Err(invalid(
+            "allow_qos0",
+            "can only be set in the configuration file: declare the queue there, in `[[queues]]`",
+        ));
     }
     match id.kind() {
         FeedKind::Queue => QueueConfig {

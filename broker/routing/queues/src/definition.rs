@@ -250,6 +250,8 @@ pub struct QueueSettings {
     pub max_retry_delay: Duration,
     /// Maximum number of unacknowledged messages of one consumer.
     pub max_inflight: NonZeroU16,
+    /// Whether consumers may subscribe with QoS 0, which deletes each message as soon as it is sent.
+    pub allow_qos0: bool,
 }
 
 impl Default for QueueSettings {
@@ -264,6 +266,7 @@ impl Default for QueueSettings {
             retry_delay: Duration::from_secs(1),
             max_retry_delay: Duration::from_secs(60),
             max_inflight: const { NonZeroU16::new(64).unwrap() },
+            allow_qos0: false,
         }
     }
 }

@@ -104,13 +104,14 @@ async fn follow_catalog<P: Placement>(context: Rc<HostContext<P>>) {
                 .entry(ids)
                 .or_insert_with_key(|ids| watch_topics(&context, ids));
         }
-        // Notify the consumers if names or topics have changed, because these decide which subscriptions refer to a
-        // queue or stream.
+        // Notify the consumers if names, topics or `allow_qos0` have changed, because these decide which subscriptions
+        // consume a queue or stream.
         let topics = Vec::from_iter(catalog.values().map(|feed| {
             (
                 feed.id.clone(),
                 feed.topics.clone(),
                 feed.partitioning.clone(),
+                matches!(&feed.settings, Settings::Queue(queue) if queue.allow_qos0),
             )
         }));
         if topics != known_topics {

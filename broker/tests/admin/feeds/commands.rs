@@ -4,8 +4,9 @@ use std::process::Command;
 
 use dunlin_testkit::managed::get;
 use dunlin_testkit::{Daemon, Program, binary, free_port};
+use serde_json::json;
 
-use super::{fill_dead_letters, publish};
+use super::{expect_field, fill_dead_letters, publish};
 use crate::commands::dunlin;
 
 /// Runs a command, and checks whether it succeeds and that its output has all `parts`.
@@ -24,6 +25,25 @@ fn sub(daemon: &Daemon, line: &str) -> Program {
         .args(["sub", "-h", "127.0.0.1", "-p", &port])
         .args(line.split(' '));
     Program::start(command.env("DUNLIN__ADMIN__ADDRESS", daemon.admin().to_string()))
+}
+
+#[test]
+fn sub_takes_only_the_jobs_that_it_prints() {
+    let daemon = Daemon::with("");
+    let add = "queues add jobs --topic jobs/# --max-deliveries 1";
+    expect(&daemon, add, true, &[]);
+    publish(&daemon, "jobs/1", &["1", "2", "3", "4"]);
+    for (options, part) in [("-q 0", "allow_qos0"), ("-T jobs/1", "without printing")] {
+        let error = sub(&daemon, &format!("-t $queue/jobs {options}")).fail();
+        assert!(error.contains(part), "{error}");
+    }
+    for (filter, job, left) in [("$queue/jobs", "1", 3), ("$share/jobs/jobs/#", "2", 2)] {
+        assert_eq!(sub(&daemon, &format!("-t {filter} -C 1")).succeed(), [job]);
+        expect_field(&daemon, "queues/jobs", "workers", json!([]));
+        let queue = expect_field(&daemon, "queues/jobs", "messages", left);
+        assert_eq!(queue["retried"], 0);
+        assert_eq!(queue["dead_letters"], 0);
+    }
 }
 
 #[test]

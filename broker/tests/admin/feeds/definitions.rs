@@ -106,6 +106,10 @@ fn invalid_definitions_name_their_key() {
             "`key`: expected `topic`",
         ),
         (json!({ "topics": ["a"], "name": "other" }), "`name`"),
+        (
+            json!({ "topics": ["a"], "allow_qos0": true }),
+            "configuration file",
+        ),
         (json!([]), "expected a map"),
     ] {
         expect_error(&daemon, "PUT queues/jobs", settings, (400, part));

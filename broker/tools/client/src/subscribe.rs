@@ -30,9 +30,9 @@ pub struct Subscribe {
     /// Topic filter, with + for one level and # for all further levels. May be repeated
     #[arg(short, long, required_unless_present_any = ["url", "unsubscribe", "stream"])]
     topic: Vec<String>,
-    /// Maximum QoS. 0: at most once, 1: at least once, 2: exactly once
-    #[arg(short, long, value_parser = qos, default_value = "0")]
-    qos: QosArgument,
+    /// Maximum QoS. 0: at most once, 1: at least once, 2: exactly once [default: 1 for $queue/ and $share/, otherwise 0]
+    #[arg(short, long, value_parser = qos)]
+    qos: Option<QosArgument>,
     /// Print the topic before each message
     #[arg(short, long)]
     verbose: bool,
@@ -116,6 +116,13 @@ impl Subscribe {
             TopicFilter::new(strip_share(filter))
                 .map_err(|error| format!("{filter:?} is not a valid topic filter: {error}"))?;
         }
+        if (self.retained_only || !self.filter_out.is_empty())
+            && let Some(filter) = self.topic.iter().find(|filter| may_name_queue(filter))
+        {
+            return Err(Failure::new(format!(
+                "-T and --retained-only would take messages from {filter} without printing them; use a narrower topic filter instead"
+            )));
+        }
         let address = broker.host_and_port();
         let replay = Replay::new(&self.replay, &self.topic, |filter| {
             find_stream(StreamSearch { filter, address })
@@ -141,6 +148,11 @@ impl Subscribe {
     }
 }
 
+/// Returns whether a topic filter can consume a queue, so that no other client gets the messages that it takes.
+fn may_name_queue(filter: &str) -> bool {
+    filter.starts_with("$queue/") || filter.starts_with("$share/")
+}
+
 /// Removes `$share/GROUP/` from a topic filter.
 fn strip_share(filter: &str) -> &str {
     let rest = filter.strip_prefix("$share/");
@@ -159,13 +171,18 @@ struct Requests {
 impl Requests {
     fn new(args: &Subscribe, topics: &[String]) -> Result<Self, String> {
         let too_long = |error: dunlin_codec::EncodeError| error.to_string();
-        let options = SubscriptionOptions {
-            qos: args.qos,
-            retain_as_published: args.retain_as_published,
-            ..SubscriptionOptions::default()
-        };
         let mut filters = SubscribeFiltersBuf::new();
         for filter in topics {
+            let default_qos = if may_name_queue(filter) {
+                Qos::AtLeastOnce
+            } else {
+                Qos::AtMostOnce
+            };
+            let options = SubscriptionOptions {
+                qos: args.qos.unwrap_or(default_qos),
+                retain_as_published: args.retain_as_published,
+                ..SubscriptionOptions::default()
+            };
             filters.push(filter, options).map_err(too_long)?;
         }
         let mut removed = UnsubscribeFiltersBuf::new();
@@ -320,7 +337,8 @@ impl<'a> Printer<'a> {
         let mut is_over = false;
         let mut failed = Ok(());
         let now = connection.now();
-        connection.handle_packets(|event, client, output| {
+        let mut unacknowledged = Vec::new();
+        let handled = connection.handle_packets(|event, client, output| {
             match event {
                 Event::Message(mut incoming) => {
                     let acknowledgement = incoming.acknowledgement.take();
@@ -328,11 +346,8 @@ impl<'a> Printer<'a> {
                         Ok(over) => is_over = over,
                         Err(error) => failed = Err(error),
                     }
-                    // Messages that could not be printed are not acknowledged.
-                    if failed.is_ok()
-                        && let Some(acknowledgement) = acknowledgement
-                    {
-                        client.acknowledge(acknowledgement, ReasonCode::Success, output);
+                    if let Some(acknowledgement) = acknowledgement {
+                        unacknowledged.push(client.defer(acknowledgement));
                     }
                     let (topic, is_stale) = (incoming.topic.as_str(), incoming.publish.retain);
                     if self.args.remove_retained && is_stale && self.args.should_print(topic, true)
@@ -349,8 +364,19 @@ impl<'a> Printer<'a> {
                 _ => {}
             }
             !is_over && failed.is_ok()
-        })?;
-        match failed.and_then(|()| self.out.flush()) {
+        });
+        let printed = failed.and_then(|()| self.out.flush());
+        // An acknowledgement deletes a message from its queue, so it waits until the message has left the buffer.
+        if printed.is_ok() {
+            let output = &mut connection.wire.output;
+            for handle in unacknowledged {
+                connection
+                    .client
+                    .acknowledge_deferred(handle, ReasonCode::Success, output);
+            }
+        }
+        handled?;
+        match printed {
             Ok(()) => Ok(is_over),
             // The reader of the output, such as `head`, has closed the pipe.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(true),

@@ -47,6 +47,9 @@ section! {
         /// Maximum number of unacknowledged messages of one worker, including overdue ones. Lower it
         /// if a message takes long, so that messages don't wait in one worker while others are idle.
         pub max_inflight: u16 = QueueSettings::default().max_inflight.get(); 1..=65_535,
+        /// Whether workers may subscribe with QoS 0. A message then leaves the queue when it is sent,
+        /// even if the worker never processes it. Commands and the API can't set this key.
+        pub allow_qos0: bool = false,
         /// Number of partitions, which spread the queue over nodes and threads. `key` chooses the
         /// partition of a message; without it, one on the publisher's node is preferred. Each
         /// gets an equal share of `max_bytes`. Can't be changed later.
@@ -104,6 +107,7 @@ impl QueueConfig {
             max_retry_delay: self.max_retry_delay,
             max_inflight: NonZeroU16::new(self.max_inflight)
                 .ok_or(invalid("max_inflight", "must be at least 1"))?,
+            allow_qos0: self.allow_qos0,
         });
         build_feed_definition(
             FeedKind::Queue,

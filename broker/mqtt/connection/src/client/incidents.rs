@@ -205,6 +205,13 @@ impl Client {
         turn.trace_notes.add(note);
     }
 
+    /// Logs an existing subscription that gets no messages of the queue that it names.
+    #[cold]
+    pub fn report_consumer_refused(&self, counters: &WorkerCounters, filter: &str, cause: &str) {
+        let event = "subscription without effect";
+        self.report(counters, event, filter, filter, || cause.into());
+    }
+
     /// Logs a subscription to a queue or stream that doesn't exist.
     #[cold]
     pub fn report_undeclared(&self, counters: &WorkerCounters, filter: &str, feed: &FeedId) {

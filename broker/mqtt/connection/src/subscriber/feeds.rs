@@ -1,7 +1,8 @@
 //! Turns subscriptions into consumers of declared queues and streams.
 //!
 //! The session keeps such a subscription like any other. The subscription has a consumer only while the client is connected,
-//! a feed with that name is declared, and the client may read `$queue/NAME` or `$stream/NAME`.
+//! a feed with that name is declared and accepts the subscription's QoS, and the client may read `$queue/NAME` or
+//! `$stream/NAME`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use dunlin_auth::Decision;
 use dunlin_codec::{Properties, Qos, ReasonCode};
 use dunlin_journal::{Change, ProgressChange, StreamPosition};
 use dunlin_queues::{
-    Address, Answer, Cursor, FeedKind, InvalidStart, START_PROPERTY, Start, Starts,
+    Address, Answer, Cursor, FeedKind, InvalidStart, START_PROPERTY, Settings, Start, Starts,
 };
 use dunlin_router::MemoryPressure;
 use dunlin_router::ports::Urgency;
@@ -30,6 +31,10 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time after which a permission check is retried if a plugin couldn't decide it.
 pub(super) const ACCESS_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Reason why a consumer with QoS 0 gets no messages of a queue.
+const QOS_0_REFUSAL: &str = "with QoS 0, a queue would delete messages before the worker has processed them: subscribe \
+                             with QoS 1 on a listener whose max_qos allows it, or set queues[].allow_qos0";
+
 /// Validated subscription to a queue or stream.
 pub(super) struct Consumption {
     pub address: Address,
@@ -45,6 +50,7 @@ pub(super) fn check(
     client: &mut Client,
     turn: &Turn<'_, '_>,
     subscription: &SubscriptionBuf,
+    qos: Qos,
     properties: Properties<'_>,
 ) -> Result<Option<Consumption>, (ReasonCode, &'static str)> {
     let Some(address) = declared_address(client, turn.worker, subscription) else {
@@ -66,6 +72,9 @@ pub(super) fn check(
                 "consuming needs the permission to read the topic $queue/NAME or $stream/NAME";
             return Err((ReasonCode::NotAuthorized, cause));
         }
+    }
+    if is_qos_too_low(client, turn.worker, &address, qos) {
+        return Err((ReasonCode::ImplementationSpecificError, QOS_0_REFUSAL));
     }
     let others = client.consumers.iter().flat_map(|it| &it.list);
     let others = others.filter(|other| !other.address.reads_same_topics(&address));
@@ -101,6 +110,18 @@ pub(super) fn check(
             .map_err(|InvalidStart(cause)| (ReasonCode::TopicFilterInvalid, cause))?;
     }
     Ok(Some(Consumption { address, start }))
+}
+
+/// Returns whether a subscription with this QoS would consume a queue without acknowledgements, although the queue
+/// requires them.
+fn is_qos_too_low(client: &Client, worker: &Worker, address: &Address, qos: Qos) -> bool {
+    if qos.min(client.mqtt.options().maximum_qos) != Qos::AtMostOnce {
+        return false;
+    }
+    let catalog = worker.feeds.catalog();
+    catalog
+        .get(&address.id)
+        .is_some_and(|feed| matches!(&feed.settings, Settings::Queue(queue) if !queue.allow_qos0))
 }
 
 /// Returns whether a subscription would open links to several partitions although the memory is used up.
@@ -237,6 +258,13 @@ pub(crate) fn sync_consumers_with_subscriptions(
         let Some(address) = declared_address(client, worker, &subscription) else {
             continue;
         };
+        // The subscription can be older than the queue or its settings, so SUBSCRIBE may not have checked it.
+        if let Some(state) = router.subscription_state(&client.session, &subscription)
+            && is_qos_too_low(client, worker, &address, state.flags.qos())
+        {
+            client.report_consumer_refused(&worker.counters, subscription.as_str(), QOS_0_REFUSAL);
+            continue;
+        }
         let decision = client.permissions.may_consume(&address.id, now);
         if decision == Decision::Unavailable {
             client.consumers.get_or_insert_default().retry_at = Some(now + ACCESS_RETRY_INTERVAL);

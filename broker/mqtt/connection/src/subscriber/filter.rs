@@ -70,6 +70,7 @@ fn add_filter(
                 client,
                 turn,
                 &subscription,
+                filter.options.qos,
                 subscribe.properties.as_properties(),
             ) {
                 Ok(consumption) => {
