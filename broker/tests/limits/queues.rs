@@ -157,7 +157,7 @@ fn bytes_of_retained_messages() {
     retain(&daemon, &[0; 4500]);
 }
 
-/// A publisher at QoS 1 or 2 with MQTT 5 gets an error, and no subscriber receives the message. Retained messages of
+/// A publisher at QoS 1 or 2 gets no acknowledgement of success, and no subscriber receives the message. Retained messages of
 /// the broker itself, such as `$SYS` topics, don't count towards the limit.
 #[test]
 fn a_retained_message_for_a_new_topic_beyond_the_limit() {
@@ -192,15 +192,23 @@ fn a_retained_message_for_a_new_topic_beyond_the_limit() {
     assert_eq!(known, ReasonCode::Success);
     subscriber.expect_message("r/1", b"new");
 
-    // MQTT 3.1.1 cannot report an error to the publisher. Subscribers receive the message, but it is not retained.
+    // MQTT 3.1.1 cannot report an error, so the connection ends without PUBACK.
     let mut older = daemon.client_with(&Connect {
         version: Version::Mqtt311,
         client_id: "older",
         clean_start: true,
         ..Connect::default()
     });
-    older.publish_retained("r/4", b"y", Qos::AtLeastOnce);
-    subscriber.expect_message("r/4", b"y");
+    older.send(&Packet::Publish(Publish {
+        topic: "r/4",
+        payload: b"y",
+        qos: Qos::AtLeastOnce,
+        retain: true,
+        packet_id: Some(id(1)),
+        ..Publish::default()
+    }));
+    older.expect_close();
+    subscriber.ping();
     let body = r#"{"topic":"r/5","payload":"z","retain":true}"#;
     let (status, answer) = daemon.http("POST", "/api/v1/publish", body);
     assert_eq!(status, 200);

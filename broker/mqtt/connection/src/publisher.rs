@@ -398,9 +398,7 @@ impl Publisher {
     }
 }
 
-/// Refuses a message that can't be retained because of a limit, if the client's MQTT version has reason codes. For
-/// older clients and bridges, the message is delivered but not retained. Messages from bridges were already
-/// acknowledged to their publishers, and a refusal would only block the messages behind them.
+/// Refuses a message that can't be retained because of a limit. Another node has already accepted its messages.
 #[cold]
 fn check_retained(
     client: &Client,
@@ -408,7 +406,13 @@ fn check_retained(
     publication: &Publication<'_>,
 ) -> Result<(), PublishRefusal> {
     let is_bridge = client.mqtt.is_bridge() || client.kind != ClientKind::Ordinary;
-    if is_bridge || !client.mqtt.version().has_reason_codes() {
+    let mount_point = &client.mqtt.options().mount_point;
+    let topic = mount_point.strip_prefix(publication.topic.as_str());
+    // A refused connection state would keep a bridge from forwarding anything. A bridge with MQTT 3 can't learn the reason,
+    // so it would stop retaining all its messages.
+    let would_break_bridge = is_bridge && topic.starts_with("$SYS/")
+        || client.mqtt.is_bridge() && !client.mqtt.version().has_reason_codes();
+    if client.is_node() || would_break_bridge {
         return Ok(());
     }
     let router = &turn.worker.router;

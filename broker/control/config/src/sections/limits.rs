@@ -111,9 +111,9 @@ section! {
         /// without an interval, but not to the client states of `[presence]`.
         pub max_message_expiry: Option<Duration> = None; 1_000..=315_360_000_000,
         /// Maximum number of retained messages. When it is reached, messages on new topics are
-        /// refused with reason code 0x97. If the publisher cannot be notified (MQTT 3 or QoS 0),
-        /// they are delivered but not retained. `"auto"` allows one per 2 KiB of `memory`, and at
-        /// least 100,000.
+        /// refused with reason code 0x97, and MQTT 3 clients are disconnected without an
+        /// acknowledgement. Messages with QoS 0 are delivered but not retained. `"auto"` allows one
+        /// per 2 KiB of `memory`, and at least 100,000.
         pub retained_messages: Option<Auto<u32>> = Some(Auto(None)),
         /// Maximum bytes of all retained messages. `"auto"` is a quarter of `memory`, and at least
         /// 64 MiB.

@@ -172,6 +172,7 @@ impl PublishRefusal {
             PublishRefusal::StorageFull
                 | PublishRefusal::QueueFull
                 | PublishRefusal::TenantFull
+                | PublishRefusal::NotRetained(_)
                 | PublishRefusal::PluginFailed
                 | PublishRefusal::FilterFailed(_)
         )
