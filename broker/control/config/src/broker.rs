@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::default_data_dir;
 use crate::remote_systems::RemoteSystems;
 use crate::schema::declare::{choices, section};
 use crate::schema::scalar::{Scalar, setting_from_scalar};
@@ -46,8 +47,9 @@ section! {
         /// With `"memory"` a restart deletes them.
         pub store: StoreKind = StoreKind::Disk,
         /// Data directory, which must be on a local disk. It is created if missing. Only one broker
-        /// can use it at a time.
-        pub data_dir: PathBuf = "dunlin-data".into(),
+        /// can use it at a time. The default is next to the configuration file, unless there is no
+        /// such file, or only the working directory has a `dunlin-data`.
+        pub data_dir: PathBuf = default_data_dir::NAME.into(),
         /// When the broker acknowledges a message. With `"fsync"`, acknowledged messages survive
         /// crashes and power loss. With `"os"`, they survive crashes of the broker, but power loss
         /// may destroy those of the last seconds. Use `"os"` if throughput matters more.

@@ -15,6 +15,7 @@
 //!  checks  environment  file  managed_feeds  request
 //!  broker                              Config, the table that contains all sections
 //!  sections, remote_systems            one declaration for each section
+//!  default_data_dir                    the place of the data, if no key names it
 //!  plugin_path                         a plugin's file, or its name in the binary
 //!  schema                              untyped values, and what declares sections
 //! ```
@@ -24,6 +25,7 @@
 
 mod broker;
 mod checks;
+mod default_data_dir;
 mod diff;
 pub mod effective;
 mod environment;

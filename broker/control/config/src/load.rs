@@ -13,7 +13,9 @@ use crate::schema::raw_config::RawConfig;
 use crate::schema::setting::{Reader, Setting};
 use crate::schema::text_file::name_invisible_characters;
 use crate::schema::tree::{Node, Origin, PathStep, Value};
-use crate::{Config, ListenAddress, StoreKind, checks, environment, file, mosquitto};
+use crate::{
+    Config, ListenAddress, StoreKind, checks, default_data_dir, environment, file, mosquitto,
+};
 
 /// Valid configuration, with its warnings and the origins of its values.
 #[derive(Clone, Debug, PartialEq)]
@@ -162,6 +164,12 @@ pub(super) fn load_accepted(
             .collect(),
         ..RawConfig::default()
     };
+    // The copy of a mosquitto.conf doesn't show whether its `data_dir` is a default. Use the value by which it was found.
+    if let ConfigSource::Mosquitto(path) = &request.source
+        && let Some(data_dir) = mosquitto::read(path, &[]).root.get("data_dir")
+    {
+        raw.root.set("data_dir", data_dir.clone());
+    }
     apply_overrides(&mut raw, request);
     replace_paths(&mut raw.root);
     parse(raw, root, FileChecks::Skipped)
@@ -209,7 +217,8 @@ fn apply_overrides_and_parse(
     parse(raw, file_values, file_checks)
 }
 
-/// Overrides the values of the configuration file with those of the environment and the command line.
+/// Overrides the values of the configuration file with those of the environment and the command line, and locates the
+/// data directory if none of them names it.
 fn apply_overrides(RawConfig { root, errors, .. }: &mut RawConfig, request: &ConfigRequest) {
     errors.extend(environment::overlay(root, &request.variables));
     for (option, key, value) in &request.key_options {
@@ -219,6 +228,9 @@ fn apply_overrides(RawConfig { root, errors, .. }: &mut RawConfig, request: &Con
     if request.verbose {
         let value = Value::Text("debug".into());
         set(root, "logging.level", value, Origin::Argument("-v"));
+    }
+    if let Some(file) = request.source.path() {
+        errors.extend(default_data_dir::apply(root, file).err());
     }
 }
 

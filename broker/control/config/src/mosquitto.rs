@@ -45,7 +45,7 @@ pub(crate) fn is_mosquitto_conf(text: &str) -> bool {
 /// `ports` are the values of the command line option `-p`.
 pub fn read(path: &Path, ports: &[u16]) -> RawConfig {
     let contents = lines::read(path);
-    let mut raw = translate::translate(&contents.lines, ports);
+    let mut raw = translate::translate(path, &contents.lines, ports);
     raw.errors.splice(..0, contents.errors);
     raw.warnings.splice(..0, contents.warnings);
     raw.files = contents.files;
@@ -54,5 +54,5 @@ pub fn read(path: &Path, ports: &[u16]) -> RawConfig {
 
 /// Converts the text of a mosquitto.conf. `file` is its path for errors.
 pub fn parse(file: &Arc<Path>, text: &str) -> RawConfig {
-    translate::translate(&lines::parse(file, text), &[])
+    translate::translate(file, &lines::parse(file, text), &[])
 }

@@ -1,5 +1,7 @@
 //! Converts Mosquitto's directives to the configuration tree of an equivalent TOML file.
 
+use std::path::Path;
+
 use dunlin_auth::is_invisible;
 
 use super::arguments::{ArgumentKind, MISSING_VALUE, parse_value};
@@ -11,9 +13,9 @@ use crate::schema::diagnostic::closest_match;
 use crate::schema::raw_config::RawConfig;
 use crate::schema::tree::PathStep;
 
-/// Converts the lines of a mosquitto.conf. If they contain no listener, the broker accepts only
+/// Converts the lines of the mosquitto.conf at `path`. If they contain no listener, the broker accepts only
 /// local clients, on `ports` or else on port 1883.
-pub fn translate(lines: &[Line], ports: &[u16]) -> RawConfig {
+pub fn translate(path: &Path, lines: &[Line], ports: &[u16]) -> RawConfig {
     let mut translation = Translation::new();
     for line in lines {
         let Some(directive) = directives::find(&line.name) else {
@@ -28,7 +30,7 @@ pub fn translate(lines: &[Line], ports: &[u16]) -> RawConfig {
         }
     }
     access::finish(&mut translation);
-    persistence::finish(&mut translation, lines);
+    persistence::finish(&mut translation, path, lines);
     finish(translation, ports)
 }
 

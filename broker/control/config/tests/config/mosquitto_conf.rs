@@ -29,10 +29,16 @@ fn file(text: &str) -> (TempDir, PathBuf) {
     (directory, path)
 }
 
-/// Loads a mosquitto.conf, without checking that the files named in it exist.
+/// Loads a mosquitto.conf, without checking that the files named in it exist. Removes the path of the temporary
+/// directory from its `data_dir`.
 fn load_valid(text: &str) -> LoadedConfig {
-    let (_directory, path) = file(text);
-    load_mosquitto_conf(path).unwrap_or_else(|invalid| panic!("{text}\n{invalid}"))
+    let (directory, path) = file(text);
+    let mut loaded =
+        load_mosquitto_conf(path).unwrap_or_else(|invalid| panic!("{text}\n{invalid}"));
+    if let Ok(name) = loaded.config.data_dir.strip_prefix(directory.path()) {
+        loaded.config.data_dir = name.to_owned();
+    }
+    loaded
 }
 
 fn load_errors(text: &str) -> String {

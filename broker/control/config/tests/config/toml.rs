@@ -30,11 +30,15 @@ fn request(text: &str) -> (TempDir, ConfigRequest) {
     )
 }
 
+/// Loads a configuration, and removes the path of the temporary directory from its `data_dir`.
 fn load_valid(text: &str) -> Config {
-    let (_directory, request) = request(text);
-    load(&request)
-        .unwrap_or_else(|invalid| panic!("{text}\n{invalid}"))
-        .config
+    let (directory, request) = request(text);
+    let loaded = load(&request).unwrap_or_else(|invalid| panic!("{text}\n{invalid}"));
+    let mut config = loaded.config;
+    if let Ok(name) = config.data_dir.strip_prefix(directory.path()) {
+        config.data_dir = name.to_owned();
+    }
+    config
 }
 
 /// Returns the errors of an invalid configuration, without the path of the temporary directory.

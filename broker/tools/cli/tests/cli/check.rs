@@ -70,10 +70,13 @@ fn findings(loaded: &LoadedConfig) -> commands::Findings {
 
 #[test]
 fn check_prints_resulting_settings() {
-    let (_directory, request) = request(
+    let (directory, request) = request(
         "sys.interval = \"1s\"\n[[listeners]]\nprotocol = \"websockets\"\naddress = \"[::]:8080\"",
     );
-    let loaded = load(&request).expect("valid configuration");
+    let mut loaded = load(&request).expect("valid configuration");
+    assert_eq!(loaded.config.data_dir, directory.path().join("dunlin-data"));
+    // The report must not depend on the temporary directory.
+    loaded.config.data_dir = "dunlin-data".into();
     assert_eq!(
         commands::report(&loaded, &findings(&loaded), &MACHINE),
         "The configuration is valid. Listeners:\n  \

@@ -8,6 +8,7 @@ use Scope::Global;
 use Treatment::{Handler, Ignored, Key};
 
 use super::directive::{Directive, Treatment, table};
+use crate::default_data_dir;
 use crate::mosquitto::arguments::{ArgumentKind, MISSING_VALUE, parse_bool};
 use crate::mosquitto::lines::Line;
 use crate::mosquitto::translation::{Scope, Translation};
@@ -15,8 +16,6 @@ use crate::schema::tree::{Origin, Value};
 
 /// Mosquitto's default for `persistence_file`.
 pub const FILE: &str = "mosquitto.db";
-/// Dunlin's default for `data_dir`.
-const DATA_DIR: &str = "dunlin-data";
 
 const AUTOSAVE_IGNORED: &str = "each change is written within 100 ms";
 
@@ -56,16 +55,21 @@ fn translate_persistence_file(translation: &mut Translation, line: &Line) -> Res
 }
 
 /// Sets `store` and `data_dir` after all `lines` were processed. By default, persistence is off. The
-/// data directory is created in `persistence_location`, next to Mosquitto's file.
-pub fn finish(translation: &mut Translation, lines: &[Line]) {
+/// data directory is created in `persistence_location`, next to Mosquitto's file, or else next to the
+/// mosquitto.conf at `path`.
+pub fn finish(translation: &mut Translation, path: &Path, lines: &[Line]) {
     let is_switch =
         |line: &&Line| ["persistence", "retained_persistence"].contains(&line.name.as_str());
     let switch = lines.iter().rfind(is_switch);
     let location = PathBuf::from(translation.get_text("data_dir").unwrap_or_default());
     let file = translation.persistence_file.take();
     let name = file.as_ref().map_or(FILE, |line| &line.argument);
-    let own = directory(&location, name);
-    let earlier = legacy_data_directory(&own);
+    let mut own = directory(&location, name);
+    let mut earlier = legacy_data_directory(&own);
+    if location.as_os_str().is_empty() {
+        own = default_data_dir::locate(&own, path);
+        earlier = default_data_dir::locate(&earlier, path);
+    }
     let is_earlier = !own.exists() && earlier.exists();
     let data_dir = if is_earlier { &earlier } else { &own };
     let text = data_dir.to_string_lossy().into();
@@ -99,7 +103,7 @@ pub fn finish(translation: &mut Translation, lines: &[Line]) {
 
 /// Returns the data directory for the given `persistence_file`.
 fn directory(location: &Path, file: &str) -> PathBuf {
-    let mut name = OsString::from(DATA_DIR);
+    let mut name = OsString::from(default_data_dir::NAME);
     if file != FILE {
         name.push("-");
         name.push(file.replace('/', "-"));
@@ -110,7 +114,7 @@ fn directory(location: &Path, file: &str) -> PathBuf {
 /// Returns the data directory that early builds of Dunlin 0.1 used in the parent directory of
 /// `own`, regardless of `persistence_file`.
 fn legacy_data_directory(own: &Path) -> PathBuf {
-    own.with_file_name(DATA_DIR)
+    own.with_file_name(default_data_dir::NAME)
 }
 
 /// Returns the [data directory of early Dunlin 0.1 builds](legacy_data_directory) if it contains a
@@ -125,15 +129,4 @@ pub fn unused_store(data_dir: &Path, origin: Option<&Origin>) -> Option<PathBuf>
     let mut files = fs::read_dir(&earlier).ok()?.flatten();
     let is_store = files.any(|file| is_segment(file.path()));
     (earlier != data_dir && is_store).then_some(earlier)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::DATA_DIR;
-    use crate::Config;
-
-    #[test]
-    fn the_name_of_the_data_directory_is_the_default() {
-        assert_eq!(Config::default().data_dir.to_str(), Some(DATA_DIR));
-    }
 }

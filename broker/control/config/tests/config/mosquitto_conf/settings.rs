@@ -120,7 +120,7 @@ fn persistence_sets_store_and_data_dir() {
              first start",
         ]
     );
-    // Without `persistence_location`, the data directory is in the working directory. The last `persistence` line takes
+    // Without `persistence_location`, the data directory is next to the file. The last `persistence` line takes
     // precedence.
     let config = load_valid("persistence false\npersistence 1").config;
     assert_eq!(config.store, StoreKind::Disk);

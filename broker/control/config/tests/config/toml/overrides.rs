@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn environment_overrides_file() {
-    let (_directory, mut request) = request("[[listeners]]\naddress = \"[::]:1\"\nmax_qos = 1");
+    let (directory, mut request) = request("[[listeners]]\naddress = \"[::]:1\"\nmax_qos = 1");
     request.variables = variables(&[
         ("PATH", "/bin"),
         ("DUNLIN__LISTENERS__1__ADDRESS", "127.0.0.1:2"),
@@ -24,7 +24,7 @@ fn environment_overrides_file() {
     assert_eq!(config.listeners[1].websocket.paths, ["/a", "/b"]);
     assert_eq!(config.logging.level, LogLevel::Debug);
     assert_eq!(config.workers, WorkerCount::Fixed(3));
-    assert_eq!(config.data_dir, Config::default().data_dir);
+    assert_eq!(config.data_dir, directory.path().join("dunlin-data"));
     assert!(config.sessions.queue_qos0);
     let ten = Auto(Some(ByteSize::mib(10)));
     assert_eq!(config.limits.retained_bytes, Some(ten));
