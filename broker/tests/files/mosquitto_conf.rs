@@ -46,7 +46,7 @@ fn persistence_settings_are_printed() {
     }
     // The printed TOML omits `store = "disk"`, because it is the default.
     assert!(!printed.contains("store ="), "{printed}");
-    let (_directory, path) = file("");
+    let (_directory, path) = file("persistence false");
     let memory = print::to_toml(
         &load_mosquitto_conf(path)
             .expect("valid configuration")

@@ -244,6 +244,7 @@ pub(super) fn parse(
         mut errors,
         mut warnings,
         files,
+        is_mosquitto_conf,
         ..
     } = raw;
     let mut reader = Reader::default();
@@ -251,6 +252,7 @@ pub(super) fn parse(
     let config = Config::read(&root, &mut reader).unwrap_or_default();
     errors.append(&mut reader.errors);
     let mut checker = Checker::new(&reader.origins, file_checks);
+    checker.is_mosquitto_conf = is_mosquitto_conf;
     checks::check(&config, &mut checker);
     errors.append(&mut checker.errors);
     warnings.append(&mut checker.warnings);

@@ -1,7 +1,10 @@
 //! Checks of the settings for the whole process and the cluster.
 
+use std::path::Path;
+
 use crate::broker::{Config, StoreKind};
 use crate::schema::checker::Checker;
+use crate::schema::tree::Origin;
 use crate::sections::cluster::ClusterConfig;
 use crate::sections::logging::LogDestination;
 
@@ -27,13 +30,25 @@ pub fn check(config: &Config, checker: &mut Checker<'_>) {
     {
         checker.report_warning("pid_file", &format!("will not be written: {text}"));
     }
-    if config.store == StoreKind::Disk
-        && let Some(text) = checker.reason_directory_is_unwritable(&config.data_dir)
-    {
-        checker.report_error("data_dir", &text);
+    if config.store == StoreKind::Disk {
+        check_data_dir(&config.data_dir, checker);
     }
 
     check_cluster(&config.cluster, checker);
+}
+
+fn check_data_dir(data_dir: &Path, checker: &mut Checker<'_>) {
+    let Some(mut text) = checker.reason_directory_is_unwritable(data_dir) else {
+        return;
+    };
+    if checker.is_mosquitto_conf {
+        text = format!("cannot store sessions and messages: {text}");
+        if checker.origin("data_dir") == Origin::Default {
+            text += " by adding the line `persistence_location DIRECTORY`";
+        }
+        text += ". To lose them at each restart instead, add the line `persistence false`";
+    }
+    checker.report_error("data_dir", &text);
 }
 
 fn check_cluster(cluster: &ClusterConfig, checker: &mut Checker<'_>) {

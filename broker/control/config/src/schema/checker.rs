@@ -27,6 +27,8 @@ pub enum FileChecks {
 pub struct Checker<'a> {
     origins: &'a BTreeMap<String, Origin>,
     files: FileChecks,
+    /// Whether the configuration file is a mosquitto.conf, so that advice must name directives.
+    pub is_mosquitto_conf: bool,
     /// Configuration errors found so far.
     pub errors: Vec<Diagnostic>,
     /// Warnings for the operator.
@@ -39,6 +41,7 @@ impl<'a> Checker<'a> {
         Checker {
             origins,
             files,
+            is_mosquitto_conf: false,
             errors: Vec::new(),
             warnings: Vec::new(),
         }
@@ -161,7 +164,7 @@ impl<'a> Checker<'a> {
 
     /// Returns the place where the configuration key, or else the innermost table around it, was
     /// written.
-    fn origin(&self, key: &str) -> Origin {
+    pub fn origin(&self, key: &str) -> Origin {
         let mut around = key;
         loop {
             if let Some(origin) = self.origins.get(around) {

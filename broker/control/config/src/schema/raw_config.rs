@@ -18,6 +18,8 @@ pub struct RawConfig {
     pub files: Vec<PathBuf>,
     /// Whether the configuration file defines no listeners.
     pub uses_default_listeners: bool,
+    /// Whether the configuration file is a mosquitto.conf.
+    pub is_mosquitto_conf: bool,
 }
 
 impl Default for RawConfig {
@@ -29,6 +31,7 @@ impl Default for RawConfig {
             warnings: Vec::new(),
             files: Vec::new(),
             uses_default_listeners: true,
+            is_mosquitto_conf: false,
         }
     }
 }

@@ -15,9 +15,10 @@ use dunlin_config::load::load_mosquitto_conf;
 use dunlin_config::mosquitto::directives::{self, Scope, Treatment};
 use dunlin_config::mosquitto::lines::INCLUDED_FILES_MAX;
 use dunlin_config::{
-    AnonymousAccess, Auto, BridgeDirection, BridgeStart, ByteSize, Config, ConfigRequest,
-    ConfigSource, Durability, ListenAddress, ListenerConfig, LoadedConfig, LogDestination,
-    LogLevel, MemoryBudget, MqttVersion, Protocol, ProxyTls, StoreKind, TlsVersion, load, print,
+    AnonymousAccess, Auto, BridgeDirection, BridgeStart, BridgeTopic, ByteSize, Config,
+    ConfigRequest, ConfigSource, Durability, ListenAddress, ListenerConfig, LoadedConfig,
+    LogDestination, LogLevel, MemoryBudget, MqttVersion, Protocol, ProxyTls, StoreKind, TlsVersion,
+    load, print,
 };
 use tempfile::TempDir;
 

@@ -164,21 +164,23 @@ fn parse_topic(line: &Line) -> Result<Vec<(&'static str, Value)>, String> {
     if !["out", "in", "both"].contains(&direction.as_str()) {
         return Err(format!("needs out, in or both, not {direction:?}"));
     }
-    // Mosquitto's default of 0 would lose acknowledged messages while the brokers are disconnected.
-    let qos = word(1).unwrap_or("1");
-    let qos = parse_integer(qos).ok().filter(|qos| (0..=2).contains(qos));
-    let qos = qos.ok_or("needs a QoS from 0 to 2 after the direction")?;
     let prefix = |at| match word(at) {
         None | Some("\"\"") => String::new(),
         Some(prefix) => prefix.to_owned(),
     };
-    Ok(vec![
+    let mut keys = vec![
         ("filter", Value::Text(pattern.into())),
         ("direction", Value::Text(direction)),
-        ("qos", Value::Integer(qos)),
         ("local_prefix", Value::Text(prefix(2))),
         ("remote_prefix", Value::Text(prefix(3))),
-    ])
+    ];
+    // Without a QoS, Dunlin's default applies. Mosquitto's is 0, which loses acknowledged messages.
+    if let Some(qos) = word(1) {
+        let qos = parse_integer(qos).ok().filter(|qos| (0..=2).contains(qos));
+        let qos = qos.ok_or("needs a QoS from 0 to 2 after the direction")?;
+        keys.push(("qos", Value::Integer(qos)));
+    }
+    Ok(keys)
 }
 
 /// Splits the pattern of a bridge topic from the remaining arguments. The pattern is a word, which

@@ -54,9 +54,8 @@ fn translate_persistence_file(translation: &mut Translation, line: &Line) -> Res
     Ok(())
 }
 
-/// Sets `store` and `data_dir` after all `lines` were processed. By default, persistence is off. The
-/// data directory is created in `persistence_location`, next to Mosquitto's file, or else next to the
-/// mosquitto.conf at `path`.
+/// Sets `data_dir` after all `lines` were processed. The data directory is created in `persistence_location`, next to
+/// Mosquitto's file, or else next to the mosquitto.conf at `path`.
 pub fn finish(translation: &mut Translation, path: &Path, lines: &[Line]) {
     let is_switch =
         |line: &&Line| ["persistence", "retained_persistence"].contains(&line.name.as_str());
@@ -74,10 +73,10 @@ pub fn finish(translation: &mut Translation, path: &Path, lines: &[Line]) {
     let data_dir = if is_earlier { &earlier } else { &own };
     let text = data_dir.to_string_lossy().into();
     translation.replace_value("data_dir", Value::Text(text));
+    if translation.get_text("store").as_deref() == Some("memory") {
+        return;
+    }
     match (switch, &file) {
-        _ if translation.get_text("store").as_deref() != Some("disk") => {
-            translation.set_default("store", Value::Text("memory".into()));
-        }
         (_, Some(file)) if is_earlier => {
             let text = format!(
                 "sessions and retained messages are stored in {}, the directory of earlier \

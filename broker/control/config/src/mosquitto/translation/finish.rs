@@ -7,12 +7,11 @@ use crate::schema::diagnostic::Diagnostic;
 use crate::schema::raw_config::RawConfig;
 use crate::schema::tree::{Origin, Value};
 
-/// Mosquitto's defaults that differ from Dunlin's.
+/// Mosquitto's defaults that differ from Dunlin's, except those that lose acknowledged messages.
 const DEFAULTS: &[(&str, Value)] = &[
     ("limits.packet_size", Value::Integer(268_435_460)),
     ("limits.inflight_messages", Value::Integer(20)),
     ("limits.receive_maximum", Value::Integer(20)),
-    ("limits.queued_messages", Value::Integer(1000)),
     ("limits.topic_aliases", Value::Integer(10)),
     // Mosquitto 2.0 sends no topic aliases, so its users may have clients that can't resolve them.
     ("limits.outgoing_topic_aliases", Value::Integer(0)),
@@ -21,18 +20,22 @@ const DEFAULTS: &[(&str, Value)] = &[
     ("limits.topic_length", Value::Integer(65_535)),
 ];
 
-/// Keys that are unlimited by default in Mosquitto.
-const UNLIMITED: &[&str] = &["limits.queued_bytes", "sessions.session_expiry_max"];
-
 /// Returns the converted configuration. If the file defines no listener, the broker accepts only
 /// local clients, on `ports` or else on port 1883.
 pub fn finish(mut translation: Translation, ports: &[u16]) -> RawConfig {
     for (path, value) in DEFAULTS {
         translation.set_default(path, value.clone());
     }
-    for path in UNLIMITED {
-        translation.set_default(path, Value::Text("unlimited".into()));
+    let unlimited = Value::Text("unlimited".into());
+    // Dunlin's default for bytes would drop messages that `max_queued_messages` allows.
+    if translation
+        .root
+        .get_path("limits.queued_messages")
+        .is_some()
+    {
+        translation.set_default("limits.queued_bytes", unlimited.clone());
     }
+    translation.set_default("sessions.session_expiry_max", unlimited);
     let implicit = translation.listeners.is_empty() && !translation.default_listener.is_opened;
     translation.set_default("access.allow_anonymous", Value::Bool(implicit));
     for (index, mut draft) in take_listeners_to_open(&mut translation, ports)
@@ -65,6 +68,7 @@ pub fn finish(mut translation: Translation, ports: &[u16]) -> RawConfig {
         warnings: translation.warnings,
         files: Vec::new(),
         uses_default_listeners: implicit,
+        is_mosquitto_conf: true,
     }
 }
 

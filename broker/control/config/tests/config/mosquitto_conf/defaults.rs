@@ -59,8 +59,6 @@ fn defaults_match_mosquitto() {
         ),
         (20, 20)
     );
-    assert_eq!(config.limits.queued_messages, Some(Auto(Some(1000))));
-    assert_eq!(config.limits.queued_bytes, None);
     assert_eq!(config.limits.topic_aliases, 10);
     assert_eq!(*config.limits.outgoing_topic_aliases, Some(0));
     assert_eq!(config.limits.topic_levels, 201);
@@ -69,7 +67,38 @@ fn defaults_match_mosquitto() {
     assert_eq!(config.logging.level, LogLevel::Info);
 }
 
-/// Lines of Mosquitto's example file and manual page that set default values.
+#[test]
+fn defaults_that_lose_acknowledged_messages_do_not_apply() {
+    let config = load_valid("connection c\naddress far\ntopic a\ntopic b out 0").config;
+    let own = Config::default();
+    assert_eq!(config.store, StoreKind::Disk);
+    assert_eq!(config.limits.queued_messages, own.limits.queued_messages);
+    assert_eq!(config.limits.queued_bytes, own.limits.queued_bytes);
+    let topics = &config.remote_systems.bridges[0].topics;
+    assert_eq!(topics[0].qos, BridgeTopic::default().qos);
+    assert_eq!(topics[1].qos, 0);
+}
+
+#[test]
+fn without_a_place_for_data_the_error_names_the_lines_to_add() {
+    let (directory, path) = file("");
+    fs::write(directory.path().join("dunlin-data"), "").expect("write file");
+    let request = ConfigRequest {
+        source: ConfigSource::Mosquitto(path.clone()),
+        ..ConfigRequest::default()
+    };
+    assert_eq!(
+        strip_directory(load(&request).expect_err("no directory"), directory.path()),
+        "data_dir: cannot store sessions and messages: dunlin-data is not a directory; remove it or use another \
+         path by adding the line `persistence_location DIRECTORY`. To lose them at each restart instead, add the \
+         line `persistence false`"
+    );
+    fs::write(path, "persistence false").expect("write file");
+    let config = load(&request).expect("valid configuration").config;
+    assert_eq!(config.store, StoreKind::Memory);
+}
+
+/// Lines of Mosquitto's example file and manual page that set default values, which Dunlin shares.
 const DEFAULTS: &str = "
     per_listener_settings false
     allow_duplicate_messages true
@@ -90,13 +119,10 @@ const DEFAULTS: &str = "
     max_inflight_messages 20
     max_keepalive 65535
     max_qos 2
-    max_queued_bytes 0
-    max_queued_messages 1000
     max_topic_alias 10
     memory_limit 0
     message_size_limit 0
     packet_buffer_size 4096
-    persistence false
     persistence_file mosquitto.db
     protocol mqtt
     queue_qos0_messages false

@@ -95,11 +95,8 @@ fn simple_directives_set_their_key() {
 #[test]
 fn persistence_sets_store_and_data_dir() {
     let config = load_valid("persistence_location /var/lib/m/").config;
-    assert_eq!(
-        config.store,
-        StoreKind::Memory,
-        "Mosquitto keeps nothing unasked"
-    );
+    assert_eq!(config.store, StoreKind::Disk);
+    assert_eq!(config.data_dir, Path::new("/var/lib/m/dunlin-data"));
     let text = "persistence_location /var/lib/m/\npersistence true\npersistence_file m.db\n\
                 autosave_interval 300\nautosave_on_changes true\n";
     let loaded = load_valid(text);
@@ -160,19 +157,14 @@ fn data_dir_of_earlier_versions_is_used() {
 #[test]
 fn queue_limits_and_session_expiry_are_converted() {
     let queue = |text: &str| {
-        let config = load_valid(text).config;
-        let limits = &config.limits;
-        let messages = limits.queued_messages.map(|it| it.0.expect("not auto"));
-        (
-            messages,
-            limits.queued_bytes.map(|it| it.0.expect("not auto")),
-        )
+        let limits = load_valid(text).config.limits;
+        (limits.queued_messages, limits.queued_bytes)
     };
-    let some = Some(ByteSize(5000));
-    assert_eq!(queue("max_queued_messages 7"), (Some(7), None));
+    let bytes = Some(Auto(Some(ByteSize(5000))));
+    assert_eq!(queue("max_queued_messages 7"), (Some(Auto(Some(7))), None));
     assert_eq!(queue("max_queued_messages 0"), (None, None));
-    assert_eq!(queue("max_queued_bytes 5000"), (Some(1000), some));
-    assert_eq!(queue("max_queued_bytes 0"), (Some(1000), None));
+    assert_eq!(queue("max_queued_bytes 5000"), (Some(Auto(None)), bytes));
+    assert_eq!(queue("max_queued_bytes 0"), (Some(Auto(None)), None));
     assert!(!load_valid("").config.sessions.queue_qos0);
     for (text, seconds) in [
         ("90s", 90),
