@@ -54,7 +54,7 @@ config = as_json(
         "created": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(created)),
         "config": {
             "User": "65532:65532",
-            "Env": ["PATH=/usr/bin"],
+            "Env": ["PATH=/usr/bin", "DUNLIN_HOME=/data"],
             "Entrypoint": ["dunlin"],
             "Cmd": ["serve"],
             "Healthcheck": {

@@ -49,11 +49,28 @@ fn the_default_data_directory_belongs_to_the_configuration_file() {
 
         fs::create_dir(&adjacent).expect("create directory");
         let error = check(&[]).expect_err("two directories");
-        let both = format!("data_dir: both {adjacent} and {in_working_directory} exist");
+        let both = format!("data_dir: both {adjacent} and {in_working_directory} may");
         assert!(error.contains(&both), "{error}");
         expect_store(&["--data-dir", name], name);
 
         fs::remove_dir(&in_working_directory).expect("remove directory");
         expect_store(&[], &adjacent);
     }
+}
+
+#[test]
+fn a_container_keeps_its_data_on_the_volume() {
+    let [settings, volume] = [(); 2].map(|()| tempfile::tempdir().expect("temporary directory"));
+    let file = settings.path().join("dunlin.toml");
+    fs::write(&file, "").expect("write file");
+    let mut check = Command::new(binary());
+    check.args(["check", "--config"]).arg(file);
+    check.env("DUNLIN_HOME", volume.path()).current_dir(&volume);
+    let report = String::from_utf8(check.output().expect("start process").stdout);
+    let report = report.expect("UTF-8 text");
+    let expected = volume.path().join("dunlin-data");
+    assert!(
+        report.contains(&format!("stored in {}.\n", expected.display())),
+        "{report}"
+    );
 }

@@ -229,9 +229,7 @@ fn apply_overrides(RawConfig { root, errors, .. }: &mut RawConfig, request: &Con
         let value = Value::Text("debug".into());
         set(root, "logging.level", value, Origin::Argument("-v"));
     }
-    if let Some(file) = request.source.path() {
-        errors.extend(default_data_dir::apply(root, file).err());
-    }
+    default_data_dir::apply(root, request.source.path(), &request.variables);
 }
 
 pub(super) fn parse(

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use crate::broker::{Config, StoreKind};
+use crate::default_data_dir;
 use crate::schema::checker::Checker;
 use crate::schema::tree::Origin;
 use crate::sections::cluster::ClusterConfig;
@@ -38,6 +39,22 @@ pub fn check(config: &Config, checker: &mut Checker<'_>) {
 }
 
 fn check_data_dir(data_dir: &Path, checker: &mut Checker<'_>) {
+    if checker.checks_files()
+        && checker.origin("data_dir") == Origin::Default
+        && let Some(other) = default_data_dir::rival(data_dir)
+    {
+        let key = if checker.is_mosquitto_conf {
+            "persistence_location"
+        } else {
+            "data_dir"
+        };
+        let text = format!(
+            "both {} and {} may have the data; choose one with `{key}`",
+            data_dir.display(),
+            other.display()
+        );
+        checker.report_error("data_dir", &text);
+    }
     let Some(mut text) = checker.reason_directory_is_unwritable(data_dir) else {
         return;
     };

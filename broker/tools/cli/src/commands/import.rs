@@ -15,6 +15,7 @@ use dunlin_config::mosquitto::stored_state::{BridgeSession, StoredState};
 use dunlin_config::mosquitto::{database, dynamic_security, lines};
 use dunlin_config::print::to_toml_with_addresses;
 use dunlin_config::schema::text_file::describe_read_error;
+use dunlin_config::schema::tree::Origin;
 use dunlin_process::logging::log_warnings_to_stderr;
 use dunlin_text::printable::printable;
 
@@ -124,7 +125,12 @@ fn warn(text: &str) {
 
 /// Converts a mosquitto.conf to TOML. Warns about settings that need to be reviewed.
 fn import_configuration(file: PathBuf) -> Result<String> {
-    let loaded = load::load_mosquitto_conf(file)?;
+    let mut loaded = load::load_mosquitto_conf(file)?;
+    // The default belongs next to the new file, not the old one.
+    if loaded.origins.get("data_dir") == Some(&Origin::Default) {
+        let name = loaded.config.data_dir.file_name().unwrap_or_default();
+        loaded.config.data_dir = name.into();
+    }
     for warning in &loaded.warnings {
         warn(&warning.to_string());
     }
