@@ -26,8 +26,12 @@
 {{- if not (include "dunlin.is-0.1" .) }}{{ .Values.secrets.metrics | default $made }}{{ end }}
 {{- end }}
 
-{{- /* Returns the password file with access.users. */}}
+{{- /* Returns the password file with access.users. A new hash would disconnect the user's clients, so an unchanged
+       password keeps its line. Helm can't verify a hash, and recognizes the line by "dunlin.user-checksum". */}}
 {{- define "dunlin.users" -}}
+{{- $existing := lookup "v1" "Secret" .Release.Namespace (printf "%s-users" (include "dunlin.name" .)) }}
+{{- $lines := dig "data" "users" "" $existing | b64dec | splitList "\n" }}
+{{- $checksums := dig "data" "checksums" "" $existing | b64dec }}
 {{- with include "dunlin.first-user" . }}
 {{ . }}
 {{- end }}
@@ -35,6 +39,17 @@
 {{- if and (gt (len $password) 72) (not (hasPrefix "$" $password)) }}
 {{- fail (printf "access.users.%s: Helm can only hash passwords of up to 72 bytes, but this one has %d; use a hash from `dunlin passwd`" $user (len $password)) }}
 {{- end }}
-{{ ternary (printf "%s:%s" $user $password) (htpasswd $user $password) (hasPrefix "$" $password) }}
+{{- $kept := "" }}
+{{- range $line := $lines }}
+{{- if and (hasPrefix (printf "%s:" $user) $line) (contains (include "dunlin.user-checksum" (list $line $password)) $checksums) }}
+{{- $kept = $line }}
 {{- end }}
+{{- end }}
+{{ $kept | default (ternary (printf "%s:%s" $user $password) (htpasswd $user $password) (hasPrefix "$" $password)) }}
+{{- end }}
+{{- end }}
+
+{{- /* Returns the checksum of a list with a line of the password file and the password from which it was made. */}}
+{{- define "dunlin.user-checksum" -}}
+{{- join ":" . | sha256sum }}
 {{- end }}

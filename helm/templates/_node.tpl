@@ -93,7 +93,7 @@ spec:
       projected:
         sources:
           - secret: { name: {{ $name }}-first-user, optional: true, items: [{ key: users, path: users }] }
-          - secret: { name: {{ $name }}-users, optional: true }
+          - secret: { name: {{ $name }}-users, optional: true, items: [{ key: users, path: users }] }
       {{- end }}
     {{- with include "dunlin.other-volumes" . | trim }}
     {{- . | nindent 4 }}

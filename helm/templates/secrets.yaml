@@ -51,7 +51,16 @@ metadata:
   name: {{ $name }}-users
   labels:
     {{- include "dunlin.labels" . | nindent 4 }}
+{{- $users := include "dunlin.users" . | trim }}
+{{- $checksums := list }}
+{{- range $line := splitList "\n" $users }}
+{{- with get $.Values.access.users (splitList ":" $line | first) }}
+{{- $checksums = append $checksums (include "dunlin.user-checksum" (list $line .)) }}
+{{- end }}
+{{- end }}
 stringData:
   users: |
-    {{- include "dunlin.users" . | trim | nindent 4 }}
+    {{- $users | nindent 4 }}
+  # The pods don't mount this key, because it is easier to crack than the hashes.
+  checksums: {{ join " " $checksums | quote }}
 {{- end }}

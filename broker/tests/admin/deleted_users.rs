@@ -127,6 +127,39 @@ fn users_that_were_deleted_or_replaced_while_the_broker_was_stopped_leave_nothin
 }
 
 #[test]
+fn a_new_password_ends_connections_and_wills_but_keeps_sessions() {
+    let daemon = start(&["ada", "carl"], None);
+    succeed(&daemon, "POST", "users", &user("bob"));
+    let [mut ada, mut bob, mut carl] = ["ada", "bob", "carl"].map(|name| {
+        let (mut client, _) = resume_with_will(&daemon, name, 0);
+        client.subscribe(name, Qos::AtLeastOnce);
+        client
+    });
+    let saved = std::fs::read_to_string(daemon.file("users")).expect("a file");
+    let unchanged = saved.lines().last().expect("the line of carl");
+    // To the broker, a new salt is a new password.
+    daemon.write("users", &format!("{unchanged}\n{}", lines(&["ada"])));
+    reload(&daemon);
+    ada.expect_end(ReasonCode::NotAuthorized);
+    bob.ping();
+    let password = json!({ "password": password_of("bob") });
+    succeed(&daemon, "POST", "users/bob", &password);
+    bob.expect_end(ReasonCode::NotAuthorized);
+    carl.ping();
+    daemon.expect_metric("connections_closed_total", 2);
+    for name in ["ada", "bob"] {
+        let message = json!({ "topic": name, "payload": "kept", "qos": 1 });
+        succeed(&daemon, "POST", "publish", &message);
+    }
+    assert_eq!(daemon.metric("wills_published_total"), 0);
+    for name in ["ada", "bob"] {
+        let (mut client, is_present) = resume_with_will(&daemon, name, 600);
+        assert!(is_present, "{name}");
+        client.expect_message(name, b"kept");
+    }
+}
+
+#[test]
 fn an_emptied_password_file_ends_connections_but_keeps_sessions() {
     let mut daemon = start(&["ada"], None);
     let saved = std::fs::read_to_string(daemon.file("users")).expect("a file");

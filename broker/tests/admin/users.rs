@@ -81,7 +81,7 @@ fn users_are_stored_and_audited_without_their_passwords() {
     let mut ada = log_in(&daemon, "ada/1");
     let new = json!({ "password": "secret-two" });
     succeed(&daemon, "POST", "users/ada%2F1", &new);
-    ada.ping();
+    ada.expect_end(ReasonCode::NotAuthorized);
     expect_refusal(&daemon, "ada/1");
     for change in ["create user", "set password"] {
         let line = daemon.expect_log(change);

@@ -66,6 +66,20 @@ fn users_and_rules_of_one_node_apply_on_all_nodes() {
 }
 
 #[test]
+fn a_new_password_ends_connections_on_all_nodes() {
+    let nodes = three_nodes_with(NAMES);
+    change(&nodes, 0, "POST", "users", &user("ada"));
+    let password = json!({ "password": password_of("ada") });
+    // The session begins on the first node, so the others relay the client until it has moved.
+    for (at, node) in nodes.iter().enumerate() {
+        let (mut ada, is_present) = resume_with_will(node, "ada", 600);
+        assert_eq!(is_present, at > 0);
+        change(&nodes, 0, "POST", "users/ada", &password);
+        ada.expect_end(ReasonCode::NotAuthorized);
+    }
+}
+
+#[test]
 fn a_node_that_was_down_passes_on_neither_sessions_nor_wills_of_deleted_users() {
     let mut nodes = three_nodes_with(&format!("{NAMES}cluster.copies = 1\n"));
     for name in ["ada", "bob", "carl", "dora"] {

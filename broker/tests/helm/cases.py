@@ -286,6 +286,9 @@ def first_user():
         assert names == ["dunlin", "ada"]
         cluster.apply(added, "dunlin", NAMESPACE)
         assert users(ada | eve)[1] == ["dunlin", "ada", "eve"]
+        line_of_ada = lambda objects: passwords(objects, "dunlin-users")[1]
+        assert line_of_ada(users(ada | eve)[0]) == line_of_ada(added), "a new hash would disconnect ada"
+        assert line_of_ada(users({"access.users.ada": "other"})[0]) != line_of_ada(added)
         # Enlarging the disks deletes the StatefulSet before the upgrade.
         del cluster.objects[f"apis/apps/v1/namespaces/{NAMESPACE}/statefulsets/dunlin"]
         assert users(ada)[1] == ["dunlin", "ada"]

@@ -104,13 +104,13 @@ fn a_changed_password_file_is_reloaded() {
         directory,
         &format!("access.password_file = \"{{dir}}/users\"\n{LISTENER}"),
     );
-    let mut stays = daemon.client_with(&connect("stays", "ann", "first"));
+    let mut old = daemon.client_with(&connect("old", "ann", "first"));
     passwords(&daemon, "ann", "second");
     daemon.expect_log("configuration reloaded");
     let (_, reason) = daemon.ask(&connect("new", "ann", "first"));
     assert_eq!(reason, ReasonCode::BadUserNameOrPassword);
     daemon.client_with(&connect("new", "ann", "second"));
-    stays.ping();
+    old.expect_end(ReasonCode::NotAuthorized);
 }
 
 #[test]

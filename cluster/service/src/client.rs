@@ -118,6 +118,7 @@ impl RelayedClient {
             rules: self.rules.as_deref().map(parse_rules).transpose()?,
             data: self.data.map(Into::into),
             login: Login::decode(self.login),
+            password_version: None,
         };
         let details = self.details.map(|details| CertificateDetails {
             dns: details.dns,

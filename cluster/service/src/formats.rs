@@ -286,6 +286,7 @@ fn client_with_everything() -> PreAuthenticated {
             rules: Some(GrantedRules::new(rules).expect("filters")),
             data: Some(vec![1, 2].into()),
             login: Login::Certificate,
+            password_version: None,
         },
         address: Some("192.0.2.7:1024".parse().expect("an address")),
         listener: "#0".into(),

@@ -28,7 +28,7 @@ pub const CREATE_USER: Operation<NewUser, UserCreated> =
 
 pub const SET_PASSWORD: Operation<NewPassword, AccessChanged> = Operation::post(
     "users/{name}",
-    "Change the password of a managed user, whose clients stay connected",
+    "Change the password of a managed user, and disconnect the clients that have used the old one",
 )
 .role(Role::Admin)
 .open_to_tenants()

@@ -4,7 +4,7 @@ use std::{any::Any, borrow::Cow, future::Future, pin::Pin, time::Duration};
 
 use bytes::Bytes;
 
-use crate::{ConnectRequest, GrantedRules, Login};
+use crate::{ConnectRequest, GrantedRules, Login, PasswordVersion};
 
 /// Future returned by an [`Authenticator`].
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -111,6 +111,8 @@ pub struct Grant {
     /// How the client was authenticated, for example by password file or certificate. The
     /// [`AccessPolicy`](crate::AccessPolicy) sets this if the authenticator doesn't.
     pub login: Login,
+    /// Version of the password, if the password file or the managed users have accepted the client.
+    pub password_version: Option<PasswordVersion>,
 }
 
 impl Grant {

@@ -75,7 +75,7 @@ pub use encoding::DecodedText;
 pub use file::FileError;
 pub use filter::{DerivedMessage, FilterOutcome, PublishFilter, PublishedMessage, Replacement};
 pub use invisible::{describe_invisible, find_invisible, is_invisible};
-pub use login::{Login, LoginStatus, UserGeneration};
+pub use login::{Login, LoginStatus, PasswordVersion, UserGeneration};
 pub use managed::ManagedAccess;
 pub use password::{
     EmqxScheme, GeneratedPassword, HashError, HashFunction, HashingBacklog, HashingPool,

@@ -1,5 +1,10 @@
 //! How a client has logged in, which decides whether later changes of users concern it.
 
+use std::hash::{BuildHasher, Hash};
+use std::num::NonZeroU32;
+
+use foldhash::quality::FixedState;
+
 /// How a client was authenticated. Stored with the client's session, so that the session can be ended when its user is
 /// deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,6 +30,11 @@ pub enum Login {
 /// Number that distinguishes a user from deleted users of the same name. Later users have greater numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UserGeneration(u32);
+
+/// Checksum of a user's password hash, by which a connection notices a new password. It is neither stored nor sent to
+/// other nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PasswordVersion(pub NonZeroU32);
 
 /// Validity of an earlier login under the current users, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,6 +66,13 @@ impl UserGeneration {
 
     pub(crate) fn get(self) -> u32 {
         self.0
+    }
+}
+
+impl PasswordVersion {
+    pub(crate) fn of(password_hash: impl Hash) -> Self {
+        let checksum = FixedState::default().hash_one(password_hash) as u32;
+        Self(NonZeroU32::new(checksum).unwrap_or(NonZeroU32::MIN))
     }
 }
 

@@ -64,12 +64,18 @@ pub enum Kind {
     Unknown,
 }
 
+/// Maximum number of users with a new password that [`Kinds`] lists. A larger change counts as one of all users.
+const MAX_NEW_PASSWORDS: usize = 10_000;
+
 /// Kinds of the records in which two catalogs differ.
 #[derive(Clone, Debug, Default)]
 pub struct Kinds {
     kinds: BTreeSet<Kind>,
-    /// Whether both catalogs require logins, and the newer one has each user of the older one, with its generation.
+    /// Whether both catalogs require logins, the newer one has each user of the older one, with its generation, and
+    /// `new_passwords` is complete.
     keeps_users: bool,
+    /// Up to [`MAX_NEW_PASSWORDS`] users whose password hash differs.
+    new_passwords: BTreeSet<String>,
 }
 
 impl Kind {
@@ -110,6 +116,12 @@ impl Kinds {
         let is_harmless =
             |kind: &Kind| matches!(kind, Kind::Head | Kind::User) || kind.is_ban_or_sign_in();
         self.keeps_users && self.contains(Kind::User) && self.kinds.iter().all(is_harmless)
+    }
+
+    /// Returns the existing users that have got another password. Complete if the change
+    /// [only adds users](Self::only_adds_users).
+    pub fn new_passwords(&self) -> &BTreeSet<String> {
+        &self.new_passwords
     }
 }
 
@@ -158,6 +170,7 @@ impl Catalog {
             kinds.insert(Kind::User);
             keeps_users = false;
         }
+        let mut new_passwords = BTreeSet::new();
         let existed = |name: &str| older.entries.get(&format!("{USER}{name}")).is_some();
         for (key, value) in self.entries.changes_since(&older.entries) {
             kinds.insert(Kind::of(key));
@@ -165,8 +178,19 @@ impl Catalog {
             if keeps_users && (is_deleted || key.strip_prefix(GENERATION).is_some_and(existed)) {
                 keeps_users = false;
             }
+            if keeps_users
+                && let Some(name) = key.strip_prefix(USER)
+                && existed(name)
+            {
+                new_passwords.insert(name.to_owned());
+                keeps_users = new_passwords.len() < MAX_NEW_PASSWORDS;
+            }
         }
-        Kinds { kinds, keeps_users }
+        Kinds {
+            kinds,
+            keeps_users,
+            new_passwords,
+        }
     }
 
     pub(crate) fn read<T: DeserializeOwned>(&self, key: &str) -> Option<T> {

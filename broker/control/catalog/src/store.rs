@@ -3,9 +3,10 @@
 //! On a single broker, a change takes effect after it is in the local log. In a cluster, it takes effect after it is in the
 //! metadata log, and each node then adds it to its local log, from which it starts.
 //!
-//! Further users and new passwords visit no session, unless a listener with managed users also has an authentication
-//! plugin, which may have admitted the same name, or an old session doesn't record its login. The first user, a changed
-//! record of tenants, and all other changes except bans and sign-ins visit all sessions, in the background.
+//! Further users visit no session, unless a listener with managed users also has an authentication plugin, which may have
+//! admitted the same name, or an old session doesn't record its login. New passwords look for the sessions of their users.
+//! The first user, a changed record of tenants, and all other changes except bans and sign-ins check all sessions, in the
+//! background.
 
 use std::cell::{Cell, RefCell};
 use std::io;

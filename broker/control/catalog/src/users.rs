@@ -116,6 +116,9 @@ mod tests {
         let only_adds = |next: &Catalog| next.kinds_changed_since(&base).only_adds_users();
         assert!(only_adds(&with_user(&base, "bob", "HASH")));
         assert!(only_adds(&with_user(&base, "ada", "OTHER")));
+        let both = with_user(&with_user(&base, "bob", "HASH"), "ada", "OTHER");
+        let changed = both.kinds_changed_since(&base);
+        assert_eq!(*changed.new_passwords(), BTreeSet::from(["ada".to_owned()]));
         for key in ["rule/1", "tenant/acme", "tenant-user/bob", "later/kind"] {
             let mut next = with_user(&base, "bob", "HASH");
             next.entries.set(key, "x");

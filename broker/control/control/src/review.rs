@@ -10,6 +10,7 @@
 mod tests;
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -109,12 +110,17 @@ impl SessionReview {
         shared.progress.send_modify(|it| it.requested += 1);
     }
 
-    /// Applies `terms` that [only add users](dunlin_catalog::Kinds::only_adds_users) to the previous ones. Visits the
-    /// sessions only if a new user can displace one.
-    pub fn apply_added_users(&self, terms: SessionTerms) {
+    /// Applies `terms` that [only add users](dunlin_catalog::Kinds::only_adds_users) to the previous ones. Checks only
+    /// the sessions of the users in `new_passwords`, unless a new user can displace a session.
+    pub fn apply_added_users(&self, mut terms: SessionTerms, new_passwords: &BTreeSet<String>) {
         let mut policies = terms.policies.iter();
         let has_plugin = policies.any(|(_, policy)| policy.may_lose_logins_to_new_users());
         if has_plugin || self.0.has_unknown_logins.load(Ordering::Relaxed) {
+            self.apply_to_all_sessions(terms);
+            return;
+        }
+        terms.only_users = Some(new_passwords.clone());
+        if !new_passwords.is_empty() {
             self.apply_to_all_sessions(terms);
             return;
         }

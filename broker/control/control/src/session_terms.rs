@@ -1,8 +1,9 @@
 //! Effects of changed users and access rules on an existing session.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use dunlin_auth::{AccessPolicy, Login, LoginStatus};
+use dunlin_auth::{AccessPolicy, Login, LoginStatus, PasswordVersion};
 use dunlin_codec::ReasonCode;
 use dunlin_connection::{
     ListenerContext, apply_read_permissions, certificate_serial, is_reserved_client_id,
@@ -11,6 +12,9 @@ use dunlin_connection::{
 use dunlin_net::RevocationLists;
 use dunlin_queues::Address;
 use dunlin_router::{ClientInfo, Revocation, Router, Session};
+
+/// Maximum number of names that merged changes collect in [`SessionTerms::only_users`]. With more, all sessions are checked.
+const MAX_LISTED_USERS: usize = 10_000;
 
 /// Users and access rules to apply to each session. Applying them twice has no further effect.
 #[derive(Clone, Default)]
@@ -24,6 +28,8 @@ pub struct SessionTerms {
     /// Revocation lists for client certificates, each with the name of its listener. Empty if this change doesn't
     /// affect them.
     pub revocation_lists: Vec<(Arc<str>, Arc<RevocationLists>)>,
+    /// Users whose sessions this change affects. `None` if it may affect any session.
+    pub only_users: Option<BTreeSet<String>>,
 }
 
 impl SessionTerms {
@@ -36,6 +42,13 @@ impl SessionTerms {
     pub fn replace_with_newer(&mut self, newer: SessionTerms) {
         self.listeners = newer.listeners.or(self.listeners.take());
         self.policies = newer.policies;
+        self.only_users = match (self.only_users.take(), newer.only_users) {
+            (Some(mut users), Some(more)) if users.len() + more.len() <= MAX_LISTED_USERS => {
+                users.extend(more);
+                Some(users)
+            }
+            _ => None,
+        };
         if !newer.revocation_lists.is_empty() {
             self.revocation_lists = newer.revocation_lists;
         }
@@ -45,6 +58,9 @@ impl SessionTerms {
     /// disconnects the client without publishing its will. If its user was deleted or its certificate revoked, also
     /// ends the session.
     pub fn enforce_on_session(&self, router: &Router, session: &Arc<Session>) {
+        if !self.may_affect(session) {
+            return;
+        }
         if let Some(listeners) = &self.listeners {
             apply_read_permissions(router, session, listeners);
             // Wake an idle consumer of a queue, because the new rules may allow it to take messages that are already
@@ -82,6 +98,14 @@ impl SessionTerms {
         self.login_status(client_id, &mut client, is_connected) == Some(LoginStatus::Deleted)
     }
 
+    fn may_affect(&self, session: &Session) -> bool {
+        let Some(users) = &self.only_users else {
+            return true;
+        };
+        let user = session.client_info().user;
+        user.is_some_and(|user| users.contains(&*user))
+    }
+
     /// Calls [`revoke_certificate`] if the lists of the client's listener revoke its certificate.
     fn enforce_revocation_lists(&self, router: &Router, session: &Arc<Session>) {
         if self.revocation_lists.is_empty() {
@@ -114,6 +138,7 @@ impl SessionTerms {
     ) -> Option<LoginStatus> {
         let (used, user) = (client.listener.as_ref()?, client.user.as_deref());
         let (all, login) = (self.policies.iter(), Login::decode(client.login));
+        let password = client.password_version.map(PasswordVersion);
         let best = |is_responsible: &dyn Fn(&Arc<str>, &AccessPolicy) -> bool| {
             let policies = all.clone().filter(|(name, it)| is_responsible(name, it));
             let judged = policies.map(|(_, policy)| {
@@ -122,7 +147,9 @@ impl SessionTerms {
                     known => known,
                 };
                 let mut status = policy.login_status(login, user, client.is_local);
-                if !policy.tenancy().still_admits(client_id, login, user) {
+                if !policy.tenancy().still_admits(client_id, login, user)
+                    || policy.has_changed_password(user, password)
+                {
                     status = status.max(LoginStatus::Refused);
                 }
                 (status, login)
@@ -141,6 +168,10 @@ impl SessionTerms {
         }
         let (status, login) = found?;
         client.login = login.encode();
+        if status != LoginStatus::Valid {
+            // Otherwise, a later pass could disconnect a client that is just resuming the session with the new password.
+            client.password_version = None;
+        }
         Some(status)
     }
 }

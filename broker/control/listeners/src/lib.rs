@@ -176,7 +176,8 @@ impl Listeners {
             ..SessionTerms::default()
         };
         if changed.only_adds_users() {
-            self.review.apply_added_users(terms);
+            self.review
+                .apply_added_users(terms, changed.new_passwords());
         } else {
             self.review.apply_to_all_sessions(terms);
         }

@@ -81,7 +81,8 @@ impl Access {
             if let Some(access) = update.access.filter(|_| !is_ignored) {
                 self.policies.borrow_mut().replace(access);
                 if update.changed.only_adds_users() {
-                    self.review.apply_added_users(self.terms());
+                    self.review
+                        .apply_added_users(self.terms(), update.changed.new_passwords());
                 } else {
                     self.review.apply_to_all_sessions(self.terms());
                 }

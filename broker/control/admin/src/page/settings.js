@@ -38,7 +38,7 @@ export async function settings(signal) {
   }
   const reload = () => confirmAction(nodes.length > 1 ? "Reload on all nodes?" : "Reload?", [
     ...waiting.map(({ key, next, when }) => `${key} becomes ${format(next)} ${when}.`),
-    "Clients stay connected, except those whose user was deleted.",
+    "Clients stay connected, except those whose user was deleted or has a new password.",
   ], "Reload", async () => {
     // If the reload fails on some nodes, the error has the result of each node.
     const result = await post("reload").catch((error) => {

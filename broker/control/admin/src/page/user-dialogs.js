@@ -63,7 +63,7 @@ export const changePassword = (editor, name) => open(editor, {
   title: `Change the password of ${name}`, verb: "Change", done: "Password changed.",
   // Password managers expect a user name next to a password.
   fields: [h("input", { autocomplete: "username", value: name, hidden: true }), passwordField("New password")],
-  effects: () => ["Connected clients stay connected, and need the new password when they reconnect."],
+  effects: () => ["Connected clients of this user are disconnected. They keep their sessions, and need the new password."],
   send: ({ password }, parameters) => post(`users/${encodeURIComponent(name)}${parameters}`, { password }),
 });
 

@@ -4,10 +4,10 @@ use dunlin_topic::tenant;
 
 use super::{AccessPolicy, AllowAnonymous};
 use crate::password::{ManagedUsers, Passwords};
-use crate::{Login, LoginStatus, PasswordFile, UserGeneration};
+use crate::{Login, LoginStatus, PasswordFile, PasswordVersion, UserGeneration};
 
 impl AccessPolicy {
-    /// Returns whether an earlier login is still valid. Changing the password doesn't invalidate a login.
+    /// Returns whether an earlier login is still valid, apart from a [changed password](Self::has_changed_password).
     ///
     /// The status is `Deleted` only if the user was deleted from the source that accepted the login: the password file
     /// or the managed users. If the policy no longer has that source, only the user name is checked, so that sessions
@@ -34,6 +34,25 @@ impl AccessPolicy {
         } else {
             LoginStatus::Refused
         }
+    }
+
+    /// Returns whether `user` now has another password than the one with which a client has logged in. A user without a
+    /// password is left to [`login_status`](Self::login_status).
+    pub fn has_changed_password(&self, user: Option<&str>, used: Option<PasswordVersion>) -> bool {
+        let (Some(user), Some(used)) = (user, used) else {
+            return false;
+        };
+        let current = self.password_version(user);
+        current.is_some_and(|current| current != used)
+    }
+
+    /// Returns the version of the password that `user` needs, or `None` if the user is neither in the password file nor
+    /// managed.
+    pub fn password_version(&self, user: &str) -> Option<PasswordVersion> {
+        let in_file = self
+            .file_users()
+            .and_then(|users| users.password_version(user));
+        in_file.or_else(|| self.managed_users()?.password_version(user))
     }
 
     /// Returns whether a further managed user can end a login other than [`Login::Unknown`]. That needs a plugin, which

@@ -151,29 +151,6 @@ impl AccessPolicy {
             && self.sources.managed_users_end_anonymous
             && self.anonymous != AllowAnonymous::No
     }
-
-    /// Returns whether the password of `user` is looked up among the managed users: the policy uses them, and the
-    /// password file doesn't contain the name.
-    fn checks_managed_password(&self, user: &str) -> bool {
-        let file = self.password_file();
-        self.uses_managed_users()
-            && !file.is_some_and(|(_, users)| users.file().contains_user(user))
-    }
-
-    /// Returns whether a managed user was created or deleted, or got another password, since the policy `earlier`. A
-    /// login that `earlier` has accepted is then no longer valid.
-    pub fn has_changed_password(&self, earlier: &AccessPolicy, user: &str) -> bool {
-        let [now, before] = [self, earlier].map(|policy| {
-            policy
-                .sources
-                .managed_users
-                .as_ref()?
-                .file()
-                .list
-                .hash_of(user)
-        });
-        self.checks_managed_password(user) && now != before
-    }
 }
 
 #[cfg(test)]
@@ -299,26 +276,5 @@ mod tests {
             (4, rule(RuleClients::All, RuleAccess::Write, "x/%u/id-%c")),
         ];
         assert_eq!(rules, expected);
-    }
-
-    #[test]
-    fn only_changes_of_its_own_user_invalidate_a_login() {
-        let hash = |salt: &str| format!("$6${salt}${}==", "A".repeat(86));
-        let (first, second) = (hash("AAAAAAAAAAAAAAAA"), hash("BAAAAAAAAAAAAAAA"));
-        let policy = |users: &[(&str, &str)]| {
-            let users = users
-                .iter()
-                .map(|(name, hash)| ((*name).into(), (*hash).into(), 0));
-            let managed = ManagedAccess::new(Arc::default()).expect("randomness");
-            let configured = AccessPolicy::allow_all().with_managed_users_enabled(false);
-            configured.with_managed(&managed.with_users(Arc::new(Vec::from_iter(users))))
-        };
-        let earlier = policy(&[("ada", &first)]);
-        assert!(
-            !policy(&[("ada", &first), ("bob", &second)]).has_changed_password(&earlier, "ada")
-        );
-        assert!(policy(&[("ada", &second)]).has_changed_password(&earlier, "ada"));
-        assert!(policy(&[]).has_changed_password(&earlier, "ada"));
-        assert!(earlier.has_changed_password(&policy(&[]), "ada"));
     }
 }

@@ -89,6 +89,7 @@ impl<P: Passwords> PasswordAuthenticator<P> {
         match self.verify(username, password, network).await {
             Ok(true) => AuthenticatorOutcome::Granted(Grant {
                 login: login.unwrap_or_default(),
+                password_version: self.file.password_version(username),
                 ..Grant::for_user(Some(username.clone()))
             }),
             Ok(false) => refused,

@@ -10,7 +10,7 @@ use super::deletions;
 use super::hash::{HashError, PasswordHash};
 use super::users::{Candidate, Passwords};
 use crate::{
-    FileError, Login, LoginStatus, UserGeneration,
+    FileError, Login, LoginStatus, PasswordVersion, UserGeneration,
     background_drop::drop_in_background,
     file::{meaningful_lines, quote, read_text},
 };
@@ -236,6 +236,10 @@ impl Passwords for PasswordFile {
     fn login_of(&self, user: &str) -> Option<Login> {
         let login = || Login::PasswordFile(self.deletion_generation_or_default(user));
         self.contains_user(user).then(login)
+    }
+
+    fn password_version(&self, user: &str) -> Option<PasswordVersion> {
+        Some(PasswordVersion::of(self.hash_of(user)?.identity()))
     }
 
     fn candidate(&self, user: &str) -> Candidate<'_> {

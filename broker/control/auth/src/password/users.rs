@@ -7,12 +7,15 @@ use std::sync::Arc;
 use foldhash::quality::RandomState;
 
 use super::hash::{HashError, PasswordHash};
-use crate::{Login, LoginStatus, UserGeneration};
+use crate::{Login, LoginStatus, PasswordVersion, UserGeneration};
 
 /// Users with password hashes.
 pub trait Passwords: Send + Sync + 'static {
     /// Returns the login that a user gets with the right password, or `None` if there is no such user.
     fn login_of(&self, user: &str) -> Option<Login>;
+
+    /// Returns the version of a user's password, or `None` if there is no such user.
+    fn password_version(&self, user: &str) -> Option<PasswordVersion>;
 
     /// Returns the hash of `user`. For an unknown name, returns the hash of another user, always the same one for this
     /// name, or a dummy hash if there are no users. The response time then doesn't reveal which users exist, even if
@@ -74,6 +77,10 @@ impl Passwords for ManagedUsers {
     fn login_of(&self, user: &str) -> Option<Login> {
         self.list.hash_of(user)?;
         Some(Login::Managed(self.list.generation_of(user)))
+    }
+
+    fn password_version(&self, user: &str) -> Option<PasswordVersion> {
+        self.list.hash_of(user).map(PasswordVersion::of)
     }
 
     fn candidate(&self, user: &str) -> Candidate<'_> {

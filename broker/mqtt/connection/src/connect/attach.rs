@@ -5,7 +5,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 
-use dunlin_auth::{Login, LoginStatus, Principal};
+use dunlin_auth::{Grant, Login, LoginStatus, Principal};
 use dunlin_codec::ReasonCode;
 use dunlin_metrics::{Counter, Incident};
 use dunlin_router::{
@@ -77,9 +77,9 @@ impl ConnectingClient {
                 return None;
             }
         };
-        self.record_client(&mut attached, negotiated, principal, grant.login);
+        self.record_client(&mut attached, negotiated, principal, grant);
         let session = &attached.session;
-        self.close_if_no_longer_admitted(session, negotiated, principal, grant.login);
+        self.close_if_no_longer_admitted(session, negotiated, principal, grant);
         let may_acknowledge = self
             .report_presence(
                 limits,
@@ -167,9 +167,9 @@ impl ConnectingClient {
         attached: &mut Attached,
         negotiated: &Negotiated,
         principal: &Principal,
-        login: Login,
+        grant: &Grant,
     ) {
-        let client_info = self.client_info(negotiated, principal, login);
+        let client_info = self.client_info(negotiated, principal, grant);
         record_identity(
             &self.worker.router,
             attached,
@@ -187,7 +187,7 @@ impl ConnectingClient {
         session: &Arc<Session>,
         negotiated: &Negotiated,
         principal: &Principal,
-        login: Login,
+        grant: &Grant,
     ) {
         let router = &self.worker.router;
         // A shutdown tells only established connections to close, so a new connection must check for a shutdown itself.
@@ -216,10 +216,11 @@ impl ConnectingClient {
         // A configuration reload may have revoked the user's access during authentication. A relayed client was
         // authenticated by another node, which may have had an older configuration.
         let access = self.listener.access.load();
-        if access.login_status(login, user, self.peer.is_loopback) != LoginStatus::Valid
+        if access.login_status(grant.login, user, self.peer.is_loopback) != LoginStatus::Valid
+            || access.has_changed_password(user, grant.password_version)
             || !access
                 .tenancy()
-                .still_admits(principal.client_id(), login, user)
+                .still_admits(principal.client_id(), grant.login, user)
         {
             let message = "the user has lost access";
             dunlin_router::revoke(router, session, ReasonCode::NotAuthorized, message);
@@ -295,7 +296,7 @@ impl ConnectingClient {
         &self,
         negotiated: &Negotiated,
         principal: &Principal,
-        login: Login,
+        grant: &Grant,
     ) -> ClientInfo {
         let address = self.peer.address;
         ClientInfo {
@@ -306,7 +307,8 @@ impl ConnectingClient {
             is_relayed: self.is_relayed,
             is_local: self.peer.is_loopback,
             address: address.map(|address| (address.ip(), address.port())),
-            login: login.encode(),
+            login: grant.login.encode(),
+            password_version: grant.password_version.map(|version| version.0),
             certificate_serial: self.certificate_serial.clone().map(|serial| serial as _),
             revocation: None,
         }

@@ -238,6 +238,14 @@ impl ConnectingClient {
             let mut grant = relayed.grant;
             grant.login =
                 access.localize_login_from_other_node(grant.login, grant.username.as_deref());
+            // The relaying node may have checked another version, so it watches for a new password too.
+            if let (
+                dunlin_auth::Login::PasswordFile(_) | dunlin_auth::Login::Managed(_),
+                Some(user),
+            ) = (grant.login, &grant.username)
+            {
+                grant.password_version = access.password_version(user);
+            }
             request.peer.certificate = relayed.certificate;
             return Ok(grant);
         }
@@ -350,7 +358,7 @@ impl ConnectingClient {
         !Arc::ptr_eq(&current, earlier)
             && (current.login_status(grant.login, user, self.peer.is_loopback)
                 != LoginStatus::Valid
-                || user.is_some_and(|user| current.has_changed_password(earlier, user)))
+                || current.has_changed_password(user, grant.password_version))
     }
 
     /// Refuses a client that has not answered a challenge in time.

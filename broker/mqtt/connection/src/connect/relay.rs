@@ -5,8 +5,8 @@
 //! ```
 
 mod boundaries;
+mod checked_stream;
 mod forwarding;
-mod migration;
 mod revocation;
 
 use std::future::pending;
@@ -29,16 +29,16 @@ use crate::session_locator::{
     SessionRequest,
 };
 use crate::worker::Worker;
+use checked_stream::{CheckedStream, RelayedClient};
 pub use forwarding::Continuation;
 use forwarding::{Forwarding, MoveRegistration};
-use migration::{CheckedStream, RelayedClient};
 use revocation::{RelayedCertificate, until_revoked};
 
 /// Stream to the node that has the client's session, and the first bytes of that node's response.
 pub struct Relay {
     forwarding: Forwarding,
-    /// Identity of the client, if its address can change during the connection (QUIC migration).
-    movable: Option<RelayedClient>,
+    /// Identity of the client, if its address (QUIC migration) or its password can change during the connection.
+    checked: Option<RelayedClient>,
     /// Set if the client has a certificate.
     revocation: Option<RevocationRequest>,
 }
@@ -122,10 +122,13 @@ impl ConnectingClient {
                 id,
                 client_id: (*negotiated.client_id).into(),
             });
-            relay.movable = (self.peer.protocol == Protocol::Quic).then(|| RelayedClient {
+            let can_change =
+                self.peer.protocol == Protocol::Quic || grant.password_version.is_some();
+            relay.checked = can_change.then(|| RelayedClient {
                 client_id: negotiated.client_id.to_string(),
                 user: grant.username.clone(),
                 version: negotiated.version,
+                password_version: grant.password_version,
             });
         }
         reached.map_err(|error| {
@@ -139,13 +142,13 @@ impl ConnectingClient {
     }
 
     /// Relays bytes in both directions until the other node closes the connection, a connection fails, the client
-    /// doesn't read for too long or moves to an address that it may not use, its certificate is revoked, or this broker
-    /// shuts down. Returns the client if its session has moved to this node instead.
+    /// doesn't read for too long or moves to an address that it may not use, its certificate is revoked, its password
+    /// changes, or this broker shuts down. Returns the client if its session has moved to this node instead.
     pub async fn relay(
         mut self,
         Relay {
             forwarding,
-            movable,
+            checked,
             revocation,
         }: Relay,
     ) -> Option<(Self, Box<Continuation>)> {
@@ -156,7 +159,7 @@ impl ConnectingClient {
         let read_timeout = 2 * self.listener.limits.load().slow_consumer_timeout;
         let mut input = std::mem::take(&mut self.input);
         let certificate = revocation.and_then(|request| RelayedCertificate::new(&self, request));
-        let (moved, last_bytes) = if let Some(client) = movable {
+        let (moved, last_bytes) = if let Some(client) = checked {
             let mut stream = CheckedStream::new(&mut self, client);
             let moved = {
                 let relaying = pin!(forwarding.run(&mut stream, &mut input, read_timeout));
@@ -228,7 +231,7 @@ async fn locate_and_forward_connect(
                         forwarded_bytes: connect_packet.len() as u64,
                         registration: None,
                     },
-                    movable: None,
+                    checked: None,
                     revocation,
                 }));
             }

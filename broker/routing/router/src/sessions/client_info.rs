@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +28,9 @@ pub struct ClientInfo {
     pub is_local: bool,
     /// Source of the client's login: an encoded `dunlin_auth::Login`, which has 28 bits. 0 if unknown.
     pub login: u32,
+    /// Version of the password with which the client has logged in: a `dunlin_auth::PasswordVersion`. It is not stored,
+    /// and doesn't move with an offline session.
+    pub password_version: Option<NonZeroU32>,
     /// Serial number of the client's certificate: a `dunlin_net::CertificateSerial`. Its type is hidden, because the
     /// router doesn't depend on that crate. It is not stored, and doesn't move with an offline session.
     pub certificate_serial: Option<Arc<dyn Any + Send + Sync>>,
@@ -43,8 +47,10 @@ pub enum Revocation {
     Session,
 }
 
-/// Compact form of [`ClientInfo`] that saves eight bytes in each session.
-#[derive(Clone, Default)]
+/// Compact form of [`ClientInfo`]. The low alignment lets it share eight bytes with its mutex, which keeps a session
+/// within 256 bytes. It also means that fields can be moved and copied, but not borrowed.
+#[derive(Default)]
+#[repr(Rust, packed(4))]
 pub(super) struct PackedClientInfo {
     user: Option<Arc<str>>,
     origin: Origin,
@@ -55,6 +61,7 @@ pub(super) struct PackedClientInfo {
     /// [`ClientInfo::login`] in the low 28 bits, and the flags [`RELAYED`], [`LOCAL`], [`CONNECTION_REVOKED`] and
     /// [`SESSION_REVOKED`] in the high bits.
     bits: u32,
+    password_version: Option<NonZeroU32>,
 }
 
 /// Listener and certificate of a client. Has the size of the listener's name, so that only sessions with a certificate
@@ -86,6 +93,23 @@ const SESSION_REVOKED: u32 = 1 << 28;
 const LOGIN_MASK: u32 = SESSION_REVOKED - 1;
 
 impl PackedClientInfo {
+    /// Returns a clone. `Clone` can't be implemented, because it would have to borrow the fields.
+    pub fn duplicate(&mut self) -> Self {
+        let original = std::mem::take(self);
+        let user = original.user;
+        let origin = original.origin;
+        *self = PackedClientInfo {
+            user: user.clone(),
+            origin: origin.clone(),
+            ..original
+        };
+        PackedClientInfo {
+            user,
+            origin,
+            ..original
+        }
+    }
+
     pub fn revocation(&self) -> Option<Revocation> {
         if self.bits & SESSION_REVOKED != 0 {
             Some(Revocation::Session)
@@ -118,6 +142,7 @@ impl From<ClientInfo> for PackedClientInfo {
             port: info.address.map_or(0, |(_, port)| port),
             version: info.version,
             bits: (info.login & LOGIN_MASK) | flags | revocation,
+            password_version: info.password_version,
         }
     }
 }
@@ -125,7 +150,10 @@ impl From<ClientInfo> for PackedClientInfo {
 impl From<PackedClientInfo> for ClientInfo {
     fn from(packed: PackedClientInfo) -> Self {
         let revocation = packed.revocation();
-        let (listener, certificate_serial) = match packed.origin {
+        let ip = packed.ip;
+        let port = packed.port;
+        let origin = packed.origin;
+        let (listener, certificate_serial) = match origin {
             Origin::Listener(listener) => (Some(listener), None),
             Origin::Certified(Some(origin)) => {
                 (Some(origin.listener.clone()), Some(origin.serial.clone()))
@@ -134,12 +162,13 @@ impl From<PackedClientInfo> for ClientInfo {
         };
         ClientInfo {
             revocation,
-            address: packed.ip.map(|ip| (ip, packed.port)),
+            address: ip.map(|ip| (ip, port)),
             since: packed.since,
             version: packed.version,
             is_relayed: packed.bits & RELAYED != 0,
             is_local: packed.bits & LOCAL != 0,
             login: packed.bits & LOGIN_MASK,
+            password_version: packed.password_version,
             user: packed.user,
             listener,
             certificate_serial,

@@ -320,7 +320,7 @@ impl Session {
 
     /// Returns information about the session's current or last client.
     pub fn client_info(&self) -> ClientInfo {
-        self.client_info.lock().clone().into()
+        self.client_info.lock().duplicate().into()
     }
 
     /// Sets the information about the client that has connected.

@@ -159,3 +159,41 @@ async fn the_operator_learns_which_credential_was_wrong() {
         assert_eq!(log_in(&policy, user, password).await, Err(cause.into()));
     }
 }
+
+#[tokio::test]
+async fn only_another_hash_of_its_own_user_changes_the_password_of_a_login() {
+    let other = HASH.replace("$6$M", "$6$N");
+    let with_hashes = |file: &str, ada: &str| {
+        let users: Vec<(String, String, u64)> = vec![("ada".into(), ada.into(), 0)];
+        let managed = ManagedAccess::new(Arc::default()).expect("randomness");
+        let file = PasswordFile::parse(Path::new("users"), file);
+        let file = PasswordAuthenticator::new(file, Arc::default()).expect("randomness");
+        AccessPolicy::new(AllowAnonymous::No)
+            .with_password_file("users".into(), file)
+            .with_managed_users_enabled(false)
+            .with_managed(&managed.with_users(Arc::new(users)))
+    };
+    let earlier = with_hashes(&format!("bob:{HASH}\n"), HASH);
+    let rewritten = with_hashes(&format!("eve:{other}\nbob:{HASH}\n"), HASH);
+    let new_in_file = with_hashes(&format!("bob:{other}\n"), HASH);
+    let new_managed = with_hashes(&format!("bob:{HASH}\n"), &other);
+    let overridden = with_hashes(&format!("ada:{other}\nbob:{HASH}\n"), HASH);
+    for (user, expected) in [
+        ("ada", [false, false, true, true]),
+        ("bob", [false, true, false, false]),
+    ] {
+        let request = ConnectRequest {
+            username: Some(user.into()),
+            password: Some("correct horse".to_owned().into()),
+            ..ConnectRequest::default()
+        };
+        let AuthOutcome::Granted(grant) = earlier.authenticate(&request).await else {
+            panic!("{user} has the right password");
+        };
+        let changed = [&rewritten, &new_in_file, &new_managed, &overridden]
+            .map(|policy| policy.has_changed_password(Some(user), grant.password_version));
+        assert_eq!(changed, expected, "{user}");
+        // A plugin may grant the same name without this password.
+        assert!(!overridden.has_changed_password(Some(user), None));
+    }
+}

@@ -1,14 +1,19 @@
-//! Address changes of a relayed QUIC client.
+//! Changes that the relaying node must judge: the address of a QUIC client, and the password of a user.
 //!
 //! Only the relaying node sees the new address, so it applies the limits, the bans and the loopback rule itself. The
 //! node with the session keeps the address from which the client has connected.
+//!
+//! The node with the session ends the connection when it gets a new password. But if it has that password before the
+//! relaying node does, it can't tell that a new client has used the old one.
 
 use std::io;
 use std::pin::Pin;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use dunlin_codec::{Disconnect, Packet, Version, encode};
+use dunlin_auth::{AccessPolicy, PasswordVersion};
+use dunlin_codec::{Disconnect, Packet, ReasonCode, Version, encode};
 use dunlin_metrics::Incident;
 use dunlin_session::Failure;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -26,15 +31,20 @@ pub(super) struct RelayedClient {
     pub client_id: String,
     pub user: Option<String>,
     pub version: Version,
+    pub password_version: Option<PasswordVersion>,
 }
 
-/// Wrapper of a relayed client's stream. Reading fails once the client has moved to an address that it may not use.
+/// Wrapper of a relayed client's stream. Reading fails once the client has moved to an address that it may not use, or
+/// its password has changed.
 pub(super) struct CheckedStream<'a> {
     connection: &'a mut ConnectingClient,
     client: RelayedClient,
     /// Timer for periodic ban checks. Set once the client has moved to another IP address.
     ban_checks: Option<Interval>,
+    /// Policy against which the password was last checked.
+    checked_policy: Weak<AccessPolicy>,
     sent: PacketBoundaries,
+    has_sent: bool,
     failure: Option<Failure>,
 }
 
@@ -44,12 +54,14 @@ impl<'a> CheckedStream<'a> {
             connection,
             client,
             ban_checks: None,
+            checked_policy: Weak::new(),
             sent: PacketBoundaries::default(),
+            has_sent: false,
             failure: None,
         }
     }
 
-    /// Logs why the client's address was refused, and returns the DISCONNECT for it. The result is empty if the relay
+    /// Logs why the client was refused, and returns the DISCONNECT for it. The result is empty if the relay
     /// has ended for another reason or in the middle of a packet, and for MQTT 3.
     pub fn finish(self) -> Vec<u8> {
         let mut out = Vec::new();
@@ -74,20 +86,40 @@ impl<'a> CheckedStream<'a> {
                 ..Disconnect::default()
             });
             let encoded = encode(&disconnect, client.version, &mut out);
-            debug_assert!(encoded.is_ok(), "DISCONNECT allows all reasons of a move");
+            debug_assert!(
+                encoded.is_ok(),
+                "DISCONNECT allows all reasons of these checks"
+            );
         }
         out
     }
 
-    /// Applies the client's new address, if it has one.
+    /// Applies the client's new address, if it has one, and checks its password.
     ///
     /// # Errors
-    /// The client may not use its current address.
+    /// The client may not use its current address, or its password has changed.
     fn check(&mut self, context: &mut Context<'_>) -> io::Result<()> {
-        self.check_address(context).map_err(|failure| {
-            self.failure = Some(failure);
-            io::ErrorKind::PermissionDenied.into()
-        })
+        self.check_password()?;
+        self.check_address(context)
+            .map_err(|failure| self.fail(failure))
+    }
+
+    fn fail(&mut self, failure: Failure) -> io::Error {
+        self.failure = Some(failure);
+        io::ErrorKind::PermissionDenied.into()
+    }
+
+    fn check_password(&mut self) -> io::Result<()> {
+        let current = self.connection.listener.access.load();
+        if std::ptr::eq(Arc::as_ptr(&current), self.checked_policy.as_ptr()) {
+            return Ok(());
+        }
+        if current.has_changed_password(self.client.user.as_deref(), self.client.password_version) {
+            let failure = Failure::new(ReasonCode::NotAuthorized, "the user has lost access");
+            return Err(self.fail(failure));
+        }
+        self.checked_policy = Arc::downgrade(&current);
+        Ok(())
     }
 
     fn check_address(&mut self, context: &mut Context<'_>) -> Result<(), Failure> {
@@ -141,9 +173,14 @@ impl AsyncWrite for CheckedStream<'_> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        // The first bytes contain CONNACK. No later ones may reach a client with an old password.
+        if self.has_sent {
+            self.check_password()?;
+        }
         let stream = Pin::new(&mut self.connection.stream);
         let count = ready!(stream.poll_write(context, bytes))?;
         self.sent.advance(&bytes[..count]);
+        self.has_sent = true;
         // Check only after the write whether the client has moved to an IP address that it may not use. That sends
         // DISCONNECT, which must not precede CONNACK. Packets that the client has sent ahead of CONNACK still wait for
         // the check.
