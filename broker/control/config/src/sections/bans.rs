@@ -13,7 +13,8 @@ section! {
         /// Number of different wrong passwords from one address within ten minutes that bans the
         /// address; 0 disables these bans. The first wrong passwords of all user names count as
         /// one, so that retired devices don't lock out others behind the same router. Wrong
-        /// passwords for 40 times as many user names also ban the address.
+        /// passwords for 40 times as many user names also ban the address. A login takes back the
+        /// wrong passwords of its user from its address.
         pub failed_logins: u32 = 50; 0..=10_000,
         /// Number of connections of one client within a minute that end without DISCONNECT, after
         /// which its client ID is banned from its address; 0 disables these bans. Some devices

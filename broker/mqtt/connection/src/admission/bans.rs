@@ -165,9 +165,9 @@ pub struct BanList {
     count: AtomicUsize,
     // Locked for each connecting client while there are bans.
     bans: Mutex<HashMap<BanTarget, Ban>>,
-    // Locked briefly to copy the rules when a login fails or a connection ends abnormally.
+    // Locked briefly to copy the rules when a remote client has sent a password or a connection ends abnormally.
     rules: Mutex<BanRules>,
-    // This mutex is only taken when a login fails.
+    // Locked briefly when a remote client has sent a password.
     logins: Mutex<FailedLogins>,
     // Locked briefly when a connection ends abnormally.
     broken_connections: Mutex<Vec<BrokenConnections>>,
@@ -393,6 +393,15 @@ impl BanList {
         );
         self.add_automatic(BanTarget::Address(network), reason, &rules, Some(from), now);
         None
+    }
+
+    /// Takes note of a right password, so that wrong ones of this user don't ban the client's address.
+    pub(crate) fn login_succeeded(&self, from: IpAddr, listener: &str, user: &str) {
+        if from.is_loopback() || self.rules.lock().failed_logins == 0 {
+            return;
+        }
+        let network = network_of(from);
+        self.logins.lock().record_success(network, listener, user);
     }
 
     /// Counts an abnormally closed connection, and bans the client if it had too many. Connections that the broker

@@ -260,7 +260,10 @@ impl ConnectingClient {
         };
         loop {
             match verdict {
-                AuthOutcome::Granted(grant) => return Ok(grant),
+                AuthOutcome::Granted(grant) => {
+                    self.record_grant(access, &grant);
+                    return Ok(grant);
+                }
                 AuthOutcome::Denied(denial, details) => {
                     if let Some(delay) = self.record_denial(access, negotiated, request, &denial)? {
                         sleep(delay).await;
@@ -278,6 +281,20 @@ impl ConnectingClient {
                     verdict = self.worker.measure(Timing::Authentication, response).await;
                 }
             }
+        }
+    }
+
+    /// Tells the automatic bans about a login that has proved the password of the user name in CONNECT.
+    fn record_grant(&self, access: &AccessPolicy, grant: &Grant) {
+        use dunlin_auth::Login::{ExternalPassword, Managed, PasswordFile};
+
+        // If a plugin chooses the tenant, users of several tenants may send the same name.
+        if matches!(grant.login, PasswordFile(_) | Managed(_) | ExternalPassword)
+            && let (Some(from), Some(user)) = (self.peer.address, &grant.username)
+            && !access.plugin_may_choose_tenant(user)
+        {
+            let bans = self.admission.bans();
+            bans.login_succeeded(from.ip(), &self.listener.name, user);
         }
     }
 
@@ -307,6 +324,7 @@ impl ConnectingClient {
                 &request.client_id
             };
             let login = FailedLogin {
+                listener: &self.listener.name,
                 client_id,
                 user,
                 password: request.password.as_deref(),

@@ -2,7 +2,11 @@
 //!
 //! Such a device has one wrong password, and many of them may share an address with devices that work. So the first wrong
 //! password of a user name weighs little, and only further ones are guesses.
+//!
+//! A new password makes a whole fleet fail once. So a login takes back the wrong passwords of its user from its network, and
+//! the user's next one from there doesn't count. It changes nothing for other users.
 
+use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
@@ -20,6 +24,8 @@ const MAX_GUESS_BYTES: usize = 72;
 const MAX_NETWORKS: usize = 4096;
 /// Number of wrong passwords of all networks above which the network with the most is forgotten.
 const MAX_PASSWORDS: usize = 100_000;
+/// Number of accounts whose logins can be remembered, with four bytes each.
+const KNOWN_ACCOUNT_SLOTS: usize = 1 << 20;
 
 /// Recent failed logins of all networks.
 #[derive(Debug, Default)]
@@ -27,6 +33,7 @@ pub(super) struct FailedLogins {
     networks: HashMap<IpAddr, Network>,
     /// Sum of the lengths of [`Network::passwords`].
     password_count: usize,
+    known: KnownAccounts,
     next_sweep: Monotonic,
     hasher: RandomState,
 }
@@ -34,6 +41,8 @@ pub(super) struct FailedLogins {
 /// Credentials of a refused client.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct FailedLogin<'a> {
+    /// Name of the client's listener.
+    pub listener: &'a str,
     pub client_id: &'a str,
     pub user: Option<&'a str>,
     pub password: Option<&'a [u8]>,
@@ -57,8 +66,8 @@ pub(super) enum Suspicion {
 #[derive(Debug, Default)]
 struct Network {
     since: Monotonic,
-    /// Hashes of the user names that have had a wrong password.
-    users: HashSet<u64>,
+    /// Users that have had a wrong password, by the hashes of their names.
+    users: HashMap<u64, User>,
     /// Hashes of the client IDs and of the passwords of unverified logins.
     unverified: HashSet<u64>,
     /// Number of `passwords` that may come from a retired device, or from somebody who tries a password on all users.
@@ -68,6 +77,25 @@ struct Network {
     /// Hashes of the pairs of user name and wrong password.
     passwords: HashSet<u64>,
 }
+
+/// Failed logins of one user name from one network.
+#[derive(Debug)]
+struct User {
+    /// Account whose login takes these failures back. `None` if they concern several accounts, or were unverified.
+    account: Option<Account>,
+    /// Whether the first failure was left out of [`Network::first_attempts`], because the account had logged in before.
+    was_known: bool,
+    /// This user's part of [`Network::passwords`]. Never empty.
+    passwords: Vec<u64>,
+}
+
+/// Hash of a network, a listener and a user name. The same name may be another user on another listener.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Account(u64);
+
+/// Accounts that have logged in. Each replaces an earlier one with the same slot. Empty until the first login.
+#[derive(Debug, Default)]
+struct KnownAccounts(Vec<u32>);
 
 impl FailedLogins {
     /// Counts a wrong password. `limit` is the value of `bans.failed_logins`. A network that deserves a ban is forgotten.
@@ -84,16 +112,16 @@ impl FailedLogins {
         if !has_room || password.is_some_and(is_token) {
             return Suspicion::None;
         }
+        let account = self.account(network, login.listener, user);
         let failures = self.networks.entry(network).or_insert_with(|| Network {
             since: now,
             ..Network::default()
         });
-        if failures
-            .passwords
-            .insert(self.hasher.hash_one((user, password)))
-        {
+        let pair = self.hasher.hash_one((user, password));
+        if failures.passwords.insert(pair) {
             self.password_count += 1;
-            failures.count_attempt(login, &self.hasher);
+            let is_known = !login.is_unverified && self.known.contains(account);
+            failures.count_attempt(login, pair, account, is_known, &self.hasher);
         }
         let suspicion = failures.suspicion(limit);
         if matches!(suspicion, Suspicion::Guessing | Suspicion::Spraying) {
@@ -106,6 +134,19 @@ impl FailedLogins {
             self.forget(largest.map_or(network, |(largest, _)| *largest));
         }
         suspicion
+    }
+
+    /// Takes note of a right password, which takes back the wrong ones of this user from this network.
+    pub fn record_success(&mut self, network: IpAddr, listener: &str, user: &str) {
+        let account = self.account(network, listener, Some(user));
+        self.known.insert(account);
+        if let Some(failures) = self.networks.get_mut(&network) {
+            self.password_count -= failures.take_back(self.hasher.hash_one(Some(user)), account);
+        }
+    }
+
+    fn account(&self, network: IpAddr, listener: &str, user: Option<&str>) -> Account {
+        Account(self.hasher.hash_one((network, listener, user)))
     }
 
     fn forget(&mut self, network: IpAddr) {
@@ -130,9 +171,29 @@ impl FailedLogins {
 }
 
 impl Network {
-    /// Counts a pair of user name and password that has not failed before.
-    fn count_attempt(&mut self, login: FailedLogin<'_>, hasher: &RandomState) {
-        let is_new_user = self.users.insert(hasher.hash_one(login.user));
+    /// Counts a pair of user name and password that has not failed before. `pair` is its hash.
+    fn count_attempt(
+        &mut self,
+        login: FailedLogin<'_>,
+        pair: u64,
+        account: Account,
+        is_known: bool,
+        hasher: &RandomState,
+    ) {
+        let name = hasher.hash_one(login.user);
+        let user = self.users.entry(name).or_insert_with(|| User {
+            account: Some(account),
+            was_known: is_known,
+            passwords: Vec::new(),
+        });
+        let is_new_user = user.passwords.is_empty();
+        user.passwords.push(pair);
+        if login.is_unverified || user.account != Some(account) {
+            user.account = None;
+        }
+        if is_new_user && is_known {
+            return;
+        }
         let mut is_new_client = false;
         if login.is_unverified {
             // An outage refuses all devices, which may share a user name and differ only in their client IDs.
@@ -147,6 +208,20 @@ impl Network {
         } else {
             self.further_attempts += 1;
         }
+    }
+
+    /// Removes the wrong passwords of the user whose name has this hash, if all were for `account`. Returns their number.
+    fn take_back(&mut self, name: u64, account: Account) -> usize {
+        let user = match self.users.entry(name) {
+            Entry::Occupied(entry) if entry.get().account == Some(account) => entry.remove(),
+            _ => return 0,
+        };
+        for pair in &user.passwords {
+            self.passwords.remove(pair);
+        }
+        self.first_attempts -= usize::from(!user.was_known);
+        self.further_attempts -= user.passwords.len() - 1;
+        user.passwords.len()
     }
 
     fn suspicion(&self, limit: usize) -> Suspicion {
@@ -164,6 +239,30 @@ impl Network {
     }
 }
 
+impl KnownAccounts {
+    fn insert(&mut self, account: Account) {
+        if self.0.is_empty() {
+            self.0 = vec![0; KNOWN_ACCOUNT_SLOTS];
+        }
+        self.0[account.slot()] = account.tag();
+    }
+
+    fn contains(&self, account: Account) -> bool {
+        self.0.get(account.slot()) == Some(&account.tag())
+    }
+}
+
+impl Account {
+    fn slot(self) -> usize {
+        self.0 as usize % KNOWN_ACCOUNT_SLOTS
+    }
+
+    /// Returns the number that tells the account from others with the same slot, and from an empty slot.
+    fn tag(self) -> u32 {
+        ((self.0 >> 32) as u32).max(1)
+    }
+}
+
 /// Returns whether a password is too long to be a guess. Padding doesn't count, because some checks ignore it.
 fn is_token(password: &[u8]) -> bool {
     let before_zero = password.split(|byte| *byte == 0).next().unwrap_or_default();
@@ -177,6 +276,7 @@ mod tests {
     use super::*;
 
     const LIMIT: usize = 50;
+    const LISTENER: &str = "plant";
 
     /// Returns the judgement after each of these pairs of user name and wrong password, which come from one address.
     fn judge(attempts: impl Iterator<Item = (String, String)>) -> Vec<Suspicion> {
@@ -188,12 +288,17 @@ mod tests {
     fn fail(logins: &mut FailedLogins, network: u32, user: &str, password: &str) -> Suspicion {
         let network = Ipv4Addr::from_bits(network).into();
         let login = FailedLogin {
+            listener: LISTENER,
             client_id: user,
             user: Some(user),
             password: Some(password.as_bytes()),
             is_unverified: password.starts_with("unverified"),
         };
         logins.record(network, login, LIMIT, Monotonic::default())
+    }
+
+    fn succeed(logins: &mut FailedLogins, network: u32, user: &str) {
+        logins.record_success(Ipv4Addr::from_bits(network).into(), LISTENER, user);
     }
 
     fn first(judgements: &[Suspicion], wanted: Suspicion) -> Option<usize> {
@@ -208,6 +313,60 @@ mod tests {
         assert_eq!(first(&judgements, Suspicion::ManyUsers), Some(LIMIT + 1));
         assert_eq!(first(&judgements, Suspicion::Guessing), None);
         assert_eq!(first(&judgements, Suspicion::Spraying), None);
+    }
+
+    #[test]
+    fn a_login_takes_back_the_wrong_passwords_of_its_user() {
+        let mut logins = FailedLogins::default();
+        for old_passwords in [["a", "b"], ["c", "d"]] {
+            for user in (0..2500).map(|n| format!("pump-{n}")) {
+                for password in old_passwords {
+                    assert_eq!(fail(&mut logins, 1, &user, password), Suspicion::None);
+                }
+                succeed(&mut logins, 1, &user);
+            }
+        }
+        assert_eq!(logins.password_count, 0);
+    }
+
+    #[test]
+    fn a_fleet_whose_passwords_change_at_once_causes_no_ban_at_its_own_address() {
+        let mut logins = FailedLogins::default();
+        let users = Vec::from_iter((0..2500).map(|n| format!("pump-{n}")));
+        for user in &users {
+            succeed(&mut logins, 1, user);
+        }
+        for (network, expected) in [(1, None), (2, Some(2000))] {
+            let judgements = users
+                .iter()
+                .map(|user| fail(&mut logins, network, user, "old"));
+            let judgements = Vec::from_iter(judgements);
+            assert_eq!(first(&judgements, Suspicion::Spraying), expected);
+        }
+        let guesses = (0..LIMIT).map(|n| fail(&mut logins, 1, "pump-0", &n.to_string()));
+        assert_eq!(
+            first(&Vec::from_iter(guesses), Suspicion::Guessing),
+            Some(LIMIT - 1)
+        );
+    }
+
+    #[test]
+    fn a_login_does_not_help_to_guess_other_passwords() {
+        let judge_between_logins = |attempt: fn(usize) -> (String, String)| {
+            let mut logins = FailedLogins::default();
+            Vec::from_iter((0..3000).map(attempt).map(|(user, password)| {
+                fail(&mut logins, 1, "eve", "wrong");
+                succeed(&mut logins, 1, "eve");
+                // These logins are from another network, and of a namesake on another listener.
+                succeed(&mut logins, 2, &user);
+                logins.record_success(Ipv4Addr::from_bits(1).into(), "other", &user);
+                fail(&mut logins, 1, &user, &password)
+            }))
+        };
+        let guessing = judge_between_logins(|n| ("root".into(), n.to_string()));
+        assert_eq!(first(&guessing, Suspicion::Guessing), Some(LIMIT));
+        let spraying = judge_between_logins(|n| (n.to_string(), "123456".into()));
+        assert_eq!(first(&spraying, Suspicion::Spraying), Some(2000));
     }
 
     #[test]
@@ -243,6 +402,7 @@ mod tests {
         let judgements = Vec::from_iter((0..3000).map(|n| {
             let name = n.to_string();
             let login = FailedLogin {
+                listener: LISTENER,
                 client_id: &name,
                 user: Some("device"),
                 password: Some(name.as_bytes()),
