@@ -43,15 +43,21 @@ pub struct Tls {
 }
 
 struct LoadedTls {
-    /// Configuration that selects the fastest cipher on this CPU.
-    config: Arc<ServerConfig>,
-    /// Configuration that follows the client's order of preference for cipher suites. Used for clients that list
-    /// ChaCha20 first, which indicates that AES is slow on their CPU.
-    client_order_config: Arc<ServerConfig>,
-    /// Like `client_order_config`, but also with the key exchange P-384. Used for clients that may prefer it.
-    p384_config: Arc<ServerConfig>,
+    /// Configurations for clients that prefer X25519 or P-256.
+    cheap_groups: Configs,
+    /// Configurations that also have P-384, which rustls then selects whenever it can.
+    all_groups: Configs,
     authorities: Arc<ClientAuthorities>,
     expiry: Option<SystemTime>,
+}
+
+/// Configurations that differ in how they select the cipher.
+struct Configs {
+    /// Selects the fastest cipher on this CPU.
+    fastest: Arc<ServerConfig>,
+    /// Follows the client's order of preference. Used for clients that list ChaCha20 first, which indicates that AES is
+    /// slow on their CPU.
+    client_order: Arc<ServerConfig>,
 }
 
 impl Tls {
@@ -102,7 +108,7 @@ impl Tls {
     pub(crate) fn quic_config(&self) -> (Arc<ServerConfig>, Arc<ClientAuthorities>) {
         let loaded = &self.loaded;
         (
-            loaded.client_order_config.clone(),
+            loaded.cheap_groups.client_order.clone(),
             loaded.authorities.clone(),
         )
     }
@@ -113,12 +119,10 @@ impl Tls {
     ) -> Result<(Box<TlsStream<S>>, Option<Box<ClientCertificate>>), TlsError> {
         let loaded = &self.loaded;
         let select_config = |hello: &[u8]| {
-            if !ciphers::prefers_cheap_group(hello) {
-                loaded.p384_config.clone()
-            } else if ciphers::prefers_chacha20(hello) {
-                loaded.client_order_config.clone()
+            if ciphers::prefers_cheap_group(hello) {
+                loaded.cheap_groups.select(hello)
             } else {
-                loaded.config.clone()
+                loaded.all_groups.select(hello)
             }
         };
         let stream = TlsStream::accept(stream, select_config).await?;
@@ -128,6 +132,25 @@ impl Tls {
         }
         let certificate = loaded.authorities.read_client(chain);
         Ok((stream, Some(certificate.ok_or(TlsError::InvalidSubject)?)))
+    }
+}
+
+impl Configs {
+    fn new(mut config: ServerConfig) -> Self {
+        let client_order = Arc::new(config.clone());
+        config.ignore_client_order = true;
+        Self {
+            fastest: Arc::new(config),
+            client_order,
+        }
+    }
+
+    fn select(&self, hello: &[u8]) -> Arc<ServerConfig> {
+        if ciphers::prefers_chacha20(hello) {
+            self.client_order.clone()
+        } else {
+            self.fastest.clone()
+        }
     }
 }
 
@@ -173,13 +196,14 @@ fn load(settings: &TlsSettings) -> Result<(LoadedTls, RevocationLists), Settings
         configure(&mut config, settings)?;
         Ok::<_, SettingsError>(config)
     };
-    let mut config = build(provider)?;
-    let client_order_config = Arc::new(config.clone());
-    config.ignore_client_order = true;
+    let cheap_groups = build(provider)?;
+    let mut all_groups = build(Arc::new(ciphers::fastest_first(crypto_provider())))?;
+    // A ClientHello that arrives in parts may get the other configuration, and must still resume its session.
+    all_groups.ticketer = cheap_groups.ticketer.clone();
+    all_groups.session_storage = cheap_groups.session_storage.clone();
     let loaded = LoadedTls {
-        config: Arc::new(config),
-        client_order_config,
-        p384_config: Arc::new(build(Arc::new(crypto_provider()))?),
+        cheap_groups: Configs::new(cheap_groups),
+        all_groups: Configs::new(all_groups),
         authorities: clients.authorities.clone(),
         expiry,
     };

@@ -297,6 +297,9 @@ async fn the_first_key_exchange_of_the_client_needs_no_retry() {
         let selected = client.negotiated_key_exchange_group().unwrap();
         assert_eq!(selected.name(), groups[0].name());
         assert_eq!(client.handshake_kind(), Some(HandshakeKind::Full));
+        // The client lists this cipher first.
+        let slowest = cipher_suite::TLS13_AES_256_GCM_SHA384;
+        assert_ne!(client.negotiated_cipher_suite(), Some(slowest));
     }
 }
 
