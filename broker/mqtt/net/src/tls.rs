@@ -17,7 +17,7 @@ use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
-use rustls::{InvalidMessage, RootCertStore, ServerConfig};
+use rustls::{CipherSuite, InvalidMessage, NamedGroup, RootCertStore, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Notify;
 use webpki::EndEntityCert;
@@ -118,11 +118,11 @@ impl Tls {
         stream: S,
     ) -> Result<(Box<TlsStream<S>>, Option<Box<ClientCertificate>>), TlsError> {
         let loaded = &self.loaded;
-        let select_config = |hello: &[u8]| {
-            if ciphers::prefers_cheap_group(hello) {
-                loaded.cheap_groups.select(hello)
+        let select_config = |suites: &[CipherSuite], groups: &[NamedGroup]| {
+            if ciphers::prefers_p384(groups) {
+                loaded.all_groups.select(suites)
             } else {
-                loaded.all_groups.select(hello)
+                loaded.cheap_groups.select(suites)
             }
         };
         let stream = TlsStream::accept(stream, select_config).await?;
@@ -145,8 +145,8 @@ impl Configs {
         }
     }
 
-    fn select(&self, hello: &[u8]) -> Arc<ServerConfig> {
-        if ciphers::prefers_chacha20(hello) {
+    fn select(&self, suites: &[CipherSuite]) -> Arc<ServerConfig> {
+        if ciphers::prefers_chacha20(suites) {
             self.client_order.clone()
         } else {
             self.fastest.clone()
@@ -198,7 +198,7 @@ fn load(settings: &TlsSettings) -> Result<(LoadedTls, RevocationLists), Settings
     };
     let cheap_groups = build(provider)?;
     let mut all_groups = build(Arc::new(ciphers::fastest_first(crypto_provider())))?;
-    // A ClientHello that arrives in parts may get the other configuration, and must still resume its session.
+    // A client may list the group of its last handshake first, and must still resume its session.
     all_groups.ticketer = cheap_groups.ticketer.clone();
     all_groups.session_storage = cheap_groups.session_storage.clone();
     let loaded = LoadedTls {

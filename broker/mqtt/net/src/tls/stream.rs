@@ -11,8 +11,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BytesMut};
-use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
+use rustls::server::{Accepted, Acceptor};
+use rustls::{CipherSuite, NamedGroup, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::records::Records;
@@ -44,18 +45,36 @@ pub(crate) struct TlsStream<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream<S> {
-    /// Performs the handshake. `select_config` gets the first bytes from the client.
+    /// Performs the handshake. `select_config` gets the cipher suites and groups of the ClientHello. They are empty if
+    /// that is invalid, which the handshake then reports.
     pub(super) async fn accept(
         mut stream: S,
-        select_config: impl Fn(&[u8]) -> Arc<ServerConfig>,
+        select_config: impl Fn(&[CipherSuite], &[NamedGroup]) -> Arc<ServerConfig>,
     ) -> io::Result<Box<Self>> {
         let mut unsent = BytesMut::new();
+        let mut received = Vec::new();
+        // Created with the first bytes, so that a silent client costs no memory.
+        let mut parser = None::<Box<Acceptor>>;
         let records = poll_fn(|cx| {
             with_buffer(|buffer| {
-                let count = ready!(poll_fill(&mut stream, cx, &mut buffer[..MAX_READ_BYTES]))?;
-                let hello = &mut buffer[..count];
-                let mut records = Records::new(select_config(hello))?;
-                records.decrypt(hello, &mut ReadBuf::new(&mut []), &mut unsent);
+                let config = loop {
+                    let free = &mut buffer[..MAX_READ_BYTES - received.len()];
+                    let count = ready!(poll_fill(&mut stream, cx, free))?;
+                    received.extend_from_slice(&free[..count]);
+                    match parse_hello(parser.get_or_insert_default(), &free[..count]) {
+                        Ok(Some(accepted)) => {
+                            let hello = accepted.client_hello();
+                            let groups = hello.named_groups().unwrap_or_default();
+                            break select_config(hello.cipher_suites(), groups);
+                        }
+                        Ok(None) if received.len() < MAX_READ_BYTES => {}
+                        Ok(None) | Err(_) => break select_config(&[], &[]),
+                    }
+                };
+                parser = None;
+                let mut records = Records::new(config)?;
+                let mut hello = std::mem::take(&mut received);
+                records.decrypt(&mut hello, &mut ReadBuf::new(&mut []), &mut unsent);
                 Poll::Ready(io::Result::Ok(records))
             })
         });
@@ -256,6 +275,20 @@ fn with_buffer<T>(work: impl FnOnce(&mut [u8]) -> T) -> T {
     let outcome = work(&mut buffer);
     RECORDS.set(buffer);
     outcome
+}
+
+/// Passes further bytes to the parser of a ClientHello. Returns the message once it is complete.
+fn parse_hello(parser: &mut Acceptor, mut bytes: &[u8]) -> io::Result<Option<Accepted>> {
+    while !bytes.is_empty() {
+        parser.read_tls(&mut bytes)?;
+        let hello = parser
+            .accept()
+            .map_err(|(error, _)| io::Error::other(error))?;
+        if hello.is_some() {
+            return Ok(hello);
+        }
+    }
+    Ok(None)
 }
 
 /// Reads at least one byte. The end of the stream is an error, because only close_notify proves that no data was cut
