@@ -180,8 +180,8 @@ groups:
         annotations:
           summary: "The data of {{ $labels.instance }} has no replica"
           description: >-
-            Clients are served, but sessions are lost if this disk fails. The log contains the node that failed to
-            replicate, and the error. If you set `cluster.copies = 1`, disable this alert.
+            Acknowledgements wait, or with fewer than three nodes, sessions are lost if this disk fails. The log contains the
+            node that failed to replicate, and the error. If you set `cluster.copies = 1`, disable this alert.
       - alert: DunlinMessagesWaitForNode
         expr: dunlin_cluster_queue_age_seconds{job="dunlin"} > 900
         for: 5m

@@ -79,7 +79,7 @@
 {{- define "dunlin.disk-budget" -}}
 {{- $mebibytes := div (include "dunlin.bytes" .Values.storage.size) 1048576 }}
 {{- $default_reserve := 64 }}
-{{- $copies := (.Values.config.cluster).copies | default 2 }}
+{{- $copies := (.Values.config.cluster).copies | default 3 }}
 {{- div (sub $mebibytes $default_reserve) (mul 2 $copies) | max 8 }} MiB
 {{- end }}
 

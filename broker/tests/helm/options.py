@@ -159,8 +159,8 @@ def config_of(values: Values) -> dict[str, Any]:
 
 def disks() -> None:
     """The disk budget follows `storage.size`, and backups can have their own volume."""
-    assert config_of({"config.limits.sessions": 5})["limits"] == {"disk": "2544 MiB", "sessions": 5}
-    assert config_of({"storage.size": "1Gi", "config.cluster.copies": 3})["limits"] == {"disk": "160 MiB"}
+    assert config_of({"config.limits.sessions": 5})["limits"] == {"disk": "1696 MiB", "sessions": 5}
+    assert config_of({"storage.size": "1Gi", "config.cluster.copies": 2})["limits"] == {"disk": "240 MiB"}
     assert config_of({"config.limits.disk": "auto"})["limits"] == {"disk": "auto"}
     assert "limits" not in config_of({"image.tag": "0.2.0"})
     backup = config_of(EXTENSIONS | {"config.backup.node": "dunlin-1"})["backup"]

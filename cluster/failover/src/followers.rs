@@ -36,8 +36,8 @@ const MIN_WAIT_FOR_DOWN_FOLLOWER: Duration = Duration::from_secs(20);
 pub struct ReplicationSettings {
     /// Number of nodes that store the data, including the owner.
     pub copies: usize,
-    /// Number of copies below which nothing is committed.
-    pub min_copies: usize,
+    /// Number of copies below which nothing is committed. With `None`, it depends on the size of the cluster.
+    pub min_copies: Option<usize>,
     /// Maximum time to wait for an absent replica before the whole store is copied to another node.
     pub rebuild_after: Duration,
     /// Whether replicas must survive a power loss.
@@ -120,18 +120,21 @@ pub(crate) struct Followers {
     /// Nodes that the previous call of `plan` selected as followers. The next call prefers them, because they have
     /// already received a part of the log.
     chosen: Vec<NodeId>,
+    /// Whether the store has had no follower since the cluster had fewer than three nodes.
+    is_alone_since_small: bool,
 }
 
 impl Followers {
     pub fn new(settings: ReplicationSettings) -> Self {
         debug_assert!(
-            settings.copies >= 1 && settings.min_copies >= 1,
+            settings.copies >= 1 && settings.min_copies != Some(0),
             "the owner counts as a copy"
         );
         Followers {
             settings,
             peers: BTreeMap::new(),
             chosen: Vec::new(),
+            is_alone_since_small: false,
         }
     }
 
@@ -185,7 +188,7 @@ impl Followers {
         let leaving = fixed.filter(|node| state.is_leaving(*node)).count();
         // A failover instance always replicates to the node whose store it serves, so that the node can take it back.
         let wanted = (self.settings.copies - 1 + leaving).max(usize::from(returning.is_some()));
-        let needed = (self.settings.min_copies - 1).min(wanted);
+        let needed = (self.min_copies(situation) - 1).min(wanted);
         let ranked = self.rank(situation, returning);
         self.peers.retain(|node, _| ranked.contains(node));
 
@@ -193,7 +196,8 @@ impl Followers {
         let mut streams = BTreeSet::new();
         let mut present = Vec::new();
         let mut awaited = 0;
-        let max_wait = self.max_wait(situation, needed);
+        let is_blocked = self.count_working(&store.followers) < needed;
+        let max_wait = self.max_wait(situation.log_bytes, is_blocked);
         let lacks_room = view.lacks_room_for_copies(view.me, needed + 1);
         let usable = store.followers.iter().filter(|node| {
             situation.connected.contains(*node) && self.count_working(&[**node]) == 1
@@ -222,6 +226,10 @@ impl Followers {
                 peer.absent_since.get_or_insert(now);
                 peer.retry_at = None;
                 peer.pause = Duration::ZERO;
+            }
+            if is_blocked {
+                // Clients wait for any follower, so one that has often failed gets its next attempt soon.
+                peer.retry_at = peer.retry_at.min(Some(now + MIN_RETRY_INTERVAL));
             }
             let may_try =
                 (is_named || is_reachable && !is_full) && peer.retry_at.is_none_or(|at| at <= now);
@@ -359,11 +367,26 @@ impl Followers {
         followers.iter().filter(is_working).count()
     }
 
+    /// Returns the number of copies below which nothing is committed now.
+    fn min_copies(&mut self, situation: &OwnerContext<'_>) -> usize {
+        if let Some(count) = self.settings.min_copies {
+            return count;
+        }
+        let count = situation.view.state.default_min_copies();
+        let is_alone = situation.store.1.followers.is_empty();
+        self.is_alone_since_small = is_alone && (count == 1 || self.is_alone_since_small);
+        // A third node that joins must not stop the clients for as long as the first copy of a large store takes.
+        if self.is_alone_since_small && situation.log_bytes > STORE_BYTES_PER_WAIT_SECOND {
+            return 1;
+        }
+        count
+    }
+
     /// Returns how long the owner waits for an unreachable node with a replica to return, before it copies the whole
     /// store to another node.
-    fn max_wait(&self, situation: &OwnerContext<'_>, needed: usize) -> Duration {
-        let max_wait = Duration::from_secs(situation.log_bytes / STORE_BYTES_PER_WAIT_SECOND);
-        let limit = if self.count_working(&situation.store.1.followers) < needed {
+    fn max_wait(&self, log_bytes: u64, is_blocked: bool) -> Duration {
+        let max_wait = Duration::from_secs(log_bytes / STORE_BYTES_PER_WAIT_SECOND);
+        let limit = if is_blocked {
             MAX_REPLICA_WAIT_WHILE_ACKS_ARE_BLOCKED
         } else {
             Duration::MAX

@@ -52,6 +52,7 @@ pub(crate) fn plan_replica_moves(
     let mut layout = Layout::new(copies, |one, other| shared_risk(view, one, other));
     layout.add_missing_replicas(followers, &targets);
     while layout.try_move_replica_to_lower_cost(&ready, &targets) {}
+    layout.spread_first_replicas(&ready);
     let placed = ids
         .into_iter()
         .zip(layout.copies)
@@ -160,6 +161,22 @@ impl<R: Fn(NodeId, NodeId) -> i64> Layout<R> {
         false
     }
 
+    /// Orders the replicas of each store so that few stores have their first one, which takes over, on the same node.
+    fn spread_first_replicas(&mut self, ready: &[NodeId]) {
+        let firsts_on = |copies: &[Vec<NodeId>], node| {
+            let firsts = copies.iter().filter(|nodes| nodes.get(1) == Some(&node));
+            firsts.count()
+        };
+        // Each swap lowers the sum of the squared counts, so the loop ends.
+        while let Some(store) = self.copies.iter().position(|nodes| {
+            matches!(nodes[..], [_, first, second, ..]
+                if firsts_on(&self.copies, first) > firsts_on(&self.copies, second) + 1)
+                && nodes.iter().all(|node| ready.contains(node))
+        }) {
+            self.copies[store].swap(1, 2);
+        }
+    }
+
     /// Returns by how much moving a replica to the node `to` lowers the cost of the layout, which penalizes copies that
     /// can fail together and uneven numbers of replicas. `None` if that node already has a copy of the store.
     fn cost_reduction_of_move(&self, slot @ (store, place): Slot, to: NodeId) -> Option<i64> {
@@ -216,6 +233,7 @@ mod tests {
         });
         layout.add_missing_replicas(followers, ready);
         while layout.try_move_replica_to_lower_cost(ready, ready) {}
+        layout.spread_first_replicas(ready);
         layout.copies
     }
 
@@ -243,6 +261,15 @@ mod tests {
                 "a restart moves nothing"
             );
         }
+    }
+
+    #[test]
+    fn each_of_three_nodes_takes_over_first_for_one_other() {
+        let nodes = [1, 2, 3].map(id);
+        let copies = settled(nodes.map(|home| vec![home]).into(), 2, &nodes);
+        let mut firsts: Vec<_> = copies.iter().map(|copies| copies[1]).collect();
+        firsts.sort_unstable();
+        assert_eq!(firsts, nodes);
     }
 
     #[test]

@@ -161,10 +161,9 @@ impl Replicator {
         let plan = self.followers.plan(&situation, Instant::now());
         self.end_streams(&plan.streams);
         let is_following = |node| self.streams.contains_key(&node);
-        let are_enough = store.followers.len() >= plan.needed;
         self.sources
             .replication
-            .set_followers(&store.followers, is_following, are_enough);
+            .set_followers(&store.followers, is_following, plan.needed);
         self.log_held_acknowledgements(&plan);
         self.sources
             .log
@@ -227,7 +226,7 @@ impl Replicator {
                 %node,
                 copies = followers.len() + 1,
                 "replication degraded: another node has stopped keeping a current replica of this node's data, so new \
-                 changes have fewer copies and are at risk if this node fails; replication recovers automatically \
+                 changes are only on `copies` disks; replication recovers automatically \
                  when that node catches up, or when a different node can take the replica"
             );
         }
@@ -279,6 +278,10 @@ impl StreamContext {
     async fn replicate_to(self, to: NodeId, begin: ReplicationRequest) {
         let Err(error) = self.stream_log(to, &begin).await;
         tracing::info!(node = %to, %error, "replication to node failed, retrying");
+        if error.kind() == io::ErrorKind::TimedOut {
+            // Commits wait until the metadata log drops the follower, which takes an election if it is the leader.
+            self.node.suspect(to);
+        }
         self.report(to, StreamEvent::Failed);
     }
 

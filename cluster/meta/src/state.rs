@@ -1,10 +1,10 @@
 //! Replicated state: the result of applying all entries of the metadata log.
 
 pub(crate) mod access;
+mod copies;
 mod filter_table;
 pub(crate) mod frozen;
 pub(crate) mod invariants;
-mod leaving;
 pub(crate) mod members;
 pub(crate) mod routes;
 pub(crate) mod session_table;

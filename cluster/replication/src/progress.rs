@@ -30,6 +30,8 @@ struct RequiredFollowers {
     /// Whether the cluster's metadata is known to list at least as many followers for this log as `cluster.min_copies`
     /// requires. Nothing is committed otherwise.
     are_enough: bool,
+    /// Number of followers that `cluster.min_copies` requires.
+    needed: usize,
     /// Log offset up to which each required follower has stored the log.
     nodes: BTreeMap<NodeId, LogOffset>,
     /// The commit that is completed when the followers have stored the log up to this offset.
@@ -74,16 +76,19 @@ impl Replication {
     ///
     /// - `named` are the followers that the cluster's metadata lists for this log. Commits always wait for them.
     /// - Any other follower that commits wait for at present is dropped, unless `is_following` returns `true` for it.
-    /// - `are_enough` says whether `named` satisfies `cluster.min_copies`. If not, all commits are held back.
+    /// - `needed` is the number of followers that `cluster.min_copies` requires. With fewer in `named`, all commits are
+    ///   held back.
     pub fn set_followers(
         &self,
         named: &[NodeId],
         is_following: impl Fn(NodeId) -> bool,
-        are_enough: bool,
+        needed: usize,
     ) {
+        let are_enough = named.len() >= needed;
         let mut required = self.required.lock();
         let before = (required.are_enough, required.nodes.len());
         required.are_enough = are_enough;
+        required.needed = needed;
         required
             .nodes
             .retain(|node, _| named.contains(node) || is_following(*node));
@@ -109,6 +114,15 @@ impl Replication {
     /// Returns whether a thread waits for the followers, for a commit or for the removal of segments.
     pub(crate) fn has_waiting_thread(&self) -> bool {
         self.waiting_threads.load(Ordering::Relaxed) > 0
+    }
+
+    /// Returns whether a commit waits for this follower although enough other followers have stored it.
+    pub(crate) fn is_overtaken(&self, node: NodeId) -> bool {
+        let awaited = self.awaited();
+        let required = self.required.lock();
+        let ahead = required.nodes.values().filter(|end| **end >= awaited);
+        required.nodes.get(&node).is_some_and(|end| *end < awaited)
+            && ahead.count() >= required.needed.max(1)
     }
 
     pub fn requires(&self, node: NodeId) -> bool {
@@ -192,12 +206,26 @@ mod tests {
         let mut required = RequiredFollowers {
             are_enough: true,
             nodes: BTreeMap::from([(first, end(5)), (second, end(5))]),
-            commit: None,
+            ..RequiredFollowers::default()
         };
         assert!(!required.record(first, end(10)));
         assert!(!required.have_stored(end(10)));
         assert!(required.record(second, end(10)));
         assert!(required.have_stored(end(10)));
+    }
+
+    #[test]
+    fn a_follower_is_only_overtaken_if_the_others_suffice() {
+        let [first, second] = [1, 2].map(|id| NodeId(NonZeroU64::new(id).expect("not 0")));
+        for (needed, expected) in [(0, true), (1, true), (2, false)] {
+            let replication = Replication::default();
+            replication.set_followers(&[first, second], |_| false, needed);
+            replication.request_sync(end(10));
+            assert!(!replication.is_overtaken(second));
+            replication.require_follower_for_commits(first, end(10));
+            assert!(!replication.is_overtaken(first));
+            assert_eq!(replication.is_overtaken(second), expected);
+        }
     }
 
     /// Replicator with which only [`Replication`] completes commits, never the log itself.
@@ -229,7 +257,7 @@ mod tests {
     fn the_last_required_follower_completes_a_commit() {
         let [first, second] = [1, 2].map(|id| NodeId(NonZeroU64::new(id).expect("not 0")));
         let replication = Arc::new(Replication::default());
-        replication.set_followers(&[first, second], |_| false, true);
+        replication.set_followers(&[first, second], |_| false, 0);
         let log = log_with_commit_in_flight(&replication);
         replication.require_follower_for_commits(first, log.end());
         replication.require_follower_for_commits(second, end(log.end().offset - 1));
@@ -246,15 +274,15 @@ mod tests {
         let [first, second] = [1, 2].map(|id| NodeId(NonZeroU64::new(id).expect("not 0")));
         for is_shutdown in [false, true] {
             let replication = Arc::new(Replication::default());
-            replication.set_followers(&[first], |_| false, true);
+            replication.set_followers(&[first], |_| false, 0);
             let log = log_with_commit_in_flight(&replication);
-            replication.set_followers(&[second], |_| false, true);
-            replication.set_followers(&[], |_| false, false);
+            replication.set_followers(&[second], |_| false, 0);
+            replication.set_followers(&[], |_| false, 1);
             assert!(log.committed() < log.appended());
             if is_shutdown {
                 replication.disable();
             } else {
-                replication.set_followers(&[], |_| false, true);
+                replication.set_followers(&[], |_| false, 0);
             }
             assert_eq!(log.committed(), log.appended());
         }
@@ -266,13 +294,13 @@ mod tests {
         let node = |id| NodeId(NonZeroU64::new(id).expect("not 0"));
         let for_commit = replication.clone();
         let commit = thread::spawn(move || for_commit.wait_replicated(end(10)));
-        replication.set_followers(&[node(1)], |_| false, true);
+        replication.set_followers(&[node(1)], |_| false, 0);
         replication.require_follower_for_commits(node(2), end(9));
         replication.require_follower_for_commits(node(1), end(10));
         assert!(!commit.is_finished());
-        replication.set_followers(&[node(1)], |_| false, false);
+        replication.set_followers(&[node(1)], |_| false, 2);
         assert!(!replication.has_replicated(end(10)));
-        replication.set_followers(&[node(1)], |_| false, true);
+        replication.set_followers(&[node(1)], |_| false, 0);
         commit.join().expect("it was committed");
         replication.require_follower_for_commits(node(1), end(11));
         replication.wait_replicated(end(11));

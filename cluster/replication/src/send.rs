@@ -2,7 +2,8 @@
 //! each batch as it is written.
 //!
 //! A follower's timeout measures a lack of progress. It grows with the segments of a commit, up to 3.2 s, and starts
-//! again with each confirmation. It doesn't run while the owner syncs its own disk.
+//! again with each confirmation. It doesn't run while the owner syncs its own disk. A follower that a commit doesn't
+//! need, because enough others have stored it, gets less time, so that one slow node doesn't set the pace.
 //!
 //! A replica deletes no segment until it has caught up, and a promotion discards segments behind a gap. Streams carry
 //! the store's incarnation, so a previous owner can't change the replica.
@@ -15,6 +16,8 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io;
 use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use dunlin_log::{
@@ -39,6 +42,8 @@ const PROGRESS_BYTES: u64 = 4 << 20;
 const DELETION_BYTES: u64 = PROGRESS_BYTES / 4;
 /// Number of steps in which a timeout is measured. If this thread doesn't run for a while, the follower loses only one.
 const TIMEOUT_STEPS: u32 = 4;
+/// Number of steps at whose end commits may wait for a follower that others have overtaken, until it stores one in time.
+const MAX_LATE_STEPS: u32 = 1;
 /// Timeout for requests that can take long, because the follower reads or syncs a large part of its
 /// replica.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
@@ -76,6 +81,8 @@ pub struct ReplicaSender<'a, S> {
     unsynced_bytes: u64,
     /// Number of requests for a sync whose responses are not read yet.
     unanswered_syncs: u32,
+    /// Number of steps that count towards [`MAX_LATE_STEPS`].
+    late_steps: Arc<AtomicU32>,
 }
 
 impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
@@ -102,6 +109,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
             is_following: false,
             unsynced_bytes: 0,
             unanswered_syncs: 0,
+            late_steps: Arc::default(),
         };
         let ReplicationResponse::Segments { extents } =
             sending.request_response(begin, READ_TIMEOUT).await?
@@ -155,10 +163,14 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
         // batches that were sent earlier, so the timeout grows with the number of new segments.
         let segments = written.segment.saturating_sub(self.stored.segment);
         let batches = segments.clamp(1, Log::MAX_SEGMENTS_PER_COMMIT.into()) as u32;
+        let late_steps = self.late_steps.load(Ordering::Relaxed);
         self.send_until(written).await?;
         let LogOffset { segment, offset } = written;
         let request = ReplicationRequest::SyncUntil { segment, offset };
         self.sync(request, PROGRESS_TIMEOUT * batches).await?;
+        if self.late_steps.load(Ordering::Relaxed) == late_steps {
+            self.late_steps.store(0, Ordering::Relaxed);
+        }
         self.report_stored();
         Ok(())
     }
@@ -391,6 +403,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
             log: self.log,
             replication: self.replication,
             follower: self.to,
+            late_steps: self.late_steps.clone(),
         }
     }
 }
@@ -401,6 +414,7 @@ struct FollowerTimeout<'a> {
     log: &'a Log,
     replication: &'a Replication,
     follower: NodeId,
+    late_steps: Arc<AtomicU32>,
 }
 
 impl FollowerTimeout<'_> {
@@ -411,8 +425,14 @@ impl FollowerTimeout<'_> {
             if let Ok(result) = timeout(self.limit / TIMEOUT_STEPS, &mut transfer).await {
                 return result;
             }
-            if !self.is_suspended() {
-                steps += 1;
+            if self.is_suspended() {
+                continue;
+            }
+            steps += 1;
+            if self.replication.is_overtaken(self.follower)
+                && self.late_steps.fetch_add(1, Ordering::Relaxed) >= MAX_LATE_STEPS
+            {
+                break;
             }
         }
         let message = "follower did not respond in time";

@@ -35,17 +35,19 @@ pub struct Settings {
 
 impl Settings {
     pub fn random(rng: &mut Rng, features: Features) -> Self {
-        let (copies, min_copies) = rng.pick(&[
-            (1, 1),
-            (2, 1),
-            (2, 1),
-            (2, 1),
-            (2, 2),
-            (2, 2),
-            (3, 1),
-            (3, 1),
-            (3, 2),
-        ]);
+        let (copies, min_copies) = if rng.one_in(2) {
+            (3, None)
+        } else {
+            rng.pick(&[
+                (1, None),
+                (2, None),
+                (2, Some(1)),
+                (2, Some(1)),
+                (2, Some(2)),
+                (3, Some(1)),
+                (3, Some(2)),
+            ])
+        };
         let (mut segment_bytes, mut load_millis, mut padding_bytes) = match rng.below(8) {
             0..2 => (16 << 20, 20, 0),
             2..7 => (rng.pick(&[2 << 10, 8 << 10]), rng.pick(&[100, 30_000]), 0),

@@ -40,6 +40,8 @@ const EXPECTED_COUNTS: &[&str] = &[
     "failed starts",
     "jobs larger than the queue's memory",
     "logins refused by the catalog",
+    "machines lost with default settings",
+    "machines lost with default settings while another hangs",
     "messages delivered to managed users",
     "plugins deployed",
     "restores",

@@ -211,6 +211,11 @@ responses! {
         pub cluster_version: u16,
         /// Time at which nodes stop trusting the previous certificate authority, in seconds since 1970.
         pub overlap_ends_at: Option<u64>,
+    } optional {
+        /// Number of further nodes that can fail now while the others serve all sessions.
+        pub spare_nodes: Option<usize>,
+        /// Number of further disks that can be lost now without the loss of acknowledged data.
+        pub spare_disks: Option<usize>,
     }
 
     /// Member of the cluster.

@@ -16,6 +16,10 @@ struct Owner {
 
 impl Owner {
     fn new(min_copies: usize, log_bytes: u64) -> Self {
+        Owner::with_copies(2, Some(min_copies), log_bytes)
+    }
+
+    fn with_copies(copies: usize, min_copies: Option<usize>, log_bytes: u64) -> Self {
         let mut state = three_nodes();
         for node in [2, 3] {
             apply_command(&mut state, node, dunlin_meta::Command::Ready);
@@ -24,7 +28,7 @@ impl Owner {
         let mut store = view.state.stores().next().expect("a store").1.clone();
         store.followers = vec![id(2)];
         let settings = ReplicationSettings {
-            copies: 2,
+            copies,
             min_copies,
             rebuild_after: Duration::from_secs(60),
             syncs: true,
@@ -86,6 +90,52 @@ impl Owner {
 }
 
 const RETURN: [StreamEvent; 2] = [StreamEvent::Responded, StreamEvent::CaughtUp];
+
+#[test]
+fn by_default_three_nodes_need_one_of_two_followers() {
+    let mut owner = Owner::with_copies(3, None, 1 << 30);
+    assert_eq!(owner.plan(0), [2, 3]);
+    owner.record(3, &RETURN, 1);
+    owner.plan(1);
+    assert_eq!(owner.store.followers, [id(2), id(3)]);
+    for node in [2, 3] {
+        owner.record(node, &[StreamEvent::Failed], 2);
+        owner.plan(2);
+        assert_eq!(owner.store.followers, [id(3)]);
+    }
+    assert_eq!(owner.decide(2).needed, 1);
+}
+
+#[test]
+fn a_large_store_continues_during_its_first_copy_after_the_cluster_has_grown() {
+    for (log_bytes, needed_during_copy) in [(1 << 30, 0), (1 << 10, 1)] {
+        let mut owner = Owner::with_copies(3, None, log_bytes);
+        let three_nodes = owner.view.state.clone();
+        let remove = dunlin_meta::Command::Remove { node: id(3) };
+        apply_command(std::sync::Arc::make_mut(&mut owner.view.state), 1, remove);
+        assert_eq!(owner.decide(0).needed, 0);
+        owner.store.followers.clear();
+        assert_eq!(owner.decide(0).needed, 0);
+
+        owner.view.state = three_nodes;
+        assert_eq!(owner.decide(1).needed, needed_during_copy);
+        owner.record(2, &RETURN, 2);
+        owner.plan(2);
+        assert_eq!(owner.decide(2).needed, 1);
+        owner.store.followers.clear();
+        assert_eq!(owner.decide(3).needed, 1);
+    }
+}
+
+#[test]
+fn a_node_that_has_often_failed_is_tried_again_when_clients_wait_for_it() {
+    let mut owner = Owner::with_copies(3, None, 1 << 30);
+    owner.record(3, &[StreamEvent::Failed; 8], 0);
+    assert_eq!(owner.plan(1), [2]);
+    owner.record(2, &[StreamEvent::Failed], 1);
+    owner.plan(1);
+    assert_eq!(owner.plan(2), [2, 3]);
+}
 
 #[test]
 fn a_large_store_waits_for_its_follower() {

@@ -233,7 +233,7 @@ fn check_version(state: &ClusterState, versions: Versions) -> Result<(), Admissi
 
 /// Returns the members with this name. If all nodes share `cluster.secret`, a new node with the
 /// same name replaces them, so a node can return with an empty disk. Fails if one of these members
-/// is still up.
+/// is still up, or if replacing it would promote an outdated replica, which only an operator may do.
 fn members_to_replace(state: &ClusterState, name: &str) -> Result<Vec<NodeId>, AdmissionError> {
     let named = state.members().filter(|member| member.node.name == name);
     let named: Vec<_> = named.collect();
@@ -243,7 +243,15 @@ fn members_to_replace(state: &ClusterState, name: &str) -> Result<Vec<NodeId>, A
     {
         return Err(AdmissionError::NameInUse(name.into()));
     }
-    Ok(named.into_iter().map(|member| member.node.id).collect())
+    let named: Vec<_> = named.into_iter().map(|member| member.node.id).collect();
+    if let Some(store) = named
+        .iter()
+        .find_map(|id| state.store_left_outdated_by(*id))
+    {
+        let owner = state.member(store.owner).map_err(AdmissionError::Refused)?;
+        return Err(AdmissionError::OutdatedReplica(owner.node.name.clone()));
+    }
+    Ok(named)
 }
 
 /// Request of a follower for a certificate for a failover instance, which will serve a failed

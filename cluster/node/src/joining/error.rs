@@ -47,6 +47,12 @@ pub(crate) enum AdmissionError {
          marked it as down: start the new node again then. Otherwise, give the new node another name"
     )]
     NameInUse(String),
+    /// The member that the node would replace has the only current copy of a store. Contains the name of its owner.
+    #[error(
+        "the sessions of {0} have no current replica, so an empty node can't take its place: start the node with its \
+         old data_dir, or accept the loss of its latest changes with `dunlin cluster promote '{0}'`"
+    )]
+    OutdatedReplica(String),
     /// The node does not support the version of the metadata log that the cluster uses.
     #[error("{}", describe_versions(*.cluster, .node.oldest, .node.newest))]
     Version { cluster: u16, node: Versions },

@@ -44,7 +44,7 @@ use catch_up::CatchUp;
 pub(crate) use disk::{
     RestoredRaftLog, create_empty, log_options, quarantine_damaged_log, restore,
 };
-use elections::{ELECTION_TICKS, SuccessorElection};
+use elections::{ELECTION_TICKS, SuccessorElection, Suspicion};
 use entries::Entries;
 pub(crate) use message::Rejected;
 use message::nodes;
@@ -117,6 +117,7 @@ pub(crate) struct Consensus {
     has_compacted_in_tick: bool,
     /// Set while the voters elect a successor for a leader whose process has exited.
     succession: Option<SuccessorElection>,
+    suspicion: Option<Suspicion>,
     catch_up: CatchUp,
     heartbeats: HeartbeatCheck,
     /// Whether this node has received a heartbeat, or has sent its regular ones, since [`Consensus::take_heartbeat`].
@@ -160,6 +161,7 @@ impl Consensus {
             disk,
             has_compacted_in_tick: false,
             succession: None,
+            suspicion: None,
             catch_up: CatchUp::new(process),
             heartbeats: HeartbeatCheck::default(),
             has_heartbeat: false,
@@ -180,6 +182,7 @@ impl Consensus {
             self.has_heartbeat = true;
         }
         self.catch_up.tick();
+        self.suspicion.take_if(|it| !it.tick(&mut self.raw));
         self.continue_successor_election();
     }
 
@@ -215,6 +218,14 @@ impl Consensus {
         if self.leader() == Some(node) && !self.is_leader() && may_start {
             self.succession = Some(SuccessorElection::new(&self.raw));
             self.continue_successor_election();
+        }
+    }
+
+    /// Handles that a node has left a request unanswered. If it is the leader and stays silent, the voters elect another
+    /// one in about half the usual time.
+    pub fn suspect(&mut self, node: NodeId) {
+        if self.leader() == Some(node) && self.recovery.is_none() {
+            self.suspicion = Suspicion::new(&self.raw);
         }
     }
 
@@ -300,6 +311,10 @@ impl Consensus {
                 if self.leader() == Some(from) {
                     self.has_heartbeat = true;
                 }
+            }
+            MessageType::MsgRequestPreVote => {
+                elections::forget_silent_leader(&mut self.raw);
+                drop(self.raw.step(message));
             }
             MessageType::MsgAppendResponse => {
                 progress::reset_progress_if_follower_lost_entries(&mut self.raw.raft, &message);

@@ -44,6 +44,8 @@ pub(crate) enum MetadataEvent {
     Request(Vec<Command>, Reply),
     /// The process of another node has exited, which ends this epoch of the node unless it is already down.
     ProcessEnded(NodeId, Option<Epoch>),
+    /// Another node has left a request unanswered.
+    Suspected(NodeId),
     /// Requests a reply once all current subscriptions of this node are in the metadata log.
     WaitUntilLogged(oneshot::Sender<()>),
     /// Requests the current state of the cluster.

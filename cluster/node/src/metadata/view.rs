@@ -104,8 +104,9 @@ impl ClusterView {
     pub(crate) fn disk_reserve_usable_by_replica(
         &self,
         store: StoreId,
-        min_copies: usize,
+        min_copies: Option<usize>,
     ) -> FullDiskSpaceShare {
+        let min_copies = min_copies.unwrap_or(self.state.default_min_copies());
         let store = self.state.store(store);
         match store.filter(|store| self.lacks_room_for_copies(store.owner, min_copies)) {
             Some(store) if store.followers.contains(&self.me) => FullDiskSpaceShare::Half,

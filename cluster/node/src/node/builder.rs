@@ -341,7 +341,7 @@ pub(crate) mod tests {
                 follower.directory().set_own_store(own);
             };
             let (received, ()) =
-                tokio::join!(follower.receive_replica(stream, 0, 1, open), recover);
+                tokio::join!(follower.receive_replica(stream, 0, None, open), recover);
             assert_eq!(opened_as_own.get(), expected);
             assert_eq!(received.is_ok(), expected.is_some());
         }

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use dunlin_log::Disk;
-use dunlin_meta::StoreId;
+use dunlin_meta::{NodeId, StoreId};
 use dunlin_replication::FullDiskSpaceShare;
 use dunlin_session::Message;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -26,6 +26,11 @@ impl Node {
             .send(MetadataEvent::RetainedOfReplica(replica, messages));
     }
 
+    /// Reports that a follower has stopped responding, so that it is replaced sooner if it is the leader.
+    pub fn suspect(&self, follower: NodeId) {
+        self.metadata.send(MetadataEvent::Suspected(follower));
+    }
+
     /// Receives another node's log over a stream, see [`receive`](dunlin_replication::ReplicaStreams::receive). `open`
     /// gets the store, and whether it is this node's own one.
     ///
@@ -35,7 +40,7 @@ impl Node {
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin,
         reserve: u64,
-        min_copies: usize,
+        min_copies: Option<usize>,
         open: impl AsyncFnOnce(StoreId, bool) -> io::Result<D>,
     ) -> io::Result<()> {
         // The stream may carry this node's own store, sent back after a failover, so its ID must be known first. If it

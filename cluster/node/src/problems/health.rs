@@ -178,6 +178,26 @@ impl<'a> ClusterHealth<'a> {
         stores.filter(|store| store.sessions > 0).collect()
     }
 
+    /// Returns how many further disks can be lost now without the loss of acknowledged data.
+    pub fn spare_disks(self) -> usize {
+        let state = &self.view.state;
+        let spare = state.stores().map(|(_, store)| {
+            let machine = state.failover_parent(store.owner).unwrap_or(store.owner);
+            let holders = store.followers.iter().copied().chain([machine]);
+            let reachable = holders.filter(|node| self.is_reachable(*node));
+            reachable.count().saturating_sub(1)
+        });
+        spare.min().unwrap_or(0)
+    }
+
+    /// Returns how many further nodes can fail now while the others serve all sessions.
+    pub fn spare_nodes(self) -> usize {
+        let voters = &self.view.voters;
+        let reachable = voters.iter().filter(|voter| self.is_reachable(**voter));
+        let spare_voters = reachable.count().saturating_sub(voters.len() / 2 + 1);
+        spare_voters.min(self.spare_disks())
+    }
+
     /// Returns the newest outdated replica of a store on a reachable node.
     pub fn newest_reachable_outdated_replica(self, store: StoreId) -> Option<OutdatedReplica> {
         let mut outdated = self.view.state.store(store)?.outdated.iter();

@@ -151,8 +151,8 @@ fn missing_replicas(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
             None => format!("store {id} on {host}"),
         };
         let text = format!(
-            "{subject} has no current replica, so the loss of one disk can lose data. If this lasts longer than a copy \
-             of the store takes, check that another node is up and has free disk space"
+            "{subject} has no current replica, so acknowledgements wait for one, or else the loss of one disk can lose \
+             data. If this lasts longer than a copy of the store takes, check that another node is up and has free disk space"
         );
         Some(problem(ClusterProblemKind::Replica, &subject, text))
     });

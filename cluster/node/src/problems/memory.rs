@@ -7,7 +7,7 @@ use dunlin_meta::{ClusterState, Member, NodeId};
 use crate::frames::control::NodeMemory;
 use crate::problems::problem::{ClusterProblem, ClusterProblemKind};
 
-/// Reports each node that would run short of memory if it served the stores whose replicas it keeps.
+/// Reports each node that would run short of memory if it served the largest of the stores whose replicas it keeps.
 pub(super) fn find_failover_memory_shortages(
     state: &ClusterState,
     memory: &BTreeMap<NodeId, NodeMemory>,
@@ -22,9 +22,8 @@ pub(super) fn find_failover_memory_shortages(
             let owner = state.member(store.owner).ok().filter(|_| is_added)?;
             Some((&*owner.node.name, memory.get(&store.owner)?.own_bytes))
         });
-        let (owners, sizes): (Vec<_>, Vec<_>) = owners.unzip();
-        let added_bytes = sizes.into_iter().fold(0, u64::saturating_add);
-        if owners.is_empty() || own.has_room_for(added_bytes) {
+        let (owner, added_bytes) = owners.max_by_key(|(_, bytes)| *bytes)?;
+        if own.has_room_for(added_bytes) {
             return None;
         }
         let percent = NodeMemory::MAX_MEMORY_USE_PERCENT;
@@ -32,10 +31,9 @@ pub(super) fn find_failover_memory_shortages(
             [own.used_bytes, added_bytes, own.limit_bytes].map(|it| it.div_ceil(1 << 20));
         let text = format!(
             "{name} would run short of memory in a failover: it uses {used} MiB, and would need {added} MiB more for the \
-             sessions of {}, which together is above {percent} % of its limits.memory of {limit} MiB. It would then refuse \
+             sessions of {owner}, which together is above {percent} % of its limits.memory of {limit} MiB. It would then refuse \
              new sessions. Raise its limits.memory to at least {} MiB, shorten queues, delete retained messages, which a \
              failover loads a second time, or add a node",
-            owners.join(", "),
             ((used + added) * 100).div_ceil(percent),
         );
         Some(ClusterProblem {
@@ -77,18 +75,15 @@ mod tests {
     }
 
     #[test]
-    fn a_node_needs_room_for_all_stores_whose_replicas_it_keeps() {
+    fn a_node_needs_room_for_the_largest_store_whose_replica_it_keeps() {
         assert_eq!(problems(&[2], &[400, 450, 900]), []);
         assert_eq!(problems(&[], &[900, 900, 900]), []);
-        assert_eq!(problems(&[2, 3], &[400, 450]), []);
-        let [problem] = &problems(&[2, 3], &[400, 450, 100])[..] else {
+        assert_eq!(problems(&[2, 3], &[400, 450, 100]), []);
+        let [problem] = &problems(&[2, 3], &[400, 550, 100])[..] else {
             panic!("only the first node keeps replicas");
         };
         assert_eq!(problem.subject, "n1");
-        for part in [
-            "550 MiB more for the sessions of n2, n3",
-            "at least 1118 MiB",
-        ] {
+        for part in ["550 MiB more for the sessions of n2,", "at least 1118 MiB"] {
             assert!(problem.text.contains(part), "{}", problem.text);
         }
     }

@@ -1,7 +1,5 @@
 //! Tests of a sender with a real follower, whose replica is in memory.
 
-use std::sync::Arc;
-
 use dunlin_log::{FaultyDisk, MemoryDisk, Options, Urgency, segment_name};
 use tokio::io::DuplexStream;
 use tokio::task::JoinHandle;
@@ -225,7 +223,7 @@ async fn damage_on_the_owner_never_shortens_a_replica() {
 async fn a_follower_writes_deferred_batches_at_once_and_syncs_them_for_a_commit() {
     let log = Arc::new(open(&MemoryDisk::default()).0);
     let replication = Arc::new(Replication::default());
-    replication.set_followers(&[FOLLOWER], |_| true, true);
+    replication.set_followers(&[FOLLOWER], |_| true, 1);
     log.set_replicator(replication.clone());
     let disk = FaultyDisk::new(1);
     let (near, far) = tokio::io::duplex(1 << 20);
@@ -259,6 +257,29 @@ async fn a_follower_writes_deferred_batches_at_once_and_syncs_them_for_a_commit(
     assert_eq!(log.committed(), log.appended());
     assert_eq!(disk.syncs(), syncs + 1);
     assert_eq!(open(&disk.after_power_loss()).1, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_that_others_have_overtaken_gets_half_the_time() {
+    const OTHER: NodeId = NodeId(std::num::NonZeroU64::MAX);
+    for (needed, expected) in [(1, PROGRESS_TIMEOUT / 2), (2, PROGRESS_TIMEOUT)] {
+        let (log, _) = open(&MemoryDisk::default());
+        let replication = Replication::default();
+        replication.set_followers(&[FOLLOWER, OTHER], |_| true, needed);
+        let (sending, _receiving) = align(&log, &replication, &MemoryDisk::default()).await;
+        dunlin_log::Replicator::request_sync(&replication, log.end());
+        replication.require_follower_for_commits(OTHER, log.end());
+        let start = tokio::time::Instant::now();
+        let silence = std::future::pending::<io::Result<()>>();
+        assert!(
+            sending
+                .timeout(PROGRESS_TIMEOUT)
+                .run(silence)
+                .await
+                .is_err()
+        );
+        assert_eq!(start.elapsed(), expected);
+    }
 }
 
 #[tokio::test(start_paused = true)]

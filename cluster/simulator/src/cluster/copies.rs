@@ -12,6 +12,8 @@ pub struct Copies {
     by_store: BTreeMap<StoreId, StoreCopies>,
     /// Machines that were destroyed with their disks.
     pub lost: BTreeSet<NodeId>,
+    /// Time since which the cluster has enough nodes to require a second disk by default.
+    large_since: Option<SimTime>,
 }
 
 #[derive(Default)]
@@ -42,6 +44,8 @@ pub enum MachineLossEffect {
 impl Copies {
     /// Records a new state of the cluster.
     pub fn record_current_store_copies(&mut self, state: &ClusterState, now: SimTime) {
+        let is_large = state.default_min_copies() > 1;
+        self.large_since = is_large.then(|| self.large_since.unwrap_or(now));
         self.by_store.retain(|id, _| state.store(*id).is_some());
         for (id, store) in state.stores() {
             let holder = state.failover_parent(store.owner).unwrap_or(store.owner);
@@ -63,6 +67,11 @@ impl Copies {
             }
             copies.current = current;
         }
+    }
+
+    /// Returns whether the cluster has had at least three nodes ever since `time`.
+    pub fn is_large_since(&self, time: SimTime) -> bool {
+        self.large_since.is_some_and(|since| since <= time)
     }
 
     /// Returns the last time at which a store had fewer than `count` current copies, as far as its latest changes show.

@@ -81,7 +81,7 @@ impl TestCluster {
     fn start(seed: u64) -> Self {
         let mut settings = Settings::random(&mut Rng::new(seed), Features::default());
         settings.replication.copies = 2;
-        settings.replication.min_copies = 1;
+        settings.replication.min_copies = Some(1);
         let conditions = NetworkConditions {
             delay: Duration::from_micros(50),
             max_frames_in_flight: 10_000,

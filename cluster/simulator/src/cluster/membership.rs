@@ -75,7 +75,19 @@ impl Cluster {
             return;
         }
         let (via_node, node) = (process.node.clone(), self.nodes[index].info.clone());
-        let (predecessor, token, now) = (self.machines[index].predecessor, TOKEN, NOW);
+        let (token, now) = (TOKEN, NOW);
+        // A node refuses a replacement that would promote an outdated replica, so the operator removes the lost node.
+        let needs_operator = |lost| {
+            let state = process.state();
+            state.is_some_and(|state| state.store_left_outdated_by(lost).is_some())
+        };
+        let predecessor = &mut self.machines[index].predecessor;
+        if let Some(Predecessor::Replace(lost)) = *predecessor
+            && needs_operator(lost)
+        {
+            *predecessor = Some(Predecessor::Remove(lost));
+        }
+        let predecessor = *predecessor;
         let request = Box::pin(async move {
             if let Some(Predecessor::Remove(node)) = predecessor
                 && via_node
@@ -193,7 +205,7 @@ impl Cluster {
         let stores: Vec<_> = self.copies.replicas_to_promote().collect();
         for &(store, node) in &stores {
             self.log(|| format!("operator promotes the replica of store {store} on {node}"));
-            // The first poll sends the command. If it is refused, the replacement of the lost machine promotes the replica.
+            // The first poll sends the command. If it is refused, the removal of the lost machine promotes the replica.
             let proposal = pin!(process.node.propose(Command::Promote { store, node }));
             let _ = proposal.poll(&mut Context::from_waker(Waker::noop()));
         }

@@ -38,7 +38,7 @@ pub fn start_replication(broker: &Broker) -> Option<impl Future<Output = ()> + u
     let (log, environment) = (broker.store.as_ref()?.log(), &broker.machine.environment);
     let mut settings = environment.settings.replication;
     if broker.has_bug(Bug::MinCopiesIgnored) {
-        settings.min_copies = 1;
+        settings.min_copies = Some(1);
     }
     let replication = Arc::new(Replication::default());
     log.set_replicator(Arc::new(PolledReplicator::new(

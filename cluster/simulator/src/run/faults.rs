@@ -345,13 +345,17 @@ impl Faults {
     }
 
     /// Suspends a follower of a machine's store for so long that its replica becomes outdated, and sometimes destroys
-    /// that machine meanwhile.
+    /// that machine, or the one with another replica, at any moment meanwhile.
     fn pause_follower(&mut self, world: &mut World, owner: MachineIndex) {
         let (now, store) = (world.cluster.now, world.cluster.store_of(owner));
-        let machines = store.map_or_else(Vec::new, |store| world.cluster.machines_with(store));
-        let Some(follower) = machines.into_iter().find(|it| *it != owner) else {
+        let mut machines = store.map_or_else(Vec::new, |store| world.cluster.machines_with(store));
+        machines.retain(|it| *it != owner);
+        if machines.is_empty() {
             return;
-        };
+        }
+        let follower = world.rng.pick(&machines);
+        machines.retain(|it| *it != follower);
+        machines.extend([owner; 2]);
         world.checker.counts.add("suspended followers");
         let millis = 1_000 + world.rng.below(4_000);
         world.cluster.pause(follower, false);
@@ -360,8 +364,9 @@ impl Faults {
             Repair::Resume(follower),
         ));
         if world.rng.one_in(2) {
-            let at = now + Duration::from_millis(800 + world.rng.below(millis));
-            self.repairs.push((at, Repair::Lose(owner)));
+            let at = now + Duration::from_millis(world.rng.below(800 + millis));
+            let lost = world.rng.pick(&machines);
+            self.repairs.push((at, Repair::Lose(lost)));
         }
     }
 

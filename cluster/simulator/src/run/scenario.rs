@@ -62,8 +62,8 @@ impl Scenario {
             _ => 2,
         };
         settings.replication.min_copies = match bug {
-            Bug::MinCopiesIgnored | Bug::ReplicaNotAwaited => 2,
-            _ => 1,
+            Bug::MinCopiesIgnored | Bug::ReplicaNotAwaited => Some(2),
+            _ => Some(1),
         };
         settings.takeover = Duration::from_secs(1);
         settings.padding_bytes = 0;

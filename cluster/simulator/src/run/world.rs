@@ -146,7 +146,8 @@ impl World {
         if process.is_some_and(|process| process.catalog().settings.is_outdated()) {
             return;
         }
-        let min_copies = cluster.environment.settings.replication.min_copies;
+        let replication = cluster.environment.settings.replication;
+        let min_copies = replication.min_copies.unwrap_or(replication.copies.min(2));
         let held_at = |node| {
             cluster.copies.last_time_store_had_copies_below(
                 cluster.store_of(node)?,
@@ -178,8 +179,7 @@ impl World {
             _ if self.leaving.is_some() => return false,
             // With `min_copies` above 1, a store acknowledges nothing without a current replica, so the outdated
             // replica lacks no acknowledged data.
-            MachineLossEffect::ChangesSince(_)
-                if self.cluster.environment.settings.replication.min_copies > 1 => {}
+            MachineLossEffect::ChangesSince(since) if self.needs_replicas_since(since) => {}
             MachineLossEffect::ChangesSince(degraded_at) => {
                 // The loss can include messages published before the replica became outdated, because incidents may
                 // have kept them queued on other nodes until then. So go back to the time since which messages may have
@@ -212,11 +212,28 @@ impl World {
             MachineLossEffect::None => "machines lost",
             _ => "machines lost without a current replica",
         });
+        let replication = self.cluster.environment.settings.replication;
+        if (replication.copies, replication.min_copies) == (3, None) {
+            let mut others = self.cluster.nodes.iter().filter(|it| it.machine != machine);
+            self.checker.counts.add(if others.any(|it| it.is_paused) {
+                "machines lost with default settings while another hangs"
+            } else {
+                "machines lost with default settings"
+            });
+        }
         // Queues and streams only move when their node is removed, so runs that have them remove the lost node more often
         // than they replace it.
         let is_removed = self.rng.one_in(4) != self.cluster.environment.settings.features.has_feeds;
         self.cluster.lose_machine(machine, is_removed);
         true
+    }
+
+    /// Returns whether stores may have acknowledged nothing without a replica since `time`.
+    fn needs_replicas_since(&self, time: SimTime) -> bool {
+        match self.cluster.environment.settings.replication.min_copies {
+            Some(count) => count > 1,
+            None => self.cluster.copies.is_large_since(time),
+        }
     }
 
     /// Returns the time since which all nodes on other machines are marked as down, or `None` if one of them is not.

@@ -29,14 +29,14 @@ section! {
         /// possible. Defaults to the kernel's boot ID, which all containers on a machine share. Set
         /// it if several virtual machines run on the same hardware.
         pub machine: Option<String> = None,
-        /// Number of nodes that store each message and session. With 2, a message is acknowledged
-        /// after another node has stored it, and that node takes over the sessions if this one
-        /// fails. With 3, the data survives the loss of two nodes.
-        pub copies: u16 = 2; 1..=3,
-        /// Minimum number of up-to-date copies; with fewer, acknowledgements are delayed. With 1, a
-        /// node continues with its own disk alone while its replicas are unreachable or catching
-        /// up.
-        pub min_copies: u16 = 1; 1..=3,
+        /// Number of nodes that store each message and session, if the cluster has that many. One of
+        /// them takes over the sessions of a node that fails. With 2, acknowledgements wait for
+        /// seconds whenever the node with the replica fails or restarts.
+        pub copies: u16 = 3; 1..=3,
+        /// Minimum number of up-to-date copies; with fewer, acknowledgements are delayed. Defaults
+        /// to 2 from three nodes on, and to 1 in smaller clusters. With 1, a node continues with its
+        /// own disk alone while its replicas are unreachable or catching up.
+        pub min_copies: Option<u16> = None; 1..=3,
         /// Maximum time for which a node waits for the return of another node that has an outdated
         /// replica of its store, before it copies the whole store to a third node. The actual wait
         /// is one second per 4 MiB of the store, up to this maximum.

@@ -149,6 +149,21 @@ fn version_cell(node: &Member) -> String {
     }
 }
 
+/// Says how many further failures the cluster survives.
+fn describe_tolerance(nodes: usize, disks: usize) -> String {
+    let service = match nodes {
+        0 => "Clients may have to wait if a node fails".into(),
+        1 => "Clients continue if 1 node fails".into(),
+        _ => format!("Clients continue if {nodes} nodes fail"),
+    };
+    let data = match disks {
+        0 => "may be lost with one disk".into(),
+        1 => "survives the loss of 1 disk".into(),
+        _ => format!("survives the loss of {disks} disks"),
+    };
+    format!("{service}; acknowledged data {data}\n")
+}
+
 fn describe(status: Cluster) -> String {
     let (voters, term) = (status.voters, status.term);
     let plural = if voters == 1 { "" } else { "s" };
@@ -156,6 +171,9 @@ fn describe(status: Cluster) -> String {
         "{}{voters} voter{plural}, term {term}\n",
         format_items(COLUMNS, &status.nodes)
     );
+    if let (Some(nodes), Some(disks)) = (status.spare_nodes, status.spare_disks) {
+        output += &describe_tolerance(nodes, disks);
+    }
     if !status.nodes.iter().any(|node| node.leader) {
         output += "No leader: clients cannot connect until one is elected, which needs a majority of the voters\n";
     }

@@ -79,6 +79,7 @@ impl Metadata {
                     self.transport.peer_exited(node);
                 }
             }
+            MetadataEvent::Suspected(node) => self.consensus.suspect(node),
             MetadataEvent::WaitUntilLogged(reply) => {
                 self.member.barriers.reply_when_subscriptions_logged(reply)
             }

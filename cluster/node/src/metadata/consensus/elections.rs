@@ -16,6 +16,8 @@ const FIRST_TIMEOUT_TICKS: usize = ELECTION_TICKS + 2;
 const TIMEOUT_SPREAD_TICKS: usize = 8;
 /// Ticks between the campaigns of two voters after the exit of the leader.
 const CAMPAIGN_STAGGER_TICKS: usize = 2;
+/// Ticks without a message of a suspected leader after which the first voter campaigns. Two heartbeats are due in this time.
+const SUSPECTED_TIMEOUT_TICKS: usize = 6;
 
 /// Returns the ticks without a message of the leader after which this node campaigns.
 pub(super) fn timeout_ticks(raw: &RawNode<Entries>) -> usize {
@@ -23,6 +25,49 @@ pub(super) fn timeout_ticks(raw: &RawNode<Entries>) -> usize {
         return FIRST_TIMEOUT_TICKS;
     };
     FIRST_TIMEOUT_TICKS + place * (TIMEOUT_SPREAD_TICKS / (candidates - 1).max(2))
+}
+
+/// Makes a follower listen to a candidate that has suspected the leader, if that leader's heartbeat is overdue here too.
+pub(super) fn forget_silent_leader(raw: &mut RawNode<Entries>) {
+    // The ticks of this node may lag by one.
+    if raw.raft.state == StateRole::Follower
+        && raw.raft.election_elapsed + 1 >= SUSPECTED_TIMEOUT_TICKS
+    {
+        raw.raft.leader_id = INVALID_ID;
+    }
+}
+
+/// Doubt about a leader that has left another request of this node unanswered. Shortens the election timeout once.
+pub(super) struct Suspicion {
+    /// Ticks since the last message of the leader, at the last check.
+    silent_ticks: usize,
+    timeout_ticks: usize,
+}
+
+impl Suspicion {
+    /// Returns `None` for a node that can't campaign.
+    pub fn new(raw: &RawNode<Entries>) -> Option<Self> {
+        let place = CampaignOrder::of(raw)?.place;
+        Some(Suspicion {
+            silent_ticks: raw.raft.election_elapsed,
+            timeout_ticks: SUSPECTED_TIMEOUT_TICKS + place * CAMPAIGN_STAGGER_TICKS,
+        })
+    }
+
+    /// Campaigns if the timeout has passed. Returns `false` afterwards, and once this node has heard from a leader or voted.
+    pub fn tick(&mut self, raw: &mut RawNode<Entries>) -> bool {
+        let silent_ticks = raw.raft.election_elapsed;
+        if silent_ticks <= self.silent_ticks || raw.raft.state != StateRole::Follower {
+            return false;
+        }
+        self.silent_ticks = silent_ticks;
+        if silent_ticks < self.timeout_ticks {
+            return true;
+        }
+        // Raft never returns an error from `campaign`.
+        let _ = raw.campaign();
+        false
+    }
 }
 
 /// Election after the process of the leader has exited.

@@ -290,6 +290,32 @@ fn a_leader_that_has_exited_is_replaced_at_once() {
 }
 
 #[test]
+fn a_silent_leader_that_one_voter_suspects_is_replaced_in_half_the_time() {
+    for suspicious in [0, 1] {
+        let mut voters = Voters::new(3);
+        let (leader, _) = voters.nodes.remove(voters.leader().expect("a leader"));
+        voters.nodes[suspicious].1.suspect(leader);
+        let ticks = voters.ticks_until_elected();
+        assert!((6..=8).contains(&ticks), "{ticks} ticks");
+    }
+}
+
+#[test]
+fn a_suspected_leader_that_sends_heartbeats_stays() {
+    let mut voters = Voters::new(3);
+    let leader = voters.leader().expect("a leader");
+    let (leader, term) = (voters.nodes[leader].0, voters.nodes[leader].1.term());
+    for _ in 0..3 * ELECTION_TICKS {
+        for (_, consensus) in &mut voters.nodes {
+            consensus.suspect(leader);
+            consensus.tick();
+            assert_eq!((consensus.leader(), consensus.term()), (Some(leader), term));
+        }
+        voters.deliver(None);
+    }
+}
+
+#[test]
 fn the_exit_of_another_node_causes_no_election() {
     let mut voters = Voters::new(3);
     let leader = voters.leader().expect("a leader");

@@ -1,8 +1,26 @@
-//! Counts the copies of session stores that remain after the removal of a leaving node.
+//! Counts the copies that session stores need, and those that remain after the removal of a node.
 
-use crate::{ClusterState, MemberStatus, NodeId, StoreId};
+use crate::{ClusterState, MemberStatus, NodeId, SessionStore, StoreId};
 
 impl ClusterState {
+    /// Returns the number of disks on which a change must be before it is acknowledged, unless the operator has set
+    /// another. A cluster of two nodes would stop whenever one of them does if it needed both.
+    pub fn default_min_copies(&self) -> usize {
+        if self.nodes().count() >= 3 { 2 } else { 1 }
+    }
+
+    /// Returns a store with sessions that would continue from an outdated replica if the machine of `lost` were removed.
+    pub fn store_left_outdated_by(&self, lost: NodeId) -> Option<&SessionStore> {
+        let (_, store) = self.stores().find(|(id, store)| {
+            let machine = self.failover_parent(store.owner).unwrap_or(store.owner);
+            machine == lost
+                && store.followers.iter().all(|node| *node == lost)
+                && store.outdated.iter().any(|replica| replica.node != lost)
+                && self.session_count(*id) > 0
+        })?;
+        Some(store)
+    }
+
     /// Returns whether a node is leaving, and the remaining nodes have enough copies of all its data.
     pub fn may_complete_removal(&self, node: NodeId) -> bool {
         self.is_leaving(node)
