@@ -18,7 +18,7 @@ fn led_by_first(settings: &str) -> [Daemon; 3] {
         Wait::seconds(30).every_ms(50).ok(|| {
             let (_, status) = node.http("GET", "/api/v1/cluster", "");
             let is_settled =
-                status.contains("\"voters\":3") && status.contains("\"cluster_version\":6");
+                status.contains("\"voters\":3") && status.contains("\"cluster_version\":7");
             if is_settled { Ok(()) } else { Err(status) }
         });
         // The entry for a new filter follows the announcement in the metadata log.

@@ -35,7 +35,7 @@ impl Versions {
     /// of older versions are still applied, see [`Proposal::ForceVersion`](crate::Proposal::ForceVersion).
     pub const SUPPORTED: Versions = Versions {
         oldest: 5,
-        newest: 6,
+        newest: 7,
     };
 
     /// Returns whether the cluster version `version` is supported.

@@ -32,8 +32,8 @@ impl SharedLog for Node {
             let cause = format!("changes need a majority of the cluster ({reason})");
             return Err(CommitError::Unavailable(cause));
         }
-        let version = self.cluster_version();
-        if entries > max_catalog_entries(version) && version < Versions::SUPPORTED.newest {
+        let limit = max_catalog_entries(self.cluster_version());
+        if entries > limit && limit < max_catalog_entries(Versions::SUPPORTED.newest) {
             let cause =
                 "this many managed users need release 0.5.0 on all nodes: finish the update first";
             return Err(CommitError::Unavailable(cause.into()));
