@@ -24,6 +24,9 @@ pub trait SharedLog: Send + Sync {
     /// Waits until the latest version is not `known`. Returns `false` if the node has stopped.
     fn wait_for_other_version(&self, known: u64) -> LocalFuture<'_, bool>;
 
+    /// Returns whether the cluster has this cluster version or a later one, so that all nodes can read its entries.
+    fn has_cluster_version(&self, version: u16) -> bool;
+
     /// Checks that the cluster could store this number of entries now.
     ///
     /// # Errors

@@ -20,6 +20,7 @@ pub(crate) const SETTINGS: &str = "settings/";
 pub(crate) const SIGN_IN: &str = "sign-in/";
 pub(crate) const BAN: &str = "ban/";
 pub(crate) const BAN_REMOVALS: &str = "ban-removals";
+pub(crate) const BRIDGE_ID: &str = "bridge-id/";
 
 /// Size of the pieces into which a large record is split, because an entry of the metadata log holds 4,096 bytes.
 const PIECE_BYTES: usize = 4_000;
@@ -42,7 +43,7 @@ pub struct Head {
     pub requires_logins: bool,
     /// ID of the latest rule. IDs are not reused.
     pub last_rule: u32,
-    /// Latest version that changed more than bans and sign-ins. `None` if that is the current version.
+    /// Latest version that changed more than bans, sign-ins and bridge IDs. `None` if that is the current version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub access_version: Option<u64>,
 }
@@ -61,6 +62,7 @@ pub enum Kind {
     Settings,
     SignIn,
     Ban,
+    BridgeId,
     Unknown,
 }
 
@@ -90,12 +92,14 @@ impl Kind {
             SETTINGS => Kind::Settings,
             SIGN_IN => Kind::SignIn,
             BAN | BAN_REMOVALS => Kind::Ban,
+            BRIDGE_ID => Kind::BridgeId,
             _ => Kind::Unknown,
         }
     }
 
-    pub(crate) fn is_ban_or_sign_in(self) -> bool {
-        matches!(self, Kind::Ban | Kind::SignIn)
+    /// Whether such records change without a new [`Catalog::access_version`].
+    pub(crate) fn keeps_access(self) -> bool {
+        matches!(self, Kind::Ban | Kind::SignIn | Kind::BridgeId)
     }
 }
 
@@ -104,17 +108,22 @@ impl Kinds {
         self.kinds.contains(&kind)
     }
 
-    /// Returns whether more than bans and sign-ins differ.
+    /// Returns whether more than bans, sign-ins and bridge IDs differ.
     pub fn has_access(&self) -> bool {
         let mut kinds = self.kinds.iter();
-        kinds.any(|kind| *kind != Kind::Head && !kind.is_ban_or_sign_in())
+        kinds.any(|kind| *kind != Kind::Head && !kind.keeps_access())
+    }
+
+    /// Returns whether bans, sign-ins or bridge IDs differ, and no other records except the head.
+    pub(crate) fn keeps_access(&self) -> bool {
+        !self.has_access() && self.kinds.iter().any(|kind| kind.keeps_access())
     }
 
     /// Returns whether further users or new passwords are the only change of access. The first user doesn't count,
     /// because it ends the access of unverified clients.
     pub fn only_adds_users(&self) -> bool {
         let is_harmless =
-            |kind: &Kind| matches!(kind, Kind::Head | Kind::User) || kind.is_ban_or_sign_in();
+            |kind: &Kind| matches!(kind, Kind::Head | Kind::User) || kind.keeps_access();
         self.keeps_users && self.contains(Kind::User) && self.kinds.iter().all(is_harmless)
     }
 
@@ -151,12 +160,12 @@ impl Catalog {
         self.write(HEAD, &head);
     }
 
-    /// Returns the latest version that changed more than bans and sign-ins.
+    /// Returns the latest version that changed more than bans, sign-ins and bridge IDs.
     pub fn access_version(&self) -> u64 {
         self.head().access_version.unwrap_or(self.version)
     }
 
-    /// Returns whether at most bans and sign-ins have changed since `version`.
+    /// Returns whether at most bans, sign-ins and bridge IDs have changed since `version`.
     pub fn has_access_of_version(&self, version: u64) -> bool {
         (self.access_version()..=self.version).contains(&version)
     }

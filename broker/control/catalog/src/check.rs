@@ -59,6 +59,7 @@ impl Catalog {
             Kind::SignIn => parse::<SignIn>(key, value).map(drop),
             Kind::Ban if key == BAN_REMOVALS => parse::<Removals>(key, value).map(drop),
             Kind::Ban => self.check_pieces::<(String, StoredBan)>(key),
+            Kind::BridgeId => parse::<String>(key, value).map(drop),
             Kind::Settings => self.check_pieces::<Revision>(key),
             Kind::Tenant => Ok(()),
             Kind::Unknown => Err(unknown()),

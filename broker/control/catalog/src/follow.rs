@@ -31,7 +31,7 @@ pub(crate) fn adopt(own: &Catalog, logged: Catalog, is_caught_up: bool) -> Optio
     let changes = logged.entries.changes_since(&own.entries);
     catalog
         .entries
-        .extend(changes.filter(|(key, _)| Kind::of(key).is_ban_or_sign_in()));
+        .extend(changes.filter(|(key, _)| Kind::of(key).keeps_access()));
     catalog.change_head(|head| {
         head.origin = logged.head().origin;
         head.access_version = None;
@@ -58,7 +58,7 @@ mod tests {
         };
         catalog.change_head(|head| {
             head.origin = origin.into();
-            head.access_version = Kind::of(key).is_ban_or_sign_in().then_some(0);
+            head.access_version = Kind::of(key).keeps_access().then_some(0);
         });
         catalog
     }

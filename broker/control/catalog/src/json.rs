@@ -142,6 +142,8 @@ struct Document<U, G> {
     sign_ins: SignIns,
     #[serde(default, skip_serializing_if = "is_default")]
     bans: Bans,
+    #[serde(default, skip_serializing_if = "is_default")]
+    bridge_ids: BTreeMap<String, String>,
     /// Entries that this release cannot parse. They are kept, because they may restrict access.
     #[serde(default, skip_serializing_if = "is_default")]
     other: Changes,
@@ -187,6 +189,7 @@ impl Document<Users, Generations> {
                 active: catalog.bans_by_name(),
                 removals: catalog.ban_removals(),
             },
+            bridge_ids: catalog.bridge_ids(),
             other: Changes::new(),
         };
         if !generations.is_empty() {
@@ -228,6 +231,9 @@ impl<U, G> Document<U, G> {
         }
         for (name, ban) in &self.bans.active {
             catalog.set_ban_by_name(name, ban);
+        }
+        for (bridge, id) in &self.bridge_ids {
+            catalog.set_bridge_id(bridge, id);
         }
         if !is_default(&self.bans.removals) {
             catalog.write(BAN_REMOVALS, &self.bans.removals);

@@ -1,5 +1,5 @@
 //! The catalog: users, access rules, bans, queues, streams, sign-ins and settings that operators change while the broker
-//! runs. Tenants, tokens and plugins are settings. Decision 094 explains the design.
+//! runs, and the client IDs of bridges. Tenants, tokens and plugins are settings. Decision 094 explains the design.
 //!
 //! ```text
 //!  Edit ── apply ──▶ next Catalog ── differences ──▶ Raft log, or the local log of a single broker
@@ -23,13 +23,14 @@
 //!  settings                              versions of the managed settings
 //!  objects                               queues, streams and rules as in a file, and their changes
 //!  users rules feeds tenants             records
-//!  bans sign_ins
+//!  bans sign_ins bridge_ids
 //!  catalog  error                        versions and kinds of records
 //!  observed                              a value for whose changes tasks can wait
 //! ```
 #![forbid(unsafe_code)]
 
 pub mod bans;
+mod bridge_ids;
 mod catalog;
 mod check;
 mod compile;

@@ -5,8 +5,8 @@
 //!
 //! Further users visit no session, unless a listener with managed users also has an authentication plugin, which may have
 //! admitted the same name, or an old session doesn't record its login. New passwords look for the sessions of their users.
-//! The first user, a changed record of tenants, and all other changes except bans and sign-ins check all sessions, in the
-//! background.
+//! The first user, a changed record of tenants, and all other changes except bans, sign-ins and bridge IDs check all
+//! sessions, in the background.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -20,6 +20,7 @@ use tokio::sync::{Mutex, Notify};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 
+use crate::bridge_ids;
 use crate::catalog::{Catalog, Kind, Kinds, RULE};
 use crate::follow::{self, Adoption};
 use crate::observed::Observed;
@@ -199,6 +200,12 @@ impl CatalogStore {
         self.local.is_some() || self.shared.is_some()
     }
 
+    /// Returns whether all nodes can read the client IDs of bridges. Until then, no change may add one.
+    pub fn supports_bridge_ids(&self) -> bool {
+        let log = self.shared.as_ref();
+        log.is_none_or(|log| log.has_cluster_version(bridge_ids::CLUSTER_VERSION))
+    }
+
     /// Checks that the cluster could commit a catalog with this number of entries now.
     ///
     /// # Errors
@@ -275,9 +282,7 @@ impl CatalogStore {
     /// Updates the records that follow from a change.
     fn complete(&self, base: &Catalog, mut next: Catalog) -> Catalog {
         next.record_tenants_of_changed_users(base, &self.tenancy.borrow());
-        let changed = next.kinds_changed_since(base);
-        let keeps_access = !changed.has_access()
-            && (changed.contains(Kind::Ban) || changed.contains(Kind::SignIn));
+        let keeps_access = next.kinds_changed_since(base).keeps_access();
         next.change_head(|head| {
             if head.origin.is_empty() {
                 head.origin = format!("{:016x}", self.origin);
@@ -397,7 +402,9 @@ impl CatalogStore {
             return Ok(());
         }
         // The cluster may have a version below `ObjectChanges::CLUSTER_VERSION`.
-        if own.forget_object_changes() {
+        let had_object_changes = own.forget_object_changes();
+        let had_bridge_ids = !self.supports_bridge_ids() && own.forget_bridge_ids();
+        if had_object_changes || had_bridge_ids {
             self.install(&own, false);
         }
         if !is_unshared {

@@ -27,6 +27,10 @@ impl SharedLog for Node {
         })
     }
 
+    fn has_cluster_version(&self, version: u16) -> bool {
+        self.cluster_version() >= version
+    }
+
     fn check(&self, entries: usize) -> Result<(), CommitError> {
         if let Some(reason) = self.not_ready_reason() {
             let cause = format!("changes need a majority of the cluster ({reason})");

@@ -106,6 +106,12 @@ fn changes_of_objects_have_the_bytes_of_cluster_version_6() {
 }
 
 #[test]
+fn bridge_ids_have_the_bytes_of_cluster_version_7() {
+    let ids = r#","bridge_ids":{"cloud":"cloud.pi"}"#;
+    expect(&file(1, "", ids), &[("bridge-id/cloud", r#""cloud.pi""#)]);
+}
+
+#[test]
 fn entries_that_cannot_be_parsed_are_kept() {
     let other = r#","other":{"later/x":"1","rule/9":"{"}"#;
     expect(&file(1, "", other), &[("later/x", "1"), ("rule/9", "{")]);
