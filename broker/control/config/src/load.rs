@@ -87,15 +87,22 @@ pub fn load_without_file_checks(request: &ConfigRequest) -> Result<LoadedConfig,
     read(request, FileChecks::Skipped)
 }
 
-/// Loads a mosquitto.conf without checking that the files named in it exist.
+/// Loads a mosquitto.conf for an import, without checking that the files named in it exist. Bridges get the client IDs
+/// that Mosquitto uses on this machine, because the result may run on another one.
 ///
 /// # Errors
 /// All errors in the file, including directives that Dunlin does not support.
 pub fn load_mosquitto_conf(mosquitto_conf: PathBuf) -> Result<LoadedConfig, InvalidConfig> {
-    load_without_file_checks(&ConfigRequest {
+    let mut loaded = load_without_file_checks(&ConfigRequest {
         source: ConfigSource::Mosquitto(mosquitto_conf),
         ..ConfigRequest::default()
-    })
+    })?;
+    for bridge in &mut loaded.config.remote_systems.bridges {
+        if let Some(name) = bridge.mosquitto_name.take() {
+            bridge.remote_clientid = Some(mosquitto::default_client_id(&name));
+        }
+    }
+    Ok(loaded)
 }
 
 /// Parses the text of a TOML configuration file.

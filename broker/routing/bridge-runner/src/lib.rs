@@ -5,6 +5,7 @@
 //! The protocols, queues and retries are in `dunlin-bridge`. Start reading at [`Bridges`].
 #![forbid(unsafe_code)]
 
+mod client_ids;
 pub mod internal_connections;
 pub mod placement;
 mod prepared;
@@ -31,6 +32,7 @@ use placement::BridgePlacement;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::sleep;
 
+pub use client_ids::ClientIds;
 pub use prepared::{BridgeError, PreparedSystem, prepare};
 use removed::QueuedMessages;
 pub use running::BridgeStats;
@@ -46,6 +48,7 @@ pub struct Bridges {
     router: Arc<Router>,
     connectors: ConnectorFactory,
     placement: Arc<dyn BridgePlacement>,
+    client_ids: ClientIds,
     running: Vec<RunningSystem>,
     managed: ManagedAccess,
     /// Names and threads of remote systems that are stopping.
@@ -62,11 +65,13 @@ impl Bridges {
         router: Arc<Router>,
         connectors: ConnectorFactory,
         placement: Arc<dyn BridgePlacement>,
+        client_ids: ClientIds,
     ) -> Self {
         Bridges {
             router,
             connectors,
             placement,
+            client_ids,
             running: Vec::new(),
             managed: ManagedAccess::default(),
             stopping: Vec::new(),
@@ -141,6 +146,7 @@ impl Bridges {
                 connector,
                 earlier,
                 placement,
+                self.client_ids.clone(),
                 self.restart.clone(),
             ) {
                 Ok((running, subscribed)) => {

@@ -11,6 +11,12 @@ pub trait BridgePlacement: Send + Sync {
     /// runs it. The node must be ready.
     fn claim_bridge<'a>(&'a self, client_id: &'a str) -> LocalFuture<'a, bool>;
 
+    /// In a failover instance, returns the host name of the node that its store belongs to, or else that of this machine.
+    /// Returns `None` in all other processes.
+    fn host_name_of_failed_node(&self) -> LocalFuture<'_, Option<String>> {
+        Box::pin(async { None })
+    }
+
     /// Lets other nodes run a bridge after the bridge's session on this node has ended.
     fn let_other_nodes_run_bridge<'a>(&'a self, client_id: &'a str) -> LocalFuture<'a, ()>;
 

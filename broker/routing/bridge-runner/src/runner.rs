@@ -6,10 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dunlin_bridge::{RemoteSystem, SystemSettings, SystemStatus};
+use dunlin_os::machine::hostname;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
+use crate::client_ids::ClientIds;
 use crate::placement::BridgePlacement;
 use crate::prepared::SystemSpec;
 use crate::replaceable::ReplaceableMapper;
@@ -22,7 +24,9 @@ const CLAIM_INTERVAL: Duration = Duration::from_secs(1);
 /// State that the thread of a remote system shares with the broker.
 pub(super) struct Runner {
     pub mapper: Arc<ReplaceableMapper>,
+    name: String,
     settings: Arc<dyn SystemSettings>,
+    client_ids: ClientIds,
     may_have_partitions: bool,
     /// `None` while another node runs the system.
     status: Mutex<Option<Arc<SystemStatus>>>,
@@ -30,10 +34,12 @@ pub(super) struct Runner {
 }
 
 impl Runner {
-    pub fn new(spec: &SystemSpec, mapper: Arc<ReplaceableMapper>) -> Self {
+    pub fn new(spec: &SystemSpec, mapper: Arc<ReplaceableMapper>, client_ids: ClientIds) -> Self {
         Runner {
             mapper,
+            name: spec.name.clone(),
             settings: spec.settings.clone(),
+            client_ids,
             may_have_partitions: spec.may_have_partitions,
             status: Mutex::default(),
             has_wrong_partition: AtomicBool::new(false),
@@ -70,6 +76,10 @@ impl Runner {
             if !is_claimed {
                 return Ok(());
             }
+            let pending_id = tokio::select! {
+                pending_id = self.choose_remote_client_id(placement, &session) => pending_id,
+                _ = &mut stopped => return Ok(()),
+            };
             *self.status.lock() = Some(system.status());
             let (stop, must_stop) = oneshot::channel::<()>();
             let mut run = pin!(system.run(session.clone(), async { drop(must_stop.await) }));
@@ -78,6 +88,7 @@ impl Runner {
                 _ = &mut stopped => false,
                 () = self.wait_for_other_partitioning(&session), if self.may_have_partitions => false,
                 () = placement.wait_until_bridge_must_move(client_id) => true,
+                never = self.client_ids.store_later(&self.name, pending_id) => match never {},
             };
             drop(stop);
             run.await.map_err(|gave_up| gave_up.to_string())?;
@@ -95,6 +106,23 @@ impl Runner {
                 .prepare(self.mapper.clone())
                 .map_err(|error| error.to_string())?;
         }
+    }
+
+    /// Gives a bridge without `remote_clientid` its client ID. Returns the ID if this process has to store it later.
+    async fn choose_remote_client_id(
+        &self,
+        placement: &dyn BridgePlacement,
+        session: &SystemSession,
+    ) -> Option<String> {
+        let mut first_id = self.settings.first_remote_client_id(&hostname())?;
+        let failed_host = placement.host_name_of_failed_node().await;
+        if let Some(host_name) = &failed_host {
+            first_id = self.settings.first_remote_client_id(host_name)?;
+        }
+        let choice = self.client_ids.choose(&self.name, &first_id).await;
+        session.set_remote_client_id(choice.id.clone());
+        // An update ends when its last node returns. That node knows its host name, which a failover instance only infers.
+        (choice.is_pending && failed_host.is_none()).then_some(choice.id)
     }
 
     /// Waits until the sessions of another partitioning take precedence. A node with another configuration can have created

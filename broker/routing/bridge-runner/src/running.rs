@@ -11,6 +11,7 @@ use dunlin_router::Partition;
 use tokio::runtime::Builder;
 use tokio::sync::{Notify, oneshot};
 
+use crate::client_ids::ClientIds;
 use crate::internal_connections::{Connector, RemoteSystemConnectionSettings};
 use crate::placement::BridgePlacement;
 use crate::prepared::{SystemInstance, SystemSpec};
@@ -72,6 +73,7 @@ impl RunningSystem {
         connector: Arc<Connector>,
         earlier: Option<JoinHandle<()>>,
         placement: Arc<dyn BridgePlacement>,
+        client_ids: ClientIds,
         restart: Arc<Notify>,
     ) -> std::io::Result<(Self, oneshot::Receiver<()>)> {
         let SystemInstance {
@@ -81,7 +83,7 @@ impl RunningSystem {
         } = instance;
         let subscribed = session.subscribed_signal();
         let (stop, stopped) = oneshot::channel::<()>();
-        let runner = Arc::new(Runner::new(&spec, mapper));
+        let runner = Arc::new(Runner::new(&spec, mapper, client_ids));
         let name = spec.session_name();
         let thread = std::thread::Builder::new().name("bridge".into()).spawn({
             let runner = runner.clone();

@@ -50,6 +50,7 @@ pub struct SystemSession {
     connector: Arc<Connector>,
     /// Notified when the remote system has subscribed in this broker.
     subscribed: Mutex<Option<oneshot::Sender<()>>>,
+    remote_client_id: Mutex<Option<String>>,
 }
 
 impl SystemSession {
@@ -61,12 +62,18 @@ impl SystemSession {
             router,
             connector,
             subscribed: Mutex::new(None),
+            remote_client_id: Mutex::new(None),
         }
     }
 
     /// Returns the client ID of the session.
     pub fn client_id(&self) -> &str {
         &self.client_id
+    }
+
+    /// Sets the client ID on the remote broker for the next run of a bridge without a configured one.
+    pub fn set_remote_client_id(&self, id: String) {
+        *self.remote_client_id.lock() = Some(id);
     }
 
     /// Returns whether the remote system already has sessions with another partitioning.
@@ -136,6 +143,10 @@ impl LocalBroker for SystemSession {
 
     fn client_id_of_partition(&self) -> Option<String> {
         Partition::from_client_id(&self.client_id).map(|_| self.client_id.clone())
+    }
+
+    fn remote_client_id(&self) -> Option<String> {
+        self.remote_client_id.lock().clone()
     }
 
     fn subscriptions(&self) -> Vec<String> {

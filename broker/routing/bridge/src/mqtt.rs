@@ -60,17 +60,28 @@ impl SystemSettings for BridgeSettings {
             .collect()
     }
 
+    fn first_remote_client_id(&self, host_name: &str) -> Option<String> {
+        let is_default = self.remote_client_id.is_none();
+        is_default.then(|| self.remote_id_on(host_name))
+    }
+
     fn prepare(&self, map: Arc<dyn Mapper>) -> Result<RemoteSystem, SettingsError> {
         self.check()?;
         let topics = Topics::new(&self.topics)?;
         let dialer = Dialer::new(self)?;
-        let settings = Arc::new(self.clone());
+        let mut settings = self.clone();
         let dead_letter_topic = self.dead_letter_topic.clone();
         Ok(RemoteSystem::new(
             self.id(),
             map,
             dead_letter_topic,
-            |context| BridgeTask::new(context, settings, topics, dialer),
+            move |context| {
+                if settings.remote_client_id.is_none() {
+                    settings.remote_client_id = context.broker.remote_client_id();
+                }
+                context.status.set_client_id(settings.remote_id());
+                BridgeTask::new(context, Arc::new(settings), topics, dialer)
+            },
         ))
     }
 }

@@ -33,6 +33,12 @@ pub trait SystemSettings: AnySettings + Send + Sync {
     /// that the remote system receives, and [`Direction::In`] for those on which it publishes.
     fn local_topics(&self) -> Vec<(String, Direction)>;
 
+    /// Returns the client ID that a bridge gets if it first starts on the host with this name. `None` if the system has a
+    /// configured client ID, or needs none.
+    fn first_remote_client_id(&self, _host_name: &str) -> Option<String> {
+        None
+    }
+
     /// Checks the settings, reads the files that they refer to, and creates the remote system. `map` processes its
     /// messages.
     ///

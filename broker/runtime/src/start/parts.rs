@@ -7,8 +7,8 @@ use std::sync::atomic::AtomicBool;
 
 use dunlin_admin::{ActiveConfig, Admin, AdminTokens, LiveStats, MqttEndpoint, Startup};
 use dunlin_audit::AuditTrail;
-use dunlin_bridge_runner::Bridges;
 use dunlin_bridge_runner::internal_connections::ConnectorFactory;
+use dunlin_bridge_runner::{Bridges, ClientIds};
 use dunlin_catalog::{CatalogStore, Kind};
 use dunlin_cluster_runtime::Failover;
 use dunlin_config::{Config, LoadedConfig};
@@ -85,8 +85,7 @@ impl Parts {
 
         let plugins = Plugins::start(loaded, router, &core.dispatch)?;
         let connectors = || ConnectorFactory::new(workers.clone(), &admissions);
-        let bridges = Bridges::new(router.clone(), connectors(), Arc::new(cluster.clone()));
-        let bridges = Rc::new(RefCell::new(bridges));
+        let bridge_connectors = connectors();
         let node_connectors = connectors();
         let mqtt_endpoint = MqttEndpoint::new(workers.clone(), &admissions, config);
         let shared = Arc::new(AcceptorState {
@@ -106,6 +105,12 @@ impl Parts {
             store: catalog,
             load_error,
         } = file::open(loaded, cluster.catalog_log(), pool).await?;
+        let bridges = Rc::new(RefCell::new(Bridges::new(
+            router.clone(),
+            bridge_connectors,
+            Arc::new(cluster.clone()),
+            ClientIds::start(catalog.clone()),
+        )));
         apply_catalog(&catalog, &listeners, &bridges, &core.feeds);
         // The bans of this node's own catalog are mirrored first, so that a joining broker brings them into the cluster.
         let (bans, earlier_bans) =

@@ -52,9 +52,11 @@ pub struct BridgeSettings {
     /// messages of the bridge and keeps the retain flag. If the broker refuses that, the bridge connects as a normal
     /// client. MQTT 5 has subscription options for both. Mosquitto: `try_private`.
     pub try_private: bool,
-    /// Client ID on the remote broker. Default: name of the bridge, a dot, and the host name. Mosquitto:
-    /// `remote_clientid`.
+    /// Client ID on the remote broker. Default: [`LocalBroker::remote_client_id`](crate::LocalBroker::remote_client_id),
+    /// or else the name of the bridge, a dot, and the host name. Mosquitto: `remote_clientid`.
     pub remote_client_id: Option<String>,
+    /// Name of the bridge in a `mosquitto.conf`. The default client ID is then the host name, a dot, and this name.
+    pub mosquitto_name: Option<String>,
     /// User name on the remote broker. Mosquitto: `remote_username`.
     pub remote_username: Option<String>,
     /// Password on the remote broker. Mosquitto: `remote_password`.
@@ -155,6 +157,7 @@ impl Default for BridgeSettings {
             version: Version::Mqtt5,
             try_private: true,
             remote_client_id: None,
+            mosquitto_name: None,
             remote_username: None,
             remote_password: None,
             clean_session: false,

@@ -26,6 +26,11 @@ pub trait LocalBroker: Send + Sync {
         None
     }
 
+    /// Returns the client ID that the broker keeps for a bridge whose settings have none for the remote broker.
+    fn remote_client_id(&self) -> Option<String> {
+        None
+    }
+
     /// Returns the topic filters to which the session is already subscribed. The remote system unsubscribes from those
     /// that it no longer needs.
     fn subscriptions(&self) -> Vec<String> {

@@ -28,6 +28,7 @@ pub struct SystemStatus {
 /// skipped.
 #[derive(Debug, Default)]
 struct ConnectionStatus {
+    client_id: Option<String>,
     local_connected: bool,
     connected: bool,
     was_connected: bool,
@@ -42,6 +43,8 @@ struct ConnectionStatus {
 /// Values of a [`SystemStatus`] at one point in time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StatusSnapshot {
+    /// Client ID of a bridge on the remote broker.
+    pub client_id: Option<String>,
     /// Whether the remote system has accepted a connection or a batch of messages, and has not been unreachable since.
     pub connected: bool,
     /// Whether the local broker has accepted the connection of the remote system, and the connection is open.
@@ -126,6 +129,7 @@ impl SystemStatus {
     pub fn snapshot(&self) -> StatusSnapshot {
         let links = self.links.lock();
         StatusSnapshot {
+            client_id: links.client_id.clone(),
             connected: links.connected,
             local_connected: links.local_connected,
             reconnects: links.reconnects,
@@ -215,6 +219,10 @@ impl SystemStatus {
         let prefix = format!("{address}: ");
         let prefix = if error.contains(&prefix) { "" } else { &prefix };
         self.set_error(format!("{prefix}{error}"));
+    }
+
+    pub(crate) fn set_client_id(&self, client_id: String) {
+        self.links.lock().client_id = Some(client_id);
     }
 
     pub(crate) fn set_last_skipped(&self, message: SkippedMessage) {

@@ -136,10 +136,8 @@ fn import_configuration(file: PathBuf) -> Result<String> {
     }
     for (index, bridge) in loaded.config.remote_systems.bridges.iter().enumerate() {
         let name = &bridge.name;
-        let id = loaded
-            .origins
-            .get(&format!("bridges[{index}].remote_clientid"));
-        if id.is_some_and(|id| id.is_directive("connection")) {
+        let key_of_default_id = format!("bridges[{index}].mosquitto_name");
+        if loaded.origins.contains_key(&key_of_default_id) {
             warn(&format!(
                 "bridge {name}: remote_clientid contains the host name of this machine; check that \
                  it is correct"

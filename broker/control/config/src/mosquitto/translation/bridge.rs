@@ -88,8 +88,8 @@ impl BridgeDraft {
         if self.node.get("remote_clientid").is_none() {
             // Uses the same client ID as Mosquitto. With a new one, the old session would remain on
             // the remote broker and queue messages that no client ever receives.
-            let id = self.text_node(&default_client_id(&self.original_name));
-            self.set("remote_clientid", id);
+            let name = self.text_node(&self.original_name);
+            self.set("mosquitto_name", name);
         }
         if self.system_authorities || !self.authorities.is_empty() {
             let authorities = std::mem::take(&mut self.authorities);

@@ -31,8 +31,11 @@ section! {
         /// MQTT version of the connection to the remote broker.
         pub protocol_version: MqttVersion = MqttVersion::Mqtt5,
         /// Client ID of the bridge on the remote broker. Defaults to the name of the bridge, a dot
-        /// and the host name.
+        /// and the host name at its first start. The broker stores that ID, and keeps it on other hosts.
         pub remote_clientid: Option<String> = None,
+        /// Name of the bridge in a `mosquitto.conf`, whose `connection` line sets this key. The
+        /// default `remote_clientid` is then Mosquitto's: the host name, a dot and this name.
+        pub mosquitto_name: Option<String> = None,
         /// User name of the bridge on the remote broker.
         pub remote_username: Option<String> = None,
         /// Password of the bridge on the remote broker.
@@ -185,7 +188,8 @@ impl BridgeConfig {
         let topic = self
             .notification_topic
             .as_ref()
-            .or(self.remote_clientid.as_ref());
+            .or(self.remote_clientid.as_ref())
+            .or(self.mosquitto_name.as_ref());
         self.notifications && topic.is_none_or(|topic| TopicName::new(topic).is_ok())
     }
 }

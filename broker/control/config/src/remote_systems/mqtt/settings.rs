@@ -37,6 +37,7 @@ pub fn bridge_settings(
         version: wanted.protocol_version.into(),
         try_private: wanted.try_private,
         remote_client_id: wanted.remote_clientid.clone(),
+        mosquitto_name: wanted.mosquitto_name.clone(),
         remote_username: wanted.remote_username.clone(),
         remote_password: password(wanted)?,
         clean_session: wanted.clean_session,

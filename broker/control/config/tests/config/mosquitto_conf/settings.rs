@@ -181,6 +181,17 @@ fn queue_limits_and_session_expiry_are_converted() {
 }
 
 #[test]
+fn a_default_client_id_does_not_count_as_configured() {
+    let loaded = dunlin_config::load::from_mosquitto("connection a/+\naddress far\ntopic #\n");
+    let loaded = loaded.expect("valid configuration");
+    let bridge = &loaded.config.remote_systems.bridges[0];
+    assert_eq!(bridge.remote_clientid, None);
+    assert_eq!(bridge.mosquitto_name.as_deref(), Some("a/+"));
+    let mut warnings = loaded.warnings.iter().map(ToString::to_string);
+    assert!(warnings.any(|text| text.contains("publishes no notifications")));
+}
+
+#[test]
 fn bridges_are_converted() {
     let loaded = load_valid(
         "listener 1883\nconnection my/cloud 1\naddress a b:2 [::1] fd00::7:1884\ntopic # both 2 l/ \"\"\n\

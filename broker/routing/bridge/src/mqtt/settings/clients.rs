@@ -87,7 +87,15 @@ impl BridgeSettings {
     /// Returns the configured or default client ID for the remote broker.
     pub(crate) fn remote_id(&self) -> String {
         let configured = self.remote_client_id.clone();
-        configured.unwrap_or_else(|| format!("{}.{}", self.name, dunlin_os::machine::hostname()))
+        configured.unwrap_or_else(|| self.remote_id_on(&dunlin_os::machine::hostname()))
+    }
+
+    /// Returns the default client ID for the remote broker on the host with this name.
+    pub(crate) fn remote_id_on(&self, host_name: &str) -> String {
+        match &self.mosquitto_name {
+            Some(name) => format!("{host_name}.{name}"),
+            None => format!("{}.{host_name}", self.name),
+        }
     }
 
     /// Returns the configured or default client ID for the local broker.
@@ -128,6 +136,9 @@ mod tests {
             ..BridgeSettings::default()
         };
         assert!(settings.remote_id().starts_with("b."));
+        assert_eq!(settings.remote_id_on("pi"), "b.pi");
+        settings.mosquitto_name = Some("a/b".into());
+        assert_eq!(settings.remote_id_on("pi"), "pi.a/b");
         settings.remote_client_id = Some("far-id".into());
         assert_eq!(settings.local_id(), "local.far-id");
         let topic = "$SYS/broker/connection/far-id/state";
