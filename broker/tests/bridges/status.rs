@@ -79,7 +79,7 @@ fn a_failed_bridge_reports_its_queue() {
     assert_eq!(partly["steps"][4]["warning"], true, "{partly}");
 
     let (_, output) = bridges_command(&near, &[]);
-    for part in ["cloud", "failing", "3 of 50", "never"] {
+    for part in ["cloud", "failing", "3 of 50", "never", "site"] {
         assert!(output.contains(part), "{output}");
     }
 

@@ -74,6 +74,8 @@ responses! {
     } optional {
         /// `bridge`, `webhook` or `connector`.
         pub kind: Option<String>,
+        /// Client ID of a bridge on the remote broker; null for webhooks and connectors.
+        pub remote_client_id: Option<Option<String>>,
         /// `working`, `failing`, `connecting`, or `idle` before the first request of a webhook has ended.
         pub state: Option<String>,
         /// Number of messages that wait for the remote system, including those in flight.

@@ -123,6 +123,7 @@ fn describe(node: &str, state: BridgeState, clock: ClockReading) -> Bridge {
         queue_drained_in_seconds: Some(state.forecast.drained_in),
         dropped: Some(state.dropped()),
         last_success_at: Some(last_success.map(|at| clock.date_ms(at))),
+        remote_client_id: Some(status.client_id.clone()),
         connected: status.connected,
         last_error: state.error_text(),
         blocking_message: Some(status.blocking.clone().map(message)),

@@ -16,7 +16,7 @@ use crate::commands::table::{Column, format_fields, format_items_or};
 use crate::error::Result;
 
 /// Columns of `dunlin bridges`.
-const COLUMNS: [Column<Bridge>; 11] = [
+const COLUMNS: [Column<Bridge>; 12] = [
     ("NAME", |it| cell(&it.name)),
     ("KIND", |it| cell(&it.kind)),
     ("NODE", |it| node_cell(&it.node)),
@@ -27,6 +27,7 @@ const COLUMNS: [Column<Bridge>; 11] = [
     ("FORECAST", |it| cell(forecast_cell(it))),
     ("DROPPED", |it| cell(it.dropped)),
     ("LAST SUCCESS", last_success_cell),
+    ("CLIENT ID", |it| cell(&it.remote_client_id)),
     ("ERROR", error_cell),
 ];
 
