@@ -1,6 +1,8 @@
 //! Bridges between Dunlin and another Dunlin or Debian's Mosquitto, and webhooks.
 
 mod access;
+#[cfg(target_os = "linux")]
+mod client_id;
 mod dead_letters;
 #[cfg(target_os = "linux")]
 mod idle;

@@ -45,6 +45,18 @@ fn expect_deletion(parent: &mut Daemon, messages: usize) {
 }
 
 #[test]
+fn all_nodes_store_the_client_id_of_a_bridge() {
+    let far = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let (nodes, _) = cluster_with_a_queue(&far);
+    for node in &nodes {
+        WAIT.until("the node has stored the client ID", || {
+            let stored = fs::read_to_string(node.file("dunlin-data/access.json"));
+            stored.is_ok_and(|text| text.contains(r#""cloud": "cloud."#))
+        });
+    }
+}
+
+#[test]
 fn a_message_is_explained_up_to_a_bridge_on_another_node() {
     let far = TcpListener::bind("127.0.0.1:0").expect("a port");
     let (nodes, _) = cluster_with_a_queue(&far);

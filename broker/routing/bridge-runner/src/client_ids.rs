@@ -116,7 +116,7 @@ async fn serve(
 
 async fn store_missing(catalog: &CatalogStore, batch: &[Request]) -> Result<(), CommitError> {
     let prepare = |base: &Catalog| {
-        let mut next = None;
+        let mut next: Option<Catalog> = None;
         for request in batch {
             if base.bridge_id(&request.bridge).is_none() {
                 let next = next.get_or_insert_with(|| base.next());
