@@ -94,7 +94,7 @@ fn subscribe(
         will: None,
         worker: 0,
         connection_number: u64::MAX,
-        mount_points: None,
+        claimant: None,
     };
     let attached = ready(router.attach(request, dispatch));
     let session = attached.expect("a new session").session;

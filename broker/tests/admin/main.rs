@@ -30,6 +30,7 @@ mod retained;
 mod revocation;
 mod scheduled_backups;
 mod schema;
+mod session_owners;
 mod sign_in;
 mod sparkplug;
 mod stored_tenants;

@@ -141,11 +141,10 @@ fn users_and_rules_apply_within_their_tenant() {
         (2, "ada@gone", "ada@gone", ReasonCode::NotAuthorized),
         (0, "pump", "pump", ReasonCode::Success),
     ] {
-        assert_eq!(
-            ask(listener, user, owner).1,
-            expected,
-            "{user} on {listener}"
-        );
+        let (client, reason) = ask(listener, user, owner);
+        assert_eq!(reason, expected, "{user} on {listener}");
+        // The next user needs the client ID.
+        client.lose();
     }
     for rule in [
         json!({ "clients": "all", "access": "write", "topic": "%u/%c" }),

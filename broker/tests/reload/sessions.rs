@@ -9,6 +9,7 @@ use crate::set_password;
 
 const WRITER: &str = "user writer\ntopic readwrite #\n";
 
+/// Starts a broker on which each user may take over the sessions of the others.
 fn daemon(rules: &str) -> Daemon {
     let directory = tempfile::tempdir().expect("a directory");
     for user in ["ann", "bob", "writer"] {
@@ -16,7 +17,8 @@ fn daemon(rules: &str) -> Daemon {
     }
     std::fs::write(directory.path().join("acl"), format!("{WRITER}{rules}")).expect("a file");
     let files = "access.password_file = \"{dir}/users\"\naccess.acl_file = \"{dir}/acl\"\n";
-    Daemon::prepared(directory, &format!("{files}{LISTENER}"))
+    let unbound = "access.bind_sessions_to_users = false\n";
+    Daemon::prepared(directory, &format!("{files}{unbound}{LISTENER}"))
 }
 
 fn connect<'a>(client_id: &'a str, user: &'a str) -> Connect<'a> {

@@ -128,7 +128,7 @@ impl Broker {
             will: None,
             worker: 0,
             connection_number: u64::MAX,
-            mount_points: None,
+            claimant: None,
         };
         self.router
             .attach(request, &self.dispatch)

@@ -67,6 +67,7 @@ counters! {
     AcceptsPaced "accepts_paced_total" "Sockets that waited because of limits.handshakes_per_second."
     ConnectTimeouts "connect_timeouts_total" "Sockets closed because no complete CONNECT arrived within limits.connect_timeout."
     SessionsOverLimit "sessions_over_limit_total" "CONNECT packets refused because limits.sessions was reached."
+    ConnectsToForeignSessions "connects_foreign_session_total" "CONNECT packets refused because the session with their client ID belongs to another user."
     PacketsTooLarge "packets_too_large_total" "Connections closed because of a packet above the maximum packet size."
     ReceiveMaximumExceeded "receive_maximum_exceeded_total" "Connections closed because of more unacknowledged PUBLISH packets than Receive Maximum."
     TopicsRefused "topics_refused_total" "Connections closed because of a topic name with too many levels or bytes."

@@ -104,6 +104,11 @@ impl Login {
         }
     }
 
+    /// Returns whether the client is known to have proved its identity, so that its user name is more than a claim.
+    pub fn is_verified(self) -> bool {
+        !matches!(self, Login::Unknown | Login::Anonymous)
+    }
+
     /// Returns whether this login has a higher [`UserGeneration`] than an `earlier` login with the same user name and
     /// source. The user was then deleted and created again between the two logins.
     pub fn supersedes(self, earlier: Login) -> bool {

@@ -80,6 +80,7 @@ impl SessionReview {
     /// returns.
     pub fn apply_to_all_sessions(&self, terms: SessionTerms) {
         let shared = &self.0;
+        shared.update_has_logins(&terms);
         shared.apply_to_unloaded_sessions(&terms);
         if !terms.policies.is_empty() && !shared.router.are_all_sessions_loaded() {
             let earlier = shared.unsearched_changes.get();
@@ -124,6 +125,7 @@ impl SessionReview {
             self.apply_to_all_sessions(terms);
             return;
         }
+        self.0.update_has_logins(&terms);
         self.0.apply_to_unloaded_sessions(&terms);
         if let Some(pending) = &mut *self.0.terms.borrow_mut() {
             // With its older users, a running pass would take the new ones for deleted.
@@ -175,6 +177,14 @@ impl ReviewCompletion {
 }
 
 impl SessionReviewState {
+    /// Tells the router whether any listener has logins, if `terms` contain the listeners.
+    fn update_has_logins(&self, terms: &SessionTerms) {
+        if let Some(listeners) = &terms.listeners {
+            let has_logins = listeners.iter().any(|it| it.access.load().supports_login());
+            self.router.set_has_logins(has_logins);
+        }
+    }
+
     /// Makes the router apply `newer` and all earlier changes to each session that it loads from now on.
     fn apply_to_unloaded_sessions(&self, newer: &SessionTerms) {
         if self.router.are_all_sessions_loaded() {

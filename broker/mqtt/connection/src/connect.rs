@@ -5,6 +5,7 @@ mod accept;
 mod admission_checks;
 mod attach;
 mod authenticate;
+mod claimant;
 mod connecting;
 mod deadline;
 mod presence;

@@ -119,6 +119,8 @@ pub struct ConnectionLimits {
     pub always_assign_client_id: bool,
     /// Mount points of this listener and the others. Clients can't take over sessions across them.
     pub mount_points: MountPoints,
+    /// Whether clients are refused if the session with their client ID belongs to another user.
+    pub binds_sessions_to_users: bool,
     /// Whether the client is a bridge of this broker. It may publish its status to `$SYS/broker/connection/+/state`,
     /// and its client ID begins with [`BRIDGE_CLIENT_ID_PREFIX`], which other clients may not use.
     pub is_bridge: bool,
@@ -204,6 +206,7 @@ impl Default for ConnectionLimits {
             client_id_from_username: false,
             always_assign_client_id: false,
             mount_points: MountPoints::default(),
+            binds_sessions_to_users: false,
             is_bridge: false,
             is_node: false,
         }

@@ -103,7 +103,7 @@ pub struct SessionRequest<'a> {
     pub is_persistent: bool,
     /// Whether another node has relayed the client to this one.
     pub is_relayed: bool,
-    /// Whether an existing session with this client ID may belong to a different client, on a listener with another
+    /// Whether an existing session with this client ID may belong to another user, or to a client behind another
     /// mount point, and so must not be taken over. Only the node that has the session can check that, so the client
     /// must be relayed there.
     pub may_be_foreign: bool,

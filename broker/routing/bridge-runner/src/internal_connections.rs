@@ -183,6 +183,8 @@ fn limits(config: &Config) -> ConnectionLimits {
         bytes: None,
         rate_rules: Vec::new(),
         mount_points: MountPoints::default(),
+        // A bridge keeps its session if its `local_username` changes. No other client can use its client ID.
+        binds_sessions_to_users: false,
         is_bridge: true,
         ..wiring::connection_limits(config, &ListenerConfig::default())
     }

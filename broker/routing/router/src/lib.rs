@@ -136,7 +136,7 @@ pub use router::waiting::FullQueue;
 pub use selection::{BacklogView, SelectionStep, Selector};
 pub use sessions::access::{CheckScope, SessionAccess};
 pub use sessions::backlog_transfer::BacklogTransfer;
-pub use sessions::claim::{AttachError, AttachRequest};
+pub use sessions::claim::{AttachError, AttachRequest, Claimant};
 pub use sessions::client_info::{ClientInfo, ConnectionDetails, Revocation};
 pub use sessions::control::{ANY_CONNECTION, Control};
 pub use sessions::detached::DetachedSession;

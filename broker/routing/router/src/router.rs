@@ -18,7 +18,7 @@ mod subscriptions;
 pub(crate) mod waiting;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU16;
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 
 use dunlin_metrics::Registry;
 use dunlin_time::{Clock, ClockReading, Now};
@@ -58,6 +58,8 @@ pub struct Router {
     large_packets: Arc<LargePackets>,
     /// Cluster version, which determines the formats that all nodes can read. Set by [`Router::set_cluster_version`].
     cluster_version: AtomicU16,
+    /// Whether clients can log in on any listener.
+    has_logins: AtomicBool,
     pub(crate) store: StoreLog,
     pub(crate) sessions: SessionTable,
     pub(crate) subscriptions: Arc<Subscriptions>,
@@ -114,6 +116,7 @@ impl Router {
             will_access: Mutex::default(),
             store,
             cluster_version: AtomicU16::new(u16::MAX),
+            has_logins: AtomicBool::new(false),
             disconnects: DisconnectRecords::default(),
             large_packets: Arc::default(),
             availability: Availability::new(),
@@ -127,6 +130,16 @@ impl Router {
     /// Returns the configuration of the router.
     pub fn settings(&self) -> &Settings {
         &self.settings
+    }
+
+    /// Returns whether clients can log in on any listener, so that sessions may belong to users.
+    pub fn has_logins(&self) -> bool {
+        self.has_logins.load(Ordering::Relaxed)
+    }
+
+    /// Sets the value of [`Router::has_logins`].
+    pub fn set_has_logins(&self, has_logins: bool) {
+        self.has_logins.store(has_logins, Ordering::Relaxed);
     }
 
     /// Returns the usage of tenants.

@@ -91,7 +91,7 @@ async fn subscribe(
         will: None,
         worker: 0,
         connection_number: u64::MAX,
-        mount_points: None,
+        claimant: None,
     };
     let session = router.attach(request, dispatch).await.unwrap().session;
     let request = SubscribeRequest {

@@ -66,6 +66,56 @@ pub fn expect_refusal(node: &Daemon, name: &str) {
     assert_eq!(reason, ReasonCode::BadUserNameOrPassword, "{name}");
 }
 
+/// Connects the client `pump` as this user, or anonymously. Returns the reason code, and whether the session existed.
+pub fn connect_pump(
+    node: &Daemon,
+    name: Option<&str>,
+    clean_start: bool,
+    expiry: u32,
+) -> (Client, ReasonCode, bool) {
+    let expiry = properties(&[Property::SessionExpiryInterval(expiry)]);
+    let password = name.map(password_of);
+    let connect = Connect {
+        version: Version::Mqtt5,
+        client_id: "pump",
+        clean_start,
+        username: name,
+        password: password.as_deref().map(str::as_bytes),
+        properties: expiry.as_properties(),
+        ..Connect::default()
+    };
+    let (client, frame) = Client::request_over(node.dial(), &connect);
+    let connack = frame.connack();
+    (client, connack.reason, connack.session_present)
+}
+
+/// Checks that `pump` is refused for the user `bob` and for an anonymous client, whatever session they request.
+pub fn expect_pump_refusals(node: &Daemon) {
+    for name in [Some("bob"), None] {
+        for (clean_start, expiry) in [(false, 300), (true, 300), (true, 0)] {
+            let (_, reason, _) = connect_pump(node, name, clean_start, expiry);
+            assert_eq!(reason, ReasonCode::NotAuthorized, "{name:?}");
+        }
+    }
+}
+
+/// Leaves a persistent session of `pump` with a message that is queued on the topic `orders`.
+pub fn leave_pump_session(node: &Daemon, name: Option<&str>) {
+    let (mut client, ..) = connect_pump(node, name, false, 300);
+    client.subscribe("orders", Qos::AtLeastOnce);
+    client.disconnect();
+    node.client("shop")
+        .publish("orders", b"1", Qos::AtLeastOnce);
+}
+
+/// Checks that this user can resume the session of [`leave_pump_session`].
+pub fn expect_pump_session(node: &Daemon, name: Option<&str>) {
+    let (mut client, reason, is_present) = connect_pump(node, name, false, 300);
+    assert_eq!((reason, is_present), (ReasonCode::Success, true));
+    client.expect_message("orders", b"1");
+    client.disconnect();
+}
+
 /// Connects with a persistent session, whose client ID is the user name, and with a retained will on `will/NAME`. Returns
 /// whether the session existed.
 pub fn resume_with_will(node: &Daemon, name: &str, delay: u32) -> (Client, bool) {

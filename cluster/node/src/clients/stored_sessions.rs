@@ -350,7 +350,7 @@ mod tests {
                 will: None,
                 worker: 0,
                 connection_number: u64::MAX,
-                mount_points: None,
+                claimant: None,
             };
             let attached = router.attach(request, &dispatch).await;
             attached.expect("no other connection");

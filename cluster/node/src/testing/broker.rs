@@ -71,7 +71,7 @@ impl Broker {
             will: None,
             worker: 0,
             connection_number: 1,
-            mount_points: None,
+            claimant: None,
         };
         let attached = self.router.attach(request, &self.dispatch).await;
         attached.expect("a new session").session

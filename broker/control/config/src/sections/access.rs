@@ -27,6 +27,10 @@ section! {
         /// managed rules no longer allow its publisher to write to the topic. Disable it if such
         /// messages remain valid.
         pub check_retain_source: bool = true,
+        /// Whether a session belongs to the user that has logged in, so that other clients with
+        /// its client ID are refused. Disable it if the user names of your devices change with
+        /// each login. Every client can then end or take over the sessions of all others.
+        pub bind_sessions_to_users: bool = true,
         /// Whether to accept clients without a client ID and assign one.
         pub allow_zero_length_clientid: bool = true,
         /// Prefix of client IDs that the broker assigns.
@@ -57,7 +61,7 @@ section! {
         /// clients are refused.
         pub use_subject_as_username: bool = false,
         /// Whether to replace the client ID with the user name. Clients without a user name are
-        /// refused. Use it to prevent users from using each other's client IDs.
+        /// refused. Use it to prevent users from occupying each other's client IDs.
         pub use_username_as_clientid: bool = false,
     }
 }
@@ -71,6 +75,7 @@ impl AccessConfig {
             password_file: own.password_file.0.or_else(|| self.password_file.clone()),
             acl_file: own.acl_file.0.or_else(|| self.acl_file.clone()),
             check_retain_source: self.check_retain_source,
+            bind_sessions_to_users: self.bind_sessions_to_users,
             allow_zero_length_clientid: own
                 .allow_zero_length_clientid
                 .0

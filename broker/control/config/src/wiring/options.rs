@@ -109,6 +109,7 @@ pub fn connection_limits(config: &Config, listener: &ListenerConfig) -> Connecti
             &listener.mount_point,
             config.listeners.iter().map(|it| &*it.mount_point),
         ),
+        binds_sessions_to_users: config.access.bind_sessions_to_users,
         is_bridge: false,
         is_node: false,
     }

@@ -90,7 +90,7 @@ async fn resume(router: &Arc<Router>, client_id: &str) -> (bool, usize) {
         will: None,
         worker: 0,
         connection_number: 1,
-        mount_points: None,
+        claimant: None,
     };
     let dispatch = RefCell::new(router.dispatch(None, router.metrics().register_thread()));
     let attached = router.attach(request, &dispatch).await.unwrap();

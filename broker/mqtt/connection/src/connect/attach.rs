@@ -16,6 +16,7 @@ use dunlin_session::{Failure, Negotiated};
 
 use crate::ConnectionLimits;
 use crate::connect::authenticate::Authenticated;
+use crate::connect::claimant::ClientClaimant;
 use crate::connect::connecting::{ConnectingClient, Refusal};
 use crate::connect::{presence, tenants};
 use crate::connection::Connection;
@@ -69,7 +70,7 @@ impl ConnectingClient {
                 }
             }
         }
-        let taken = self.take_session(limits, negotiated, principal, grant.login, slot.is_some());
+        let taken = self.take_session(limits, negotiated, principal, grant);
         let mut attached = match taken.await {
             Ok(attached) => attached,
             Err(failure) => {
@@ -106,8 +107,7 @@ impl ConnectingClient {
         limits: &ConnectionLimits,
         negotiated: &Negotiated,
         principal: &Principal,
-        login: Login,
-        has_tenant: bool,
+        grant: &Grant,
     ) -> Result<Attached, Failure> {
         let worker = &self.worker;
         // If this node's lease in the cluster has expired, its claim of the client ID may be outdated. Bridges and other
@@ -115,6 +115,8 @@ impl ConnectingClient {
         if !limits.is_bridge && !worker.router.may_serve(worker.router.now().monotonic) {
             return Err(Failure::new(ReasonCode::ServerUnavailable, NODE_ISOLATED));
         }
+        let tenant = principal.tenant();
+        let claimant = ClientClaimant::new(self, limits, grant, tenant);
         let request = AttachRequest {
             client_id: principal.shared_client_id(),
             clean_start: negotiated.clean_start,
@@ -122,8 +124,7 @@ impl ConnectingClient {
             will: negotiated.will.as_ref(),
             worker: worker.number,
             connection_number: self.number,
-            // A tenant has its own namespace of client IDs on all listeners, so the mount points aren't checked.
-            mount_points: (!has_tenant).then_some(&limits.mount_points),
+            claimant: Some(&claimant),
         };
         let previous = worker.router.session(&negotiated.client_id);
         // With several mount points, the same client ID and user name on another listener may belong to an unrelated client.
@@ -131,20 +132,17 @@ impl ConnectingClient {
             session.client_info().listener.as_ref() == Some(&self.listener.name)
         };
         if let Some(session) = &previous
-            && (has_tenant
+            && (tenant.is_some()
                 || !limits
                     .mount_points
                     .other_listener_has_different_mount_point()
                 || is_same_listener(session))
         {
-            end_session_of_deleted_user(&worker.router, session, principal, login);
+            end_session_of_deleted_user(&worker.router, session, principal, grant.login);
         }
         let previous = previous.map(|session| session.client_info());
         let attached = worker.router.attach(request, &worker.dispatch).await;
-        let attached = attached.map_err(|error| {
-            self.count_attach_error(&error);
-            attach_failure(&error)
-        })?;
+        let attached = attached.map_err(|error| self.count_attach_error(&error))?;
         worker.dispatch.borrow_mut().flush();
         if let Some(previous) = previous {
             self.report_takeover(&previous, principal);
@@ -152,13 +150,16 @@ impl ConnectingClient {
         Ok(attached)
     }
 
-    fn count_attach_error(&self, error: &AttachError) {
-        let counter = match error {
-            AttachError::TooManySessions => Counter::SessionsOverLimit,
-            AttachError::ShortOfMemory => Counter::ConnectionsShortOfMemory,
-            _ => return,
-        };
-        self.worker.counters.add(counter, 1);
+    /// Counts the reason why the client doesn't get its session, and returns the failure for its CONNACK.
+    pub(super) fn count_attach_error(&self, error: &AttachError) -> Failure {
+        let counters = &self.worker.counters;
+        match error {
+            AttachError::TooManySessions => counters.add(Counter::SessionsOverLimit, 1),
+            AttachError::ShortOfMemory => counters.add(Counter::ConnectionsShortOfMemory, 1),
+            AttachError::OtherUser => counters.add(Counter::ConnectsToForeignSessions, 1),
+            _ => {}
+        }
+        attach_failure(error)
     }
 
     /// Stores the identity and the address of the client in its session.
@@ -369,6 +370,7 @@ fn attach_failure(error: &AttachError) -> Failure {
         | AttachError::SessionBytesExceeded
         | AttachError::ShortOfMemory => ReasonCode::QuotaExceeded,
         AttachError::OtherMountPoint => ReasonCode::ClientIdentifierNotValid,
+        AttachError::OtherUser => ReasonCode::NotAuthorized,
         AttachError::Store(_) | AttachError::UnconfirmedWill => ReasonCode::ServerUnavailable,
     };
     Failure::new(reason, error.to_string())

@@ -498,7 +498,7 @@ fn mount_granted_rules(
     })
 }
 
-/// Replaces the client ID with the user name, so that users can't take over each other's sessions.
+/// Replaces the client ID with the user name, so that users can't occupy each other's client IDs.
 fn use_username_as_client_id(
     negotiated: &mut Negotiated,
     username: Option<&str>,

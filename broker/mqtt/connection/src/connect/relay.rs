@@ -18,10 +18,12 @@ use dunlin_auth::{Certificate, Grant};
 use dunlin_codec::ReasonCode;
 use dunlin_metrics::Counter;
 use dunlin_net::Protocol;
+use dunlin_router::Claimant;
 use dunlin_session::{Failure, Negotiated};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::connect::claimant::ClientClaimant;
 use crate::connect::connecting::{ConnectingClient, Refusal};
 use crate::output::socket::close;
 use crate::session_locator::{
@@ -64,7 +66,7 @@ impl ConnectingClient {
     /// its own bridges.
     ///
     /// # Errors
-    /// The session isn't available, for example because its node is unreachable (0x88).
+    /// The session isn't available, for example because its node is unreachable (0x88), or belongs to another client.
     pub async fn locate_session_or_relay_connect(
         &mut self,
         negotiated: &Negotiated,
@@ -81,6 +83,7 @@ impl ConnectingClient {
         if self.worker.router.is_shutting_down() {
             return pending().await;
         }
+        let may_be_foreign = self.session_may_be_foreign(negotiated, grant)?;
         let relay_id = (negotiated.session_expiry > 0).then(|| sessions.relays().next_id());
         let pre_authenticated = PreAuthenticated {
             relay_id,
@@ -94,13 +97,7 @@ impl ConnectingClient {
             clean_start: negotiated.clean_start,
             is_persistent: negotiated.session_expiry > 0,
             is_relayed: self.is_relayed,
-            may_be_foreign: pre_authenticated.tenant.is_none()
-                && self
-                    .listener
-                    .limits
-                    .load()
-                    .mount_points
-                    .other_listener_has_different_mount_point(),
+            may_be_foreign,
             client: &pre_authenticated,
         };
         let connect_packet = std::mem::take(&mut self.connect_packet);
@@ -139,6 +136,32 @@ impl ConnectingClient {
             let failure = Failure::new(ReasonCode::ServerUnavailable, error.to_string());
             Refusal::new(negotiated, failure)
         })
+    }
+
+    /// Returns the value for [`SessionRequest::may_be_foreign`].
+    ///
+    /// # Errors
+    /// The client requests a persistent session, and another client has a clean one with its ID on this node. The search
+    /// would enter the persistent session in the metadata log, where it would stay after the refusal.
+    fn session_may_be_foreign(
+        &self,
+        negotiated: &Negotiated,
+        grant: &Grant,
+    ) -> Result<bool, Refusal> {
+        let limits = self.listener.limits.load();
+        let tenant = negotiated.options().mount_point.tenant();
+        let claimant = ClientClaimant::new(self, &limits, grant, tenant);
+        if !claimant.may_be_refused() {
+            return Ok(false);
+        }
+        if negotiated.session_expiry > 0
+            && let Some(session) = self.worker.router.session(&negotiated.client_id)
+            && !session.is_stored()
+            && let Err(error) = claimant.check(&session)
+        {
+            return Err(Refusal::new(negotiated, self.count_attach_error(&error)));
+        }
+        Ok(true)
     }
 
     /// Relays bytes in both directions until the other node closes the connection, a connection fails, the client

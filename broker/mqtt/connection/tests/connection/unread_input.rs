@@ -27,7 +27,7 @@ async fn take_over(broker: &Broker, client_id: &str) {
         will: None,
         worker: 0,
         connection_number: u64::MAX,
-        mount_points: None,
+        claimant: None,
     };
     let dispatch = RefCell::new(
         broker

@@ -164,7 +164,7 @@ async fn an_undeclared_queue_is_found_while_it_moves_here() {
         will: None,
         worker: 0,
         connection_number: u64::MAX,
-        mount_points: None,
+        claimant: None,
     };
     let attached = router.attach(request, &context.dispatch).await;
     assert!(attached.is_ok());

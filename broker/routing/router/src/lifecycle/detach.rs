@@ -176,7 +176,7 @@ impl Router {
             will: None,
             worker: 0,
             connection_number: number,
-            mount_points: None,
+            claimant: None,
         };
         let attached = self.attach(request, dispatch).await?;
         let request = DetachRequest {

@@ -10,7 +10,6 @@ use super::control::Control;
 use super::detached::DetachedSession;
 use super::directory::{DirectoryEntry, SessionOwner, Shard};
 use super::memory_limit::will_bytes;
-use super::mount_points::MountPoints;
 use super::session::Session;
 use super::table::SessionTable;
 use crate::memory::MemoryPressure;
@@ -21,7 +20,7 @@ use crate::ports::StoreError;
 const SMALL_WILL_BYTES: usize = 4096;
 
 /// Request of an authenticated connection for its client's session, before CONNACK.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub struct AttachRequest<'a> {
     /// Client ID, not empty. A new session keeps a reference to it instead of a copy.
     pub client_id: &'a Arc<str>,
@@ -37,8 +36,21 @@ pub struct AttachRequest<'a> {
     /// Value of [`Router::next_unique_id`](crate::Router::next_unique_id) when CONNECT was received. Of two connections, the
     /// one with the greater number is newer, in whatever order they request the session.
     pub connection_number: u64,
-    /// Mount points as seen from the client's listener. `None` if the server itself takes the session.
-    pub mount_points: Option<&'a MountPoints>,
+    /// Client that requests the session. `None` if the server itself takes the session.
+    pub claimant: Option<&'a dyn Claimant>,
+}
+
+/// Client that requests a session, which may belong to another client with the same ID. The session's part of the
+/// directory is locked during both calls, so they must not use the router.
+pub trait Claimant {
+    /// Checks that the client may resume, replace or take over an existing session.
+    ///
+    /// # Errors
+    /// The session belongs to another client, and must stay as it is.
+    fn check(&self, session: &Session) -> Result<(), AttachError>;
+
+    /// Records that a new or claimed session belongs to the client.
+    fn assign(&self, session: &Session);
 }
 
 /// Reason why a connection did not get its session.
@@ -61,6 +73,12 @@ pub enum AttachError {
         "a client on a listener with another mount_point has a session with this client ID: use another ID"
     )]
     OtherMountPoint,
+    /// The session belongs to another user (reason code 0x87).
+    #[error(
+        "the session belongs to another user: use another client ID, delete the session with `dunlin disconnect ID \
+         --session`, or set `access.bind_sessions_to_users = false` if user names change with each login"
+    )]
+    OtherUser,
     /// The maximum number of sessions is reached (reason code 0x97).
     #[error("cannot create a session: limits.sessions is reached")]
     TooManySessions,
@@ -103,11 +121,8 @@ impl SessionTable {
                 .create(&mut shard, request, pressure)
                 .map(ClaimResult::New);
         };
-        if request
-            .mount_points
-            .is_some_and(|mount_points| !mount_points.may_take_over(&entry.session))
-        {
-            return Err(AttachError::OtherMountPoint);
+        if let Some(claimant) = request.claimant {
+            claimant.check(&entry.session)?;
         }
         if entry.connection_number > request.connection_number {
             return Err(AttachError::Superseded);
@@ -119,8 +134,8 @@ impl SessionTable {
         }
         entry.connection_number = request.connection_number;
         let session = entry.session.clone();
-        if let Some(mount_points) = request.mount_points {
-            mount_points.assign(&session);
+        if let Some(claimant) = request.claimant {
+            claimant.assign(&session);
         }
         match std::mem::replace(&mut entry.owner, SessionOwner::Connection) {
             SessionOwner::Connection => {
@@ -213,8 +228,8 @@ impl SessionTable {
             request.worker,
             self.store.is_durable() && request.session_expiry > 0,
         );
-        if let Some(mount_points) = request.mount_points {
-            mount_points.assign(&session);
+        if let Some(claimant) = request.claimant {
+            claimant.assign(&session);
         }
         if request.session_expiry > 0 {
             session.charge_to(&self.tenants);

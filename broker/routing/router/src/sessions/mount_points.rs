@@ -36,7 +36,7 @@ impl MountPoints {
     /// Returns whether a client of this listener may take over a session. This is forbidden if the session's mount
     /// point differs from this listener's and belongs to another listener. It is allowed if no listener has the
     /// session's mount point any more, because the session's own client couldn't return otherwise.
-    pub(crate) fn may_take_over(&self, session: &Session) -> bool {
+    pub fn may_take_over(&self, session: &Session) -> bool {
         !self
             .others
             .contains(&session.mount_point.load(Ordering::Relaxed))

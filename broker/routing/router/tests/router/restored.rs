@@ -78,7 +78,7 @@ impl Broker {
             will: None,
             worker: 0,
             connection_number: u64::MAX,
-            mount_points: None,
+            claimant: None,
         };
         self.router.attach(request, &self.dispatch).await.unwrap()
     }
@@ -304,7 +304,7 @@ async fn mqtt_4_8_2_restored_messages_keep_their_shared_subscription() {
         will: None,
         worker: 0,
         connection_number: u64::MAX,
-        mount_points: None,
+        claimant: None,
     };
     broker.router.attach(clean, &broker.dispatch).await.unwrap();
     assert_eq!(payloads(&remaining), [&b"sent"[..], b"waits"]);

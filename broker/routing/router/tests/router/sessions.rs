@@ -51,7 +51,7 @@ impl Broker {
             will: None,
             worker: 0,
             connection_number: u64::MAX,
-            mount_points: None,
+            claimant: None,
         };
         self.router.attach(request, &self.dispatch).await
     }
@@ -316,7 +316,7 @@ async fn a_delayed_connection_does_not_replace_a_newer_one() {
             will: None,
             worker: 0,
             connection_number: number,
-            mount_points: None,
+            claimant: None,
         };
         broker.router.attach(request, &broker.dispatch).await
     };
@@ -371,7 +371,7 @@ async fn the_memory_of_client_ids_filters_and_wills_is_limited() {
             will: Some(&will),
             worker: 0,
             connection_number: u64::MAX,
-            mount_points: None,
+            claimant: None,
         };
         let attached = broker.router.attach(request, &broker.dispatch).await;
         attached.map(|attached| attached.session)

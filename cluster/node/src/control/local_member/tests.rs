@@ -306,7 +306,7 @@ async fn a_node_is_ready_once_stale_sessions_are_deleted_durably() {
         will: None,
         worker: 0,
         connection_number: 1,
-        mount_points: None,
+        claimant: None,
     };
     let attached = router.attach(request, &dispatch).await;
     let departure = DetachRequest {

@@ -252,7 +252,7 @@ impl Broker {
             will: None,
             worker: 0,
             connection_number: self.router.next_unique_id(),
-            mount_points: None,
+            claimant: None,
         };
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
