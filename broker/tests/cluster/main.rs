@@ -47,6 +47,7 @@ mod replication;
 mod retained;
 mod scheduled_backups;
 mod secret;
+mod session_owners;
 mod sessions;
 mod shared;
 mod shared_tables;

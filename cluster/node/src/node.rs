@@ -402,6 +402,14 @@ impl Node {
         &self.wills
     }
 
+    /// Returns whether a client has a persistent session in the cluster, or a session or queued messages on this node.
+    pub(crate) fn knows_client(&self, client_id: &str) -> bool {
+        let router = self.router.upgrade();
+        self.directory.is_session_local(client_id).is_some()
+            || router.is_some_and(|it| it.session(client_id).is_some())
+            || self.claims.queued.contains(client_id)
+    }
+
     /// Gives up a client ID unless the client has a session, an unfinished will or queued messages on this node.
     pub(crate) fn release_if_unused(&self, client_id: &str) {
         let router = self.router.upgrade();

@@ -127,12 +127,15 @@ impl SessionPlacer {
                     }
                 }
             }
+            let session = sessions.session(client);
+            // A node that holds the ID of a session here has nothing to protect, and couldn't serve the client.
+            let is_here = session.is_some_and(|it| sessions.owner(it.store) == Some(self.me));
             // A relayed client may have given up and reconnected elsewhere without this node knowing yet. If it has no
             // persistent session here, any connection with its ID on another node is newer than the relayed one. So
             // this node gives up instead of closing that connection.
-            let contest = if is_relayed && sessions.session(client).is_none() {
+            let contest = if is_relayed && session.is_none() {
                 ConflictPolicy::GiveUp
-            } else if may_be_foreign && !is_relayed {
+            } else if may_be_foreign && !is_relayed && !is_here {
                 ConflictPolicy::Follow
             } else {
                 ConflictPolicy::Insist

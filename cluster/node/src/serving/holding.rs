@@ -33,7 +33,7 @@ impl SessionLocator for WaitingSessionLocator {
         Box::pin(async move {
             let (node, client_id) = (&self.0.0, request.client_id);
             let directory = node.directory();
-            // A clean start needs no existing session, unless the session may belong to a client of another mount point
+            // A clean start needs no existing session, unless the session may belong to another user or mount point
             // (`may_be_foreign`). Its node must then check whether this client may replace it.
             let needs_session = !request.clean_start || request.may_be_foreign;
             loop {

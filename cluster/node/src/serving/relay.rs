@@ -37,6 +37,15 @@ impl SessionLocator for ClusterSessionLocator {
         request: SessionRequest<'a>,
     ) -> Pin<Box<dyn Future<Output = Result<SessionLocation, LocateError>> + 'a>> {
         Box::pin(async move {
+            // The client has followed its ID to this node, which may hold it only for a will. A relay would last as long
+            // as the connection, so the relaying node is made to claim the ID again.
+            if request.is_relayed
+                && request.may_be_foreign
+                && !self.0.knows_client(request.client_id)
+            {
+                self.0.release_if_unused(request.client_id);
+                return Err(LocateError::Moved);
+            }
             let found = self.0.find_session(request);
             let node = match found
                 .await
