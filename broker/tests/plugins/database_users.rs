@@ -7,9 +7,9 @@ use std::time::Duration;
 use dunlin_codec::ReasonCode::{
     self, BadUserNameOrPassword, NotAuthorized, ServerUnavailable, Success,
 };
-use dunlin_codec::{Connect, Qos, Version, Will};
+use dunlin_codec::{Connect, Property, Qos, Version, Will};
 use dunlin_testkit::emqx::EmqxHash;
-use dunlin_testkit::{Client, Daemon, LISTENER, Wait, free_port, fresh};
+use dunlin_testkit::{Client, Daemon, LISTENER, Wait, free_port, fresh, properties};
 use rustix::process::Signal;
 
 use crate::database_servers::{Postgres, Redis};
@@ -279,21 +279,24 @@ fn check_outage(daemon: &Daemon, alice: &mut Client) {
     assert!(!outcome(alice, "up/alice/of-alice").is_error());
 }
 
-/// Checks that the removal of `admin` ends its connection without a will, and that `alice` can go on.
+/// Checks that the removal of `admin` ends its connection and its session without a will, and that `alice` can go on.
 fn check_removal(daemon: &Daemon, alice: &mut Client, remove: impl FnOnce()) {
     let will = Some(Will {
         topic: "chat",
         ..Will::default()
     });
+    let expiry = properties(&[Property::SessionExpiryInterval(300)]);
     let mut admin = daemon.client_with(&Connect {
         will,
-        ..connect("c", "admin", "secret")
+        properties: expiry.as_properties(),
+        ..connect("removed", "admin", "secret")
     });
     admin.set_timeout(Duration::from_secs(60));
     remove();
     admin.expect_end(NotAuthorized);
+    // The client ID is free again.
     daemon
-        .client("c")
+        .client("removed")
         .publish("chat", b"later", Qos::AtLeastOnce);
     alice.expect_message("chat", b"later");
 }

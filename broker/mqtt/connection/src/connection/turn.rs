@@ -9,7 +9,9 @@ use dunlin_codec::ReasonCode;
 use dunlin_metrics::Counter;
 use dunlin_net::Protocol;
 use dunlin_queues::{FeedKind, Start};
-use dunlin_router::{ANY_CONNECTION, ConnectionDetails, Control, NODE_ISOLATED, ServiceState};
+use dunlin_router::{
+    ANY_CONNECTION, ConnectionDetails, Control, NODE_ISOLATED, Revocation, ServiceState,
+};
 use dunlin_session::Failure;
 use dunlin_time::Monotonic;
 
@@ -180,6 +182,9 @@ impl Connection {
         }
         if self.reauthentication.is_user_removed(&self.client, turn) {
             self.publisher.will = None;
+            // The session ends with the connection, which frees the client ID for other users.
+            let session = &self.client.session;
+            session.update_client_info(|client| client.revocation = Some(Revocation::Session));
             return Err(
                 Failure::new(ReasonCode::NotAuthorized, "the client's user was removed").into(),
             );
