@@ -147,6 +147,31 @@ fn retired_devices_lock_out_nobody_behind_their_router() {
 }
 
 #[test]
+fn asking_for_the_session_of_another_user_is_no_wrong_password() {
+    let toml = format!("bans.failed_logins = 2\n{LISTENER}proxy_protocol = true\n");
+    let daemon = Daemon::with(&toml);
+    for name in ["ada", "bob"] {
+        succeed(&daemon, "POST", "users", &user(name));
+    }
+    let ask = |client_id: &str, name: &str| {
+        let password = password_of(name);
+        let connect = Connect {
+            username: Some(name),
+            password: Some(password.as_bytes()),
+            ..connect(client_id)
+        };
+        connect_from(&daemon, "192.0.2.7", &connect)
+    };
+    for client_id in ["1", "2", "3", "4"] {
+        let (_ada, reason) = ask(client_id, "ada");
+        assert_eq!(reason, ReasonCode::Success);
+        assert_eq!(ask(client_id, "bob").1, ReasonCode::NotAuthorized);
+    }
+    assert_eq!(ask("own", "bob").1, ReasonCode::Success);
+    assert!(bans(&daemon).is_empty());
+}
+
+#[test]
 fn repeated_takeovers_ban_a_client_id_only_from_that_address() {
     let toml = format!(
         "access.allow_anonymous = true\nbans.connects = 3\n{LISTENER}proxy_protocol = true\n"

@@ -3,7 +3,7 @@
 use dunlin_codec::{Connect, Qos, ReasonCode, Version, Will};
 use dunlin_testkit::fleet::Device;
 use dunlin_testkit::managed::{
-    connect_pump, delete, expect_pump_refusals, expect_pump_session, leave_pump_session, log_in,
+    connect_pump, delete, expect_pump_refusals, expect_pump_session, leave_pump_session,
     password_of, succeed, user,
 };
 use dunlin_testkit::{Daemon, LISTENER};
@@ -122,15 +122,6 @@ fn the_name_of_the_owner_is_not_enough_on_a_listener_without_logins() {
     reload(&daemon);
     let (_, reason, is_present) = connect_pump(&daemon, None, false, 300);
     assert_eq!((reason, is_present), (ReasonCode::Success, true));
-}
-
-#[test]
-fn refusals_ban_no_address() {
-    let daemon = start("bans.failed_logins = 2\n");
-    leave_pump_session(&daemon, Some("ada"));
-    expect_pump_refusals(&daemon);
-    assert_eq!(daemon.metric("authentications_denied_total"), 0);
-    log_in(&daemon, "bob").ping();
 }
 
 #[test]
