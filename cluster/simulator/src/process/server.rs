@@ -119,12 +119,11 @@ fn managed_listener(machine: &Machine) -> Arc<ListenerContext> {
     let access = AccessPolicy::allow_all()
         .with_managed_users_enabled(true)
         .accepting_managed_rules();
-    listener(
-        MANAGED_LISTENER,
-        client_limits(machine),
-        ServerOptions::default(),
-        access,
-    )
+    let limits = ConnectionLimits {
+        binds_sessions_to_users: true,
+        ..client_limits(machine)
+    };
+    listener(MANAGED_LISTENER, limits, ServerOptions::default(), access)
 }
 
 fn client_limits(machine: &Machine) -> ConnectionLimits {
