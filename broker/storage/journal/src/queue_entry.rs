@@ -70,13 +70,19 @@ impl QueueEntry {
         self.message == key.message && Delivery::may_be_same_group(self.group, key.group)
     }
 
+    /// Whether the message was sent with QoS 2, and the client has not answered yet.
+    pub(crate) fn awaits_pubrec(&self) -> bool {
+        self.qos == Qos::ExactlyOnce && matches!(self.state, DeliveryState::Sent(_))
+    }
+
     /// Whether the message is in flight with this packet ID.
     pub(crate) fn has_id(&self, id: PacketId) -> bool {
         self.state == DeliveryState::Sent(id) || self.state == DeliveryState::PubrecReceived(id)
     }
 }
 
-/// Identifies a message in the queue of a session.
+/// Identifies a message in the queue of a session. The copies of a message for different Subscription Identifiers have
+/// the same key, and follow each other in the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryKey {
     /// ID of the message in the store. `None` if the key was made from a message that was never stored; such a key

@@ -253,10 +253,13 @@ impl SessionRecord {
 
     /// Removes a message from the queue, and returns its ID.
     pub(crate) fn dequeue(&mut self, entry: EntryKey) -> Option<MessageId> {
-        let at = self.find(0, entry, |state| {
+        let first = self.find(0, entry, |state| {
             !matches!(state, DeliveryState::PubrecReceived(_))
         })?;
-        self.remove(at)
+        // A copy that is in flight with QoS 2 leaves by its packet ID, so the change means a later copy, if there is one.
+        let mut copies = (first..self.queue.len()).take_while(|at| self.queue[*at].has_key(entry));
+        let at = copies.find(|at| !self.queue[*at].awaits_pubrec());
+        self.remove(at.unwrap_or(first))
     }
 
     /// Applies a change to the session's progress. Returns the IDs of the messages that have left the queue.

@@ -185,6 +185,40 @@ fn a_large_record_survives_compaction_and_crashes_while_it_is_applied() {
 }
 
 #[test]
+fn a_dropped_copy_does_not_remove_the_copy_that_is_in_flight_with_qos_2() {
+    let files = MemoryDisk::default();
+    let disk = open(&files);
+    let session = begin(&disk, 1);
+    let message = message("a", b"1", None);
+    let copies = [Qos::ExactlyOnce, Qos::AtLeastOnce].map(|qos| delivery(&message, qos, false));
+    let queued = copies.iter().map(|copy| QueuedDelivery::new(session, copy));
+    let published = Change::Published {
+        message: Cow::Borrowed(&message),
+        retained: RetainedChange::Untouched,
+        queued: Vec::from_iter(queued).into(),
+    };
+    disk.record(&[published], Urgency::Now);
+    let entry = EntryKey::from_delivery(&copies[0]);
+    let packet_id = NonZeroU16::MIN;
+    let sent = Change::Sent {
+        session,
+        entry,
+        packet_id,
+    };
+    disk.record(&[sent, Change::Dequeued { session, entry }], Urgency::Now);
+    commit(&disk);
+    let reopened = open(&files.copy());
+    assert_eq!(snapshot(&disk), snapshot(&reopened));
+    assert_eq!(disk.message_count(), 1);
+    disk.record(
+        &[Change::PubcompReceived { session, packet_id }],
+        Urgency::Now,
+    );
+    commit(&disk);
+    assert_eq!(open(&files.copy()).message_count(), 0);
+}
+
+#[test]
 fn subscription_identifiers_count_as_live_data() {
     let disk = open(&MemoryDisk::default());
     let session = begin(&disk, 1);

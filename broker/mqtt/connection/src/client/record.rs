@@ -87,21 +87,28 @@ impl Client {
             // PUBREL.
             return turn.record(Change::PubrecReceived { session, packet_id }, Urgency::Now);
         }
-        if !finished.was_oldest && self.has_inflight_duplicate(&finished.delivery) {
-            // The stored queue has this message twice, and `Change::Dequeued` would remove the first entry. Only the
-            // packet ID identifies the right one.
+        if finished.delivery.qos == Qos::ExactlyOnce
+            || !finished.was_oldest && self.has_inflight_duplicate(&finished.delivery)
+        {
+            // The stored queue may have this message twice, and `Change::Dequeued` could remove the other entry. Only
+            // the packet ID identifies the right one.
             return self.record_pubcomp(turn, packet_id);
         }
         self.record_dropped(turn, &finished.delivery);
     }
 
-    /// Returns whether the message of a shared subscription is also in flight for another shared subscription.
+    /// Returns whether a message is also in flight for another shared subscription or Subscription Identifier.
     fn has_inflight_duplicate(&self, delivery: &Delivery) -> bool {
         let mut inflight = self.mqtt.inflight_deliveries();
         let is_duplicate = |other: &Delivery| {
-            other.stored && other.group.is_some() && other.message.id() == delivery.message.id()
+            other.stored
+                && other.group.is_some() == delivery.group.is_some()
+                && other.message.id() == delivery.message.id()
         };
-        delivery.group.is_some() && inflight.any(is_duplicate)
+        // A copy without an identifier precedes the other copies with its QoS, so `Change::Dequeued` finds it.
+        let may_follow_duplicate =
+            delivery.group.is_some() || !delivery.identifiers.as_slice().is_empty();
+        may_follow_duplicate && inflight.any(is_duplicate)
     }
 
     /// Records in the store that the exchange with this packet ID is complete, usually after PUBCOMP.
