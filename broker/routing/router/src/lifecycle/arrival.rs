@@ -17,7 +17,7 @@ use dunlin_session::{Delivery, MessageId, Provenance, SessionState};
 use dunlin_topic::SubscriptionBuf;
 
 use super::detach::DetachRequest;
-use super::moved_entry::{MovedEntry, deduplication_key};
+use super::moved_entry::{MovedEntry, copy_keys, deduplication_key};
 use crate::ports::{LocalSubscriptionAnnouncement, Urgency};
 use crate::publish::dispatch::Dispatch;
 use crate::restore::RestoredSession;
@@ -176,9 +176,8 @@ impl ArrivingSession {
             .queues
             .flush_mailboxes_to_worker(self.session.worker());
         let imported = self.imported.iter().filter_map(MovedEntry::delivery);
-        let ids: HashSet<_> = imported.clone().filter_map(deduplication_key).collect();
-        let is_imported =
-            |delivery: &Delivery| deduplication_key(delivery).is_some_and(|id| ids.contains(id));
+        let keys: HashSet<_> = imported.clone().flat_map(copy_keys).collect();
+        let is_imported = |delivery: &Delivery| copy_keys(delivery).any(|key| keys.contains(&key));
         // This node may have a QoS 0 message that never reached the session's old node. If the old node's queue has
         // newer messages with the same publisher and topic, that message is dropped here, because it would be delivered
         // after them.

@@ -1,5 +1,7 @@
 //! Entries of a queue that moves to another node, and the key by which their duplicates are found.
 
+use std::num::NonZeroU32;
+
 use dunlin_codec::PacketId;
 use dunlin_session::Delivery;
 
@@ -35,4 +37,13 @@ impl MovedEntry {
 pub(super) fn deduplication_key(delivery: &Delivery) -> Option<&[u8]> {
     let provenance = delivery.message.provenance();
     (delivery.group.is_none() && !provenance.is_empty()).then_some(provenance)
+}
+
+/// Returns the [`deduplication_key`] with each Subscription Identifier of a delivery, or with `None` if it has none. The
+/// copies of a message enter a queue in memory one by one, so an export can contain only some of them.
+pub(super) fn copy_keys(delivery: &Delivery) -> impl Iterator<Item = (&[u8], Option<NonZeroU32>)> {
+    let key = deduplication_key(delivery);
+    let identifiers = delivery.identifiers.as_slice();
+    let positions = 0..identifiers.len().max(1);
+    positions.filter_map(move |at| Some((key?, identifiers.get(at).copied())))
 }

@@ -6,7 +6,7 @@ mod overlapping_groups;
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::num::NonZeroU16;
+use std::num::{NonZeroU16, NonZeroU32};
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
@@ -529,4 +529,46 @@ async fn a_qos_0_message_that_only_the_copy_of_a_session_has_does_not_follow_a_n
     arriving.allow_connections(&mut broker.dispatch.borrow_mut());
     let attached = broker.attach("a").await;
     assert_eq!(payloads(&attached.session), [[2], [3]]);
+}
+
+#[tokio::test]
+async fn a_moved_session_gets_a_message_once_for_each_subscription_identifier() {
+    let provenance = Provenance {
+        accepted_ms: 1,
+        serial: 1,
+        client_id: "publisher",
+        user_name: "",
+    };
+    let mut encoded = Vec::new();
+    provenance.encode(&mut encoded);
+    let plain = delivery("t", b"1");
+    let parts = MessageParts {
+        provenance: &encoded,
+        ..plain.message.parts()
+    };
+    let copy = |identifiers: &[u32]| Delivery {
+        message: Message::new(parts, &mut Vec::new()),
+        identifiers: Vec::from_iter(identifiers.iter().filter_map(|id| NonZeroU32::new(*id)))
+            .into(),
+        ..plain.clone()
+    };
+    // The old node has queued only the first copy so far, or runs 0.5.0, which merges the copies.
+    for (exported, count) in [(&[1][..], 2), (&[1, 2][..], 1)] {
+        let broker = Broker::new();
+        let record = SessionRecord::new("a".into(), 60, None);
+        let mut arriving =
+            ArrivingSession::new(record, BacklogTransfer::InMemory, &broker.dispatch.borrow())
+                .unwrap();
+        arriving
+            .session()
+            .put_back([copy(&[1]), copy(&[2])].into_iter());
+        arriving.import(vec![MovedEntry::Pending(copy(exported))]);
+        arriving.merge_imported_and_local_messages().await;
+        arriving.adopt_queue().await;
+        arriving.allow_connections(&mut broker.dispatch.borrow_mut());
+        let queue = deliveries(&broker.attach("a").await.session);
+        assert_eq!(queue.len(), count);
+        let identifiers = queue.iter().flat_map(|copy| copy.identifiers.as_slice());
+        assert_eq!(Vec::from_iter(identifiers.map(|id| id.get())), [1, 2]);
+    }
 }
