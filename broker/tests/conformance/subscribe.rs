@@ -431,44 +431,50 @@ fn mqtt_3_3_4_2_overlapping_subscriptions_deliver_with_the_highest_qos() {
     }
 }
 
-// proves: MQTT5 [MQTT-3.3.4-3] [MQTT-3.3.4-4] [MQTT-3.8.4-3]
+// proves: MQTT5 [MQTT-3.3.4-3] [MQTT-3.3.4-4] [MQTT-3.3.4-5] [MQTT-3.8.4-3]
 #[test]
-fn mqtt5_3_3_4_3_a_message_contains_all_matching_subscription_identifiers() {
+fn mqtt5_3_3_4_5_a_message_is_sent_once_for_each_subscription_identifier() {
     let broker = Broker::shared();
     let topic = fresh("topic");
     let mut client = Client::clean(&broker, Version::Mqtt5, &fresh("client"));
-    let mut subscribe = |filter: &str, identifier: Option<u32>| {
-        let identifier = identifier.map(|number| {
-            let mut list = properties(&[]);
-            let property = Property::SubscriptionIdentifier(number);
-            list.push(property).expect("it has an encoding");
-            list
-        });
-        let properties = identifier.as_ref().map(|list| list.as_properties());
-        let options = [(filter, options(Qos::AtLeastOnce))];
-        client.subscribe_all(&options, properties.unwrap_or_default());
-    };
-    subscribe(&format!("{topic}/#"), Some(1));
-    subscribe(&format!("{topic}/+"), Some(268_435_455));
-    subscribe(&format!("{topic}/a"), None);
-    subscribe(&format!("{topic}/b"), Some(1));
+    for (level, identifier, qos, retain_as_published) in [
+        ("#", 1, Qos::AtLeastOnce, false),
+        ("+", 268_435_455, Qos::AtMostOnce, true),
+        ("b", 1, Qos::AtMostOnce, false),
+    ] {
+        let filter = format!("{topic}/{level}");
+        let options = SubscriptionOptions {
+            retain_as_published,
+            ..options(qos)
+        };
+        let identifier = properties(&[Property::SubscriptionIdentifier(identifier)]);
+        client.subscribe_all(&[(filter.as_str(), options)], identifier.as_properties());
+    }
+    client.subscribe(&format!("{topic}/a"), Qos::AtLeastOnce);
     let mut publisher = Client::clean(&broker, Version::Mqtt5, &fresh("client"));
-    let mut identifiers = |client: &mut Client, name: &str| {
+    let mut expect = |client: &mut Client, name: &str, copies: &[(Option<u32>, Qos, bool)]| {
         let topic = format!("{topic}/{name}");
-        publisher.publish(&topic, b"", Qos::AtLeastOnce);
-        let frame = client.expect_message(&topic, b"");
-        let all = frame.publish().properties.subscription_identifiers();
-        let mut all: Vec<u32> = all.collect();
-        all.sort_unstable();
-        all
+        publisher.publish_retained(&topic, b"", Qos::AtLeastOnce);
+        for &(identifier, qos, retain) in copies {
+            let frame = client.expect_message(&topic, b"");
+            let publish = frame.publish();
+            let identifiers = Vec::from_iter(publish.properties.subscription_identifiers());
+            assert_eq!(identifiers, identifier.as_slice());
+            assert_eq!((publish.qos, publish.retain), (qos, retain));
+        }
+        client.ping();
     };
-    assert_eq!(identifiers(&mut client, "a"), [1, 268_435_455]);
-    assert_eq!(identifiers(&mut client, "a/b"), [1]);
+    let first = (Some(1), Qos::AtLeastOnce, false);
+    let last = (Some(268_435_455), Qos::AtMostOnce, true);
+    let without = (None, Qos::AtLeastOnce, false);
+    expect(&mut client, "a", &[last, without, first]);
+    // Subscriptions with the same identifier share a copy.
+    expect(&mut client, "b", &[last, first]);
+    expect(&mut client, "a/b", &[first]);
     // A repeated SUBSCRIBE replaces the Subscription Identifier. This one has none, so it removes the identifier.
     client.subscribe(&format!("{topic}/#"), Qos::AtLeastOnce);
-    assert_eq!(identifiers(&mut client, "a"), [268_435_455]);
-    assert_eq!(identifiers(&mut client, "a/b"), [0; 0]);
-    client.ping();
+    expect(&mut client, "a", &[last, without]);
+    expect(&mut client, "a/b", &[without]);
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Unacknowledged messages are resent with the same packet IDs, also after a restart of the broker. Otherwise a late
 //! acknowledgement could confirm the wrong message.
 
-use dunlin_codec::{Connect, PacketId, Qos, Version};
-use dunlin_testkit::{Client, Daemon, LISTENER};
+use dunlin_codec::{Connect, PacketId, Property, Qos, SubscriptionOptions, Version};
+use dunlin_testkit::{Client, Daemon, LISTENER, properties};
 use rustix::process::Signal;
 
 fn resume(daemon: &Daemon) -> (Client, bool) {
@@ -91,4 +91,43 @@ fn a_message_for_two_shared_subscriptions_keeps_its_packet_id() {
     let mut member = daemon.client_with(&connect);
     assert_eq!(member.receive().publish().packet_id, first);
     member.ping();
+}
+
+#[test]
+fn each_copy_for_a_subscription_identifier_keeps_its_packet_id() {
+    let mut daemon = Daemon::with("");
+    let connect =
+        |daemon: &Daemon| Client::resuming(&daemon.listener(0), Version::Mqtt5, "flows").0;
+    let mut client = connect(&daemon);
+    for (filter, identifier, qos) in [
+        ("a/b", 1, Qos::AtLeastOnce),
+        ("a/+", 2, Qos::AtLeastOnce),
+        ("a/#", 3, Qos::ExactlyOnce),
+    ] {
+        let options = SubscriptionOptions {
+            qos,
+            ..SubscriptionOptions::default()
+        };
+        let identifier = properties(&[Property::SubscriptionIdentifier(identifier)]);
+        client.subscribe_all(&[(filter, options)], identifier.as_properties());
+    }
+    daemon
+        .client("publisher")
+        .publish("a/b", b"", Qos::ExactlyOnce);
+    let receive = |client: &mut Client| {
+        let frame = client.receive();
+        let publish = frame.publish();
+        let packet_id = publish.packet_id.expect("QoS 1 or 2");
+        (publish.properties.subscription_identifier(), packet_id)
+    };
+    let [first, second, third] = [(); 3].map(|()| receive(&mut client));
+    assert_eq!([first.0, second.0, third.0], [Some(3), Some(1), Some(2)]);
+    client.puback(third.1);
+    // SUBACK is sent once the earlier acknowledgement is on disk.
+    client.subscribe("other", Qos::AtLeastOnce);
+    daemon.crash();
+    daemon.start_again();
+    let mut client = connect(&daemon);
+    assert_eq!([(); 2].map(|()| receive(&mut client)), [first, second]);
+    client.ping();
 }

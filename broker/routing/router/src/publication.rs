@@ -195,7 +195,7 @@ impl Origin {
 #[derive(Default)]
 pub struct Published {
     /// Number of recipients: local sessions with a matching subscription, and other nodes with one. A shared
-    /// subscription counts once.
+    /// subscription counts once, and a client once for each copy that it gets.
     pub matched: usize,
     /// Number of recipients that don't get the message, because their queue is full or memory is short.
     pub full: usize,

@@ -68,6 +68,8 @@ pub(super) fn is_possible(router: &Router, plan: &Plan<'_>) -> bool {
     let is_ordinary = |target: &Target| match target {
         Target::Session(target) => {
             target.session.owner() == QueueOwner::Client
+                // The space for a burst is checked for one copy of each message.
+                && (target.identifier.is_none() || !plan.matches.has_duplicates)
                 && target.flags.delivery_qos(qos) <= qos
                 && (qos == Qos::AtMostOnce || !target.session.is_stored())
                 && !access::needs_read_permission_check(

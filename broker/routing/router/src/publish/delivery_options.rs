@@ -1,5 +1,6 @@
 //! Properties of a delivery that follow from the message and the subscriber's subscriptions.
 
+use std::cmp::Reverse;
 use std::num::NonZeroU32;
 
 use dunlin_codec::Qos;
@@ -55,10 +56,29 @@ impl DeliveryOptions {
             unchecked: one.unchecked && other.unchecked,
             ..one
         })?;
+        identifiers.dedup();
         Some(DeliveryOptions {
             identifiers: identifiers.into(),
             ..merged
         })
+    }
+
+    /// Returns the options for each copy of a message that a session gets through overlapping subscriptions: one for
+    /// each Subscription Identifier, and one for the subscriptions without an identifier [MQTT-3.3.4-5].
+    pub fn per_identifier<'t>(
+        targets: impl Iterator<Item = &'t SessionTarget>,
+        message: MessageFlags,
+    ) -> Vec<Self> {
+        let mut targets = Vec::from_iter(targets);
+        targets.sort_by_key(|target| target.identifier);
+        let mut copies: Vec<Self> = targets
+            .chunk_by(|one, other| one.identifier == other.identifier)
+            .filter_map(|same| Self::merge(same.iter().copied(), message))
+            .collect();
+        // The store has one key for all copies, and removes the first that isn't in flight with QoS 2. In the order
+        // QoS 0, 2, 1, it never removes a copy with another QoS than the one that has left the queue.
+        copies.sort_by_key(|copy| (copy.qos != Qos::AtMostOnce, Reverse(copy.qos)));
+        copies
     }
 
     /// Returns the delivery of a message. `group` is the number of the shared subscription through which the session

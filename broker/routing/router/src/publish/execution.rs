@@ -34,8 +34,8 @@ impl FanOut {
         origin: Origin,
     ) -> Published {
         debug_assert!(
-            plan.has_distinct_sessions(),
-            "each session gets a message at most once"
+            plan.has_distinct_deliveries(),
+            "each session gets a message at most once for each Subscription Identifier"
         );
         let mut published = Published::default();
         self.scanned += plan.matches.len();

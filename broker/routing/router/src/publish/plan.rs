@@ -16,7 +16,7 @@ use crate::retained::limits::RetainedLimit;
 use crate::retained::store::TopicLock;
 use crate::retained::values::is_local_sys_message;
 use crate::router::Router;
-use crate::sessions::session::Session;
+use crate::sessions::session::{QueueOwner, Session};
 use crate::store_log::StoreLog;
 use crate::subscriptions::groups::Group;
 use crate::subscriptions::observer::Observer;
@@ -77,8 +77,9 @@ impl RetainedPlan {
 
 /// Recipient of a message on this node.
 pub(crate) enum LocalDelivery<'m> {
-    /// Session with one or more matching subscriptions, which are merged into one delivery. The options are `None` if
-    /// the session matches but doesn't get the message, for example because of No Local.
+    /// Session with one or more matching subscriptions, which are merged into one delivery. A client has one delivery for
+    /// each Subscription Identifier. The options are `None` if the session matches but doesn't get the message, for
+    /// example because of No Local.
     Session(&'m Arc<Session>, Option<DeliveryOptions>),
     /// Shared subscription: one of its members on this node gets the message.
     Shared(&'m Arc<Group>),
@@ -260,13 +261,15 @@ impl<'m> Plan<'m> {
             || remote.any(|remote| remote.destinations_to_queue_for().next().is_some())
     }
 
-    /// Returns whether [`Plan::for_each_local`] visits each session at most once. Slow: only for assertions.
-    pub fn has_distinct_sessions(&self) -> bool {
-        let mut sessions = HashSet::new();
+    /// Returns whether [`Plan::for_each_local`] has at most one delivery for each session and Subscription Identifier.
+    /// Slow: only for assertions.
+    pub fn has_distinct_deliveries(&self) -> bool {
+        let mut deliveries = HashSet::new();
         let mut are_distinct = true;
         self.for_each_local(|local| {
-            if let LocalDelivery::Session(session, _) = local {
-                let is_new = sessions.insert(session.id);
+            if let LocalDelivery::Session(session, Some(options)) = local {
+                let identifier = options.identifiers.as_slice().first().copied();
+                let is_new = deliveries.insert((session.id, identifier));
                 if !is_new {
                     are_distinct = false;
                 }
@@ -275,7 +278,7 @@ impl<'m> Plan<'m> {
         are_distinct
     }
 
-    /// Calls `visit` for each recipient on this node. Sessions with several matching subscriptions are visited once.
+    /// Calls `visit` for each delivery on this node. Those of one session follow each other.
     #[inline(always)]
     pub fn for_each_local(&self, mut visit: impl FnMut(LocalDelivery<'m>)) {
         let exact = self.matches.exact.as_deref().unwrap_or_default();
@@ -311,12 +314,28 @@ impl<'m> Plan<'m> {
         let mut all: Vec<&Target> = exact.iter().chain(wildcard).collect();
         all.sort_by_key(|target| target.key());
         for targets_of_session in all.chunk_by(|one, other| one.key() == other.key()) {
-            let merged = || {
-                let subscribers = targets_of_session
-                    .iter()
-                    .filter_map(|target| target.subscriber());
-                DeliveryOptions::merge(subscribers, message)
-            };
+            let subscribers = targets_of_session
+                .iter()
+                .filter_map(|target| target.subscriber());
+            // Bridges use identifiers for requests to the broker, and must forward each message once.
+            if let Target::Session(first) = targets_of_session[0]
+                && first.session.owner() == QueueOwner::Client
+                && subscribers
+                    .clone()
+                    .any(|other| other.identifier != first.identifier)
+            {
+                let copies = DeliveryOptions::per_identifier(subscribers.clone(), message);
+                if !copies.is_empty() {
+                    for options in copies {
+                        if let Some(local) = self.session_delivery(&first.session, || Some(options))
+                        {
+                            visit(local);
+                        }
+                    }
+                    continue;
+                }
+            }
+            let merged = || DeliveryOptions::merge(subscribers, message);
             let local = match targets_of_session[0] {
                 Target::Session(first) => self.session_delivery(&first.session, merged),
                 Target::Partition(first) if first.partition.accepts(self.message) => {

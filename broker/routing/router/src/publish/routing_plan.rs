@@ -39,10 +39,10 @@ pub struct RoutingPlan {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlannedSession {
     pub client_id: Arc<str>,
-    /// QoS with which the client gets the message. `None` if the client doesn't get it: the client has published the
-    /// message itself and subscribed with No Local, or another node may already have sent the message.
+    /// Highest QoS with which the client gets the message. `None` if the client doesn't get it: the client has published
+    /// the message itself and subscribed with No Local, or another node may already have sent the message.
     pub qos: Option<Qos>,
-    /// Subscription Identifiers of the matching subscriptions, sorted.
+    /// Subscription Identifiers of the matching subscriptions, sorted. A client gets one copy for each.
     pub identifiers: Vec<NonZeroU32>,
     /// Queue in which the message waits for the client.
     pub queue: QueueState,
@@ -110,7 +110,7 @@ impl RoutingPlan {
     pub(crate) fn new(plan: &Plan<'_>, origin: Origin, router: &Router) -> Self {
         let message = MessageFlags::from(plan.message);
         let mut sessions = Vec::new();
-        let mut denied = Vec::new();
+        let mut denied: Vec<Arc<str>> = Vec::new();
         let mut groups = Vec::new();
         let time = &mut router.queues.capacity.plugin_time();
         let mut is_denied = |session: &Session, options: &DeliveryOptions| {
@@ -189,7 +189,15 @@ impl RoutingPlan {
         sessions.sort_by(|one, other| one.client_id.cmp(&other.client_id));
         groups.sort_by(|one, other| one.subscription.cmp(&other.subscription));
         nodes.sort_by_key(|node| node.store_id);
+        sessions.dedup_by(PlannedSession::merge_into);
         denied.sort_unstable();
+        denied.dedup();
+        // Access rules can depend on the QoS, and thus deny only some copies.
+        denied.retain(|client_id| {
+            sessions
+                .binary_search_by(|session| session.client_id.cmp(client_id))
+                .is_err()
+        });
         RoutingPlan {
             sessions,
             denied,
@@ -225,6 +233,17 @@ impl PlannedSession {
                 messages: usage.total.messages,
             },
         }
+    }
+
+    /// Adds this copy of the message to `earlier` if both are for the same client. Returns whether they are.
+    fn merge_into(&mut self, earlier: &mut Self) -> bool {
+        if self.client_id != earlier.client_id {
+            return false;
+        }
+        earlier.qos = earlier.qos.max(self.qos);
+        earlier.identifiers.append(&mut self.identifiers);
+        earlier.identifiers.sort_unstable();
+        true
     }
 }
 

@@ -1,11 +1,15 @@
 //! Delivers the messages in the queues between nodes to the sessions that don't have them yet.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::num::NonZeroU32;
 
 use dunlin_codec::{PacketId, Qos};
 use dunlin_journal::{Change, DeliveryState, PageEntry, QueueEntry, SubscriptionState};
-use dunlin_router::{Partition, Recipients, SHARED_MESSAGES_ON_DISK_QUEUE_ID, group_identifier};
+use dunlin_router::{
+    BRIDGE_CLIENT_ID_PREFIX, Partition, Recipients, SHARED_MESSAGES_ON_DISK_QUEUE_ID,
+    group_identifier,
+};
 use dunlin_session::{Delivery, Message, MessageId, Provenance, SessionId};
 use dunlin_topic::{
     CacheLimits, LEVELS_CEILING, MatchCache, Subscription, SubscriptionIndex, Target, TopicName,
@@ -229,18 +233,15 @@ pub(super) fn deliver(
                 undeliverable += 1;
             }
             for position in recipients {
-                let entry = QueueEntry {
-                    message: new_id(source, transit.message),
-                    group,
-                    ..entry_for(transit, &matching[&position])
-                };
-                debug_assert!(
-                    entry.message.is_some(),
-                    "a message in transit was not copied"
-                );
-                // Offline sessions get no messages with QoS 0.
-                if entry.qos != Qos::AtMostOnce {
-                    sessions.list[position].delivered.push(entry);
+                let message = new_id(source, transit.message);
+                debug_assert!(message.is_some(), "a message in transit was not copied");
+                let session = &mut sessions.list[position];
+                for copy in copies_for(transit, &session.record.client_id, &matching[&position]) {
+                    session.delivered.push(QueueEntry {
+                        message,
+                        group,
+                        ..copy
+                    });
                     arrivals.arrived.extend(id.map(|id| (id, position, group)));
                 }
             }
@@ -249,13 +250,33 @@ pub(super) fn deliver(
     undeliverable
 }
 
-/// Returns the delivery through all matching subscriptions of a session [MQTT-3.3.4-2] [MQTT-3.3.4-4].
+/// Returns the entries that the router would queue for the matching subscriptions of an offline session, in its order:
+/// one for each Subscription Identifier of a client [MQTT-3.3.4-5], and none with QoS 0.
+fn copies_for(
+    transit: &InTransit,
+    client_id: &str,
+    subscriptions: &[SubscriptionState],
+) -> Vec<QueueEntry> {
+    let is_bridge = client_id.starts_with(BRIDGE_CLIENT_ID_PREFIX);
+    let mut subscriptions = subscriptions.to_vec();
+    subscriptions.sort_by_key(|subscription| subscription.identifier);
+    let mut copies: Vec<QueueEntry> = subscriptions
+        .chunk_by(|one, other| is_bridge || one.identifier == other.identifier)
+        .map(|same| entry_for(transit, same))
+        .filter(|copy| copy.qos != Qos::AtMostOnce)
+        .collect();
+    copies.sort_by_key(|copy| Reverse(copy.qos));
+    copies
+}
+
+/// Returns one delivery through several subscriptions of a session [MQTT-3.3.4-2] [MQTT-3.3.4-4].
 fn entry_for(transit: &InTransit, subscriptions: &[SubscriptionState]) -> QueueEntry {
     let flags = || subscriptions.iter().map(|it| it.flags);
     let qos = flags().map(|it| it.delivery_qos(transit.entry.qos)).max();
-    let identifiers = subscriptions.iter().filter_map(|it| it.identifier);
+    let mut identifiers = Vec::from_iter(subscriptions.iter().filter_map(|it| it.identifier));
+    identifiers.dedup();
     QueueEntry {
-        identifiers: identifiers.collect::<Vec<_>>().into(),
+        identifiers: identifiers.into(),
         state: DeliveryState::Pending,
         qos: qos.unwrap_or(Qos::AtMostOnce),
         retain: transit.entry.retain && flags().any(|it| it.retain_as_published()),

@@ -60,7 +60,7 @@ proptest! {
         ends in [12u64..24, 12u64..24],
     ) {
         let (mut from, mut to) = (Store::new(1), Store::new(2));
-        let (queue, client) = (from.session("$node.2", &[]), to.session("client", &["t", "#"]));
+        let (queue, client) = (from.session("$node.2", &[]), to.session("client", &["#"]));
         from.session("elsewhere", &["t"]);
         let mut entry = None;
         for step in 0..24 {
@@ -104,9 +104,11 @@ fn a_message_between_nodes_that_its_client_already_has_is_not_delivered_again() 
     to.record(Change::PublishReceived { session, packet_id });
     from.queue(queue, 2);
     let state = restore(&[&from, &to]);
-    assert_eq!(queue_of(&state, "client"), [2]);
-    let entry = &state.sessions.values().next().expect("a session").queue[0];
-    assert_eq!(entry.identifiers.as_slice().len(), 2);
+    // The client gets the new message once for each of its Subscription Identifiers.
+    assert_eq!(queue_of(&state, "client"), [2, 2]);
+    let entries = state.sessions.values().next().expect("a session").entries();
+    let identifiers = entries.flat_map(|entry| entry.identifiers.as_slice());
+    assert_eq!(Vec::from_iter(identifiers.map(|id| id.get())), [1, 2]);
 }
 
 #[test]

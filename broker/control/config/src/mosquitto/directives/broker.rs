@@ -25,8 +25,8 @@ const RETAIN_EXPIRY_UNSUPPORTED: &str = "retained messages do not expire automat
 pub const DIRECTIVES: &[Directive] = table! {
     Global {
         "allow_duplicate_messages" default "true" => Ignored(
-            "with overlapping subscriptions, MQTT 5 clients receive a message once per \
-             subscription, and older clients only once",
+            "with overlapping subscriptions, a client receives a message once for each \
+             Subscription Identifier of MQTT 5, and once for all subscriptions without one",
         ),
         "include_dir" => Refused(
             "only the main file may contain include_dir; move this line there",

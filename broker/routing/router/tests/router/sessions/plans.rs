@@ -353,7 +353,7 @@ fn to_group(target: ShareTarget) -> RoutingPlan {
 const GROUP: &str = "$share/g/t";
 
 #[tokio::test]
-async fn overlapping_subscriptions_lead_to_one_delivery() {
+async fn a_plan_lists_a_session_with_overlapping_subscriptions_once() {
     let broker = Broker::new(Settings::default());
     let several = broker.subscriber("several", &[]).await;
     broker.subscribe_with(&several, "t", (Qos::AtMostOnce, false), 1);
@@ -374,6 +374,36 @@ async fn overlapping_subscriptions_lead_to_one_delivery() {
         broker.plan(publication("$SYS/x", b"1")),
         RoutingPlan::default()
     );
+}
+
+#[tokio::test]
+async fn mqtt5_3_3_4_5_only_clients_get_a_copy_for_each_subscription_identifier() {
+    let broker = Broker::new(Settings::default());
+    let client = broker.subscriber("client", &[]).await;
+    let bridge = broker.subscriber("$bridge.a", &[]).await;
+    for session in [&client, &bridge] {
+        broker.subscribe_with(session, "t", (Qos::AtLeastOnce, false), 7);
+        broker.subscribe_with(session, "+", (Qos::AtMostOnce, false), 7);
+        broker.subscribe_with(session, "#", (Qos::AtMostOnce, false), 8);
+        broker.subscribe_with(session, "t/#", (Qos::AtLeastOnce, false), 0);
+        broker.subscribe_with(session, "+/#", (Qos::AtMostOnce, false), 0);
+    }
+    broker.publish(&broker.dispatch, "t", b"1");
+    let copies = |session: &Session| {
+        let mut batch = VecDeque::new();
+        session.take(usize::MAX, usize::MAX, &mut batch, Waker::noop());
+        Vec::from_iter(batch.iter().map(|copy| {
+            let identifiers = copy.identifiers.as_slice().iter();
+            (Vec::from_iter(identifiers.map(|id| id.get())), copy.qos)
+        }))
+    };
+    let expected = [
+        (vec![8], Qos::AtMostOnce),
+        (vec![], Qos::AtLeastOnce),
+        (vec![7], Qos::AtLeastOnce),
+    ];
+    assert_eq!(copies(&client), expected);
+    assert_eq!(copies(&bridge).len(), 1);
 }
 
 #[tokio::test]

@@ -107,20 +107,21 @@ async fn publishers_wait_for_a_slow_subscriber_until_one_times_out() {
 }
 
 #[tokio::test]
-async fn subscription_identifiers_count_towards_the_queue_limit() {
+async fn the_copies_for_subscription_identifiers_count_towards_the_queue_limit() {
     let broker = Broker::new(Settings {
         queue: QueueLimits {
             bytes: 1500,
+            when_full: dunlin_router::WhenFull::DropNew,
             ..Settings::default().queue
         },
         ..Settings::default()
     });
     let session = broker.attach("a", false).await.unwrap().session;
     // Subscribes to 256 filters that all match the topic below: each of the 8 levels is either "l" or a wildcard.
-    for wildcards in 0..1 << 8 {
+    for wildcards in 0..1_u32 << 8 {
         let level = |at| if wildcards >> at & 1 == 0 { "l" } else { "+" };
         let filter = [0, 1, 2, 3, 4, 5, 6, 7].map(level).join("/");
-        broker.subscribe_as(&session, &filter, false, Some(NonZeroU32::MIN));
+        broker.subscribe_as(&session, &filter, false, NonZeroU32::new(wildcards + 1));
     }
     let publish = || {
         let published = broker.publish(&broker.dispatch, "l/l/l/l/l/l/l/l", b"");
@@ -128,8 +129,8 @@ async fn subscription_identifiers_count_towards_the_queue_limit() {
     };
     assert_eq!(publish(), ReasonCode::Success);
     assert_eq!(publish(), ReasonCode::QuotaExceeded);
-    assert!(session.queued_bytes() > 256 * 4);
-    assert_eq!(queued(&session).len(), 1);
+    assert!(session.queued_bytes() <= 1500);
+    assert!((2..256).contains(&queued(&session).len()));
     assert_eq!(session.queued_bytes(), 0);
 }
 
