@@ -4,6 +4,7 @@ mod access;
 mod consumer;
 mod emqx;
 mod memory;
+mod node_red;
 mod partitions;
 mod prefetch;
 mod presence;

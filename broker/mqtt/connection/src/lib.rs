@@ -34,6 +34,7 @@
 //!  close_reason · spans         reasons for the end of a connection · spans for OpenTelemetry
 //!  control_topic                topics of Mosquitto's plugins, which are refused
 //!  emqx_topics                  topics with a special meaning only in EMQX, which get a hint
+//!  node_red                     topics with which Node-RED gets the messages of queues and streams
 //! ```
 //!
 //! Start reading at `connection/turn.rs`.
@@ -49,6 +50,7 @@ mod control_topic;
 mod emqx_topics;
 mod event_filters;
 mod listener;
+mod node_red;
 mod output;
 mod publisher;
 mod quotas;

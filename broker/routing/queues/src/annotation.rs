@@ -23,6 +23,9 @@ pub const TIME_PROPERTY: &str = "ts";
 /// outside the tenant is empty.
 const KEY_PROPERTY: &str = "key";
 
+/// User Property with the topic to which a message was published, if its consumer gets another topic.
+const ORIGINAL_TOPIC_PROPERTY: &str = "original-topic";
+
 /// Capacity above which a buffer is freed after use.
 const MAX_BUFFER_BYTES: usize = 4 << 10;
 
@@ -53,6 +56,7 @@ impl Annotator {
             message,
             &[(DELIVERY_COUNT_PROPERTY, deliveries.into())],
             None,
+            None,
         )
     }
 
@@ -66,14 +70,31 @@ impl Annotator {
     ) -> Message {
         let offset = (OFFSET_PROPERTY, offset);
         let time = (TIME_PROPERTY, accepted_ms(message).saturating_mul(1000));
+        let key = key.map(|key| (KEY_PROPERTY, key));
         match partition {
             Some(index) => self.copy(
                 message,
                 &[offset, time, (PARTITION_PROPERTY, index.into())],
                 key,
+                None,
             ),
-            None => self.copy(message, &[offset, time], key),
+            None => self.copy(message, &[offset, time], key, None),
         }
+    }
+
+    /// Returns a copy of a message with another topic, and with `original` in the User Property `original-topic`. Returns
+    /// `None` if the topic is too long for MQTT.
+    pub fn with_topic(
+        &mut self,
+        message: &Message,
+        topic: &str,
+        original: &str,
+    ) -> Option<Message> {
+        if topic.len() > usize::from(u16::MAX) {
+            return None;
+        }
+        let original = (ORIGINAL_TOPIC_PROPERTY, original);
+        Some(self.copy(message, &[], Some(original), Some(topic)))
     }
 
     /// Returns an empty message, which a client's session keeps in place of a sent but unacknowledged message to save
@@ -94,12 +115,18 @@ impl Annotator {
             .clone()
     }
 
-    fn copy(&mut self, message: &Message, added: &[(&str, u64)], key: Option<&str>) -> Message {
+    fn copy(
+        &mut self,
+        message: &Message,
+        added: &[(&str, u64)],
+        text: Option<(&str, &str)>,
+        topic: Option<&str>,
+    ) -> Message {
         self.properties.clear();
         if !message.encoded_forwarded_properties().is_empty() {
             let kept = properties_without(message, |name| {
                 added.iter().any(|(added_name, _)| *added_name == name)
-                    || key.is_some() && name == KEY_PROPERTY
+                    || text.is_some_and(|(text_name, _)| text_name == name)
             });
             self.properties
                 .extend_from_slice(kept.as_properties().as_bytes());
@@ -107,14 +134,16 @@ impl Annotator {
         for &(name, number) in added {
             put_number_property(&mut self.properties, name, number);
         }
-        if let Some(key) = key {
+        if let Some((name, value)) = text {
             // The limit only cuts a client ID that the prefix of its tenant has made too long for MQTT.
-            let key = &key[..key.floor_char_boundary(u16::MAX.into())];
-            put_user_property(&mut self.properties, KEY_PROPERTY, key.as_bytes());
+            let value = &value[..value.floor_char_boundary(u16::MAX.into())];
+            put_user_property(&mut self.properties, name, value.as_bytes());
         }
+        let source = message.parts();
         let parts = MessageParts {
+            topic: topic.unwrap_or(source.topic),
             forwarded: &self.properties,
-            ..message.parts()
+            ..source
         };
         let copy = if parts.payload.len() < MIN_ZERO_COPY_PAYLOAD_BYTES {
             Message::new(parts, &mut self.scratch)

@@ -1,5 +1,6 @@
 //! One subscription to a declared queue or a stream, with its link to the host.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
 
@@ -9,9 +10,11 @@ use dunlin_queues::{
     Address, Answer, Cursor, Feeds, FrameToConsumer, Item, Link, MAX_PREFETCHED_BATCHES, Opened,
     Outcome, Request,
 };
-use dunlin_session::{Failure, Identifiers};
+use dunlin_session::{Failure, Identifiers, Message};
 use dunlin_time::Monotonic;
-use dunlin_topic::SubscriptionBuf;
+use dunlin_topic::{MountPoint, SubscriptionBuf, tenant};
+
+use crate::node_red;
 
 /// Maximum capacity of `Consumer::pending`, in messages, that an idle consumer keeps allocated.
 const MAX_IDLE_CAPACITY: usize = 64;
@@ -23,6 +26,8 @@ pub(crate) struct Consumer {
     /// QoS of the deliveries, which is at most 1.
     pub qos: Qos,
     pub identifiers: Identifiers,
+    /// Whether the client drops messages whose topic doesn't match the text of `subscription`, as Node-RED does.
+    pub needs_matching_topics: bool,
     /// ID that is stored with each message sent to the client, to find this consumer when the message is acknowledged.
     /// The consumer gets a new ID when it loses its link to the task that serves the queue, because that task then
     /// forgets the unacknowledged deliveries.
@@ -135,6 +140,8 @@ impl Consumer {
         );
         Consumer {
             link: feeds.link(&address.id, request),
+            needs_matching_topics: !address.is_shared
+                && node_red::is_client_id(tenant::local(client_id)),
             subscription,
             address,
             qos: Qos::AtMostOnce,
@@ -144,6 +151,20 @@ impl Consumer {
             role,
             description,
         }
+    }
+
+    /// Returns the topic with which the client gets a message, without the client's mount point.
+    pub fn topic_for_client<'m>(
+        &self,
+        message: &'m Message,
+        mount_point: &MountPoint,
+    ) -> Cow<'m, str> {
+        let topic = mount_point.strip_prefix(message.topic());
+        if !self.needs_matching_topics {
+            return topic.into();
+        }
+        let filter = mount_point.strip_prefix(self.subscription.as_str());
+        node_red::matching_topic(filter, topic).into()
     }
 
     pub fn is_retired(&self) -> bool {

@@ -3,13 +3,14 @@
 use dunlin_auth::Decision;
 use dunlin_codec::Qos;
 use dunlin_metrics::Counter;
-use dunlin_queues::{FeedId, FeedKind, Item, Outcome, Start, packet_id_of_delivery};
+use dunlin_queues::{FeedKind, Item, Outcome, Start, packet_id_of_delivery};
 use dunlin_router::MemoryPressure;
 use dunlin_router::ports::Urgency;
 use dunlin_session::{Delivery, Failure, Message, Provenance, SendOutcome};
 use dunlin_topic::{MountPoint, tenant};
 
 use crate::client::Client;
+use crate::client::consumer::Consumer;
 use crate::client::consumers::{Consumers, UnackedDelivery};
 use crate::listener::StreamKey;
 use crate::output::Output;
@@ -170,6 +171,24 @@ fn send_pending(
             client.mqtt.prefer_packet_id(packet_id_of_delivery(number));
         }
         let sent = match decision {
+            Decision::Allow if is_inside && consumer.needs_matching_topics => {
+                let mount_point = &client.mqtt.options().mount_point;
+                let original = mount_point.strip_prefix(item.message.topic());
+                let topic = consumer.topic_for_client(&item.message, mount_point);
+                let topic = mount_point.add_prefix(&topic);
+                match annotator.with_topic(&delivery.message, &topic, original) {
+                    Some(message) => Some(write(
+                        client,
+                        output,
+                        turn,
+                        Delivery {
+                            message,
+                            ..delivery
+                        },
+                    )),
+                    None => Some(SendOutcome::TooLarge),
+                }
+            }
             Decision::Allow if is_inside => Some(write(client, output, turn, delivery)),
             Decision::Unavailable => return *retry_at = Some(now + ACCESS_RETRY_INTERVAL),
             _ => {
@@ -179,7 +198,7 @@ fn send_pending(
             }
         };
         if sent == Some(SendOutcome::Sent) && client.is_traced(&turn.worker.traces) {
-            trace_delivery(client, turn, (&consumer.address.id, item), qos);
+            trace_delivery(client, turn, consumer, item);
         }
         consumer.pending.pop_front();
         match sent {
@@ -214,16 +233,14 @@ fn send_pending(
 
 /// Tells active traces where the message that was just written comes from.
 #[cold]
-fn trace_delivery(
-    client: &Client,
-    turn: &mut Turn<'_, '_>,
-    (feed, item): (&FeedId, &Item),
-    qos: Qos,
-) {
+fn trace_delivery(client: &Client, turn: &mut Turn<'_, '_>, consumer: &Consumer, item: &Item) {
+    let feed = &consumer.address.id;
     let mount_point = &client.mqtt.options().mount_point;
     turn.trace_notes.add_delivery(DeliveryNote {
-        packet_id: (qos != Qos::AtMostOnce).then(|| client.mqtt.last_packet_id()),
-        topic: mount_point.strip_prefix(item.message.topic()).into(),
+        packet_id: (consumer.qos != Qos::AtMostOnce).then(|| client.mqtt.last_packet_id()),
+        topic: consumer
+            .topic_for_client(&item.message, mount_point)
+            .into_owned(),
         text: match feed.kind() {
             FeedKind::Queue => format!("from {feed}, delivery {}", item.deliveries),
             FeedKind::Stream => format!("from {feed}, offset {}", item.number),

@@ -16,11 +16,12 @@ use dunlin_queues::{
 use dunlin_router::MemoryPressure;
 use dunlin_router::ports::Urgency;
 use dunlin_session::{Failure, Identifiers};
-use dunlin_topic::SubscriptionBuf;
+use dunlin_topic::{SubscriptionBuf, tenant};
 
 use crate::client::Client;
 use crate::client::consumer::{Consumer, Role};
 use crate::client::consumers::MAX_CONSUMERS;
+use crate::node_red;
 use crate::worker::Worker;
 use crate::worker::turn::Turn;
 
@@ -73,8 +74,8 @@ pub(super) fn check(
             return Err((ReasonCode::NotAuthorized, cause));
         }
     }
-    if is_qos_too_low(client, turn.worker, &address, qos) {
-        return Err((ReasonCode::ImplementationSpecificError, QOS_0_REFUSAL));
+    if let Some(cause) = cause_of_loss(client, turn.worker, &address, qos) {
+        return Err((ReasonCode::ImplementationSpecificError, cause));
     }
     let others = client.consumers.iter().flat_map(|it| &it.list);
     let others = others.filter(|other| !other.address.reads_same_topics(&address));
@@ -110,6 +111,22 @@ pub(super) fn check(
             .map_err(|InvalidStart(cause)| (ReasonCode::TopicFilterInvalid, cause))?;
     }
     Ok(Some(Consumption { address, start }))
+}
+
+/// Returns why a subscription would delete the messages of a queue without processing them, if it would.
+fn cause_of_loss(
+    client: &Client,
+    worker: &Worker,
+    address: &Address,
+    qos: Qos,
+) -> Option<&'static str> {
+    if is_qos_too_low(client, worker, address, qos) {
+        return Some(QOS_0_REFUSAL);
+    }
+    let filter = address.filter.as_deref().filter(|_| address.is_shared)?;
+    let is_unmatched = client.mqtt.options().mount_point.strip_prefix(filter) == "#"
+        && node_red::is_client_id(tenant::local(&client.session.client_id));
+    is_unmatched.then_some(node_red::SHARED_WILDCARD_REFUSAL)
 }
 
 /// Returns whether a subscription with this QoS would consume a queue without acknowledgements, although the queue
@@ -260,9 +277,9 @@ pub(crate) fn sync_consumers_with_subscriptions(
         };
         // The subscription can be older than the queue or its settings, so SUBSCRIBE may not have checked it.
         if let Some(state) = router.subscription_state(&client.session, &subscription)
-            && is_qos_too_low(client, worker, &address, state.flags.qos())
+            && let Some(cause) = cause_of_loss(client, worker, &address, state.flags.qos())
         {
-            client.report_consumer_refused(&worker.counters, subscription.as_str(), QOS_0_REFUSAL);
+            client.report_consumer_refused(&worker.counters, subscription.as_str(), cause);
             continue;
         }
         let decision = client.permissions.may_consume(&address.id, now);
