@@ -17,6 +17,7 @@ mod micropython;
 mod migration;
 mod mosquitto;
 mod node;
+mod node_red;
 mod python;
 mod queue_workers;
 mod quic;

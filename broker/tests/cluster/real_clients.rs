@@ -5,6 +5,7 @@ use std::process::Command;
 use dunlin_codec::Qos;
 use dunlin_testkit::{Client, Daemon, Mosquitto, Program, installed, script};
 use rustix::process::Signal;
+use tempfile::TempDir;
 
 use crate::nodes::{three_nodes, three_nodes_with};
 
@@ -20,6 +21,20 @@ fn a_paho_session_moves_between_nodes() {
     let mut command = Command::new(installed("paho-2").join("bin/python"));
     command.arg(script("roams.py")).args(ports(&nodes));
     assert_eq!(Program::start(&mut command).succeed(), ["ok"]);
+}
+
+#[test]
+fn each_node_red_node_emits_a_message_from_another_node_once() {
+    let nodes = three_nodes();
+    let directory = TempDir::new().expect("a directory");
+    let mut command = Command::new("node");
+    command
+        .env("NODE_PATH", installed("node/node_modules"))
+        .arg(script("node-red.cjs"))
+        .arg(directory.path())
+        .args(&ports(&nodes)[..2])
+        .arg("overlap");
+    assert_eq!(Program::start(&mut command).succeed(), ["overlap: ok"]);
 }
 
 /// Runs one of Mosquitto's clients, and returns the lines that it prints.
