@@ -98,7 +98,8 @@ impl EmbeddedBroker {
         &self.started.addresses
     }
 
-    /// Returns the address of the dashboard, metrics and HTTP API, if `admin.address` is set.
+    /// Returns the address of the dashboard, metrics and HTTP API, if `admin.address` is set. To call the API from your
+    /// program, set `admin.token` too.
     pub fn admin_address(&self) -> Option<SocketAddr> {
         self.started.admin_address
     }

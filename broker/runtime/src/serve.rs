@@ -12,6 +12,7 @@ use dunlin_process::supervisor::Supervisor;
 use dunlin_store::Preload;
 use tokio::runtime::{Builder, LocalOptions};
 
+use crate::admin_address::print_sign_in_link;
 use crate::error::Error;
 use crate::fallback::InitialConfig;
 use crate::file_watch::FileWatch;
@@ -126,6 +127,7 @@ fn run_broker(
                 return Ok(());
             }
         };
+        print_sign_in_link(&broker);
         if !large_pages.is_finished() {
             // From now on, the check shares the wake-ups of the other periodic tasks.
             large_pages.abort();

@@ -80,7 +80,7 @@ pub async fn start(
     let failover = parts.failover.take();
     let (sender, reloads) = mpsc::channel(MAX_QUEUED_RELOADS);
     let active = ActiveConfig::new(request.clone(), &loaded, sender);
-    let tokens = AdminTokens::new(address, is_admin_exposed(config));
+    let tokens = AdminTokens::new(address);
     let admin = Rc::new(parts.into_admin(config, active, tokens, &startup));
     if let Some(errors) = rejection {
         admin.config.record_start_with_fallback_config(&errors);
@@ -123,13 +123,7 @@ pub async fn start(
     })
 }
 
-/// Returns whether the configuration lets other machines reach the admin server.
-fn is_admin_exposed(config: &Config) -> bool {
-    let address = config.admin.address;
-    address.is_some_and(|address| !address.ip().is_loopback())
-}
-
-/// Applies the admin tokens, now and after each change of the catalog: the first user makes a token necessary.
+/// Applies the admin tokens, now and after each change of the catalog, which has users, tokens and sign-ins.
 fn keep_admin_tokens_updated(admin: &Rc<Admin>) {
     let weak = Rc::downgrade(admin);
     admin.catalog.observe(move |_| {

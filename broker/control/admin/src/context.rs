@@ -6,6 +6,7 @@ mod config;
 mod live_stats;
 mod mqtt;
 mod mqtt_login;
+pub(crate) mod open_metrics;
 pub mod records;
 mod reloaded;
 mod settings;

@@ -242,9 +242,6 @@ responses! {
     } optional {
         /// Notes about rules that exist already for this name, or about an unknown tenant.
         pub warnings: Option<Vec<String>>,
-        /// Admin token to send with all further API requests. Creating the first user makes the API require a token, so
-        /// the response includes one if this request was made without a token.
-        pub admin_token: Option<String>,
     }
 
     /// Result of deleting a user.

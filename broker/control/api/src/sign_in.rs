@@ -24,7 +24,7 @@ pub const END: Operation<(), SignInsEnded> =
 responses! {
     /// Caller of a request.
     pub struct Me {
-        /// Name of the person or token. `null` if the API needs no token.
+        /// Name of the person or token.
         pub name: Option<String>,
         /// `metrics`, `read`, `operate` or `admin`.
         pub role: String,

@@ -22,7 +22,7 @@ pub const MAX_TEXT_BYTES: usize = 400;
 /// What the trail records about the sender of a request.
 #[derive(Clone, Copy, Debug)]
 pub struct Caller<'a> {
-    /// Name of the person or token; `None` if the request needed no token.
+    /// Name of the person or token; `None` if a node asks for itself.
     pub name: Option<&'a str>,
     pub role: AdminRole,
     pub tenant: Option<&'a str>,

@@ -41,7 +41,7 @@ use dunlin_plugin_loader::plugins::Plugins;
 use dunlin_topic::tenant;
 
 pub use acceptor::{AcceptError, AcceptLimits, AcceptorState, HandshakeLimiter};
-pub use access::{check_listeners, configured_tenants, has_logins, listeners_with_acl_file};
+pub use access::{check_listeners, configured_tenants, listeners_with_acl_file};
 pub use access_files::{AccessFiles, AccessPaths};
 pub use admin_tls::{AdminTlsError, load_admin_tls};
 pub use error::ListenerError;
@@ -231,7 +231,7 @@ impl Listeners {
     /// Whether any listener lets clients authenticate, or requires it.
     pub fn has_logins(&self) -> bool {
         let mut rules = self.running.iter().filter_map(RunningListener::access);
-        rules.any(|rules| has_logins(&rules))
+        rules.any(|rules| access::has_logins(&rules))
     }
 
     /// Logs which clients may connect without a user name, if that has changed since the last call.

@@ -2,11 +2,13 @@
 //!
 //! ```text
 //!  broker ─┬─▶ data_dir/admin-token           the token, kept across restarts
+//!          ├─▶ data_dir/admin-address         the address at which it is valid
 //!          └─▶ /run/dunlin/127.0.0.1:9883     a copy, named after the admin address ─▶ commands
 //! ```
 //!
-//! Only the broker's user and root can read these files. The broker holds a lock on them while it runs. Commands
-//! ignore a file that isn't locked, so they never send a token to another process that has taken over the address.
+//! Only the broker's user and root can read these files. The broker holds a lock on the tokens while it runs. Commands
+//! ignore a token that isn't locked or belongs to another address, so they never send it to another process that has
+//! taken over the address.
 
 use std::fmt::Write as _;
 use std::fs::{File, TryLockError};
@@ -20,6 +22,10 @@ use dunlin_os::{lock, private, runtime_directory};
 
 /// Name of the file in the data directory that contains the admin token.
 const TOKEN_FILE: &str = "admin-token";
+/// Name of the file in the data directory that contains the admin address of the running broker.
+const ADDRESS_FILE: &str = "admin-address";
+/// Maximum length of an address as text.
+const ADDRESS_BYTES_MAX: u64 = 64;
 /// Length of an admin token in hexadecimal digits.
 const TOKEN_CHARS: usize = 48;
 /// Maximum number of brokers with the same admin address, each in its own network namespace.
@@ -66,12 +72,12 @@ impl LocalToken {
         };
         let mut files = Vec::new();
         if let Some(path) = kept {
-            match store_and_lock(&path, &token, earlier.is_some()) {
+            match store_and_lock(&path, &token, earlier.is_some(), address) {
                 Ok(file) => files.push(file),
                 Err(error) => tracing::warn!(
                     path = %path.display(),
                     %error,
-                    "cannot save the generated admin token in data_dir; the token is valid now, but the broker will \
+                    "cannot save the generated admin token in data_dir; the token is valid now, but the broker may \
                      generate a different one at the next start"
                 ),
             }
@@ -106,6 +112,8 @@ pub struct FoundTokens {
     pub tokens: Vec<String>,
     /// A token file that exists but that this user may not read.
     pub unreadable: Option<PathBuf>,
+    /// The directories that were searched.
+    pub searched: Vec<PathBuf>,
 }
 
 /// Finds the admin tokens of running brokers on this machine that can be reached at `targets` or use `data_dir`.
@@ -126,8 +134,17 @@ fn find_in(
             .collect::<Vec<_>>()
     };
     let copies = directories.iter().flat_map(in_directory);
-    let kept = data_dir.map(|directory| directory.join(TOKEN_FILE));
+    let may_listen = |directory: &&Path| match read_address(directory) {
+        Ok(address) => addresses.contains(&address),
+        // The attempt to read the token then reports the missing permission.
+        Err(error) => error.kind() == io::ErrorKind::PermissionDenied,
+    };
+    let kept = data_dir
+        .filter(may_listen)
+        .map(|directory| directory.join(TOKEN_FILE));
     let mut found = FoundTokens::default();
+    found.searched.extend_from_slice(directories);
+    found.searched.extend(data_dir.map(Path::to_owned));
     for path in copies.chain(kept) {
         match read_if_locked(&path) {
             Ok(Some(token)) if !found.tokens.contains(&token) => found.tokens.push(token),
@@ -183,23 +200,33 @@ pub(super) fn lock_unused_file(directory: &Path, address: SocketAddr) -> io::Res
     )))
 }
 
-/// Replaces the content of a locked token file. Commands that read the file meanwhile ignore incomplete tokens.
-fn write(mut file: File, token: &str) -> io::Result<File> {
+/// Replaces the content of a file with a line. Commands that read the file meanwhile ignore an incomplete line.
+fn write(mut file: File, line: &str) -> io::Result<File> {
     file.set_len(0)?;
     file.rewind()?;
-    file.write_all(format!("{token}\n").as_bytes())?;
+    file.write_all(format!("{line}\n").as_bytes())?;
     Ok(file)
 }
 
-/// Locks the token file in the data directory. Writes the file first if it doesn't exist.
-fn store_and_lock(path: &Path, token: &str, exists: bool) -> io::Result<File> {
+/// Locks the token file in the data directory. First writes the file if it doesn't exist, and the address next to it.
+fn store_and_lock(path: &Path, token: &str, exists: bool, address: SocketAddr) -> io::Result<File> {
     if !exists {
         dunlin_log::replace_file(path, format!("{token}\n").as_bytes())?;
     }
+    let address_file = private::open_or_create(&path.with_file_name(ADDRESS_FILE))?;
+    write(address_file, &address.to_string())?;
     let file = File::open(path)?;
     // Locking blocks briefly if a command is checking whether the broker runs.
     lock::lock(&file)?;
     Ok(file)
+}
+
+/// Reads the admin address of the broker that has used this data directory last.
+fn read_address(data_dir: &Path) -> io::Result<SocketAddr> {
+    let file = dunlin_os::file::open_without_following(&data_dir.join(ADDRESS_FILE))?;
+    let text = io::read_to_string(file.take(ADDRESS_BYTES_MAX))?;
+    let line = text.strip_suffix('\n').unwrap_or_default();
+    line.parse().map_err(io::Error::other)
 }
 
 /// Reads the admin token from a file. Returns `None` if no running broker has locked the file, or the token is
@@ -299,9 +326,15 @@ mod tests {
         let token = text(&token.expect("randomness"));
         // The first `LocalToken` was dropped above, which released the lock, so its token is not found.
         assert_eq!(find(runtime.path(), ADDRESS, Some(data.path())), [""; 0]);
-        let again = publish(runtime.path(), "127.0.0.1:1", Some(data.path()));
-        assert_eq!(text(&again), token);
+        let missing = Err(io::ErrorKind::NotFound.into());
+        let again = LocalToken::publish_in(missing, address, Some(data.path()));
+        assert_eq!(text(again.as_ref().expect("randomness")), token);
         assert_eq!(find(runtime.path(), ADDRESS, Some(data.path())), [token]);
+        // Another program may listen there.
+        assert_eq!(
+            find(runtime.path(), "127.0.0.1:1", Some(data.path())),
+            [""; 0]
+        );
     }
 
     #[test]

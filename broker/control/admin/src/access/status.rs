@@ -76,7 +76,7 @@ pub struct Scope {
     /// Names and access policies of the listeners.
     pub policies: Vec<(String, Arc<AccessPolicy>)>,
     is_writable: bool,
-    needs_admin_token: bool,
+    has_open_metrics: bool,
     is_for_tenant: bool,
 }
 
@@ -85,7 +85,7 @@ impl Scope {
         Scope {
             policies: admin.listeners.borrow().policies(),
             is_writable: admin.catalog.is_writable(),
-            needs_admin_token: !admin.tokens.accepted().is_empty(),
+            has_open_metrics: admin.tokens.has_open_metrics(),
             is_for_tenant: false,
         }
     }
@@ -171,11 +171,8 @@ impl Scope {
                 verifying.join(", ")
             ));
         }
-        if !self.needs_admin_token {
-            effects.push(
-                "The dashboard and the API then require a token. `dunlin dashboard` prints a login link."
-                    .into(),
-            );
+        if self.has_open_metrics {
+            effects.push("Requests for metrics then require a token.".into());
         }
         effects
     }

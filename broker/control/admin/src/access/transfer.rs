@@ -19,9 +19,7 @@ use super::change;
 use super::status::Scope;
 use super::tenant_checks;
 use super::user_limits::{UserLimits, stored_bytes};
-use super::users::{
-    generated_admin_token_if_caller_has_none, password_file_overriding_user, unknown_tenants,
-};
+use super::users::{password_file_overriding_user, unknown_tenants};
 use crate::call::Call;
 use crate::http::reply::{self, Answer};
 use crate::http::request_body::BodyLimits;
@@ -74,7 +72,6 @@ pub async fn import(call: &Call, records: UserRecords) -> Answer<UsersImported> 
             change,
             effects: done.effects,
             warnings: Some(done.warnings).filter(|all| !all.is_empty()),
-            admin_token: generated_admin_token_if_caller_has_none(call),
         },
     })
 }

@@ -152,7 +152,6 @@ pub async fn create(call: &Call, user: NewUser) -> Answer<UserCreated> {
         change,
         effects: scope.effects_of_creating_first_user(),
         warnings: (!warnings.is_empty()).then_some(warnings),
-        admin_token: generated_admin_token_if_caller_has_none(call),
     })
 }
 
@@ -237,18 +236,6 @@ pub async fn delete(call: &Call) -> Answer<UserDeleted> {
         deleted_rules: deleted,
         warnings: (!warnings.is_empty()).then_some(warnings),
     })
-}
-
-/// Returns the admin token that the broker has created, if the caller has sent no token. Creating the first user makes
-/// the API require a token, and the caller must not be locked out.
-pub(super) fn generated_admin_token_if_caller_has_none(call: &Call) -> Option<String> {
-    let had_no_token = call.caller.name.is_none() && !call.caller.is_node;
-    let token = call
-        .admin
-        .tokens
-        .generated_admin_token()
-        .filter(|_| had_no_token);
-    token.map(|token| token.reveal().into())
 }
 
 /// Returns an error response if a password file has this user.

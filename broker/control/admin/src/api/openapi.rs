@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use crate::http::stream;
 use crate::route::Route;
 
-/// Returns the OpenAPI document for these routes. `needs_token` is set if requests need an admin token.
-pub fn document(routes: &[Route], needs_token: bool) -> Value {
+/// Returns the OpenAPI document for these routes.
+pub fn document(routes: &[Route]) -> Value {
     // Generate the schemas for serialization. Those for deserialization would mark all fields as optional.
     let mut settings = SchemaSettings::draft2020_12().for_serialize();
     settings.definitions_path = "/components/schemas".into();
@@ -31,7 +31,7 @@ pub fn document(routes: &[Route], needs_token: bool) -> Value {
             "schemas": schemas.take_definitions(true),
             "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } },
         },
-        "security": Vec::from_iter(needs_token.then(|| json!({ "token": [] }))),
+        "security": [{ "token": [] }],
     })
 }
 
@@ -143,7 +143,7 @@ mod tests {
 
     #[test]
     fn every_response_has_a_schema_and_all_references_resolve() {
-        let document = openapi(true);
+        let document = openapi();
         let paths = document["paths"].as_object().expect("paths").values();
         for operation in paths.flat_map(|path| path.as_object().expect("operations").values()) {
             let responses = &operation["responses"];
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn responses_have_exactly_their_fields_and_each_is_described() {
-        let document = openapi(false);
+        let document = openapi();
         let schemas = document["components"]["schemas"]
             .as_object()
             .expect("schemas");

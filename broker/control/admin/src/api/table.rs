@@ -29,9 +29,9 @@ pub static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
     groups.into_iter().flatten().collect()
 });
 
-/// Returns the OpenAPI description of the API. `needs_token` is set if requests need an admin token.
-pub fn openapi(needs_token: bool) -> Value {
-    document(&ROUTES, needs_token)
+/// Returns the OpenAPI description of the API.
+pub fn openapi() -> Value {
+    document(&ROUTES)
 }
 
 fn overview_and_nodes() -> Vec<Route> {
@@ -242,6 +242,6 @@ fn data_and_callers() -> Vec<Route> {
     ]
 }
 
-async fn describe(call: &Call) -> Answer<Anything> {
-    Ok(Anything(openapi(!call.admin.tokens.accepted().is_empty())))
+async fn describe(_: &Call) -> Answer<Anything> {
+    Ok(Anything(openapi()))
 }

@@ -76,24 +76,20 @@ impl MqttEndpoint {
         self.context.limits.store(Arc::new(limits));
     }
 
-    /// Accepts only MQTT clients that log in with one of these tokens, or all clients if `tokens` is empty.
+    /// Accepts only MQTT clients that log in with one of these tokens.
     pub(super) fn set_tokens(
         &self,
         tokens: &Arc<Credentials>,
         audit: &AuditTrail,
         router: &Arc<Router>,
     ) {
-        let access = if tokens.is_empty() {
-            AccessPolicy::new(AllowAnonymous::Yes)
-        } else {
-            let tokens = Arc::new(TokenAuthenticator {
-                tokens: tokens.clone(),
-                audit: audit.clone(),
-                router: Arc::downgrade(router),
-                tenant_logins: self.tenant_logins.clone(),
-            });
-            AccessPolicy::new(AllowAnonymous::No).with_authenticator(tokens)
-        };
+        let tokens = Arc::new(TokenAuthenticator {
+            tokens: tokens.clone(),
+            audit: audit.clone(),
+            router: Arc::downgrade(router),
+            tenant_logins: self.tenant_logins.clone(),
+        });
+        let access = AccessPolicy::new(AllowAnonymous::No).with_authenticator(tokens);
         self.context.access.store(Arc::new(access));
     }
 
@@ -105,13 +101,10 @@ impl MqttEndpoint {
         router: &Router,
     ) {
         let revoked = revoked_users(before, now);
-        let is_unchanged = revoked.is_empty() && before.is_empty() == now.is_empty();
-        if is_unchanged || self.connections.connections() == 0 {
+        if revoked.is_empty() || self.connections.connections() == 0 {
             return;
         }
-        let is_valid = |user: Option<&str>| {
-            !before.is_empty() && user.is_some_and(|user| !revoked.contains(user))
-        };
+        let is_valid = |user: Option<&str>| user.is_some_and(|user| !revoked.contains(user));
         for session in router.list_sessions(usize::MAX) {
             let info = session.client_info();
             let listener = info.listener.as_ref();

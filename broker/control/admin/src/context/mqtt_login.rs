@@ -150,7 +150,8 @@ fn user_name(digest: &str, owner: &Identity) -> String {
 }
 
 /// Returns the topics that the owner of a token may read and write over MQTT; `None` if it may not connect. Every role
-/// needs explicit rules, because a client without any may access all topics.
+/// needs explicit rules, because a client without any may access all topics. No rule covers `$queue/...`, so a look at a
+/// queue in the dashboard can't take its jobs.
 fn rules(owner: &Identity) -> Option<GrantedRules> {
     let permission = match owner.role {
         AdminRole::Metrics => return None,

@@ -42,10 +42,7 @@ impl Admin {
             oidc: with_part("admin.oidc").oidc,
             sign_ins: &sign_ins,
             tenants,
-            needs_local_token: self.listeners.borrow().has_logins()
-                || !managed.within("admin").is_empty()
-                || local.admin.oidc.is_some()
-                || !local.admin.tenants().is_empty(),
+            has_logins: self.listeners.borrow().has_logins() || !managed.within("admin").is_empty(),
         };
         if let Some(oidc) = sources.oidc.as_ref().filter(|_| !loaded.is_failover) {
             self.store_shortened_sign_ins(oidc.session_lifetime);

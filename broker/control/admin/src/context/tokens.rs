@@ -1,20 +1,22 @@
 //! Tokens accepted on the admin address.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use dunlin_catalog::sign_ins::SignIns;
-use dunlin_config::{AdminRole, AdminToken, Config, OidcConfig, Secret, StoreKind};
+use dunlin_config::{AdminRole, AdminToken, Config, OidcConfig, StoreKind};
 use dunlin_process::local_token::LocalToken;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
+use super::open_metrics;
 use crate::http::credentials::Credentials;
 use crate::http::guard::Caller;
 use crate::oidc::provider::Provider;
+use crate::oidc::secrets::{digest, random};
 
 /// Name of the token created by the broker, as shown in the log.
 pub(crate) const CREATED_TOKEN: &str = "admin";
@@ -28,33 +30,38 @@ pub(super) struct TokenSources<'a> {
     pub oidc: Option<OidcConfig>,
     pub sign_ins: &'a SignIns,
     pub tenants: BTreeSet<String>,
-    /// Whether commands on the broker's machine need a token with full access.
-    pub needs_local_token: bool,
+    /// Whether MQTT clients can log in, or the managed settings have tokens or a provider.
+    pub has_logins: bool,
 }
 
 /// Tokens that are accepted on the admin address.
 pub struct AdminTokens {
     accepted: RefCell<Arc<Credentials>>,
-    /// Admin token that the broker has created, because MQTT clients can log in and no token with the role `admin` is
-    /// configured. It is also contained in `accepted`.
+    /// Admin token that the broker has created, unless a token with full access is configured. It is also contained in
+    /// `accepted`.
     created: RefCell<Option<LocalToken>>,
     /// Address that the admin server listens on; `None` if it is off.
     address: Option<SocketAddr>,
-    /// Whether other machines may reach the admin address, because it is not a loopback address.
-    is_exposed: bool,
+    /// Whether callers on this machine may read `/metrics` without a token; `None` before the first update.
+    has_open_metrics: Cell<Option<bool>>,
+    /// Digest of the secret in the unused sign-in link, and the end of its lifetime.
+    link: RefCell<Option<(String, Instant)>>,
     /// Notified when the accepted tokens have changed.
     changed: Notify,
 }
 
 impl AdminTokens {
-    /// Creates an empty list of tokens for the admin server on `address`. `is_exposed` is set if other machines may
-    /// reach this address.
-    pub fn new(address: Option<SocketAddr>, is_exposed: bool) -> Self {
+    /// Time in which the sign-in link can be used.
+    pub const LINK_LIFETIME: Duration = Duration::from_mins(15);
+
+    /// Creates an empty list of tokens for the admin server on `address`.
+    pub fn new(address: Option<SocketAddr>) -> Self {
         AdminTokens {
             accepted: RefCell::default(),
             created: RefCell::default(),
             address,
-            is_exposed,
+            has_open_metrics: Cell::default(),
+            link: RefCell::default(),
             changed: Notify::new(),
         }
     }
@@ -62,6 +69,11 @@ impl AdminTokens {
     /// Returns the accepted tokens.
     pub(crate) fn accepted(&self) -> Arc<Credentials> {
         self.accepted.borrow().clone()
+    }
+
+    /// Returns whether callers on this machine may read `/metrics` without a token.
+    pub(crate) fn has_open_metrics(&self) -> bool {
+        self.has_open_metrics.get() == Some(true)
     }
 
     /// Returns whether the sender of an earlier request still has the same access. The token of a request that another
@@ -73,45 +85,56 @@ impl AdminTokens {
             Some(token) => accepted
                 .identify(token.reveal())
                 .is_ok_and(|owner| owner.role == caller.role && owner.tenant == caller.tenant),
-            None => accepted.is_empty(),
+            None => false,
         }
     }
 
-    /// Waits until the caller's token expires, is removed or changes, or until a caller without a token needs one.
+    /// Waits until the caller's token expires, is removed or changes.
     pub async fn wait_for_revocation(&self, caller: &Caller) {
         while self.still_admit(caller) {
             let _ = timeout(EXPIRY_INTERVAL, self.changed.notified()).await;
         }
     }
 
-    /// Returns the admin token that the broker has created, if it is in use.
-    pub fn generated_admin_token(&self) -> Option<Secret> {
-        let created = self.created.borrow();
-        created.as_ref().map(|created| created.token.clone())
+    /// Returns the secret for a sign-in link, which a browser can exchange for an admin token once.
+    ///
+    /// # Errors
+    /// The system has no random bytes.
+    pub fn create_link(&self) -> Result<String, getrandom::Error> {
+        let secret = random()?;
+        let end = Instant::now() + Self::LINK_LIFETIME;
+        self.link.replace(Some((digest(&secret), end)));
+        Ok(secret)
     }
 
-    /// Replaces the accepted tokens, and returns the previous ones. Also creates an admin token if one is needed and the
-    /// `local` configuration lacks it, because commands on the broker's machine can't read managed tokens.
+    /// Uses up the sign-in link with this secret, and returns a token with full access. Returns `None` if the link is
+    /// unknown, used or expired.
+    pub(crate) fn redeem_link(&self, secret: &str, now: Instant) -> Option<AdminToken> {
+        let given = digest(secret);
+        self.link
+            .borrow_mut()
+            .take_if(|(expected, end)| *expected == given && now < *end)?;
+        let accepted = self.accepted();
+        let mut tokens = accepted.admin_tokens().iter();
+        tokens.find(|token| token.has_full_access()).cloned()
+    }
+
+    /// Replaces the accepted tokens, and returns the previous ones. Also creates an admin token if the `local`
+    /// configuration has none with full access, because commands on the broker's machine can't read managed tokens.
     pub(super) fn update(&self, local: &Config, sources: TokenSources<'_>) -> Arc<Credentials> {
         let before = self.accepted();
         let mut tokens = sources.tokens;
+        let has_logins = sources.has_logins || !tokens.is_empty() || sources.oidc.is_some();
+        self.update_open_metrics(local, has_logins);
         let has_admin_token = local
             .admin
             .all_tokens()
             .iter()
             .any(AdminToken::has_full_access);
-        match self
-            .address
-            .filter(|_| sources.needs_local_token && !has_admin_token)
-        {
-            Some(address) => tokens.push(self.created_token(address, local)),
+        match self.address.filter(|_| !has_admin_token) {
+            // As the first token, it is the one that the sign-in link hands out.
+            Some(address) => tokens.insert(0, self.created_token(address, local)),
             None => *self.created.borrow_mut() = None,
-        }
-        if tokens.is_empty() && self.is_exposed {
-            tracing::warn!(
-                "admin.token was removed, but other machines can reach the admin address, so the old tokens stay valid: set another token"
-            );
-            tokens = before.admin_tokens().to_vec();
         }
         let mut credentials = Credentials::new(tokens, sources.tenants);
         if let Some(oidc) = sources.oidc {
@@ -135,14 +158,17 @@ impl AdminTokens {
             };
             credentials.add_people(provider, sources.sign_ins);
         }
-        if before.is_empty() && !credentials.is_empty() && self.address.is_some() {
-            tracing::info!(
-                "the dashboard and the API require a token: `dunlin dashboard` prints a login link"
-            );
-        }
         self.accepted.replace(Arc::new(credentials));
         self.changed.notify_waiters();
         before
+    }
+
+    fn update_open_metrics(&self, config: &Config, has_logins: bool) {
+        let Some(address) = self.address else { return };
+        let is_open = address.ip().is_loopback() && !has_logins;
+        if self.has_open_metrics.replace(Some(is_open)) != Some(is_open) {
+            open_metrics::record(config, is_open);
+        }
     }
 
     /// Returns the token created by the broker. Creates one first if there is none.
@@ -164,5 +190,34 @@ impl AdminTokens {
             role: AdminRole::Admin,
             tenant: None,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_config::Secret;
+
+    use super::*;
+
+    #[test]
+    fn a_link_works_once_and_expires() {
+        let tokens = AdminTokens::new(None);
+        let [read, admin] = [AdminRole::Read, AdminRole::Admin].map(|role| AdminToken {
+            name: role.as_str().into(),
+            token: Some(Secret::new(role.as_str())),
+            role,
+            tenant: None,
+        });
+        let accepted = Credentials::new(vec![read, admin], [].into());
+        tokens.accepted.replace(Arc::new(accepted));
+        let redeem = |secret: &str, now| tokens.redeem_link(secret, now).map(|token| token.name);
+        assert_eq!(redeem("", Instant::now()), None);
+
+        let secret = tokens.create_link().expect("randomness");
+        let now = Instant::now();
+        assert_eq!(redeem("wrong", now), None);
+        assert_eq!(redeem(&secret, now + AdminTokens::LINK_LIFETIME), None);
+        assert_eq!(redeem(&secret, now).as_deref(), Some("admin"));
+        assert_eq!(redeem(&secret, now), None);
     }
 }

@@ -91,11 +91,6 @@ impl Credentials {
         self.provider = Some(provider);
     }
 
-    /// Returns whether requests need no token.
-    pub fn is_empty(&self) -> bool {
-        self.tokens.is_empty() && self.provider.is_none()
-    }
-
     pub fn admin_tokens(&self) -> &[AdminToken] {
         &self.tokens
     }

@@ -1,10 +1,4 @@
-//! Authenticates API requests and rejects cross-site ones.
-//!
-//! No token is needed if none is configured, only this machine can reach the API, and MQTT clients can't log in on any
-//! listener (see `context/tokens.rs`). Web pages open in a browser on this machine could then reach the API too,
-//! through forms and scripts (cross-site request forgery), or through a host name that resolves to 127.0.0.1 (DNS
-//! rebinding). So without a token, the Host header must be an IP address or `localhost`. Requests that change something
-//! are also rejected if they come from a page of another origin.
+//! Authenticates API requests, and rejects changes that come from a page of another origin.
 
 use std::net::SocketAddr;
 
@@ -24,7 +18,7 @@ use crate::oidc::error::OidcError;
 /// Sender of an API request, with the role that defines its permissions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Caller {
-    /// Name of the person or token; `None` if the request needed no token.
+    /// Name of the person or token; `None` if a node asks for itself.
     pub name: Option<String>,
     /// Token that the caller has sent to this node, so that it can be checked again while the request lasts.
     pub token: Option<Secret>,
@@ -54,15 +48,9 @@ pub enum Refusal {
     /// The token is of a known kind, but is not accepted.
     #[error("{0}")]
     Credential(CredentialError),
-    /// The request has no valid token, although one is required.
+    /// The request has no valid token.
     #[error("the token is missing or unknown")]
     Token,
-    /// The Host header is neither an IP address nor `localhost`.
-    #[error("the Host header must be an IP address or localhost, unless admin.token is set")]
-    Host,
-    /// A proxy forwarded the request without a token, so its client may run on another machine.
-    #[error("requests through a proxy require admin.token")]
-    Forwarded,
     /// The request comes from a page of another origin.
     #[error("cross-origin requests are not allowed")]
     Origin,
@@ -78,8 +66,6 @@ impl Refusal {
                 StatusCode::SERVICE_UNAVAILABLE
             }
             Refusal::Credential(CredentialError::Oidc(OidcError::NoRole { .. }))
-            | Refusal::Host
-            | Refusal::Forwarded
             | Refusal::Origin => StatusCode::FORBIDDEN,
             Refusal::Credential(_) | Refusal::Token => StatusCode::UNAUTHORIZED,
             Refusal::ContentType => StatusCode::UNSUPPORTED_MEDIA_TYPE,
@@ -123,31 +109,20 @@ pub fn check(
     headers: &HeaderMap,
     credentials: &Credentials,
 ) -> Result<Caller, Refusal> {
-    let mut caller = Caller {
-        name: None,
-        token: None,
-        role: AdminRole::Admin,
-        tenant: None,
+    let token = bearer_token(headers).ok_or(Refusal::Token)?;
+    let owner = credentials.identify(token).map_err(|error| match error {
+        CredentialError::Unknown => Refusal::Token,
+        error => Refusal::Credential(error),
+    })?;
+    check_origin(method, headers)?;
+    Ok(Caller {
+        name: Some(owner.name),
+        token: Some(Secret::new(token)),
+        role: owner.role,
+        tenant: owner.tenant,
         address: None,
         is_node: false,
-    };
-    if !credentials.is_empty() {
-        let token = bearer_token(headers).ok_or(Refusal::Token)?;
-        let owner = credentials.identify(token).map_err(|error| match error {
-            CredentialError::Unknown => Refusal::Token,
-            error => Refusal::Credential(error),
-        })?;
-        caller.name = Some(owner.name);
-        caller.token = Some(Secret::new(token));
-        caller.role = owner.role;
-        caller.tenant = owner.tenant;
-    } else if !is_ip_or_localhost(text(headers, HOST).unwrap_or_default()) {
-        return Err(Refusal::Host);
-    } else if is_forwarded(headers) {
-        return Err(Refusal::Forwarded);
-    }
-    check_origin(method, headers)?;
-    Ok(caller)
+    })
 }
 
 /// Checks that a request which changes something doesn't come from a page of another origin.
@@ -173,15 +148,16 @@ pub fn check_origin(method: &Method, headers: &HeaderMap) -> Result<(), Refusal>
     Ok(())
 }
 
-/// Returns whether an HTTP proxy forwarded the request. The sender of the request may then be on any machine.
-fn is_forwarded(headers: &HeaderMap) -> bool {
-    headers
-        .keys()
-        .any(|name| is_forwarding_header(name.as_str()))
+/// Returns whether a request to a loopback address has its source on this machine. The client of a proxy may be anywhere, and
+/// a web page can reach the address through a host name that resolves to 127.0.0.1 (DNS rebinding).
+pub fn is_local(headers: &HeaderMap) -> bool {
+    let mut names = headers.keys();
+    let is_forwarded = names.any(|name| is_forwarding_header(name.as_str()));
+    !is_forwarded && is_ip_or_localhost(text(headers, HOST).unwrap_or_default())
 }
 
 /// Returns whether a web page of another origin sent the request.
-pub fn is_cross_origin(headers: &HeaderMap) -> bool {
+fn is_cross_origin(headers: &HeaderMap) -> bool {
     let host = text(headers, HOST).unwrap_or_default();
     let is_own = |origin| is_same_origin(origin, host);
     headers.contains_key(ORIGIN) && !text(headers, ORIGIN).is_some_and(is_own)
@@ -204,87 +180,68 @@ mod tests {
     use dunlin_config::AdminToken;
     use dunlin_config::schema::scalar::Scalar;
 
-    fn checked(method: Method, pairs: &[(&str, &str)], token: Option<&str>) -> Result<(), Refusal> {
-        let tokens = token.map(|token| AdminToken {
-            name: "wall".into(),
-            token: Secret::from_text(token),
-            role: AdminRole::Operate,
-            tenant: None,
-        });
+    const OWN: (&str, &str) = ("host", "127.0.0.1:9883");
+    const JSON: (&str, &str) = ("content-type", "application/json; charset=utf-8");
+    const TOKEN: (&str, &str) = ("authorization", "Bearer 0123456789abcdef");
+
+    fn headers(pairs: &[(&str, &str)]) -> HeaderMap {
         let mut headers = HeaderMap::new();
         for (name, value) in pairs {
             let name = HeaderName::from_bytes(name.as_bytes()).unwrap();
             headers.insert(name, value.parse().unwrap());
         }
-        let caller = check(
-            &method,
-            &headers,
-            &Credentials::new(Vec::from_iter(tokens), [].into()),
-        )?;
-        let expected = match token {
-            Some(_) => (Some("wall".into()), AdminRole::Operate),
-            None => (None, AdminRole::Admin),
+        headers
+    }
+
+    fn checked(method: Method, pairs: &[(&str, &str)]) -> Result<(), Refusal> {
+        let token = AdminToken {
+            name: "wall".into(),
+            token: Secret::from_text("0123456789abcdef"),
+            role: AdminRole::Operate,
+            tenant: None,
         };
-        assert_eq!((caller.name, caller.role), expected);
+        let credentials = Credentials::new(vec![token], [].into());
+        let caller = check(&method, &headers(pairs), &credentials)?;
+        assert_eq!(caller.name.as_deref(), Some("wall"));
+        assert_eq!(caller.role, AdminRole::Operate);
         Ok(())
     }
 
-    const OWN: (&str, &str) = ("host", "127.0.0.1:9883");
-    const JSON: (&str, &str) = ("content-type", "application/json; charset=utf-8");
-
     #[test]
-    fn without_a_token_the_host_must_be_an_address() {
+    fn local_requests_name_an_address_and_pass_no_proxy() {
         for host in ["127.0.0.1:9883", "localhost", "[::1]:9883", "LOCALHOST:1"] {
-            assert_eq!(
-                checked(Method::GET, &[("host", host)], None),
-                Ok(()),
-                "{host}"
-            );
+            assert!(is_local(&headers(&[("host", host)])), "{host}");
         }
         for host in ["example.org", "127.0.0.1.example.org:9883", "", "[x]"] {
-            let refused = checked(Method::GET, &[("host", host)], None);
-            assert_eq!(refused, Err(Refusal::Host), "{host}");
+            assert!(!is_local(&headers(&[("host", host)])), "{host}");
+        }
+        for name in ["x-forwarded-for", "forwarded", "via", "x-real-ip"] {
+            assert!(!is_local(&headers(&[OWN, (name, "127.0.0.1")])), "{name}");
         }
     }
 
     #[test]
-    fn a_configured_token_is_required() {
-        let token = Some("0123456789abcdef");
-        let good = ("authorization", "Bearer 0123456789abcdef");
-        let host = ("host", "broker.example.org");
-        assert_eq!(checked(Method::GET, &[host, good], token), Ok(()));
+    fn every_request_needs_a_token() {
+        let remote = [("host", "broker.example.org"), ("via", "proxy"), TOKEN];
+        assert_eq!(checked(Method::GET, &remote), Ok(()));
         for bad in ["Bearer 0123456789abcdeX", "0123456789abcdef", "Bearer "] {
-            let refused = checked(Method::GET, &[OWN, ("authorization", bad)], token);
+            let refused = checked(Method::GET, &[OWN, ("authorization", bad)]);
             assert_eq!(refused, Err(Refusal::Token), "{bad}");
         }
-        assert_eq!(checked(Method::GET, &[OWN], token), Err(Refusal::Token));
-    }
-
-    #[test]
-    fn forwarded_requests_need_a_token() {
-        let good = ("authorization", "Bearer 0123456789abcdef");
-        for name in ["x-forwarded-for", "forwarded", "via", "x-real-ip"] {
-            let forwarded = (name, "127.0.0.1");
-            let refused = checked(Method::GET, &[OWN, forwarded], None);
-            assert_eq!(refused, Err(Refusal::Forwarded), "{name}");
-            let known = checked(
-                Method::GET,
-                &[OWN, forwarded, good],
-                Some("0123456789abcdef"),
-            );
-            assert_eq!(known, Ok(()), "{name}");
-        }
+        assert_eq!(checked(Method::GET, &[OWN]), Err(Refusal::Token));
+        let without_tokens = check(&Method::GET, &headers(&[OWN]), &Credentials::default());
+        assert_eq!(without_tokens, Err(Refusal::Token));
     }
 
     #[test]
     fn cross_origin_changes_are_rejected() {
         let own = ("origin", "http://127.0.0.1:9883");
-        assert_eq!(checked(Method::POST, &[OWN, JSON, own], None), Ok(()));
-        assert_eq!(checked(Method::POST, &[OWN, JSON], None), Ok(()));
-        assert_eq!(checked(Method::DELETE, &[OWN], None), Ok(()));
+        assert_eq!(checked(Method::POST, &[OWN, TOKEN, JSON, own]), Ok(()));
+        assert_eq!(checked(Method::POST, &[OWN, TOKEN, JSON]), Ok(()));
+        assert_eq!(checked(Method::DELETE, &[OWN, TOKEN]), Ok(()));
         for origin in ["http://example.org", "null", "http://127.0.0.1:80"] {
             for method in [Method::POST, Method::DELETE] {
-                let refused = checked(method, &[OWN, JSON, ("origin", origin)], None);
+                let refused = checked(method, &[OWN, TOKEN, JSON, ("origin", origin)]);
                 assert_eq!(refused, Err(Refusal::Origin), "{origin}");
             }
         }
@@ -293,7 +250,7 @@ mod tests {
     #[test]
     fn content_types_of_forms_are_rejected() {
         for kind in ["text/plain", "application/x-www-form-urlencoded", ""] {
-            let refused = checked(Method::POST, &[OWN, ("content-type", kind)], None);
+            let refused = checked(Method::POST, &[OWN, TOKEN, ("content-type", kind)]);
             assert_eq!(refused, Err(Refusal::ContentType), "{kind}");
         }
     }

@@ -22,16 +22,16 @@ export function takeToken() {
   return true;
 }
 
-/** Settles when the last POST that may return a token is answered. */
-let tokenArrival = Promise.resolve();
+let isReading = true;
 /** Holds back all further GET requests of this document, because its token is about to end. */
 export function stopReading() {
-  tokenArrival = new Promise(() => {});
+  isReading = false;
 }
+/** Never settles after `stopReading`. */
+const mayRead = () => isReading || new Promise(() => {});
 
 async function request(method, path, { signal, body, base = "api/v1/" } = {}) {
-  // The first user ends the event streams before the response with the token arrives. They must not reopen without it.
-  if (method === "GET") await tokenArrival;
+  if (method === "GET") await mayRead();
   const sentToken = token;
   const headers = { "Content-Type": "application/json", ...(token && { Authorization: "Bearer " + token }) };
   const hasBody = ["POST", "PUT", "PATCH"].includes(method);
@@ -41,7 +41,7 @@ async function request(method, path, { signal, body, base = "api/v1/" } = {}) {
   });
   if (response.ok) return response;
   if (response.status === 401 && method === "GET") {
-    await tokenArrival;
+    await mayRead();
     if (token !== sentToken) return request(method, path, { signal, base });
   }
   const text = await response.text();
@@ -52,14 +52,7 @@ async function request(method, path, { signal, body, base = "api/v1/" } = {}) {
 
 const json = async (response) => (response.status === 204 ? null : response.json());
 export const get = async (path, signal) => json(await request("GET", path, { signal }));
-export function post(path, body) {
-  const answer = request("POST", path, { body }).then(json);
-  // The first user makes a token necessary, which keeps this browser tab logged in. The caller handles errors.
-  if (!token && /^(access\/)?users/.test(path)) {
-    tokenArrival = answer.then((result) => { if (result.admin_token) keepToken(result.admin_token); }, () => {});
-  }
-  return answer;
-}
+export const post = async (path, body) => json(await request("POST", path, { body }));
 export const put = async (path, body) => json(await request("PUT", path, { body }));
 export const patch = async (path, body) => json(await request("PATCH", path, { body }));
 export const remove = async (path) => json(await request("DELETE", path));

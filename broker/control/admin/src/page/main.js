@@ -10,7 +10,7 @@ import { takeToken } from "./api.js";
 import { caller, mayOpen } from "./caller.js";
 import { reconnect, live, run } from "./live.js";
 import { blank, icon, notify } from "./parts.js";
-import { account, finishSignIn, handleRejectedToken, signInForm } from "./sign-in.js";
+import { account, finishSignIn, handleRejectedToken, linkSecret, signInForm } from "./sign-in.js";
 import { RequestError, clock } from "./words.js";
 import { alarms } from "./alarms.js";
 import { audit } from "./audit.js";
@@ -109,7 +109,7 @@ function handleEvent(what, data) {
 }
 
 function showCaller() {
-  $("#account").hidden = !caller.name;
+  $("#account").hidden = false;
   fill($("#account"), account());
   if (live.state !== "live") return;
   document.body.dataset.role = caller.role;
@@ -173,7 +173,7 @@ $(".skip").onclick = (event) => {
 $("nav button").onclick = ({ currentTarget: more }) =>
   more.setAttribute("aria-expanded", more.getAttribute("aria-expanded") !== "true");
 addEventListener("hashchange", () => {
-  if (takeToken()) location.reload();
+  if (takeToken() || linkSecret()) location.reload();
   else if (live.lastContact && ["live", "lost"].includes(live.state)) route();
 });
 // The Back button can restore a page from before a sign-out.

@@ -1,5 +1,5 @@
 // @ts-check
-// Sign-in with OpenID Connect or a token, and sign-out.
+// Sign-in with OpenID Connect, a link or a token, and sign-out.
 //
 // A document serves only one caller. When the caller leaves or changes, the dashboard reloads, which discards all data,
 // dialogs and connections.
@@ -16,6 +16,9 @@ const PENDING = "sign-in", ID_TOKEN = "id-token", NOTE = "sign-in-note";
 
 /** Returns the address to which the provider sends the browser back. */
 const redirectUrl = () => location.origin + location.pathname;
+
+/** Returns the secret in the address, if that is the link which the broker prints at its start. */
+export const linkSecret = () => location.hash.match(/^#link=(.+)$/)?.[1];
 
 let note = take(NOTE) ?? "";
 let wasTokenEntered = false;
@@ -65,8 +68,10 @@ export function signInForm(connect) {
     h("form.login", { onsubmit: useToken }, user, field, tokenButton));
 }
 
-/** Completes a sign-in if the provider has sent the browser here. The form shows a failure. */
+/** Completes a sign-in if a link or the provider has sent the browser here. The form shows a failure. */
 export async function finishSignIn() {
+  const secret = linkSecret();
+  if (secret) return useLink(secret);
   const { code, state, iss, error, error_description: description } = Object.fromEntries(new URLSearchParams(location.search));
   if (!code && !error) return;
   const pending = JSON.parse(take(PENDING) ?? "null");
@@ -89,6 +94,16 @@ export async function finishSignIn() {
   }
 }
 
+/** @param {string} secret */
+async function useLink(secret) {
+  history.replaceState(null, "", redirectUrl());
+  try {
+    keepToken((await postPublic("sign-in/link", { secret })).token);
+  } catch (failure) {
+    note = failureNote(failure);
+  }
+}
+
 /** Shows the caller's name, role and tenant, with the button that signs out. */
 export const account = () => [
   h("p", h("b", caller.name), " · role ", caller.role, caller.tenant && [" · tenant ", caller.tenant]),
@@ -100,7 +115,7 @@ export function handleRejectedToken() {
   // A reload would interrupt a sign-out.
   if (isLeaving) return;
   isLeaving = true;
-  sessionStorage.setItem(NOTE, password() ? rejectionNote() : "The broker now requires a token.");
+  sessionStorage.setItem(NOTE, rejectionNote());
   forgetTokens();
   location.reload();
 }

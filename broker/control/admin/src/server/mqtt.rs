@@ -10,34 +10,13 @@ use hyper::header::{HeaderName, HeaderValue, UPGRADE};
 use hyper::{Method, Request, StatusCode};
 
 use crate::context::Admin;
-use crate::http::guard;
 use crate::http::reply::{self, Reply};
 
 /// URL path for MQTT over WebSocket on the admin address.
 pub const PATH: &str = "/mqtt";
 
-/// Handles a WebSocket upgrade request for [`PATH`].
+/// Handles a WebSocket upgrade request for [`PATH`]. The client sends its token afterwards, in CONNECT.
 pub fn handle(admin: &Rc<Admin>, mut request: Request<Incoming>, address: SocketAddr) -> Reply {
-    let refuse = |refusal: guard::Refusal| {
-        admin.audit.record_unauthenticated(
-            Some(address),
-            "GET /mqtt",
-            refusal.status(),
-            &refusal.to_string(),
-        );
-        refusal.reply()
-    };
-    if admin.tokens.accepted().is_empty() {
-        // If no token is required, only checks of the Host and Origin headers keep foreign web pages from connecting.
-        if let Err(refusal) =
-            guard::check(&Method::GET, request.headers(), &admin.tokens.accepted())
-        {
-            return refuse(refusal);
-        }
-        if guard::is_cross_origin(request.headers()) {
-            return refuse(guard::Refusal::Origin);
-        }
-    }
     if request.method() != Method::GET {
         return reply::method_not_allowed("GET");
     }

@@ -71,6 +71,14 @@ pub async fn handle(context: &ConnectionContext, request: Request<Incoming>) -> 
     if let Some(step) = path.strip_prefix(sign_in::steps::PATH) {
         return sign_in::steps::handle(admin, step, request, address).await;
     }
+    let is_read = [Method::GET, Method::HEAD].contains(request.method());
+    if is_read
+        && path == "/metrics"
+        && admin.tokens.has_open_metrics()
+        && guard::is_local(request.headers())
+    {
+        return exposition::handle(admin).await;
+    }
     let caller = match authenticate(admin, &request, address).await {
         Ok(caller) => caller,
         Err(refusal) => return refusal.reply(),
@@ -79,9 +87,6 @@ pub async fn handle(context: &ConnectionContext, request: Request<Incoming>) -> 
     if caller.tenant.is_none() {
         context.is_authenticated.store(true, Relaxed);
     }
-    // Only reads are checked for a revoked token afterwards. A change is always answered, because it may be the reload
-    // that revokes the caller's own token.
-    let is_read = [Method::GET, Method::HEAD].contains(request.method());
     let mut reply = match (request.method(), path.as_str()) {
         (&Method::GET | &Method::HEAD, "/metrics") => metrics(admin, &caller).await,
         (_, "/metrics") => reply::method_not_allowed("GET, HEAD"),
@@ -90,6 +95,8 @@ pub async fn handle(context: &ConnectionContext, request: Request<Incoming>) -> 
         }
         _ => reply::not_found("not found; try /, /metrics or /api/v1/stats"),
     };
+    // Only reads are checked for a revoked token afterwards. A change is always answered, because it may be the reload
+    // that revokes the caller's own token.
     if is_read && !admin.tokens.still_admit(&caller) {
         return Refusal::Token.reply();
     }

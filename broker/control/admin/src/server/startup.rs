@@ -8,7 +8,7 @@ use std::sync::Arc;
 use dunlin_cluster_runtime::{
     Cluster, CopierRequests, StartupWaitReason, WaitAnswer, WaitRequest, leader_metric,
 };
-use dunlin_config::{AdminRole, AdminToken, Config, StoreKind};
+use dunlin_config::{AdminRole, AdminToken, Config};
 use dunlin_data_dir::storage::RestoreProgress;
 use dunlin_process::local_token;
 use dunlin_router::Router;
@@ -19,7 +19,7 @@ use super::health;
 use super::probes::{Health, Probes};
 use super::waiting_tokens::WaitingTokens;
 use crate::clients::bans;
-use crate::context::{Admin, AdminTls};
+use crate::context::{Admin, AdminTls, open_metrics};
 use crate::http::credentials::Credentials;
 use crate::http::guard;
 use crate::http::reply::Reply;
@@ -37,8 +37,10 @@ pub struct Startup {
     /// Requests to the child process that acts as the cluster member while this node's store is restored from a
     /// replica.
     store_copier_requests: CopierRequests,
-    /// Tokens that are valid for metrics during the startup. If the list is empty, requests need no token.
+    /// Tokens that are valid for metrics during the startup.
     tokens: Credentials,
+    /// Whether callers on this machine may read metrics without a token during the startup.
+    has_open_metrics: bool,
     waiting_tokens: RefCell<WaitingTokens>,
     /// The admin address, once the server listens on it.
     address: Cell<Option<SocketAddr>>,
@@ -60,16 +62,13 @@ pub enum StartupStage {
 impl Startup {
     /// Creates the state of a broker that has just been started with this configuration.
     pub fn new(config: &Config) -> Self {
-        // Whether clients have to log in is known only once the managed users have arrived from the cluster. A token
-        // in the data directory shows that they had to before. Without a data directory, assume that they have to.
         let mut tokens = config.admin.all_tokens();
-        let created = local_token::read_saved_admin_token(&config.data_dir);
-        if created.is_some() || config.admin.oidc.is_some() || config.store != StoreKind::Disk {
-            let has_admin_token = tokens.iter().any(AdminToken::has_full_access);
+        // A configured admin token replaces the created one.
+        if !tokens.iter().any(AdminToken::has_full_access) {
             tokens.push(AdminToken {
                 name: String::new(),
-                // A configured admin token replaces the created one. `None` matches no request.
-                token: created.filter(|_| !has_admin_token),
+                // `None` matches no request.
+                token: local_token::read_saved_admin_token(&config.data_dir),
                 role: AdminRole::Admin,
                 tenant: None,
             });
@@ -81,6 +80,7 @@ impl Startup {
             store_copier_requests: CopierRequests::default(),
             // Without tenants, the tokens that are limited to one are refused.
             tokens: Credentials::new(tokens, [].into()),
+            has_open_metrics: open_metrics::is_open_during_start(config),
             waiting_tokens: RefCell::new(WaitingTokens::new(config)),
             address: Cell::default(),
             tls: AdminTls::default(),
@@ -189,7 +189,9 @@ impl Startup {
     pub async fn metrics(&self, headers: &HeaderMap) -> Option<Reply> {
         let lacks_majority =
             matches!(&*self.stage.borrow(), StartupStage::Waiting(wait) if !wait.has_leader);
-        if !lacks_majority || guard::check(&Method::GET, headers, &self.tokens).is_err() {
+        let may_read = self.has_open_metrics && guard::is_local(headers)
+            || guard::check(&Method::GET, headers, &self.tokens).is_ok();
+        if !lacks_majority || !may_read {
             return None;
         }
         Some(exposition::metrics_reply_during_startup(

@@ -8,9 +8,8 @@ use dunlin_process::local_token::{self, LocalToken};
 
 use crate::context::tokens::CREATED_TOKEN;
 
-/// Tokens that the API accepts while the node is starting. A starting node can't know whether clients have to log in,
-/// so its API always needs a token. If no admin token is configured, the node creates one for CLI commands on its
-/// machine.
+/// Tokens that the API accepts while the node is starting. If no admin token is configured, the node creates one for CLI
+/// commands on its machine.
 pub(super) struct WaitingTokens {
     configured: Vec<AdminToken>,
     data_dir: PathBuf,
@@ -32,8 +31,8 @@ impl WaitingTokens {
         if self.created.is_some() || self.configured.iter().any(AdminToken::has_full_access) {
             return;
         }
-        // Use the data directory only if it already has a token file. `Startup::new` takes that file as a sign that the
-        // broker requires tokens, so creating it would make later starts refuse metrics requests without a token.
+        // Use the data directory only if it already has a token file. Until a start is complete, a new one would make later
+        // starts refuse metrics requests without a token, see `context/open_metrics.rs`.
         let has_file = local_token::read_saved_admin_token(&self.data_dir).is_some();
         match LocalToken::load_or_create_token_files(address, has_file.then_some(&self.data_dir)) {
             Ok(token) => self.created = Some(token),
@@ -46,7 +45,7 @@ impl WaitingTokens {
         self.created = None;
     }
 
-    /// Returns the accepted tokens. The list is never empty.
+    /// Returns the accepted tokens.
     pub fn accepted(&self) -> Vec<AdminToken> {
         let created = AdminToken {
             name: CREATED_TOKEN.into(),

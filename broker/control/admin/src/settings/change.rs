@@ -152,15 +152,8 @@ pub(super) fn check_values(
             warnings.push(format!("tokens or people are limited to the unknown tenant {name:?}, and are refused until it exists; add the tenant, or remove them from `admin`"));
         }
     }
-    if admin.tokens.accepted().is_empty() && !next.within("admin").is_empty() {
-        warnings.push("the dashboard, metrics and API require a token from now on; `dunlin dashboard` prints a login link".into());
-    }
-    if !stored.within("admin").is_empty()
-        && merged.config.admin.oidc.is_none()
-        && merged.config.admin.all_tokens().is_empty()
-        && !admin.listeners.borrow().has_logins()
-    {
-        warnings.push("without a token or logins, every user of the broker's machine has full access to the API; set `admin.token` to prevent that".into());
+    if admin.tokens.has_open_metrics() && !next.within("admin").is_empty() {
+        warnings.push("requests for metrics require a token from now on; give Prometheus one with the role `metrics`".into());
     }
     Ok(warnings)
 }

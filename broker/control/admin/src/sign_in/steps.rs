@@ -2,9 +2,12 @@
 
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::time::Instant;
 
+use dunlin_audit::entry::{self, SIGN_IN};
 use dunlin_catalog::CommitError;
 use dunlin_catalog::sign_ins::SignIn;
+use dunlin_config::Secret;
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
 use serde::Deserialize;
@@ -32,6 +35,11 @@ const BODY_LIMITS: BodyLimits = BodyLimits {
 };
 
 #[derive(Deserialize)]
+struct Link {
+    secret: String,
+}
+
+#[derive(Deserialize)]
 struct Start {
     redirect_url: String,
 }
@@ -56,6 +64,7 @@ pub async fn handle(
         (&Method::GET | &Method::HEAD, "", provider) => {
             Ok(json!({ "enabled": provider.is_some() }))
         }
+        (&Method::POST, "/link", _) => redeem_link(admin, request, address).await,
         (_, _, None) => Err(reply::not_found(
             "sign-in is off: set `admin.oidc`, or use an admin token",
         )),
@@ -66,6 +75,33 @@ pub async fn handle(
         _ => Err(reply::not_found("not found; try POST /sign-in/start")),
     };
     answer.map_or_else(|error| error, |body| reply::json(&body))
+}
+
+/// Exchanges the secret of the link that the start has printed for an admin token.
+async fn redeem_link(
+    admin: &Admin,
+    request: Request<Incoming>,
+    address: SocketAddr,
+) -> Answer<Value> {
+    const REQUEST: &str = "POST /sign-in/link";
+    let Link { secret } = parse(request).await?;
+    let Some(token) = admin.tokens.redeem_link(&secret, Instant::now()) else {
+        let status = StatusCode::UNAUTHORIZED;
+        let what = "the link was already used or has expired";
+        admin
+            .audit
+            .record_unauthenticated(Some(address), REQUEST, status, what);
+        return Err(reply::error(status, what));
+    };
+    let caller = entry::Caller {
+        name: Some(&token.name),
+        role: token.role,
+        tenant: None,
+        address: Some(address),
+    };
+    let signed_in = entry::new(SIGN_IN, Some(caller), REQUEST, StatusCode::OK, "");
+    admin.audit.record(signed_in);
+    Ok(json!({ "token": token.token.as_ref().map(Secret::reveal) }))
 }
 
 async fn start(admin: &Admin, provider: &Provider, request: Request<Incoming>) -> Answer<Value> {

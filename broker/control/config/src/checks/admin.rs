@@ -24,16 +24,7 @@ pub fn check(admin: &AdminConfig, checker: &mut Checker<'_>) {
     if let Some(oidc) = &admin.oidc {
         check_oidc(oidc, checker);
     }
-    let is_public = admin
-        .address
-        .is_some_and(|address| !address.ip().is_loopback());
     let tokens = admin.all_tokens();
-    if is_public && tokens.is_empty() {
-        checker.report_error(
-            "admin.address",
-            "is reachable from other machines; set admin.token, or listen on 127.0.0.1",
-        );
-    }
     let others = tokens.len() - admin.tokens.len();
     let mut names = BTreeSet::new();
     let mut secrets = BTreeSet::new();

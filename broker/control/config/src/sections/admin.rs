@@ -15,15 +15,14 @@ use crate::schema::versions::TlsVersion;
 section! {
     /// Settings for the dashboard, metrics, health checks and HTTP API.
     pub struct AdminConfig {
-        /// Address of the HTTP server for the dashboard, metrics and API, or `"off"`. Any address
-        /// other than a loopback address requires a `token`. If the key is not set and the
+        /// Address of the HTTP server for the dashboard, metrics and API, or `"off"`. If the key is not set and the
         /// default port is in use, a node of a cluster takes the next free port.
         pub address: Option<SocketAddr> = Some(([127, 0, 0, 1], 9883).into()),
         /// Token that requests to this HTTP server must send as `Authorization: Bearer ...`, with
-        /// at least 16 characters. Only `/livez`, `/readyz`, `/startupz` and the static files of
-        /// the dashboard work without it. Set a token if others can reach the address. If clients
-        /// must log in and no token has the role `admin`, the broker creates one. Commands run by
-        /// the broker's user or by root find it automatically.
+        /// at least 16 characters. If no token has the role `admin`, the broker creates one, which
+        /// commands run by the broker's user or by root find. `/livez`, `/readyz`, `/startupz` and
+        /// the static files of the dashboard need no token. Neither does `/metrics` on a loopback
+        /// address, until a token is configured or clients or people can log in.
         pub token: Option<Secret> = None,
         /// Additional tokens, each with a name and a role, for example for Prometheus or a
         /// dashboard.

@@ -95,17 +95,12 @@ impl ApiClient {
         })
     }
 
-    /// Sends this admin token with all further requests.
-    pub fn set_token(&mut self, token: String) {
-        self.credentials = Credentials::new(Some(token), Default::default);
-    }
-
     /// Returns the text of `/readyz`.
     ///
     /// # Errors
     /// The broker cannot be reached or is not ready.
     pub fn readiness(&self) -> Result<String> {
-        let (status, answer) = self.send_once("GET", "/readyz", None)?;
+        let (status, answer) = self.send_once("GET", "/readyz", None, None)?;
         let text = self.read_body(answer)?;
         if status.contains(" 200") && text.starts_with("ok") {
             Ok(text.trim_end().to_owned())
@@ -179,7 +174,8 @@ impl ApiClient {
     fn send(&self, method: &str, path: &str, body: Option<&Value>) -> Result<(String, BodyReader)> {
         let path = format!("/api/v1/{path}");
         loop {
-            let (status, answer) = self.send_once(method, &path, body)?;
+            let token = self.credentials.token();
+            let (status, answer) = self.send_once(method, &path, body, token.as_deref())?;
             if !status.contains(" 401") {
                 return Ok((status, answer));
             }
@@ -189,7 +185,7 @@ impl ApiClient {
                 .map(|answer: dunlin_api::Error| answer.error);
             let reason = reason.filter(|reason| !reason.contains("Authorization: Bearer"));
             self.credentials
-                .use_next_token(&self.endpoint.address, reason.as_deref())?;
+                .reject(token, &self.endpoint.address, reason.as_deref())?;
         }
     }
 
@@ -200,13 +196,14 @@ impl ApiClient {
         method: &str,
         path: &str,
         body: Option<&Value>,
+        token: Option<&str>,
     ) -> Result<(String, BodyReader)> {
         if path.len() > PATH_BYTES_MAX {
             return Err(self.path_too_long());
         }
         let mut request = self.endpoint.request(method, path)?;
         request = request.header(CONTENT_TYPE, "application/json");
-        if let Some(token) = self.credentials.token() {
+        if let Some(token) = token {
             // A token from a file may end with a line break.
             let token = token.trim_end_matches(['\r', '\n']);
             // As text, only ASCII would be accepted.

@@ -1,5 +1,6 @@
 //! Finds the broker that a command is meant for, and the admin tokens to try.
 
+use std::cell::LazyCell;
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
@@ -40,12 +41,15 @@ pub fn find_broker(
     let cafile = options.admin_cafile.as_deref();
     if let Some(address) = &options.admin {
         let endpoint = ApiEndpoint::parse(address, cafile)?;
-        let found = || {
-            // Unresolvable host names are ignored here, and cause an error when the request is
-            // sent.
-            let targets = endpoint.address.to_socket_addrs().map(Vec::from_iter);
-            local_token::find(&targets.unwrap_or_default(), None)
+        // Unresolvable host names are ignored here, and cause an error when the request is sent.
+        let name = endpoint.address.clone();
+        let resolve = move || {
+            name.to_socket_addrs()
+                .map(Vec::from_iter)
+                .unwrap_or_default()
         };
+        let targets = LazyCell::new(resolve);
+        let found = move || local_token::find(&targets, None);
         let credentials = Credentials::new(token, found);
         return Ok((endpoint, credentials));
     }
@@ -87,12 +91,13 @@ pub fn find_broker(
     if is_default && lookup != BrokerLookup::OneNode {
         address = find_responsive_local_admin_address(address);
     }
-    let found = || {
-        let data_dir = (config.store == StoreKind::Disk).then_some(&*config.data_dir);
-        let mut found = local_token::find(&[address], data_dir);
+    let data_dir = (config.store == StoreKind::Disk).then(|| config.data_dir.clone());
+    let configured = configured_token(&config.admin);
+    let found = move || {
+        let mut found = local_token::find(&[address], data_dir.as_deref());
         // The configured token is tried last, because a token created by the broker may have
         // more permissions.
-        found.tokens.extend(configured_token(&config.admin));
+        found.tokens.extend(configured.clone());
         found
     };
     let endpoint = ApiEndpoint::local(address, &config.admin, cafile)?;

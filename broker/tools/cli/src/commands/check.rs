@@ -11,7 +11,6 @@ use std::path::Path;
 
 use dunlin_auth::AccessPolicy;
 use dunlin_config::{ConfigRequest, ConfigSource, machine};
-use dunlin_listeners::has_logins;
 use dunlin_managed::catalog;
 use dunlin_preflight::check_referenced_files;
 use dunlin_process::logging::log_warnings_to_stderr;
@@ -69,7 +68,6 @@ fn check_configuration(options: ServeOptions) -> Result<()> {
         schemas: plugins.schemas(),
         anonymous: rules.iter().map(AccessPolicy::anonymous).collect(),
         has_managed_users: managed.has_users(),
-        has_logins: rules.iter().any(has_logins),
     };
     print(&report(&loaded, &findings, &machine::detect()))
 }

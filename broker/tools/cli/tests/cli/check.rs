@@ -81,8 +81,8 @@ fn check_prints_resulting_settings() {
         commands::report(&loaded, &findings(&loaded), &MACHINE),
         "The configuration is valid. Listeners:\n  \
          [::]:8080: MQTT over WebSocket; anonymous clients from this machine only, no users\n  \
-         127.0.0.1:9883: dashboard, metrics and API; accessible to all local users until logins or \
-         an admin.token are configured\n\
+         127.0.0.1:9883: dashboard, metrics and API; the API requires a token, \
+         see `dunlin dashboard`\n\
          Sessions and retained messages are stored in dunlin-data.\n\
          Values of \"auto\" limits on this machine:\n  \
          limits.memory = \"4 GiB\"\n  \

@@ -344,12 +344,10 @@ fn unusable_data_dir_is_an_error() {
 }
 
 #[test]
-fn public_admin_address_needs_a_token() {
+fn admin_tokens_are_optional_long_and_hidden() {
     for address in ["0.0.0.0:9883", "[::]:9883", "192.0.2.1:9883"] {
         let text = format!("[admin]\naddress = \"{address}\"");
-        let expected = "dunlin.toml:2: admin.address: is reachable from other machines; set \
-                        admin.token, or listen on 127.0.0.1";
-        assert_eq!(load_errors(&text).trim(), expected);
+        assert!(load_valid(&text).admin.token.is_none());
         let token = "\ntoken = \"0123456789abcdef\"";
         let config = load_valid(&(text + token));
         let token = config.admin.token.as_ref().map(Secret::reveal);

@@ -17,8 +17,6 @@ pub struct Findings {
     pub schemas: dunlin_config::PluginSchemas,
     /// Access of anonymous clients to each listener, in the order of the configuration.
     pub anonymous: Vec<AllowAnonymous>,
-    /// Whether clients can log in to any listener, for example with a password.
-    pub has_logins: bool,
     /// Whether the data directory contains managed users.
     pub has_managed_users: bool,
 }
@@ -40,7 +38,7 @@ pub fn report(loaded: &LoadedConfig, findings: &Findings, machine: &MachineResou
         writeln!(out, "  {line}").ok();
     }
     if let Some(address) = loaded.config.admin.address {
-        let line = describe_admin(&loaded.config, address, findings.has_logins);
+        let line = describe_admin(&loaded.config, address);
         writeln!(out, "  {line}").ok();
     }
     for plugin in &findings.plugins {
@@ -86,14 +84,11 @@ fn describe_store(config: &Config) -> String {
     }
 }
 
-fn describe_admin(config: &Config, address: SocketAddr, has_logins: bool) -> String {
-    let access = if has_logins || !config.admin.all_tokens().is_empty() {
-        "requires a token, see `dunlin dashboard`"
-    } else {
-        "accessible to all local users until logins or an admin.token are configured"
-    };
+fn describe_admin(config: &Config, address: SocketAddr) -> String {
     let https = config.admin.tls.as_ref().map_or("", |_| " over HTTPS");
-    format!("{address}: dashboard, metrics and API{https}; {access}")
+    format!(
+        "{address}: dashboard, metrics and API{https}; the API requires a token, see `dunlin dashboard`"
+    )
 }
 
 fn describe_listener(

@@ -69,7 +69,7 @@ pub fn report(options: &ChangeOptions, answer: Value, done: &str) -> Result<()> 
 
 /// Formats the result of a change.
 pub fn describe_change(options: &ChangeOptions, mut answer: Value, done: &str) -> Result<String> {
-    // Hides the admin token, because the output may be logged. Commands find the token without the user's help.
+    // Release 0.5.0 answers the first user with its admin token, and the output may be logged.
     if let Some(fields) = answer.as_object_mut() {
         fields.remove("admin_token");
     }

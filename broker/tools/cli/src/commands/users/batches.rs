@@ -97,7 +97,7 @@ impl<'a> Batches<'a> {
     ///
     /// # Errors
     /// The import has failed. For a large file, the error says how far it got and how to continue.
-    pub fn import(mut self, rows: &mut [Row], output: &SecretOutput<'_>) -> Result<Value> {
+    pub fn import(self, rows: &mut [Row], output: &SecretOutput<'_>) -> Result<Value> {
         if self.is_split {
             return self.import_batches(rows, output);
         }
@@ -114,7 +114,7 @@ impl<'a> Batches<'a> {
         }
     }
 
-    fn import_batches(&mut self, rows: &mut [Row], output: &SecretOutput<'_>) -> Result<Value> {
+    fn import_batches(&self, rows: &mut [Row], output: &SecretOutput<'_>) -> Result<Value> {
         let total = rows.len();
         let advice = advice_after_failure(self.options, rows);
         let mut progress = ProgressBar::new(&format!("Importing {}", count(total, "user")));
@@ -149,14 +149,10 @@ impl<'a> Batches<'a> {
                     )),
                 }
             };
-            let mut imported = send().map_err(|error| {
+            let imported = send().map_err(|error| {
                 format_err!("{error}\n{done} of {total} users were imported. {advice}")
             })?;
             is_first = false;
-            // The first user makes the API require a token.
-            if let Some(token) = imported.outcome.admin_token.take() {
-                self.api.set_token(token);
-            }
             add_counts(&mut sum.counts, &imported.counts);
             sum.outcome.change = imported.outcome.change;
             sum.outcome.effects.extend(imported.outcome.effects);
