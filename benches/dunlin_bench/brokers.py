@@ -16,6 +16,8 @@ from .processes import HOST, ROOT, Process, free_port, http, output
 PLUGINS = ROOT / "plugins" / "dist"
 MOSQUITTO = shutil.which("mosquitto", path=f"{os.environ['PATH']}:/usr/sbin")
 PASSWORD = "a password"
+# The nodes of a cluster need the same one.
+ADMIN_TOKEN = secrets.token_hex(16)
 
 # Keys of Dunlin's configuration, such as `limits.memory`, and their values.
 Settings = Mapping[str, object]
@@ -67,6 +69,7 @@ class Dunlin(Broker):
         keys = {
             "data_dir": directory / "data",
             "access.allow_anonymous": True,
+            "admin.token": ADMIN_TOKEN,
             "listeners": [{"address": f"{HOST}:{port}", **(listener or {})}],
             **settings,
         }
@@ -83,7 +86,7 @@ class Dunlin(Broker):
         self.command[len(self.prefix)] = binary
 
     def get(self, path: str) -> bytes:
-        return http(self.admin_port, path, timeout=self.http_timeout, token=str(self.settings.get("admin.token", "")))
+        return http(self.admin_port, path, timeout=self.http_timeout, token=str(self.settings["admin.token"]))
 
     def wait_until_ready(self) -> None:
         self.wait_until(f"{self.name} is ready", lambda: self.get("/readyz") is not None, 0.1)

@@ -8,7 +8,6 @@ An ACL question includes its message. The messages have QoS 1 and different topi
 """
 
 import pathlib
-import secrets
 import statistics
 import tempfile
 import threading
@@ -59,7 +58,7 @@ def publish(broker: Dunlin, turn: int) -> int:
 def measure(binary: str, file: pathlib.Path, keys: Settings, load: Load) -> list[str]:
     """Returns the row of a plugin."""
     plugin = {"name": "measured", "path": str(file.resolve()), **keys}
-    settings = {"workers": 1, "admin.token": secrets.token_hex(16), "plugins": [plugin]}
+    settings = {"workers": 1, "plugins": [plugin]}
     start = time.monotonic()
     with tempfile.TemporaryDirectory() as directory, Dunlin(binary, pathlib.Path(directory), settings) as broker:
         broker.wait_until_ready()

@@ -53,7 +53,7 @@ def dunlin(setup: Setup, copies: int = 2) -> list[Broker]:
     listener = None
     if setup.certificate:
         listener = setup.certificate.dunlin
-        settings |= {"access.allow_anonymous": False, "admin.token": secrets.token_hex(16)}
+        settings |= {"access.allow_anonymous": False}
         settings |= {f"access.{key}": path for key, path in setup.access_files().items()}
     if setup.row.nodes == 1:
         return [Dunlin(setup.program, setup.directory, settings, listener, cpus=setup.cpus)]

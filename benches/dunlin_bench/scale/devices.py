@@ -84,7 +84,7 @@ def run(options: argparse.Namespace) -> list[object]:
 @contextlib.contextmanager
 def running(binary: str, options: argparse.Namespace) -> Iterator[list[Dunlin]]:
     """Starts the nodes. Adds the ends of their logs to a failure."""
-    settings = SETTINGS | {"admin.token": secrets.token_hex(16), "presence.enabled": options.presence}
+    settings = SETTINGS | {"presence.enabled": options.presence}
     with tempfile.TemporaryDirectory(prefix="dunlin-scale-") as root, contextlib.ExitStack() as stack:
         if options.nodes == 1:
             nodes = [Dunlin(binary, pathlib.Path(root, "node-0"), settings, has_session=True)]

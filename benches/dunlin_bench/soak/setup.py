@@ -4,7 +4,6 @@ import contextlib
 import http.server
 import pathlib
 import random
-import secrets
 import threading
 
 from ..brokers import Dunlin, cluster, plugin
@@ -89,7 +88,6 @@ def start(
         "topics": [{"filter": "up/#", "direction": "out", "qos": 1}, {"filter": "down/#", "direction": "in", "qos": 1}],
     }
     own = {
-        "admin.token": secrets.token_hex(16),
         "bridges": [bridge],
         "webhooks": [{"name": "mock", "url": url, "topics": ["readings/#"], "batch_delay": "1s"}],
     }

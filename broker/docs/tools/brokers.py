@@ -2,6 +2,7 @@
 
 import http.client
 import os
+import secrets
 import socket
 import subprocess
 import sys
@@ -15,6 +16,7 @@ PLUGIN = Path(__file__).resolve().parents[3] / "plugins/dist/bridge-map.wasm"
 # Variables such as DUNLIN_CONFIG or COLUMNS must not change the output.
 ENVIRONMENT = {"PATH": os.environ["PATH"]}
 TIMEOUT_SECONDS = 45
+TOKEN = secrets.token_hex(16)
 
 # Metrics that appear only after an event, such as the first heartbeat of another node.
 LATE_CLUSTER_METRICS = ["clock_ahead_seconds", "copies", "lag_entries", "link_packet_bytes", "round_trip_seconds"]
@@ -53,7 +55,7 @@ class Broker:
         """Returns the body of a response, or nothing while the broker is starting."""
         connection = http.client.HTTPConnection("127.0.0.1", self.admin_port, timeout=TIMEOUT_SECONDS)
         try:
-            connection.request("GET", path)
+            connection.request("GET", path, headers={"Authorization": f"Bearer {TOKEN}"})
             response = connection.getresponse()
             return response.read().decode() if response.status == 200 else ""
         except ConnectionError:
@@ -79,7 +81,7 @@ class Broker:
 def broker(binary: Path, directory: Path, admin_port: int, settings: str) -> Iterator[Broker]:
     directory.mkdir()
     config, log = directory / "dunlin.toml", directory / "log"
-    config.write_text(f'workers = 1\nadmin.address = "127.0.0.1:{admin_port}"\n{settings}')
+    config.write_text(f'workers = 1\nadmin.address = "127.0.0.1:{admin_port}"\nadmin.token = "{TOKEN}"\n{settings}')
     with log.open("w") as output:
         command = [str(binary), "serve", "--config", str(config)]
         process = subprocess.Popen(command, cwd=directory, env=ENVIRONMENT, stdout=output, stderr=output)

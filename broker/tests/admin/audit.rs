@@ -19,12 +19,15 @@ admin.tokens = [
 ]
 "#;
 
-/// Sends a request such as `GET users` with the token of `caller`, and checks the status of the response.
+/// Sends a request such as `GET users` with the token of `caller`, and checks the status of the response. The caller
+/// `admin` has the token that the broker has created.
 fn ask(daemon: &Daemon, caller: &str, request: &str, body: Value, expected: u16) -> Value {
     let (method, path) = request.split_once(' ').expect("a method and a path");
-    let headers = format!(
-        "Authorization: Bearer {caller}-0123456789abcdef\r\nContent-Type: application/json\r\n"
-    );
+    let authorization = match caller {
+        "admin" => daemon.authorization(),
+        _ => format!("Authorization: Bearer {caller}-0123456789abcdef\r\n"),
+    };
+    let headers = format!("{authorization}Content-Type: application/json\r\n");
     let body = if body.is_null() {
         String::new()
     } else {
@@ -56,7 +59,7 @@ fn trail(daemon: &Daemon, caller: &str, query: &str, fields: &str) -> Vec<String
 fn ban(daemon: &Daemon, client: &str) {
     ask(
         daemon,
-        "ada",
+        "admin",
         "POST bans",
         json!({ "kind": "client", "value": client }),
         200,
@@ -177,7 +180,7 @@ fn reloads_and_long_names_are_recorded_in_memory() {
     daemon.signal(Signal::HUP);
     daemon.expect_log("configuration reloaded");
     assert_eq!(
-        trail(&daemon, "ada", "", "request status"),
+        trail(&daemon, "admin", "", "request status"),
         ["reload (signal) 200"]
     );
     daemon.configure(&format!(
@@ -185,17 +188,17 @@ fn reloads_and_long_names_are_recorded_in_memory() {
     ));
     daemon.signal(Signal::HUP);
     Wait::seconds(10).until("the change is recorded", || {
-        trail(&daemon, "ada", "search=limits.connections", "id").len() == 1
+        trail(&daemon, "admin", "search=limits.connections", "id").len() == 1
     });
 
     ask(
         &daemon,
-        "ada",
+        "admin",
         &format!("DELETE clients/%1B{}", "x".repeat(3000)),
         Value::Null,
         404,
     );
-    let page = ask(&daemon, "ada", "GET audit?search=xxx", Value::Null, 200);
+    let page = ask(&daemon, "admin", "GET audit?search=xxx", Value::Null, 200);
     let request = page["entries"][0]["request"].as_str().expect("an entry");
     assert!(
         request.len() < 500 && !request.contains('\u{1b}'),
@@ -222,7 +225,7 @@ fn a_failing_disk_delays_entries_and_damage_costs_one() {
     daemon.start_again();
     ban(&daemon, "four");
     let expected = ["one", "three", "four"].map(|client| format!("kind: client; value: {client}"));
-    assert_eq!(trail(&daemon, "ada", "", "details"), expected);
+    assert_eq!(trail(&daemon, "admin", "", "details"), expected);
     assert_eq!(daemon.metric("audit_records_damaged_total"), 2);
 }
 

@@ -2,7 +2,7 @@
 //! and `dunlin-config` check commands and configuration keys.
 //!
 //! `released.txt` lists everything that was released. For a new release, add the lines that these tests print with
-//! `--nocapture`. Never remove lines.
+//! `--nocapture`. Only remove a line together with an upgrade step in the changelog.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -44,6 +44,7 @@ fn dunlin(daemon: &Daemon, arguments: &str) -> Program {
 #[test]
 fn everything_is_served_over_https_only() {
     let daemon = start("127.0.0.1", TLS);
+    let token = daemon.admin_token().expect("a token");
     let expiry = "certificate_expiry_timestamp_seconds{listener=\"admin\"}";
     for (request, part) in [
         ("readyz", "ok"),
@@ -55,7 +56,9 @@ fn everything_is_served_over_https_only() {
             "cross-origin",
         ),
     ] {
-        let arguments = format!("-sS --noproxy * --cacert ca.pem https://ADMIN/{request}");
+        let arguments = format!(
+            "-sS --noproxy * --cacert ca.pem --oauth2-bearer {token} https://ADMIN/{request}"
+        );
         let output = run(&daemon, "curl", &arguments).succeed().concat();
         assert!(output.contains(part), "{request}: {output}");
     }
@@ -65,7 +68,7 @@ fn everything_is_served_over_https_only() {
     client.subscribe("a", Qos::AtMostOnce);
     dunlin(
         &daemon,
-        "pub --url wss://ADMIN/mqtt --cafile ca.pem -q 1 -t a -m x",
+        &format!("pub --url wss://ADMIN/mqtt --cafile ca.pem -u admin -P {token} -q 1 -t a -m x"),
     )
     .succeed();
     client.expect_message("a", b"x");

@@ -228,7 +228,8 @@ fn a_token_is_revoked_despite_an_invalid_file_and_no_rollback_revives_it() {
     assert_eq!(status("GET", "/api/v1/settings"), 401);
     let copy = json!({ "copy": { "tenants.a.name": "admin.tokens.other.token" } });
     assert_eq!(request(&daemon, "POST", "settings", &copy).0, 422);
-    expect_output(&daemon, "config unset admin.tokens", "full access");
+    expect_output(&daemon, "config unset admin.tokens", "applied");
+    assert_eq!(status("GET", "/api/v1/settings"), 401);
 }
 
 #[test]

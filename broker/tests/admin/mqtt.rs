@@ -91,6 +91,41 @@ fn publish(stream: &mut TcpStream) -> ReasonCode {
     exchange(stream, &Packet::Publish(publish)).puback().1
 }
 
+fn subscribe(stream: &mut TcpStream, filter: &str) -> ReasonCode {
+    let options = SubscriptionOptions {
+        qos: Qos::AtLeastOnce,
+        ..SubscriptionOptions::default()
+    };
+    let mut filters = SubscribeFiltersBuf::new();
+    filters.push(filter, options).expect("it has an encoding");
+    let subscribe = Subscribe {
+        packet_id: NonZeroU16::MIN,
+        properties: Properties::EMPTY,
+        filters: filters.as_filters(),
+    };
+    let answer = exchange(stream, &Packet::Subscribe(subscribe));
+    let reason = answer.suback().reasons.iter().next();
+    reason.expect("a reason code")
+}
+
+#[test]
+fn the_dashboard_takes_no_jobs_from_a_queue() {
+    let daemon = Daemon::with("queues = [{ name = 'jobs', topics = ['jobs/#'] }]\n");
+    let mut worker = daemon.client("worker");
+    worker.publish("jobs/1", b"job", Qos::AtLeastOnce);
+    let (_, mut page) = upgrade(&daemon, "Host: localhost\r\n");
+    let token = daemon.admin_token().expect("a token");
+    assert_eq!(connect(&mut page, &token), ReasonCode::Success);
+    for filter in ["$queue/jobs", "$queue/jobs/#", "$share/jobs/jobs/#"] {
+        let reason = subscribe(&mut page, filter);
+        assert_eq!(reason, ReasonCode::NotAuthorized, "{filter}");
+    }
+    let request = r#"{"topic": "a", "response_topic": "$queue/jobs", "reply_timeout_ms": 1}"#;
+    assert_eq!(daemon.http("POST", "/api/v1/publish", request).0, 400);
+    worker.subscribe("$queue/jobs", Qos::AtLeastOnce);
+    assert_eq!(worker.receive().publish().payload, b"job");
+}
+
 #[test]
 fn the_dashboard_connects_without_a_websocket_listener() {
     let daemon = Daemon::with("");
@@ -99,17 +134,15 @@ fn the_dashboard_connects_without_a_websocket_listener() {
     let own = format!("Host: {0}\r\nOrigin: http://{0}\r\n", daemon.admin());
     let (status, mut page) = upgrade(&daemon, &own);
     assert_eq!(status, "101");
-    assert_eq!(connect(&mut page, ""), ReasonCode::Success);
+    let token = daemon.admin_token().expect("a token");
+    assert_eq!(connect(&mut page, &token), ReasonCode::Success);
     assert_eq!(publish(&mut page), ReasonCode::Success);
     client.expect_message("a", b"x");
-    // If no admin token is required, the broker refuses pages of other websites by their Origin and Host headers.
-    let foreign = format!(
-        "Host: {}\r\nOrigin: https://example.org\r\n",
-        daemon.admin()
+    let (_, mut stranger) = upgrade(&daemon, &own);
+    assert_eq!(
+        connect(&mut stranger, ""),
+        ReasonCode::BadUserNameOrPassword
     );
-    for headers in [&foreign, "Host: example.org\r\n"] {
-        assert_eq!(upgrade(&daemon, headers).0, "403", "{headers}");
-    }
     assert_eq!(daemon.http("GET", "/mqtt", "").0, 426);
 }
 
@@ -128,17 +161,8 @@ fn clients_get_assigned_ids_and_cannot_share_subscriptions() {
     let answer = exchange(&mut upgraded, &Packet::Connect(connect));
     let assigned = answer.connack().properties.assigned_client_identifier();
     assert!(assigned.is_some_and(|id| id.starts_with("admin-")));
-    let mut filters = SubscribeFiltersBuf::new();
-    let shared = filters.push("$share/page/#", SubscriptionOptions::default());
-    shared.expect("it has an encoding");
-    let subscribe = Subscribe {
-        packet_id: NonZeroU16::MIN,
-        properties: Properties::EMPTY,
-        filters: filters.as_filters(),
-    };
-    let answer = exchange(&mut upgraded, &Packet::Subscribe(subscribe));
-    let reason = answer.suback().reasons.iter().next();
-    assert_eq!(reason, Some(ReasonCode::SharedSubscriptionsNotSupported));
+    let reason = subscribe(&mut upgraded, "$share/page/#");
+    assert_eq!(reason, ReasonCode::SharedSubscriptionsNotSupported);
     page.ping();
 }
 
@@ -202,7 +226,8 @@ fn reloaded_limits_apply_to_clients_of_the_dashboard() {
     daemon.signal(Signal::HUP);
     daemon.expect_log("configuration reloaded");
     let (_, mut page) = upgrade(&daemon, "Host: localhost\r\n");
-    assert_eq!(connect(&mut page, ""), ReasonCode::Success);
+    let token = daemon.admin_token().expect("a token");
+    assert_eq!(connect(&mut page, &token), ReasonCode::Success);
     while daemon.metric("throttled_publishers_total") == 0 {
         assert_eq!(publish(&mut page), ReasonCode::QuotaExceeded);
         assert!(daemon.metric("publishes_received_total") < 100);

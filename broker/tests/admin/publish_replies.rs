@@ -123,7 +123,8 @@ fn the_number_of_waiting_requests_is_limited() {
     let body = command("cmd", Some("state"));
     let text = format!(
         "POST /api/v1/publish HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n\
-         Content-Length: {}\r\n\r\n{body}",
+         {}Content-Length: {}\r\n\r\n{body}",
+        daemon.authorization(),
         body.to_string().len()
     );
     for _ in 0..32 {

@@ -104,7 +104,8 @@ fn requests_are_logged_even_if_the_client_disconnects() {
     let mut daemon = Daemon::with("");
     let mut client = dial(daemon.admin());
     let host = daemon.admin();
-    let request = format!("POST /api/v1/reload HTTP/1.1\r\nHost: {host}\r\n\r\n");
+    let token = daemon.authorization();
+    let request = format!("POST /api/v1/reload HTTP/1.1\r\nHost: {host}\r\n{token}\r\n");
     client.write_all(request.as_bytes()).expect("it reads");
     drop(client);
     let line = daemon.expect_log("admin request");

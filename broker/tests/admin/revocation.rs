@@ -45,12 +45,13 @@ fn streams_end_when_their_token_is_removed_or_changed() {
 }
 
 #[test]
-fn streams_without_a_token_end_with_the_first_user() {
-    let daemon = Daemon::with("");
+fn streams_with_the_created_token_end_when_a_configured_one_replaces_it() {
+    let daemon = Daemon::with(&settings(&[]));
     let streams = STREAMS.map(|path| Events::open(&daemon, path));
-    let user = r#"{"name": "ada", "password": "secret"}"#;
-    let (status, text) = daemon.http("POST", "/api/v1/users", user);
-    assert_eq!(status, 200, "{text}");
+    daemon.configure(&format!("{}{LISTENER}", settings(&[("ada", "admin")])));
+    let (status, text) = daemon.http("POST", "/api/v1/reload", "");
+    // The broker may have noticed the changed file before the request.
+    assert!([200, 401].contains(&status), "{status}: {text}");
     streams.into_iter().for_each(Events::expect_end);
 }
 

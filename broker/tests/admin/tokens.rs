@@ -1,4 +1,4 @@
-//! The admin token that the broker creates if MQTT clients have to log in.
+//! The admin token that the broker creates, and the link that signs in.
 
 use std::process::Command;
 
@@ -35,6 +35,41 @@ fn dunlin(daemon: &Daemon, arguments: &[&str]) -> (bool, String) {
     let text = [output.stdout, output.stderr].concat();
     let text = String::from_utf8(text).expect("text");
     (output.status.success(), text)
+}
+
+#[test]
+fn without_logins_only_the_metrics_need_no_token() {
+    for store in ["", "store = \"memory\"\n", "data_dir = \"elsewhere\"\n"] {
+        let daemon = Daemon::with(store);
+        assert_eq!(status(&daemon, "/metrics"), 200);
+        assert_eq!(status(&daemon, "/api/v1/clients"), 401);
+        assert_eq!(
+            daemon.http_with("POST", "/api/v1/backup", NO_TOKEN, "").0,
+            401
+        );
+        let (is_success, output) = dunlin(&daemon, &["clients"]);
+        assert!(is_success, "{store}: {output}");
+    }
+}
+
+#[test]
+fn the_link_of_the_start_signs_in_once_and_is_not_logged() {
+    let (mut daemon, link) = Daemon::in_terminal("");
+    let start = format!("http://{}/#link=", daemon.admin());
+    let secret = link.strip_prefix(&start).expect("a secret");
+    let redeem = |secret: &str| {
+        let headers = format!("{NO_TOKEN}Content-Type: application/json\r\n");
+        let body = format!(r#"{{"secret": "{secret}"}}"#);
+        let (status, _, text) = daemon.http_with("POST", "/sign-in/link", &headers, &body);
+        (status, text)
+    };
+    let token = daemon.admin_token().expect("a token");
+    assert_eq!(redeem("wrong").0, 401);
+    assert_eq!(redeem(secret), (200, format!(r#"{{"token":"{token}"}}"#)));
+    assert_eq!(redeem(secret).0, 401);
+    daemon.signal(Signal::TERM);
+    let (_, log) = daemon.last_words();
+    assert!(!log.contains(secret) && !log.contains(&token), "{log}");
 }
 
 #[test]
@@ -93,14 +128,16 @@ fn the_first_user_ends_anonymous_access_permanently() {
         ..Connect::default()
     };
     let mut client = daemon.client_with(&local);
-    assert_eq!(status(&daemon, "/api/v1/clients"), 200);
+    assert_eq!(status(&daemon, "/metrics"), 200);
+    assert!(daemon.file("dunlin-data/open-metrics").exists());
 
     daemon.write("users", ANN);
     daemon.signal(Signal::HUP);
     daemon.expect_log("configuration reloaded");
     client.expect_end(ReasonCode::NotAuthorized);
     assert_eq!(daemon.ask(&local).1, ReasonCode::NotAuthorized);
-    assert_eq!(status(&daemon, "/api/v1/clients"), 401);
+    assert_eq!(status(&daemon, "/metrics"), 401);
+    assert!(!daemon.file("dunlin-data/open-metrics").exists());
     assert!(dunlin(&daemon, &["clients"]).0);
 
     // An empty password file still requires a login. It may result from a failed save, for example on a full disk.
@@ -108,14 +145,14 @@ fn the_first_user_ends_anonymous_access_permanently() {
     daemon.signal(Signal::HUP);
     daemon.expect_log("configuration reloaded");
     assert_eq!(daemon.ask(&local).1, ReasonCode::NotAuthorized);
-    assert_eq!(status(&daemon, "/api/v1/clients"), 401);
+    assert_eq!(status(&daemon, "/metrics"), 401);
 }
 
 #[test]
 fn allow_anonymous_loopback_keeps_local_clients_anonymous() {
     let daemon = daemon(ANN, "access.allow_anonymous = \"loopback\"\n");
     daemon.client("local").ping();
-    assert_eq!(status(&daemon, "/api/v1/clients"), 401);
+    assert_eq!(status(&daemon, "/metrics"), 401);
 }
 
 #[test]

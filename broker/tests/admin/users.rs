@@ -35,6 +35,7 @@ fn expect_error(daemon: &Daemon, call: &str, body: Value, status: u16, text: &st
 #[test]
 fn the_first_user_ends_anonymous_access_without_locking_out_the_operator() {
     let daemon = Daemon::with("");
+    let token = daemon.admin_token().expect("a token");
     let mut anonymous = daemon.client("anonymous");
     let effects = &get(&daemon, "access")["first_user_effects"];
     assert_eq!(effects.as_array().map(Vec::len), Some(2), "{effects}");
@@ -45,8 +46,7 @@ fn the_first_user_ends_anonymous_access_without_locking_out_the_operator() {
         let header = format!("Authorization: Bearer {token}\r\n");
         daemon.http_with("GET", "/api/v1/users", &header, "").0
     };
-    let token = answer["admin_token"].as_str().expect("a token");
-    assert_eq!((status(token), status("wrong")), (200, 401));
+    assert_eq!((status(&token), status("wrong")), (200, 401));
     let answer = succeed(&daemon, "POST", "users", &user("bob"));
     assert_eq!(
         answer,

@@ -49,7 +49,10 @@ impl Broker {
         let mut program = Program::start(&mut command);
         let line = program.line_with("dashboard, metrics and API");
         let (_, url) = line.rsplit_once("url=").expect("a URL");
-        (Broker::listening(program, directory, 2), url.to_owned())
+        let mut broker = Broker::listening(program, directory, 2);
+        // The broker creates its admin token after it has opened its listeners.
+        broker.program.line_with("ready for clients");
+        (broker, url.to_owned())
     }
 
     /// Starts a broker with a complete configuration file. `listeners` is the number of listeners in it.
@@ -94,6 +97,13 @@ impl Broker {
     /// Returns the address of the first listener.
     pub fn address(&self) -> SocketAddr {
         self.addresses[0]
+    }
+
+    /// Returns the admin token that the broker has created.
+    pub fn admin_token(&self) -> String {
+        let file = self.directory.path().join("dunlin-data/admin-token");
+        let token = std::fs::read_to_string(file).expect("a token");
+        token.trim_end().to_owned()
     }
 
     /// Stops the broker and returns its directory.

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::process::Command;
 
 use dunlin_testkit::tls::Identity;
-use dunlin_testkit::{Program, Wait, installed, script};
+use dunlin_testkit::{Daemon, Program, Wait, installed, script};
 use tempfile::TempDir;
 
 use crate::broker::{Broker, dunlin_command, passwd, temp_dir};
@@ -26,8 +26,8 @@ fn the_dashboard_shows_a_cluster_under_load() {
 
 #[test]
 fn the_dashboard_of_a_new_broker_shows_first_steps() {
-    let (_broker, url) = Broker::with_dashboard(temp_dir(), "");
-    let mut command = chromium("first-day.cjs");
+    let (broker, url) = Broker::with_dashboard(temp_dir(), "");
+    let mut command = signed_in_chromium("first-day.cjs", &broker);
     command.arg(&url);
     let output = Program::start(&mut command).succeed();
     assert_eq!(output, ["ok"]);
@@ -38,15 +38,15 @@ fn the_dashboard_works_over_https() {
     let directory = temp_dir();
     Identity::self_signed("127.0.0.1").write(&directory, "admin.pem", "admin.key");
     let tls = "admin.tls = { certificate = \"admin.pem\", key = \"admin.key\" }";
-    let (_broker, url) = Broker::with_dashboard(directory, tls);
-    let output = Program::start(chromium("https.cjs").arg(url)).succeed();
+    let (broker, url) = Broker::with_dashboard(directory, tls);
+    let output = Program::start(signed_in_chromium("https.cjs", &broker).arg(url)).succeed();
     assert_eq!(output, ["ok"]);
 }
 
 #[test]
 fn the_dashboard_manages_users_and_rules() {
     let (broker, url) = Broker::with_dashboard(temp_dir(), "");
-    let mut command = chromium("users.cjs");
+    let mut command = signed_in_chromium("users.cjs", &broker);
     command.args([&url, &format!("mqtt://{}", broker.address())]);
     let output = Program::start(&mut command).succeed();
     assert_eq!(output, ["ok"]);
@@ -55,7 +55,7 @@ fn the_dashboard_manages_users_and_rules() {
 #[test]
 fn the_dashboard_finds_topics_and_shows_payloads_as_published() {
     let (broker, url) = Broker::with_dashboard(temp_dir(), "");
-    let mut command = chromium("topics.cjs");
+    let mut command = signed_in_chromium("topics.cjs", &broker);
     command.args([&url, &format!("mqtt://{}", broker.address())]);
     let output = Program::start(&mut command).succeed();
     assert_eq!(output, ["ok"]);
@@ -64,7 +64,7 @@ fn the_dashboard_finds_topics_and_shows_payloads_as_published() {
 #[test]
 fn the_dashboard_sorts_clients_and_shortens_long_ids() {
     let (broker, url) = Broker::with_dashboard(temp_dir(), "");
-    let mut command = chromium("clients.cjs");
+    let mut command = signed_in_chromium("clients.cjs", &broker);
     command.args([&url, &format!("mqtt://{}", broker.address())]);
     let output = Program::start(&mut command).succeed();
     assert_eq!(output, ["ok"]);
@@ -93,7 +93,7 @@ fn the_dashboard_shows_where_messages_stop() {
     );
     std::thread::spawn(move || far.incoming().for_each(drop));
     let (broker, url) = Broker::with_dashboard(with_acl(), &settings);
-    let mut command = chromium("refused.cjs");
+    let mut command = signed_in_chromium("refused.cjs", &broker);
     command.args([&url, &format!("mqtt://{}", broker.address())]);
     let output = Program::start(&mut command).succeed();
     assert_eq!(output, ["ok"]);
@@ -116,7 +116,7 @@ fn the_dashboard_manages_queues_and_dead_letters() {
 #[test]
 fn the_dashboard_shows_and_exports_the_history_of_a_stream() {
     let (broker, url) = Broker::with_dashboard(temp_dir(), "");
-    let mut command = chromium("streams.cjs");
+    let mut command = signed_in_chromium("streams.cjs", &broker);
     command.args([&url, &format!("mqtt://{}", broker.address())]);
     let output = Program::start(&mut command).succeed();
     assert_eq!(output, ["ok"]);
@@ -140,7 +140,7 @@ fn the_dashboard_shows_the_usage_of_tenants() {
     let tenants = "tenants = [{ name = 'acme', max_connections = 5, max_stored_bytes = 1024 }, { name = 'zenith' }]\n";
     let settings = format!("presence.enabled = true\n{tenants}");
     let (broker, url) = Broker::with_dashboard(temp_dir(), &settings);
-    let mut command = chromium("tenants.cjs");
+    let mut command = signed_in_chromium("tenants.cjs", &broker);
     command.args([&url, &format!("mqtt://{}", broker.address())]);
     assert_eq!(Program::start(&mut command).succeed(), ["ok"]);
 }
@@ -158,17 +158,13 @@ fn the_dashboard_changes_settings_and_previews_rules() {
 }
 
 #[test]
-fn a_login_link_works() {
-    let directory = temp_dir();
-    passwd(&directory.path().join("users"), "ada", "secret");
-    let (mut broker, url) = Broker::with_dashboard(directory, "access.password_file = \"users\"\n");
-    // Wait until the broker has created its admin token, which it does after it has opened its listeners.
-    broker.program().line_with("ready for clients");
-    let admin = url.trim_start_matches("http://").trim_end_matches('/');
+fn login_links_work() {
+    let (broker, printed) = Daemon::in_terminal("");
+    let admin = broker.admin().to_string();
     let mut link = dunlin_command();
-    let link = Program::start(link.args(["dashboard", "--admin", admin])).succeed();
+    let link = Program::start(link.args(["dashboard", "--admin", &admin])).succeed();
     let mut command = chromium("login.cjs");
-    command.args([&url, &link[0]]);
+    command.args([&format!("http://{admin}/"), &printed, &link[0]]);
     let output = Program::start(&mut command).succeed();
     assert_eq!(output, ["ok"]);
 }
@@ -227,6 +223,13 @@ fn chromium(name: &str) -> Command {
     command
         .env("NODE_PATH", installed("node/node_modules"))
         .arg(script(name));
+    command
+}
+
+/// Like [`chromium`], but each page has the admin token that the broker has created.
+fn signed_in_chromium(name: &str, broker: &Broker) -> Command {
+    let mut command = chromium(name);
+    command.env("ADMIN_TOKEN", broker.admin_token());
     command
 }
 

@@ -109,8 +109,8 @@ fn a_node_that_has_handed_over_its_sessions_names_the_missing_nodes() {
     nodes[0].expect_log("handed persistent sessions over");
     nodes[0].wait();
     nodes[1..].iter_mut().for_each(Daemon::crash);
-    // The token that an earlier process has created also protects the metrics of a starting node.
-    nodes[0].write("dunlin-data/admin-token", &("0".repeat(48) + "\n"));
+    // A node whose clients had to log in before also protects its metrics while it starts.
+    std::fs::remove_file(nodes[0].file("dunlin-data/open-metrics")).expect("a file");
     nodes[0].begin_again();
     nodes[0].expect_log_since_start("copying sessions back");
     expect_waiting(&nodes[0], "dunlin-1 and dunlin-2");

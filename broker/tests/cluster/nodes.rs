@@ -95,7 +95,7 @@ pub fn cluster_command(node: &Daemon, arguments: &[&str]) -> String {
     let mut command = Command::new(binary());
     let admin = node.admin().to_string();
     let output = command
-        .env("DUNLIN__ADMIN__TOKEN", networks::TOKEN)
+        .env("DUNLIN__ADMIN__TOKEN", admin_token(node))
         .arg("cluster")
         .args(arguments)
         .args(["--admin", &admin])
@@ -106,9 +106,14 @@ pub fn cluster_command(node: &Daemon, arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).expect("text")
 }
 
+/// Returns the token that a node has created, or else the configured one of the nodes in [`networks`].
+fn admin_token(node: &Daemon) -> String {
+    node.admin_token().unwrap_or_else(|| networks::TOKEN.into())
+}
+
 /// Asks a node for the status of the cluster. Polling with `dunlin cluster status` would keep a core busy.
 fn request_status(node: &Daemon) -> (u16, String) {
-    let token = format!("Authorization: Bearer {}\r\n", networks::TOKEN);
+    let token = format!("Authorization: Bearer {}\r\n", admin_token(node));
     let (code, _, text) = node.http_with("GET", "/api/v1/cluster", &token, "");
     (code, text)
 }

@@ -168,6 +168,8 @@ fn remove_lost_node(kept_token: Option<&str>) {
     let [mut owner, mut holder, _lost] = nodes;
     if let Some(token) = kept_token {
         owner.write("dunlin-data/admin-token", token);
+    } else {
+        fs::remove_file(data(&owner).join("admin-token")).expect("a file");
     }
     owner.begin_again();
     holder.begin_again();
@@ -185,9 +187,8 @@ fn remove_lost_node(kept_token: Option<&str>) {
         owner.http("POST", &format!("{path}?background=true"), "").0,
         503
     );
-    if kept_token.is_none() {
-        assert_eq!(owner.http("POST", path, "").0, 401);
-    }
+    let (status, ..) = owner.http_with("POST", path, "Authorization: none\r\n", "");
+    assert_eq!(status, 401);
     local_command(&owner, &["remove", "n2"]).expect("it is removed");
     owner.expect_start();
     holder.expect_start();

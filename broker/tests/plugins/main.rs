@@ -243,7 +243,7 @@ fn tokens_authenticate_clients_and_contain_their_rules() {
         ),
     );
     let daemon = Daemon::start(&format!("{LISTENER}{jwt}"));
-    // An authentication plugin disables anonymous access, and access to the API without a token.
+    // An authentication plugin disables anonymous access, and access to the metrics without a token.
     let anonymous = Connect {
         version: Version::Mqtt5,
         client_id: "local",

@@ -12,11 +12,7 @@ const ALLOWED: ReasonCode = ReasonCode::NoMatchingSubscribers;
 /// Runs `dunlin plugin`, and returns whether it has succeeded and its output.
 fn run(daemon: &Daemon, arguments: &[&str]) -> (bool, String) {
     let admin = daemon.admin().to_string();
-    let token = std::fs::read_to_string(daemon.file("dunlin-data/admin-token")).unwrap_or_default();
-    let mut arguments = [&["plugin"], arguments, &["--admin", &admin]].concat();
-    if !token.is_empty() {
-        arguments.extend(["--admin-token", token.trim()]);
-    }
+    let arguments = [&["plugin"], arguments, &["--admin", &admin]].concat();
     dunlin(&arguments, &daemon.file(""))
 }
 

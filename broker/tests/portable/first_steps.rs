@@ -49,12 +49,8 @@ fn a_new_user_can_log_in_and_commands_find_the_token() {
             && log_in_with(&broker, "esp32", "right password").1 == ReasonCode::Success
     });
     let admin = broker.admin();
-    Wait::seconds(30).until("the API needs a token", || {
-        broker
-            .http_with("GET", "/api/v1/stats", "Authorization: none\r\n", "")
-            .0
-            == 401
-    });
+    let (status, ..) = broker.http_with("GET", "/api/v1/stats", "Authorization: none\r\n", "");
+    assert_eq!(status, 401);
     run_with_input(
         &broker,
         &format!("config apply - --admin {admin}"),

@@ -15,9 +15,14 @@ const FLAGS = ["--headless", "--disable-gpu", "--disable-quic", "--no-first-run"
   "--remote-debugging-port=0", ...(process.getuid() === 0 ? ["--no-sandbox"] : [])];
 /** Directory for screenshots. No test checks them, and they take a third of the time, so they are only taken on request. */
 const SCREENSHOTS = process.env.DUNLIN_SCREENSHOTS;
+/** Token with which each page is signed in from the start. */
+const TOKEN = process.env.ADMIN_TOKEN;
 const KEYS = { Enter: 13, Escape: 27, Tab: 9, Space: 32, ArrowLeft: 37 };
 const TEXTS = { Enter: "\r", Space: " " };
 const windowSize = (isPhone) => (isPhone ? { width: 390, height: 844 } : { width: 1440, height: 900 });
+
+/** Returns the response to a GET request with the token of the pages. */
+exports.getJson = async (url) => (await fetch(url, { headers: { Authorization: "Bearer " + TOKEN } })).json();
 
 /** Opens a page in a new browser and passes it to `use`. Always stops the browser afterwards. */
 exports.withPage = async function withPage(use) {
@@ -71,6 +76,8 @@ async function openPage(url) {
   const { sessionId } = await send("Target.attachToTarget", { targetId, flatten: true });
   page.send = (method, params) => send(method, params, sessionId);
   for (const domain of ["Page", "Runtime", "Log"]) await page.send(domain + ".enable");
+  const source = `if (location.protocol.startsWith("http")) sessionStorage.setItem("token", ${JSON.stringify(TOKEN)})`;
+  if (TOKEN) await page.send("Page.addScriptToEvaluateOnNewDocument", { source });
   return page;
 }
 

@@ -4,7 +4,7 @@
 "use strict";
 const assert = require("node:assert");
 const mqtt = require("mqtt");
-const { withPage } = require("./chromium.cjs");
+const { getJson, withPage } = require("./chromium.cjs");
 
 const [url, broker] = process.argv.slice(2);
 /** More values than the broker's recent ones, and more than the page reads completely. */
@@ -24,7 +24,7 @@ async function declare(page, sensor) {
   await page.enter("Topic filters, one per line", "sensors/#");
   await page.activate("Add");
   await page.shows("They subscribe to $stream/history");
-  const { definition } = await (await fetch(url + "api/v1/streams/history")).json();
+  const { definition } = await getJson(url + "api/v1/streams/history");
   const defaults = { partitions: "1", ...definition };
   assert.deepEqual({ topics: ["sensors/#"], ...Object.fromEntries(shown) }, defaults, "the form shows the defaults");
 

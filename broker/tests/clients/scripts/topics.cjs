@@ -7,7 +7,7 @@ const assert = require("node:assert");
 const fs = require("node:fs");
 const { setTimeout: sleep } = require("node:timers/promises");
 const mqtt = require("mqtt");
-const { withPage } = require("./chromium.cjs");
+const { getJson, withPage } = require("./chromium.cjs");
 
 const [url, broker] = process.argv.slice(2);
 const EXACT = '{"serial":9007199254740993,"price":1.10,"big":1e400,"b":2,"b":3,"motor":{"rpm":[1,2],"note":"a\\"}"}}';
@@ -16,7 +16,7 @@ const CONFIG = "homeassistant/sensor/garden_temperature/config";
 /** Waits until the message rate of the topics below `factory` meets a condition. */
 async function waitForFactoryRate(isExpected) {
   for (;;) {
-    const { topics } = await (await fetch(url + "api/v1/topics/tree")).json();
+    const { topics } = await getJson(url + "api/v1/topics/tree");
     if (isExpected(topics.find(({ topic }) => topic === "factory").messages_per_second)) return;
     await sleep(250);
   }

@@ -55,7 +55,7 @@ withPage(async (page) => {
   await page.capture("users-add");
   await page.press("Enter");
   await closed();
-  // The first user makes a token necessary. This tab has it, also after a reload.
+  // The first user leaves this tab signed in.
   await page.shows(/ada\s+Managed/);
   await page.send("Page.reload");
   await page.shows(/ada\s+Managed/);

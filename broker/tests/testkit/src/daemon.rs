@@ -2,6 +2,9 @@
 
 pub mod events;
 mod http;
+#[cfg(target_os = "linux")]
+mod terminal;
+mod token;
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write as _};

@@ -18,9 +18,6 @@ pub fn run(node: &Daemon, line: &str) -> Program {
         .current_dir(node.file(""))
         .args(line.split(' '))
         .args(["--admin", &node.admin().to_string()]);
-    if let Ok(token) = fs::read_to_string(node.file("dunlin-data/admin-token")) {
-        command.env("DUNLIN__ADMIN__TOKEN", token.trim());
-    }
     Program::start(&mut command)
 }
 

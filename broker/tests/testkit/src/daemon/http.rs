@@ -12,7 +12,8 @@ impl Daemon {
         (status, body)
     }
 
-    /// Sends a request with these headers, and returns the status, headers and body of the answer.
+    /// Sends a request with these headers, and returns the status, headers and body of the answer. Adds the
+    /// admin token that the broker has created, unless the headers have an authorization.
     pub fn http_with(
         &self,
         method: &str,
@@ -42,15 +43,6 @@ impl Daemon {
         let (head, body) = answer.split_once("\r\n\r\n").expect("a head");
         let status = head.split(' ').nth(1).and_then(|code| code.parse().ok());
         (status.expect("a status"), head.to_owned(), body.to_owned())
-    }
-
-    /// Returns an authorization header with the admin token that the broker has created, or an empty string if there is
-    /// no token.
-    pub(super) fn authorization(&self) -> String {
-        match std::fs::read_to_string(self.file("dunlin-data/admin-token")) {
-            Ok(token) => format!("Authorization: Bearer {}\r\n", token.trim_end()),
-            Err(_) => String::new(),
-        }
     }
 
     /// Returns the current value of a metric.
