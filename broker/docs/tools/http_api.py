@@ -13,7 +13,7 @@ INTRODUCTION = """\
 The broker serves its JSON API below `/api/v1` on `admin.address`, by default `127.0.0.1:9883`. These pages are generated from its
 OpenAPI description, `/api/v1/openapi.json`, which also has the patterns and lengths of values.
 
-Once MQTT clients have to log in or a token is configured, each request needs a token:
+Each request needs a token:
 
 ```text
 curl -H "Authorization: Bearer $TOKEN" http://127.0.0.1:9883/api/v1/clients

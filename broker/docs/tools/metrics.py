@@ -18,8 +18,8 @@ Dunlin exports metrics for Prometheus at `/metrics` on `admin.address`. In a clu
 
 ## A token for Prometheus
 
-If MQTT clients have to log in, Prometheus needs a token for `/metrics`. A token with the role `metrics` can read `/metrics`
-and nothing else:
+Prometheus needs a token unless the address is a loopback address, no token is configured, and nobody has to log in. A token
+with the role `metrics` can read `/metrics` and nothing else:
 
 ```toml
 # dunlin.toml
