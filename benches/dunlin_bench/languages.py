@@ -30,12 +30,16 @@ class LoginService(BaseHTTPRequestHandler):
     """Accepts all logins."""
 
     protocol_version = "HTTP/1.1"
+    # Sends the head and the body together, so that the body doesn't wait for a delayed ACK.
+    wbufsize = -1
 
     def do_POST(self) -> None:
         self.rfile.read(int(self.headers["content-length"]))
         self.send_response_only(200)
-        self.send_header("content-length", "0")
+        body = b'{"authenticated": true}'
+        self.send_header("content-length", str(len(body)))
         self.end_headers()
+        self.wfile.write(body)
 
 
 def log_in(broker: Dunlin, turn: int) -> int:

@@ -95,12 +95,13 @@ fn check_auth(language: Language) {
         let is_known = login == json!({"username": "pump", "password": "secret"});
         let is_valid = request.head.starts_with("POST /login ")
             && request.field("content-type") == Some("application/json");
-        let status = match (is_valid, is_known) {
-            (true, true) => "200 OK",
-            (true, false) => "401 Unauthorized",
-            (false, _) => "400 Bad Request",
+        let status = if is_valid {
+            "200 OK"
+        } else {
+            "400 Bad Request"
         };
-        ServerAction::Send(response(status, "", ""))
+        let body = json!({ "authenticated": is_known }).to_string();
+        ServerAction::Send(response(status, "", body))
     });
     let origin = format!("http://{}", service.address);
     let settings = format!("grants.http = ['{origin}']\nconfig.url = '{origin}/login'");

@@ -2,6 +2,7 @@
 package main
 
 import (
+	"encoding/json"
 	"fmt"
 	"time"
 	"unicode/utf8"
@@ -28,16 +29,20 @@ func (p *Plugin) Authenticate(request auth.Request) auth.Outcome {
 	if err != nil {
 		return auth.Unavailable(err.Error())
 	}
-	switch response.Status {
-	case 200:
+	var answer map[string]any
+	if response.Status == 200 && json.Unmarshal(response.Body, &answer) != nil {
+		return auth.Unavailable("the service answered without a JSON object")
+	}
+	switch authenticated := answer["authenticated"]; {
+	case authenticated == true:
 		return auth.Grant{Username: request.Username, Rules: []auth.Rule{
 			{Permission: auth.ReadWrite, Filter: "devices/%u/#"},
 			{Permission: auth.Read, Filter: "news"},
 		}}
-	case 401, 403:
+	case authenticated == false, response.Status == 401, response.Status == 403:
 		return auth.BadCredentials
 	default:
-		return auth.Unavailable(fmt.Sprintf("the service answered with status %d", response.Status))
+		return auth.Unavailable(fmt.Sprintf("the service answered with status %d and no decision", response.Status))
 	}
 }
 

@@ -29,10 +29,11 @@ class Plugin(Auth):
             return Denied("bad-credentials")
         try:
             response = http.post(self.url, json=login, timeout=2)
-        except HttpError as error:
-            return Unavailable(f"no response from the login service: {error}")
-        if response.status == 200:
+            authenticated = response.json()["authenticated"] if response.status == 200 else None
+        except (HttpError, KeyError, TypeError, ValueError) as error:
+            return Unavailable(f"no decision from the login service: {error}")
+        if authenticated is True:
             return Grant(request.username, rules=[Rule("read-write", "devices/%u/#"), Rule("read", "news")])
-        if response.status in (401, 403):
+        if authenticated is False or response.status in (401, 403):
             return Denied("bad-credentials")
-        return Unavailable(f"the login service answered with status {response.status}")
+        return Unavailable(f"the login service answered with status {response.status} and no decision")

@@ -19,7 +19,7 @@ def host() -> Iterator[FakeHost]:
 
 
 def test_an_accepted_user_gets_own_topics(host: FakeHost) -> None:
-    host.responses.append(http.Response(200))
+    host.responses.append(http.Response(200, b'{"authenticated": true}'))
     rules = [Rule("read-write", "devices/%u/#"), Rule("read", "news")]
     assert PLUGIN.authenticate(ALICE) == Grant("alice", rules=rules)
     [request] = host.requests
@@ -27,13 +27,13 @@ def test_an_accepted_user_gets_own_topics(host: FakeHost) -> None:
     assert json.loads(request.body) == {"username": "alice", "password": "secret"}
 
 
-@pytest.mark.parametrize("status", [401, 403])
+@pytest.mark.parametrize("status", [200, 401, 403])
 def test_a_wrong_password_is_refused(host: FakeHost, status: int) -> None:
-    host.responses.append(http.Response(status))
+    host.responses.append(http.Response(status, b'{"authenticated": false}'))
     assert PLUGIN.authenticate(ALICE) == Denied("bad-credentials")
 
 
-@pytest.mark.parametrize("result", [http.Response(500), HttpError("timed-out")])
+@pytest.mark.parametrize("result", [http.Response(200), http.Response(500), HttpError("timed-out")])
 def test_an_outage_is_not_a_wrong_password(host: FakeHost, result: http.Response | HttpError) -> None:
     host.responses.append(result)
     assert isinstance(PLUGIN.authenticate(ALICE), Unavailable)

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dunlin_sdk::{Auth, Denial, Grant, Import, Manifest, Outcome, Plugin, Request, http};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// Configuration from `config` in the plugin's settings.
 #[derive(Deserialize)]
@@ -39,15 +39,21 @@ impl Auth for Login {
         let response = http::Request::post(&self.url, "application/json", body)
             .timeout(Duration::from_secs(2))
             .send();
-        match response.map(|response| response.status) {
-            Ok(200) => Outcome::Granted(
+        let response = match response {
+            Ok(response) => response,
+            Err(error) => return unavailable(format!("cannot reach the login service: {error}")),
+        };
+        let answer: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        match (response.status, answer["authenticated"].as_bool()) {
+            (200, Some(true)) => Outcome::Granted(
                 Grant::to(username)
                     .rule("read-write", "devices/%u/#")
                     .rule("read", "news"),
             ),
-            Ok(401 | 403) => Outcome::Denied(Denial::BadCredentials),
-            Ok(status) => unavailable(format!("the login service responded with status {status}")),
-            Err(error) => unavailable(format!("cannot reach the login service: {error}")),
+            (200, Some(false)) | (401 | 403, _) => Outcome::Denied(Denial::BadCredentials),
+            (status, _) => unavailable(format!(
+                "the login service responded with status {status} and no decision"
+            )),
         }
     }
 }
@@ -62,7 +68,6 @@ dunlin_sdk::auth!(Login);
 #[cfg(test)]
 mod tests {
     use dunlin_sdk::{cases, mock};
-    use serde_json::Value;
 
     use super::*;
 
@@ -84,7 +89,7 @@ mod tests {
             assert_eq!(request.url, URL);
             let body: Value = serde_json::from_slice(&request.body).unwrap();
             assert_eq!(body, json!({"username": "pump", "password": "a \"b\""}));
-            Ok(http::Response::new(200, ""))
+            Ok(http::Response::new(200, r#"{"authenticated": true}"#))
         });
         let mut plugin = Login { url: URL.into() };
 

@@ -11,9 +11,9 @@ import plugin from "./plugin.ts";
 const config = { url: "http://127.0.0.1:8080/login" };
 const login = { username: "pump", password: "secret" };
 
-test("status 200 grants access to own topics", () => {
+test("an explicit yes grants access to own topics", () => {
   const broker = new FakeBroker();
-  broker.responses.push({ status: 200 });
+  broker.responses.push({ status: 200, body: '{"authenticated": true}' });
 
   const outcome = broker.startAuth(plugin, config).authenticate(login);
 
@@ -26,9 +26,9 @@ test("status 200 grants access to own topics", () => {
   assert.deepEqual(broker.requests, [{ method: "POST", url: config.url, headers, body: JSON.stringify(login), timeoutMs: 2000 }]);
 });
 
-test("status 401 and 403 refuse the login", () => {
+test("an explicit no and status 401 refuse the login", () => {
   const broker = new FakeBroker();
-  broker.responses.push({ status: 401 }, { status: 403 });
+  broker.responses.push({ status: 200, body: '{"authenticated": false}' }, { status: 401 });
   const auth = broker.startAuth(plugin, config);
 
   assert.deepEqual(auth.authenticate(login), denied("bad-credentials"));
@@ -40,7 +40,7 @@ test("an outage is not a wrong password", () => {
   broker.responses.push({ status: 503 }, new HttpError("timed-out"));
   const auth = broker.startAuth(plugin, config);
 
-  assert.deepEqual(auth.authenticate(login), unavailable("the login service answered with status 503"));
+  assert.deepEqual(auth.authenticate(login), unavailable("the login service answered with status 503 and no decision"));
   assert.deepEqual(auth.authenticate(login), unavailable("no response from the login service: the request timed out"));
 });
 

@@ -16,12 +16,15 @@ export default defineAuth((config: { url: string }) => ({
     const headers = { "content-type": "application/json" };
     const body = JSON.stringify({ username, password: text });
     try {
-      const { status } = http.send({ method: "POST", url: config.url, headers, body, timeoutMs: 2000 });
-      if (status === 200) return granted({ username, rules: RULES });
-      if (status === 401 || status === 403) return denied("bad-credentials");
-      return unavailable(`the login service answered with status ${status}`);
+      const response = http.send({ method: "POST", url: config.url, headers, body, timeoutMs: 2000 });
+      const { status } = response;
+      const answer = status === 200 ? (response.json() as { authenticated?: unknown } | null) : null;
+      if (answer?.authenticated === true) return granted({ username, rules: RULES });
+      if (answer?.authenticated === false || status === 401 || status === 403) return denied("bad-credentials");
+      return unavailable(`the login service answered with status ${status} and no decision`);
     } catch (error) {
       if (error instanceof HttpError) return unavailable(`no response from the login service: ${error.message}`);
+      if (error instanceof SyntaxError) return unavailable("the login service answered without JSON");
       throw error;
     }
   },
