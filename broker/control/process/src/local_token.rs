@@ -116,7 +116,7 @@ pub struct FoundTokens {
     pub searched: Vec<PathBuf>,
 }
 
-/// Finds the admin tokens of running brokers on this machine that can be reached at `targets` or use `data_dir`.
+/// Finds the admin tokens of running brokers on this machine that can be reached at `targets`. Also looks in `data_dir`.
 pub fn find(targets: &[SocketAddr], data_dir: Option<&Path>) -> FoundTokens {
     find_in(&runtime_directory::searched(), targets, data_dir)
 }
