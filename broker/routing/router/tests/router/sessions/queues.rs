@@ -119,7 +119,13 @@ async fn the_copies_for_subscription_identifiers_count_towards_the_queue_limit()
     let session = broker.attach("a", false).await.unwrap().session;
     // Subscribes to 256 filters that all match the topic below: each of the 8 levels is either "l" or a wildcard.
     for wildcards in 0..1_u32 << 8 {
-        let level = |at| if wildcards >> at & 1 == 0 { "l" } else { "+" };
+        let level = |at: u32| {
+            if wildcards >> at & 1_u32 == 0 {
+                "l"
+            } else {
+                "+"
+            }
+        };
         let filter = [0, 1, 2, 3, 4, 5, 6, 7].map(level).join("/");
         broker.subscribe_as(&session, &filter, false, NonZeroU32::new(wildcards + 1));
     }
