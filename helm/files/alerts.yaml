@@ -76,6 +76,14 @@ groups:
           description: >-
             {{ $value | humanize }} messages in ten minutes. The log names the clients. limits.disk,
             limits.queued_messages and limits.queued_bytes set the maximum length of a queue.
+      - alert: DunlinMessagesRefused
+        expr: increase(dunlin_publishes_queue_full_total{job="dunlin"}[10m]) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} refuses messages because a queue is full"
+          description: >-
+            {{ $value | humanize }} messages in ten minutes. `dunlin drops` names the queue or tenant, and how to free it.
       - alert: DunlinQueueSpaceLow
         expr: >-
           dunlin_backlog_bytes{job="dunlin"} / dunlin_backlog_limit_bytes{job="dunlin"} > 0.75

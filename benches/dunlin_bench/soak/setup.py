@@ -24,6 +24,7 @@ SETTINGS = {
     **COMMON,
     "limits.memory": "256 MiB",
     "limits.disk": "64 MiB",
+    "limits.when_full": "drop_new",
     "sessions.session_expiry_max": f"{ABANDONED_LIFETIME}s",
     "presence.enabled": True,
     "presence.lifetime": f"{LIFETIME}s",

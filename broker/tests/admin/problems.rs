@@ -12,7 +12,7 @@ fn get(daemon: &Daemon, path: &str) -> Value {
 
 #[test]
 fn a_nearly_full_queue_is_reported() {
-    let daemon = Daemon::with("limits.queued_messages = 10\n");
+    let daemon = Daemon::with("limits.queued_messages = 10\nlimits.when_full = \"drop_new\"\n");
     assert_eq!(get(&daemon, "overview")["attention"], json!([]));
     let properties = properties(&[Property::SessionExpiryInterval(300)]);
     let mut client = daemon.client_with(&Connect {
@@ -31,7 +31,9 @@ fn a_nearly_full_queue_is_reported() {
     assert_eq!(problem["page"], json!(["clients", "historian"]));
     let text = problem["text"].as_str().expect("a text");
     assert!(
-        text.starts_with("9 messages are queued") && text.contains("The client is offline"),
+        text.starts_with("9 messages are queued")
+            && text.contains("The client is offline")
+            && text.contains("`dunlin purge historian`"),
         "{text}"
     );
     assert_eq!(
@@ -75,7 +77,8 @@ fn drops_are_listed_newest_first() {
 
 #[test]
 fn a_queue_that_is_full_by_bytes_is_reported_everywhere() {
-    let daemon = Daemon::with("limits.queued_bytes = \"64 KiB\"\n");
+    let daemon =
+        Daemon::with("limits.queued_bytes = \"64 KiB\"\nlimits.when_full = \"drop_new\"\n");
     let properties = properties(&[Property::SessionExpiryInterval(300)]);
     let mut client = daemon.client_with(&Connect {
         version: Version::Mqtt5,

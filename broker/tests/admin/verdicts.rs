@@ -57,6 +57,7 @@ fn the_alarm_of_a_full_tenant_names_its_declared_queue() {
 #[test]
 fn explanation_alarm_and_publisher_agree_about_a_full_queue() {
     for (when_full, explanation, effect) in [
+        ("auto", "no subscriber gets it", "New messages are refused"),
         (
             "refuse",
             "no subscriber gets it",
@@ -83,7 +84,7 @@ fn explanation_alarm_and_publisher_agree_about_a_full_queue() {
         }
         let mut other = broker.client("other");
         other.subscribe("t", Qos::AtLeastOnce);
-        let arrives = when_full != "refuse";
+        let arrives = when_full.starts_with("drop");
         expect_explanation(&broker, "pump", arrives, explanation);
         expect_problem(&broker, effect);
         let reason = offer(&mut pump, "t", b"new");

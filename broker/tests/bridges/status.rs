@@ -44,7 +44,9 @@ fn a_failed_bridge_reports_its_queue() {
     let port = far.local_addr().expect("an address").port();
     std::thread::spawn(move || far.incoming().for_each(drop));
     let bridge = bridge(port, "notifications = false", TOPICS);
-    let near = Daemon::start(&format!("limits.queued_messages = 50\n{LISTENER}{bridge}"));
+    let near = Daemon::start(&format!(
+        "limits.queued_messages = 50\nlimits.when_full = \"drop_new\"\n{LISTENER}{bridge}"
+    ));
     expect_status(&near, |it| it["state"] == "failing");
     let mut pump = near.client("pump");
     (0..3).for_each(|_| pump.publish("home/a", b"x", Qos::AtLeastOnce));

@@ -62,7 +62,9 @@ fn a_full_queue_drops_new_messages() {
     let database = Database::start();
     database.set_down(true);
     let connector = connector(&database);
-    let broker = Daemon::start(&format!("{LISTENER}{connector}queued_messages = 5\n"));
+    let broker = Daemon::start(&format!(
+        "{LISTENER}{connector}queued_messages = 5\nwhen_full = \"drop_new\"\n"
+    ));
     let mut other = broker.client("other");
     other.subscribe("t", Qos::AtMostOnce);
     publish(&broker, 0..100);

@@ -28,6 +28,7 @@ ALERTS = [
     ("DunlinMemoryFull", 'dunlin_short_of_memory{pod="dunlin-1"}', "0 1x60", "dunlin-1"),
     ("DunlinMemoryShort", 'dunlin_memory_pressure{pod="dunlin-1"}', "2x60", "dunlin-1"),
     ("DunlinMessagesDropped", 'dunlin_messages_dropped_queue_full_total{pod="dunlin-1"}', "0+3x60", "dunlin-1"),
+    ("DunlinMessagesRefused", 'dunlin_publishes_queue_full_total{pod="dunlin-1"}', "0+3x60", "dunlin-1"),
     ("DunlinQueueSpaceLow", 'dunlin_backlog_bytes{pod="dunlin-1"}', "80x60", "dunlin-1"),
     ("DunlinClientsRefused", 'dunlin_sessions_over_limit_total{pod="dunlin-1"}', "0+1x60", "dunlin-1"),
     ("DunlinLoginsFail", 'dunlin_authentications_denied_total{pod="dunlin-1"}', "0+9x60", None),

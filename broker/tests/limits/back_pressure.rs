@@ -16,6 +16,8 @@ use proptest::test_runner::TestRunner;
 
 use crate::queues::publish;
 
+const SHORT_WAIT: &str = "limits.queued_messages = 5\nlimits.backpressure_timeout = \"300ms\"\n";
+
 fn qos_1(bursts: Vec<u16>, payload_bytes: usize) -> Publisher {
     Publisher {
         version: Version::Mqtt311,
@@ -73,7 +75,7 @@ fn a_slow_subscriber_of_large_messages_loses_nothing() {
 
 #[test]
 fn a_stalled_subscriber_stops_publishers_only_until_the_timeout_and_again_after_progress() {
-    for broker in brokers("limits.queued_messages = 5\nlimits.backpressure_timeout = \"300ms\"\n") {
+    for broker in brokers(&format!("{SHORT_WAIT}limits.when_full = \"drop_new\"\n")) {
         let mut stalled = Subscriber::with_receive_maximum(1).connect(&broker, "stalled", "t");
         let mut publisher = broker.client("publisher");
         assert_eq!(publish(&mut publisher, "t", b"", 1), ReasonCode::Success);
@@ -92,6 +94,30 @@ fn a_stalled_subscriber_stops_publishers_only_until_the_timeout_and_again_after_
         assert_eq!(reasons(3), [accepted, refused, refused]);
         assert_eq!(broker.metric("queue_waits_total"), waits + 1);
         assert_eq!(broker.metric("messages_dropped_queue_full_total"), 5);
+    }
+}
+
+#[test]
+fn a_stalled_clean_subscriber_is_disconnected_and_the_others_continue() {
+    for mut broker in brokers(SHORT_WAIT) {
+        let mut stalled = Subscriber::with_receive_maximum(1).connect(&broker, "stalled", "t");
+        let mut other = broker.client("other");
+        other.subscribe("t", Qos::AtMostOnce);
+        let mut publisher = broker.client("publisher");
+        for number in 0..10 {
+            assert_eq!(
+                publish(&mut publisher, "t", &[number], 1),
+                ReasonCode::Success
+            );
+            other.expect_message("t", &[number]);
+            if number == 0 {
+                assert_eq!(stalled.receive().publish().payload, [0]);
+            }
+        }
+        stalled.expect_end(ReasonCode::QuotaExceeded);
+        assert_eq!(broker.metric("slow_consumers_closed_total"), 1);
+        let line = broker.expect_log("slow subscriber disconnected");
+        assert!(line.contains("limits.queued_messages"), "{line}");
     }
 }
 
@@ -192,9 +218,11 @@ impl Scenario {
             ..
         } = self;
         let timeout = if self.has_stalled { "3s" } else { "60s" };
+        let when_full = if self.has_stalled { "drop_new" } else { "auto" };
         let broker = Daemon::with(&format!(
             "workers = {workers}\ndurability = \"os\"\nlimits.queued_messages = {queued_messages}\n\
-             limits.queued_bytes = \"{queued_bytes}\"\nlimits.backpressure_timeout = \"{timeout}\"\n"
+             limits.queued_bytes = \"{queued_bytes}\"\nlimits.backpressure_timeout = \"{timeout}\"\n\
+             limits.when_full = \"{when_full}\"\n"
         ));
         let total: usize = self.publishers.iter().map(Publisher::messages).sum();
         let stalling = Subscriber::with_receive_maximum(1);

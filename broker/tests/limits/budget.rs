@@ -22,7 +22,7 @@ fn messages(daemon: &Daemon, path: &str) -> u64 {
 #[test]
 fn abandoned_sessions_pay_before_queues_and_streams() {
     let feeds = "queues = [{ name = 'jobs', topics = ['jobs'] }]\nstreams = [{ name = 'log', topics = ['log'] }]\n";
-    let daemon = Daemon::with(&format!("{DISK}{feeds}"));
+    let daemon = Daemon::with(&format!("{DISK}limits.when_full = 'drop_new'\n{feeds}"));
     let mut publisher = daemon.client("publisher");
     for start in 0..40 {
         abandon(&daemon, &format!("app-{start}"), "#");

@@ -14,7 +14,9 @@ const BUDGET: &str = "limits.memory = \"96 MiB\"\nlimits.queued_bytes = \"unlimi
 /// Persistence is disabled, because the broker doesn't drop queues that are stored on disk.
 #[test]
 fn the_largest_queues_are_dropped_first() {
-    let mut daemon = Daemon::with(&format!("store = \"memory\"\n{BUDGET}"));
+    let mut daemon = Daemon::with(&format!(
+        "store = \"memory\"\nlimits.when_full = \"drop_new\"\n{BUDGET}"
+    ));
     let properties = properties(&[Property::SessionExpiryInterval(300)]);
     for (client_id, filter) in [("small", "small"), ("large", "large")] {
         let mut client = daemon.client_with(&Connect {

@@ -51,7 +51,8 @@ fn messages_of_a_queue() {
             };
             assert_eq!(reason, expected, "{n}");
         }
-        assert_eq!(daemon.metric("messages_dropped_queue_full_total"), 3);
+        assert_eq!(daemon.metric("publishes_queue_full_total"), 3);
+        assert_eq!(daemon.metric("messages_dropped_queue_full_total"), 0);
         assert_eq!(daemon.metric("queued_messages"), 5);
         let mut back = resume(&daemon);
         for n in 1..=5u8 {
@@ -103,7 +104,7 @@ fn expired_messages_do_not_fill_a_queue() {
 fn bytes_of_a_queue() {
     for workers in [1, 3] {
         let daemon = Daemon::with(&format!(
-            "workers = {workers}\nlimits.queued_bytes = \"10 KiB\"\n"
+            "workers = {workers}\nlimits.queued_bytes = \"10 KiB\"\nlimits.when_full = \"drop_new\"\n"
         ));
         leave(&daemon, "t");
         let mut publisher = daemon.client("publisher");

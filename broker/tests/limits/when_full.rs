@@ -110,7 +110,7 @@ fn a_message_that_has_waited_for_a_stalled_client_is_refused() {
 
 #[test]
 fn the_largest_queue_pays_for_a_smaller_one_after_an_alarm() {
-    let mut daemon = with_backlog(SMALL_DISK, 0);
+    let mut daemon = with_backlog(&format!("{SMALL_DISK}limits.when_full = \"drop_new\"\n"), 0);
     add_session(&daemon, "small", "s");
     fill(&mut daemon.client("publisher"), 0..950);
     Wait::seconds(20).until("the alarm", || {
@@ -137,6 +137,33 @@ fn the_largest_queue_pays_for_a_smaller_one_after_an_alarm() {
     let mut client = resume(&daemon);
     drain(&mut client, 0..kept);
     client.ping();
+}
+
+#[test]
+fn by_default_an_abandoned_session_loses_nothing_and_stops_only_its_topics() {
+    let mut daemon = with_backlog(SMALL_DISK, 0);
+    add_session(&daemon, "small", "s");
+    let taken = fill_up(&daemon, "t", 0);
+    let line = daemon.expect_log("`dunlin purge away`");
+    assert!(line.contains("(limits.disk)"), "{line}");
+    Wait::seconds(20).until("the alarm", || {
+        get(&daemon, "overview")["attention"]
+            .to_string()
+            .contains("`dunlin purge away`")
+    });
+    let mut publisher = daemon.client("publisher");
+    for number in 0..300 {
+        assert_eq!(offer(&mut publisher, "s", number), ReasonCode::Success);
+    }
+    // The second session can't exceed the budget without bounds either.
+    let of_small = fill_up(&daemon, "s", 300);
+    assert!(of_small < taken, "{of_small} {taken}");
+    drain(
+        &mut Client::resuming(&daemon, Version::Mqtt5, "small").0,
+        0..of_small,
+    );
+    drain(&mut resume(&daemon), 0..taken);
+    assert_eq!(daemon.metric("messages_dropped_queue_full_total"), 0);
 }
 
 #[test]

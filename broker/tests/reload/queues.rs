@@ -11,7 +11,9 @@ const OFFICE: &str = "user eve\ntopic read office/#\n";
 const BOTH: &str = "user eve\ntopic read office/#\ntopic read plant/#\n";
 
 fn settings(listeners: &str) -> String {
-    format!("limits.queued_messages = {LIMIT}\nlimits.inflight_messages = 1\n{listeners}")
+    format!(
+        "limits.queued_messages = {LIMIT}\nlimits.when_full = \"drop_new\"\nlimits.inflight_messages = 1\n{listeners}"
+    )
 }
 
 fn with_acl() -> String {

@@ -3,12 +3,13 @@
 use dunlin_router::WhenFull;
 use dunlin_router::admission::{ResourceShortageDecisionInputs, Shortage, Verdict, decide};
 
-const NAMES: [(Verdict, &str); 5] = [
+const NAMES: [(Verdict, &str); 6] = [
     (Verdict::Accept, "accept"),
     (Verdict::Wait, "wait"),
     (Verdict::Refuse, "refuse"),
     (Verdict::DropNew, "drop_new"),
     (Verdict::DropOldest, "drop_oldest"),
+    (Verdict::Disconnect, "disconnect"),
 ];
 
 /// Returns what happens to a new message with QoS 1 once a queue is full and its consumer makes no progress.
@@ -21,7 +22,10 @@ pub fn when_stalled(when_full: WhenFull) -> Verdict {
 
 /// Returns whether the queue gets the message, at once or after its publisher has waited.
 pub fn is_queued(verdict: Verdict) -> bool {
-    !matches!(verdict, Verdict::Refuse | Verdict::DropNew)
+    !matches!(
+        verdict,
+        Verdict::Refuse | Verdict::DropNew | Verdict::Disconnect
+    )
 }
 
 /// Describes the effect of a verdict on a message, worded to be part of a sentence.
@@ -32,6 +36,7 @@ pub fn effect(verdict: Verdict) -> &'static str {
         Verdict::Refuse => "new messages are refused",
         Verdict::DropNew => "new messages are dropped",
         Verdict::DropOldest => "the oldest messages are dropped",
+        Verdict::Disconnect => "the client is disconnected",
     }
 }
 

@@ -200,7 +200,7 @@ pub cannot_sort: Vec<String>,
         pub queue_dropped: Option<u64>,
         /// Time at which the queue last dropped a message, in milliseconds since 1970.
         pub queue_dropped_at: Option<Option<u64>>,
-        /// Behaviour of the full queue: `drop_new`, `drop_oldest` or `refuse`.
+        /// Behaviour of the full queue: `drop_new`, `drop_oldest`, `refuse`, or for a clean session `disconnect`.
         pub when_full: Option<String>,
         /// Age of the oldest queued message; null if there is none.
         pub queue_age_seconds: Option<Option<u64>>,

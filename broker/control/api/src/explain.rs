@@ -135,7 +135,7 @@ responses! {
         /// Number of queued messages.
         pub queued_messages: usize,
     } optional {
-        /// Outcome for the message if the queue is full: `accept`, `wait`, `refuse`, `drop_new` or `drop_oldest`.
+        /// Outcome for the message if the queue is full: `accept`, `wait`, `refuse`, `disconnect`, `drop_new` or `drop_oldest`.
         pub verdict: Option<String>,
         /// Name of the setting whose limit the full queue has reached.
         pub limit: Option<String>,

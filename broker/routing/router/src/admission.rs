@@ -1,5 +1,5 @@
-//! Decides what happens to a message when a resource is short: its publisher waits or gets an error, or a message is
-//! dropped.
+//! Decides what happens to a message when a resource is short: its publisher waits or gets an error, a subscriber
+//! is disconnected, or a message is dropped.
 //!
 //! Publishing, `explain` and the alarms all call [`decide`]. [`disk`] determines whose stored messages make room in the
 //! disk budget. The page "Limits" of the manual shows both decisions as tables. [`large_packets`] decides earlier,
@@ -65,6 +65,8 @@ pub enum Verdict {
     DropNew,
     /// The oldest messages of the queue are dropped to make room.
     DropOldest,
+    /// The queue doesn't get the message, and its client is disconnected, which ends the session.
+    Disconnect,
 }
 
 /// Decides whether a message is accepted, delayed, refused or dropped when a resource is short. Callers first drop
@@ -85,6 +87,7 @@ pub fn decide(case: ResourceShortageDecisionInputs) -> Verdict {
             WhenFull::DropNew => Verdict::DropNew,
             WhenFull::DropOldest => Verdict::DropOldest,
             WhenFull::Refuse => refusal,
+            WhenFull::Disconnect => Verdict::Disconnect,
         },
         Shortage::Tenant | Shortage::DiskSpace if case.is_promised => refusal,
         Shortage::DiskSpeed if case.is_promised && case.can_wait => Verdict::Wait,
@@ -96,21 +99,21 @@ pub fn decide(case: ResourceShortageDecisionInputs) -> Verdict {
                 Verdict::Accept
             }
         }
-        Shortage::Memory => {
-            let must_keep = !case.can_be_refused || case.when_full == WhenFull::Refuse;
-            if case.can_be_stored || is_progressing || case.is_promised && must_keep {
-                Verdict::Accept
-            } else {
-                Verdict::DropNew
-            }
-        }
+        Shortage::Memory => match case.when_full {
+            _ if case.can_be_stored || is_progressing => Verdict::Accept,
+            _ if !case.is_promised => Verdict::DropNew,
+            _ if !case.can_be_refused => Verdict::Accept,
+            WhenFull::DropNew | WhenFull::DropOldest => Verdict::DropNew,
+            WhenFull::Refuse => Verdict::Refuse,
+            WhenFull::Disconnect => Verdict::Disconnect,
+        },
     }
 }
 
 impl ResourceShortageDecisionInputs {
     /// Returns the inputs of [`decide`] for a message from a connected client, which can be paused or refused.
     /// `is_promised` means that the message has QoS 1 or 2, so its publisher expects it to be kept. The other fields
-    /// get defaults that callers can override: a stalled subscriber, `when_full = "drop_new"`, and a message that can't
+    /// get defaults that callers can override: a stalled subscriber, `when_full = "refuse"`, and a message that can't
     /// wait on disk.
     pub fn of_client(shortage: Shortage, is_promised: bool) -> Self {
         ResourceShortageDecisionInputs {
@@ -120,7 +123,7 @@ impl ResourceShortageDecisionInputs {
             can_be_refused: true,
             can_be_stored: false,
             pace: SubscriberProgress::Stalled,
-            when_full: WhenFull::DropNew,
+            when_full: WhenFull::Refuse,
         }
     }
 }
@@ -149,12 +152,12 @@ mod tests {
         can_be_refused: Option<bool>,
         can_be_stored: Option<bool>,
         is_progressing: Option<bool>,
-        /// Verdicts for `drop_new`, `drop_oldest` and `refuse`.
-        verdicts: [Verdict; 3],
+        /// Verdicts for `drop_new`, `drop_oldest`, `refuse` and `disconnect`.
+        verdicts: [Verdict; 4],
     }
 
     /// Reads the columns QoS above 0, can wait, can be refused, can be stored, and progress, each `y`, `n` or `-`.
-    fn row(shortages: &'static [Shortage], columns: &str, verdicts: [Verdict; 3]) -> Row {
+    fn row(shortages: &'static [Shortage], columns: &str, verdicts: [Verdict; 4]) -> Row {
         let column = |at: usize| Some(&columns[at..=at]).filter(|text| *text != "-");
         let flag = |at| column(at).map(|text| text == "y");
         Row {
@@ -171,23 +174,23 @@ mod tests {
     fn table() -> Vec<Row> {
         let full = &[Queue, DiskBudget];
         vec![
-            row(full, "n----", [DropNew, DropOldest, DropNew]),
-            row(full, "yy--y", [Wait; 3]),
-            row(full, "ynn-y", [Accept; 3]),
-            row(full, "yny-y", [DropNew, DropOldest, Refuse]),
-            row(full, "y-y-n", [DropNew, DropOldest, Refuse]),
-            row(full, "y-n-n", [DropNew, DropOldest, Accept]),
-            row(&[Tenant, DiskSpace], "y-y--", [Refuse; 3]),
-            row(&[Tenant, DiskSpace], "y-n--", [Accept; 3]),
-            row(&[DiskSpeed], "yy---", [Wait; 3]),
-            row(&[DiskSpeed], "yn---", [Accept; 3]),
-            row(&[Tenant, DiskSpace, DiskSpeed], "n--y-", [DropNew; 3]),
-            row(&[Tenant, DiskSpace, DiskSpeed], "n--n-", [Accept; 3]),
-            row(&[Memory], "---y-", [Accept; 3]),
-            row(&[Memory], "---ny", [Accept; 3]),
-            row(&[Memory], "y-nnn", [Accept; 3]),
-            row(&[Memory], "y-ynn", [DropNew, DropNew, Accept]),
-            row(&[Memory], "n--nn", [DropNew; 3]),
+            row(full, "n----", [DropNew, DropOldest, DropNew, DropNew]),
+            row(full, "yy--y", [Wait; 4]),
+            row(full, "ynn-y", [Accept; 4]),
+            row(full, "yny-y", [DropNew, DropOldest, Refuse, Disconnect]),
+            row(full, "y-y-n", [DropNew, DropOldest, Refuse, Disconnect]),
+            row(full, "y-n-n", [DropNew, DropOldest, Accept, Disconnect]),
+            row(&[Tenant, DiskSpace], "y-y--", [Refuse; 4]),
+            row(&[Tenant, DiskSpace], "y-n--", [Accept; 4]),
+            row(&[DiskSpeed], "yy---", [Wait; 4]),
+            row(&[DiskSpeed], "yn---", [Accept; 4]),
+            row(&[Tenant, DiskSpace, DiskSpeed], "n--y-", [DropNew; 4]),
+            row(&[Tenant, DiskSpace, DiskSpeed], "n--n-", [Accept; 4]),
+            row(&[Memory], "---y-", [Accept; 4]),
+            row(&[Memory], "---ny", [Accept; 4]),
+            row(&[Memory], "y-nnn", [Accept; 4]),
+            row(&[Memory], "y-ynn", [DropNew, DropNew, Refuse, Disconnect]),
+            row(&[Memory], "n--nn", [DropNew; 4]),
         ]
     }
 
@@ -210,7 +213,12 @@ mod tests {
                         && columns.all(|(wanted, flag)| wanted.is_none_or(|wanted| wanted == flag))
                 };
                 let expected = Vec::from_iter(table.iter().filter(applies).map(|row| row.verdicts));
-                let policies = [WhenFull::DropNew, WhenFull::DropOldest, WhenFull::Refuse];
+                let policies = [
+                    WhenFull::DropNew,
+                    WhenFull::DropOldest,
+                    WhenFull::Refuse,
+                    WhenFull::Disconnect,
+                ];
                 let verdicts = policies.map(|when_full| {
                     decide(ResourceShortageDecisionInputs {
                         shortage,

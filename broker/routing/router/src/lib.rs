@@ -116,11 +116,12 @@ pub use publish::routing_plan::{
 pub use publish::slices::SliceOutcome;
 pub use queues::backlogs::QueueMemory;
 pub use queues::backlogs::TenantMessageErasureRequest;
-pub use queues::dropped::report_expired;
+pub use queues::dropped::{DISCONNECT_EVENT, REFUSAL_EVENT, report_expired};
 pub use queues::expiry::MessageExpiry;
 pub use queues::limits::{LimitsWaivedWithDiskBacklog, QueueLimits, QueueUsage, WhenFull};
 pub use queues::overflow::QueueFillLevel;
 pub use queues::refused::RefusedFilter;
+pub use queues::remedy::remedy_for_full_queue;
 pub use restore::RestoredSession;
 pub use restore_plan::RestorePlan;
 pub use retained::fetches::{FetchOrder, RetainedFetch};

@@ -18,8 +18,8 @@ pub enum MemoryPressure {
     Elevated = 1,
     /// From 85 % of the memory budget: new persistent sessions and retained messages on new topics are refused.
     High = 2,
-    /// Above the memory budget: all new sessions are refused. Messages that aren't stored on disk are dropped from the
-    /// largest queues, and new ones are usually queued only for connected clients that keep up.
+    /// Above the memory budget: all new sessions are refused. Messages are usually queued only on disk, or for connected
+    /// clients that keep up. The largest queues in memory lose what their [`WhenFull`](crate::WhenFull) allows.
     Over = 3,
     /// Above 112.5 % of the memory budget: all clients and their messages are refused. If the data restored at startup
     /// ([`MemoryBudget::restored`]) already exceeded the budget, the threshold is that size plus 12.5 % of the budget.
@@ -51,8 +51,8 @@ impl MemoryPressure {
                 "memory is short: new persistent sessions and retained messages on new topics are refused"
             }
             MemoryPressure::Over => {
-                "over limits.memory: new sessions are refused, and messages for offline clients are dropped \
-                 unless stored on disk"
+                "over limits.memory: new sessions are refused, and messages are only queued on disk or for \
+                 clients that keep up"
             }
             MemoryPressure::Exhausted => "over limits.memory: all clients are refused",
         }

@@ -14,4 +14,5 @@ pub mod pacing;
 pub mod paused;
 pub mod refused;
 pub mod refusing;
+pub mod remedy;
 pub(crate) mod shedding;

@@ -23,8 +23,10 @@ pub struct Settings {
     pub workers: u16,
     /// Limits of each session's queue.
     pub queue: QueueLimits,
-    /// Time without progress of a connected client after which its full queue drops messages above QoS 0. Until then,
-    /// their publishers wait.
+    /// Behaviour of the full queue of a client's clean session, instead of `queue.when_full`.
+    pub clean_when_full: WhenFull,
+    /// Time without progress of a connected client after which the [`WhenFull`] of its full queue applies to messages
+    /// above QoS 0. Until then, their publishers wait.
     pub back_pressure_timeout: Duration,
     /// Maximum bytes of the messages that this node queues in memory for all sessions on one other cluster node. If
     /// `queue.bytes` is greater, it applies instead.
@@ -61,9 +63,10 @@ impl Default for Settings {
         Settings {
             workers: 1,
             queue: QueueLimits::default(),
+            clean_when_full: WhenFull::Disconnect,
             back_pressure_timeout: Duration::from_secs(3),
             node_queue_bytes: 128 * 1024 * 1024,
-            node_when_full: WhenFull::DropNew,
+            node_when_full: WhenFull::Refuse,
             feed_bytes: 64 * 1024 * 1024,
             message_expiry: MessageExpiry::default(),
             retained: RetainedLimits {

@@ -20,6 +20,8 @@ pub struct ShardCensus {
     pub notable: Vec<Arc<Session>>,
     /// Size and client ID of the largest backlog.
     pub largest: Option<(usize, Arc<str>)>,
+    /// Size and client ID of the largest queue that outlives its connection, but exists only in memory.
+    pub largest_in_memory: Option<(usize, Arc<str>)>,
     /// Queues of the persistent sessions of each tenant that has queued messages.
     pub tenants: BTreeMap<Box<str>, TenantQueues>,
 }
@@ -83,6 +85,12 @@ impl Census {
             .filter_map(|it| it.largest.as_ref())
             .max();
         largest.map(|(_, client_id)| client_id.clone())
+    }
+
+    /// Returns the size and client ID of the largest queue that outlives its connection, but exists only in memory.
+    pub fn largest_in_memory(&self) -> Option<(usize, Arc<str>)> {
+        let shards = self.shards.iter();
+        shards.filter_map(|it| it.largest_in_memory.clone()).max()
     }
 
     /// Returns the queues of a tenant's sessions in all shards.

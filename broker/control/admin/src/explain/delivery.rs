@@ -222,6 +222,13 @@ fn explain_subscriber_queues(
         );
         return Some(Step::new(TITLE, false, text));
     }
+    if let Some((first, queue)) = having(Verdict::Disconnect).next() {
+        let text = format!(
+            "{first} does not get the message and is disconnected (0x97), because its queue is full ({}).",
+            limit(queue)
+        );
+        return Some(Step::with_delivery_problem(TITLE, passes, text));
+    }
     if let Some((first, queue)) = having(Verdict::DropNew).next() {
         let full: usize = nodes.iter().map(|it| it.full_queues).sum();
         let queueing = clients().filter_map(|(_, queue)| verdict_of(queue));

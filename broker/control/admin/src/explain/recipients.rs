@@ -95,6 +95,7 @@ pub async fn on_this_node(admin: &Admin, plan: &RoutingPlan) -> Recipients {
             .and_then(|(verdict, _)| verdicts::name(verdict)),
         limit: match (it.queue.verdict, admin.router.queue_drops(&it.client_id)) {
             (Some((_, Shortage::DiskBudget)), _) => Some("limits.disk".into()),
+            (Some((_, Shortage::Memory)), _) => Some("limits.memory".into()),
             (Some(_), _) => Some(QUEUE_LIMITS.into()),
             (None, drops) => drops
                 .filter(queue_state::is_for_disk_budget)

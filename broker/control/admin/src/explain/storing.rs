@@ -93,7 +93,7 @@ fn outcome_when_full(verdict: Verdict, limit: &str) -> Storing {
         Verdict::Accept => "stores the message beyond it",
         Verdict::Wait => "makes the publisher wait for room, or drops the message if it has QoS 0",
         Verdict::Refuse => "refuses the message (0x97), or drops it if it has QoS 0",
-        Verdict::DropNew => "drops the message",
+        Verdict::DropNew | Verdict::Disconnect => "drops the message",
         Verdict::DropOldest => "drops its oldest message to store this one",
     };
     Storing {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use dunlin_connection::{EMQX_TOPIC_EVENT, TAKEOVER_EVENT};
 use dunlin_metrics::{Incident, IncidentRecord};
+use dunlin_router::{DISCONNECT_EVENT, REFUSAL_EVENT};
 use dunlin_topic::tenant;
 
 use crate::call::Call;
@@ -42,6 +43,8 @@ fn public_cause(incident: &Incident) -> &str {
         _ if incident.cause.starts_with("the tenant has reached") => &incident.cause,
         TAKEOVER_EVENT
         | EMQX_TOPIC_EVENT
+        | DISCONNECT_EVENT
+        | REFUSAL_EVENT
         | "no such queue or stream"
         | "message dropped"
         | "message expired"

@@ -5,8 +5,8 @@ use dunlin_codec::Qos;
 use dunlin_router::admission::Shortage;
 use dunlin_router::admission::disk::promised_to_tenants;
 use dunlin_router::{
-    BRIDGE_CLIENT_ID_PREFIX, DEAD_LETTERS_CLIENT_ID_PREFIX, NODE_CLIENT_ID_PREFIX, Partition,
-    QUEUE_CLIENT_ID_PREFIX, STREAM_CLIENT_ID_PREFIX,
+    BRIDGE_CLIENT_ID_PREFIX, DEAD_LETTERS_CLIENT_ID_PREFIX, NODE_CLIENT_ID_PREFIX,
+    QUEUE_CLIENT_ID_PREFIX, STREAM_CLIENT_ID_PREFIX, remedy_for_full_queue,
 };
 use dunlin_text::display::format_bytes;
 
@@ -75,35 +75,18 @@ pub fn find(admin: &Admin) -> Option<Problem> {
         ),
         None => format!("{largest} If it exceeds its share when the space is used up, {effect}."),
     };
-    let owner = Partition::strip_from(client_id);
-    let (remedy, page) = if let Some(name) = owner.strip_prefix(BRIDGE_CLIENT_ID_PREFIX) {
-        (
-            format!("repair its destination, or run `dunlin bridges --purge {name}`"),
-            "bridges",
-        )
-    } else if let Some(name) = owner.strip_prefix(QUEUE_CLIENT_ID_PREFIX) {
-        (
-            format!("add workers, or run `dunlin queues purge {name}`"),
-            "queues",
-        )
-    } else if let Some(name) = owner.strip_prefix(DEAD_LETTERS_CLIENT_ID_PREFIX) {
-        (
-            format!("or retry or delete what `dunlin queues dead-letters {name}` lists"),
-            "queues",
-        )
-    } else if client_id.starts_with(STREAM_CLIENT_ID_PREFIX) {
-        ("or lower `max_bytes` of the stream".into(), "streams")
-    } else if client_id.starts_with(NODE_CLIENT_ID_PREFIX) {
-        (
-            "restart or remove the node that it waits for".into(),
-            "cluster",
-        )
-    } else {
-        (
-            "connect its client, or run `dunlin purge` with its client ID".into(),
-            "clients",
-        )
-    };
+    let remedy = remedy_for_full_queue(client_id);
+    let pages = [
+        (BRIDGE_CLIENT_ID_PREFIX, "bridges"),
+        (QUEUE_CLIENT_ID_PREFIX, "queues"),
+        (DEAD_LETTERS_CLIENT_ID_PREFIX, "queues"),
+        (STREAM_CLIENT_ID_PREFIX, "streams"),
+        (NODE_CLIENT_ID_PREFIX, "cluster"),
+    ];
+    let page = pages
+        .into_iter()
+        .find(|(prefix, _)| client_id.starts_with(*prefix))
+        .map_or("clients", |(_, page)| page);
     let text = format!(
         "Queues use {used} of {limit} (limits.disk). {forecast} Raise the limit, {remedy}."
     );

@@ -17,7 +17,7 @@ pub fn find(bridge: &BridgeState) -> Vec<Problem> {
     let (queue, keys) = (bridge.queue_text(), bridge.queue_limit_setting_names());
     let (does, title) = match bridge.new_message_verdict_when_queue_full() {
         Verdict::Accept | Verdict::Wait => ("makes publishers wait", "slows its publishers down"),
-        Verdict::DropNew => ("drops new messages", "loses messages"),
+        Verdict::DropNew | Verdict::Disconnect => ("drops new messages", "loses messages"),
         Verdict::DropOldest => ("drops its oldest messages", "loses messages"),
         Verdict::Refuse => ("refuses new messages", "stops its publishers"),
     };
@@ -60,7 +60,9 @@ pub fn find(bridge: &BridgeState) -> Vec<Problem> {
         add(
             "bridge_queue_nearly_full",
             format!("{subject} {state}"),
-            format!("{cause} Queued: {queue}. A full queue {does} ({keys})."),
+            format!(
+                "{cause} Queued: {queue}. A full queue {does} ({keys}). `dunlin bridges --purge {name}` empties it."
+            ),
         );
     }
     if bridge.is_queue_full {

@@ -80,6 +80,13 @@ fn scan_shard_and_count_sessions(admin: &Admin, shard: usize) -> usize {
         if backlog.bytes > found.largest.as_ref().map_or(0, |(bytes, _)| *bytes) {
             found.largest = Some((backlog.bytes, session.client_id.clone()));
         }
+        let largest_bytes = found
+            .largest_in_memory
+            .as_ref()
+            .map_or(0, |(bytes, _)| *bytes);
+        if total.bytes > largest_bytes && session.is_persistent() && !session.is_stored() {
+            found.largest_in_memory = Some((total.bytes, session.client_id.clone()));
+        }
         // Skip the internal sessions of declared queues and streams, which are reported separately.
         if is_feed_client_id(&session.client_id) {
             continue;

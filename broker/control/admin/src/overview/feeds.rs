@@ -100,7 +100,7 @@ fn queue_problems(
             _ => " retry or delete its dead letters,",
         };
         let text = format!(
-            "It has reached {limit}, so {effect}. Messages: {messages}. Add workers,{dead_letters} or raise the limit."
+            "It has reached {limit}, so {effect}. Messages: {messages}. Add workers,{dead_letters} raise the limit, or run `dunlin queues purge {name}`."
         );
         add("work_queue_full", "is full", text);
     }

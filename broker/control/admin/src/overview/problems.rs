@@ -10,11 +10,13 @@ use dunlin_api::cluster::{Cluster, Member};
 use dunlin_api::overview::Problem;
 use dunlin_plugin_loader::plugins::PluginStats;
 use dunlin_router::admission::Verdict;
-use dunlin_router::{BRIDGE_CLIENT_ID_PREFIX, MemoryPressure, Router, Session};
-use dunlin_text::display::{capitalize, format_thousands, node_label};
+use dunlin_router::{
+    BRIDGE_CLIENT_ID_PREFIX, MemoryPressure, Router, Session, remedy_for_full_queue,
+};
+use dunlin_text::display::{capitalize, format_bytes, format_thousands, node_label};
 
 use super::members::{describe_sessions, is_running};
-use super::{backlogs, bridges, feeds, flood, refusals};
+use super::{backlogs, bridges, census, feeds, flood, refusals};
 use crate::bridge_state;
 use crate::context::Admin;
 use crate::plugin_state::is_paused_only_for_some_users;
@@ -102,21 +104,37 @@ fn resource_problems(admin: &Admin) -> Vec<Problem> {
         problems.push(admin.problem("data_lost", "Stored data was lost", text));
     }
     problems.extend(super::configuration::find(admin));
-    let pressure = admin.router.memory_pressure();
-    if pressure >= MemoryPressure::High {
-        let text = format!(
-            "{pressure}. Raise limits.memory, delete unused sessions and retained messages, or check \
-             which clients have long queues."
-        );
-        problems.push(Problem::new(
-            "memory_low",
-            &admin.name,
-            "Memory low",
-            text,
-            &["clients"],
-        ));
-    }
+    problems.extend(low_memory(admin));
     problems
+}
+
+/// Reports memory pressure. If persistent sessions keep their queues in memory, that starts one stage before these queues
+/// count as full.
+fn low_memory(admin: &Admin) -> Option<Problem> {
+    let pressure = admin.router.memory_pressure();
+    if pressure == MemoryPressure::Normal {
+        return None;
+    }
+    let largest = census::current(admin).largest_in_memory();
+    let queues = match largest {
+        Some((bytes, client_id)) => format!(
+            "The largest queue in memory is that of {client_id}, with {}: {}.",
+            format_bytes(bytes as u64),
+            remedy_for_full_queue(&client_id)
+        ),
+        None if pressure >= MemoryPressure::High => "Check which clients have long queues.".into(),
+        None => return None,
+    };
+    let text = format!(
+        "{pressure}. Raise limits.memory, or delete unused sessions and retained messages. {queues}"
+    );
+    Some(Problem::new(
+        "memory_low",
+        &admin.name,
+        "Memory low",
+        text,
+        &["clients"],
+    ))
 }
 
 /// Reports that the system clock shows a long downtime, while `clock_grace` still postpones the resulting expiry of
@@ -361,9 +379,12 @@ fn full_queue(session: &Session, queue: &ClientQueueState) -> Problem {
     };
     let (percent, setting) = queue.nearest_limit();
     let messages = format_thousands(queue.messages as u64);
-    let text =
-        format!("{messages} messages are queued, {percent} % of {setting}. {why} {then}{so_far}");
     let id = &*session.client_id;
+    let mut text =
+        format!("{messages} messages are queued, {percent} % of {setting}. {why} {then}{so_far}");
+    if session.is_persistent() {
+        text += &format!(" Raise the limit, {}.", remedy_for_full_queue(id));
+    }
     let title = format!("Queue of {id} is {state}");
     Problem::new("queue_nearly_full", id, title, text, &["clients", id])
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dunlin_api::overview::Problem;
 use dunlin_config::TenantConfig;
 use dunlin_queues::{Definition, FeedId, FeedKind};
-use dunlin_router::TenantAccount;
+use dunlin_router::{TenantAccount, remedy_for_full_queue};
 use dunlin_text::display::format_bytes;
 use dunlin_topic::tenant;
 
@@ -88,7 +88,8 @@ fn describe_largest_quota_use(
         "its retained messages".to_owned(),
     )];
     if let Some((bytes, client_id)) = sessions.largest {
-        parts.push((bytes, format!("the session {client_id}")));
+        let remedy = remedy_for_full_queue(&client_id);
+        parts.push((bytes, format!("the session {client_id} ({remedy})")));
     }
     let queues = queues_of(admin, name);
     if !queues.is_empty() {

@@ -92,15 +92,17 @@ section! {
         /// session keeps further messages on disk.
         pub queued_bytes: Option<Auto<ByteSize>> = Some(Auto(None)); 1024..=u64::MAX,
         /// Behaviour of a client's full queue, and the default for bridges, webhooks and
-        /// connectors. With `"refuse"`, one abandoned session can stop all publishers of its topics.
-        pub when_full: WhenFull = WhenFull::DropNew,
+        /// connectors. With `"auto"`, nothing is lost unnoticed: the client of a clean session is
+        /// disconnected with 0x97, and other queues refuse messages. An abandoned session then stops
+        /// the QoS 1 and 2 publishers of its topics until it expires or is purged.
+        pub when_full: Auto<WhenFull> = Auto(None),
         /// Maximum disk space for the messages that queues keep only on disk. From 95 %, the queues
-        /// that exceed their share count as full, and may lose messages so that other queues can
-        /// grow. `"auto"` is half of the space that is available for `data_dir`, divided by
+        /// that exceed their share count as full. If they refuse messages, smaller queues can grow
+        /// until 150 % is used. `"auto"` is half of the space that is available for `data_dir`, divided by
         /// `cluster.copies` in a cluster. Set it if other programs write to the same disk.
         pub disk: Auto<ByteSize> = Auto(None); 8_388_608..=u64::MAX,
         /// Time for which a connected client with a full queue may receive and acknowledge nothing
-        /// before its QoS 1 and 2 messages are dropped. Until then, their publishers wait. With
+        /// before `when_full` applies to QoS 1 and 2. Until then, their publishers wait. With
         /// `"0s"`, publishers never wait for subscribers. Raise it for subscribers that pause.
         pub backpressure_timeout: Duration = Duration::from_secs(3); 0..=3_600_000,
         /// Message Expiry Interval for messages that have none, such as those of MQTT 3 clients.
@@ -128,8 +130,8 @@ section! {
         /// messages. Raise it if other programs write to the same disk.
         pub disk_reserve: ByteSize = ByteSize(64 * 1024 * 1024),
         /// Memory budget of the process. Above 85 % of it, the broker refuses new persistent
-        /// sessions and retained messages on new topics. Above 100 %, it discards the messages of
-        /// the largest queues that are held in memory, delivers messages to online clients only,
+        /// sessions and retained messages on new topics. Above 100 %, it queues messages only on
+        /// disk or for clients that keep up, applies `when_full` to the other queues,
         /// refuses new sessions and disconnects clients that are sending packets larger than 16
         /// KiB. Clients that already have a session may connect until usage reaches 112.5 % of the
         /// budget. `"auto"` is half the memory of the machine or its control group.

@@ -23,14 +23,16 @@ pub fn router_settings(config: &Config) -> Settings {
         .memory_bytes
         .map_or(usize::MAX, |memory| memory as usize / 4);
     let session_bytes = quarter.max(SESSION_BYTES_MIN);
+    let queue = client_queue_limits(config);
     Settings {
         workers: worker_count(config.workers),
-        queue: client_queue_limits(config),
+        queue,
+        clean_when_full: limits.when_full.0.map_or(WhenFull::Disconnect, Into::into),
         back_pressure_timeout: limits.backpressure_timeout,
         node_queue_bytes: quarter,
-        node_when_full: match limits.when_full.into() {
-            WhenFull::Refuse => WhenFull::Refuse,
-            WhenFull::DropNew | WhenFull::DropOldest => WhenFull::DropNew,
+        node_when_full: match queue.when_full {
+            WhenFull::DropOldest => WhenFull::DropNew,
+            other => other,
         },
         feed_bytes: (quarter / 4).clamp(2 << 20, 1 << 30),
         message_expiry: MessageExpiry {
@@ -68,7 +70,7 @@ fn client_queue_limits(config: &Config) -> QueueLimits {
             it.0.map_or(default.bytes, |it| bytes(Some(it)))
         }),
         keep_qos_0: config.sessions.queue_qos0,
-        when_full: limits.when_full.into(),
+        when_full: limits.when_full.0.map_or(WhenFull::Refuse, Into::into),
         lifted: LimitsWaivedWithDiskBacklog {
             messages: messages.is_some_and(|it| it.0.is_none()),
             bytes: size.is_some_and(|it| it.0.is_none()),
@@ -79,10 +81,10 @@ fn client_queue_limits(config: &Config) -> QueueLimits {
 
 /// Returns the queue limits of a remote system.
 pub fn system_queue_limits(config: &Config, system: &dyn SystemConfig) -> QueueLimits {
-    let clients = QueueLimits {
-        when_full: system.when_full().unwrap_or(config.limits.when_full).into(),
-        ..client_queue_limits(config)
-    };
+    let mut clients = client_queue_limits(config);
+    if let Some(when_full) = system.when_full() {
+        clients.when_full = when_full.into();
+    }
     let Some(limits) = system.session_limits() else {
         return clients;
     };

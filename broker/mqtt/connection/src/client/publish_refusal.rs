@@ -10,7 +10,8 @@ use dunlin_topic::{TopicError, TopicName};
 use crate::control_topic::CONTROL_TOPIC_REFUSAL;
 
 /// Cause of [`PublishRefusal::QueueFull`].
-pub(crate) const QUEUE_REFUSAL: &str = "the queue of a subscriber is full (when_full = \"refuse\"), or the queue for another node is full (limits.disk)";
+pub(crate) const QUEUE_REFUSAL: &str =
+    "a queue that needs the message is full (when_full): `dunlin drops` names it";
 
 /// Reason why a client may not publish a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +23,7 @@ pub enum PublishRefusal {
     PayloadTooLarge,
     /// The disk is low on space, and the message would have to be stored.
     StorageFull,
-    /// The queue of a subscriber is full, and is configured to refuse messages.
+    /// The queue of a subscriber is full, and refuses messages.
     QueueFull,
     /// The queued and retained messages of the client's tenant have reached its quota.
     TenantFull,

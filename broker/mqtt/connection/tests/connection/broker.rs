@@ -15,7 +15,7 @@ use dunlin_journal::Change;
 use dunlin_metrics::Registry;
 use dunlin_net::{AcceptedConnection, ListenAddress, Listener, ListenerSettings, Transport};
 use dunlin_router::ports::{Commit, Durability, Store, Urgency};
-use dunlin_router::{QueueLimits, Router, Settings};
+use dunlin_router::{QueueLimits, Router, Settings, WhenFull};
 use dunlin_session::{MessageId, ServerOptions};
 use dunlin_time::{Clock, ManualClock, WallTime};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
@@ -158,6 +158,7 @@ impl Broker {
                 messages: 100,
                 ..Settings::default().queue
             },
+            clean_when_full: WhenFull::DropNew,
             maximum_subscriptions: 3,
             ..Settings::default()
         };

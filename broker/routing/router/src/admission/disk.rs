@@ -89,6 +89,15 @@ pub fn category_limited_with_over_quota(
     category_exceeding_its_disk_share(sizes, limit)
 }
 
+/// Returns the size from which any backlog is full while `used` exceeds the disk budget `limit`, and the `largest`
+/// backlog of the category that exceeds its share can't be shortened. Smaller backlogs may still grow, so that one owner
+/// doesn't stop the publishers of all others. The size falls to 0 at one and a half times the budget.
+pub fn tolerated_backlog_bytes(largest: u64, used: u64, limit: u64) -> u64 {
+    let margin = (limit / 2).max(1);
+    let left = margin.saturating_sub(used.saturating_sub(limit));
+    (u128::from(largest) * u128::from(left) / u128::from(margin)) as u64
+}
+
 /// Returns the bytes of the disk budget that are reserved for tenants: the sum of their quotas, or 0 if that sum
 /// doesn't fit the budget.
 pub fn promised_to_tenants(quotas: impl Iterator<Item = u64>, limit: u64) -> u64 {
@@ -176,6 +185,12 @@ mod tests {
             let next = category_limited_with_over_quota(sizes, sizes.total(), 90);
             assert_eq!(next, expected, "{sizes:?}");
         }
+    }
+
+    #[test]
+    fn other_backlogs_exceed_the_budget_by_at_most_half() {
+        let sizes = [100, 125, 150, 300].map(|used| tolerated_backlog_bytes(90, used, 100));
+        assert_eq!(sizes, [90, 45, 0, 0]);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use dunlin_session::{Arrival, Message, MessageParts};
 
 use super::fan_out::FanOut;
 use super::plan::{LocalDelivery, Plan};
-use crate::queues::limits::{QueueLimits, WhenFull};
+use crate::queues::limits::QueueLimits;
 use crate::queues::outbox::note_outcome;
 use crate::router::Router;
 use crate::sessions::access;
@@ -45,11 +45,8 @@ pub struct PublishedBurst {
 /// Returns the limits for bursts. A burst takes at most a quarter of a queue, so that it still fits when the queue is
 /// half full and its publisher is told to wait.
 pub(super) fn limits(queue: &QueueLimits) -> BurstLimits {
-    // Routing consecutive PUBLISH packets together as a burst is disabled in two cases: with `keep_qos_0`, because
-    // offline sessions store each message separately, and if full queues refuse messages, because only single messages
-    // can be refused.
-    let has_bursts = !queue.keep_qos_0 && queue.when_full != WhenFull::Refuse;
-    let messages = if has_bursts { queue.messages } else { 0 };
+    // With `keep_qos_0`, there are no bursts, because offline sessions store each message separately.
+    let messages = if queue.keep_qos_0 { 0 } else { queue.messages };
     let bytes = queue.bytes / 8;
     BurstLimits {
         count: MAX_BURST
@@ -209,6 +206,9 @@ fn queue_as_separate_entries(
             let is_accepted = outbox.offer(&router.queues, session, delivery, false, slow_consumer);
             if !is_accepted {
                 capacity.report_dropped(session, plan.message.topic, &outbox.counters);
+                if options.qos != Qos::AtMostOnce {
+                    capacity.disconnect_slow_subscriber(session, &outbox.counters);
+                }
                 refusals.resize(count, 0);
                 refusals[position] += 1;
             }

@@ -13,7 +13,7 @@ use super::plan::{LocalDelivery, Plan};
 use super::shared::has_remote_member;
 use crate::admission::{ResourceShortageDecisionInputs, Verdict, decide};
 use crate::ports::{PendingAcks, ReadDecision, ReadRequest};
-use crate::publication::Origin;
+use crate::publication::{Origin, Published};
 use crate::queues::limits::{QueueLimits, WhenFull};
 use crate::queues::overflow::QueueFillLevel;
 use crate::retained::values::is_local_sys_message;
@@ -46,8 +46,8 @@ pub enum Obstacle {
 /// Reason why a message isn't published.
 pub(super) enum NotAdmitted {
     Wait(Obstacle),
-    /// A full queue [refuses](WhenFull::Refuse) the message.
-    Refuse,
+    /// A full queue [refuses](WhenFull::Refuse) the message. Contains its session, unless it is on another node.
+    Refuse(Option<Arc<Session>>),
 }
 
 impl FanOut {
@@ -75,6 +75,21 @@ impl FanOut {
         self.find_full_queue(router, plan, 1, level)
     }
 
+    /// Returns the result for a message that a full queue refuses, and reports that queue if it is on this node.
+    #[cold]
+    pub(super) fn refuse(
+        &self,
+        router: &Router,
+        plan: &Plan<'_>,
+        queue: Option<Arc<Session>>,
+    ) -> Published {
+        if let Some(session) = queue {
+            let capacity = &router.queues.capacity;
+            capacity.report_refusing_queue(&session, plan.message.topic, &self.outbox.counters);
+        }
+        Published::refused()
+    }
+
     /// Checks whether a full queue delays or refuses a number of messages that all have the recipients in `plan`.
     #[inline(always)]
     pub(super) fn find_full_queue(
@@ -91,7 +106,10 @@ impl FanOut {
             Target::Observer(_) => false,
         };
         let is_needed = plan.message.qos != Qos::AtMostOnce
-            && (plan.remote.is_some() || plan.matches.iter().any(may_be_full));
+            && (plan.remote.is_some()
+                || plan.is_sliced
+                || router.is_short_of_memory()
+                || plan.matches.iter().any(may_be_full));
         if !is_needed {
             return None;
         }
@@ -107,11 +125,20 @@ impl FanOut {
         level: Option<QueueFillLevel>,
     ) -> Option<NotAdmitted> {
         let queues = &router.queues;
+        // The recipients of a large fan-out are too many to check each.
+        if plan.is_sliced
+            && may_refuse(plan)
+            && let Some(session) = queues
+                .capacity
+                .find_refusing_queue(plan.topic, plan.message)
+        {
+            return Some(NotAdmitted::Refuse(Some(session)));
+        }
         let mut found = None;
         if let Some(remote) = &plan.remote {
             let publisher = plan.message.publisher;
             if may_refuse(plan) && queues.refused.matches(plan.topic, plan.message) {
-                return Some(NotAdmitted::Refuse);
+                return Some(NotAdmitted::Refuse(None));
             }
             if level.is_some_and(|level| {
                 queues
@@ -135,7 +162,8 @@ impl FanOut {
         plan.for_each_local(|local| match local {
             _ if found.is_some() => {}
             LocalDelivery::Session(session, Some(options)) => {
-                if session.is_congested() && self.may_read(plan, session, &options) {
+                let may_lack_room = session.is_congested() || router.is_short_of_memory();
+                if may_lack_room && self.may_read(plan, session, &options) {
                     found = self.check_queue(router, plan, session, messages, options.qos, level);
                 }
             }
@@ -157,6 +185,10 @@ impl FanOut {
         level: Option<QueueFillLevel>,
     ) -> Option<NotAdmitted> {
         let capacity = &router.queues.capacity;
+        let refusal = || NotAdmitted::Refuse(Some(session.clone()));
+        if capacity.refuses_over_memory_budget(session, qos) && may_refuse(plan) {
+            return Some(refusal());
+        }
         if !session.is_congested() {
             return None;
         }
@@ -165,7 +197,7 @@ impl FanOut {
         if capacity.may_store_in_disk_backlog(session, qos) {
             limits = limits.with_backlog();
         }
-        match decide_for_full_queue(router, plan, session, &limits, level) {
+        match decide_for_full_queue(router, plan, session, &limits, qos, level) {
             Verdict::Wait => {
                 self.wait_until(router, plan, session, &limits, messages, level?)?;
                 let queue = FullQueue::Local(session.clone());
@@ -174,9 +206,9 @@ impl FanOut {
             Verdict::Refuse => {
                 let is_queue_full_after_making_room =
                     self.is_queue_full_after_making_room(router, plan, session, &limits, messages);
-                is_queue_full_after_making_room.then_some(NotAdmitted::Refuse)
+                is_queue_full_after_making_room.then(refusal)
             }
-            Verdict::Accept | Verdict::DropNew | Verdict::DropOldest => None,
+            Verdict::Accept | Verdict::DropNew | Verdict::DropOldest | Verdict::Disconnect => None,
         }
     }
 
@@ -190,12 +222,14 @@ impl FanOut {
         level: Option<QueueFillLevel>,
     ) -> Option<NotAdmitted> {
         // A message that no local member accepts goes to another node.
-        if !group.may_be_full() || has_remote_member(router, group) {
+        let may_lack_room = group.may_be_full() || router.is_short_of_memory();
+        if !may_lack_room || has_remote_member(router, group) {
             return None;
         }
         let mut full = None;
         let mut latest = None;
-        let mut all_refuse = None;
+        let mut refusing = None;
+        let mut has_taker = false;
         let has_refusals = router.settings().queue.when_full == WhenFull::Refuse;
         for member in group.candidates(plan.message, has_refusals) {
             let session = &member.session;
@@ -204,6 +238,15 @@ impl FanOut {
             else {
                 continue;
             };
+            if router
+                .queues
+                .capacity
+                .refuses_over_memory_budget(session, options.qos)
+                && may_refuse(plan)
+            {
+                refusing = Some(session.clone());
+                continue;
+            }
             let limits = router.queues.capacity.limits_of(session);
             let may_defer = router
                 .queues
@@ -216,7 +259,7 @@ impl FanOut {
             };
             if !session.lacks_space(1, &limits, None) {
                 if !session.is_connected() {
-                    all_refuse = Some(false);
+                    has_taker = true;
                     continue;
                 }
                 group.set_may_be_full(session.is_congested());
@@ -226,13 +269,16 @@ impl FanOut {
                 Some(level) => self.wait_until(router, plan, session, &limits, 1, level),
                 None => None,
             };
-            let refuses = match decide_for_full_queue(router, plan, session, &all_limits, level) {
-                Verdict::Refuse => {
-                    self.is_queue_full_after_making_room(router, plan, session, &all_limits, 1)
-                }
-                _ => false,
-            };
-            all_refuse = Some(refuses && all_refuse != Some(false));
+            let verdict =
+                decide_for_full_queue(router, plan, session, &all_limits, options.qos, level);
+            if verdict == Verdict::Refuse
+                && self.is_queue_full_after_making_room(router, plan, session, &all_limits, 1)
+            {
+                refusing = Some(session.clone());
+            } else if verdict != Verdict::Disconnect {
+                // A stalled clean member doesn't count: it would leave the message to a full member that refuses it.
+                has_taker = true;
+            }
             if until > latest {
                 full = Some(member.session);
                 latest = until;
@@ -242,7 +288,8 @@ impl FanOut {
             Some(session) => Some(NotAdmitted::Wait(Obstacle::Queue(FullQueue::Local(
                 session,
             )))),
-            None => (all_refuse == Some(true)).then_some(NotAdmitted::Refuse),
+            None if refusing.is_some() && !has_taker => Some(NotAdmitted::Refuse(refusing)),
+            None => None,
         }
     }
 
@@ -320,13 +367,14 @@ fn decide_for_full_queue(
     plan: &Plan<'_>,
     session: &Session,
     limits: &QueueLimits,
+    delivery_qos: Qos,
     level: Option<QueueFillLevel>,
 ) -> Verdict {
     let capacity = &router.queues.capacity;
     decide(ResourceShortageDecisionInputs {
         can_wait: level.is_some(),
         can_be_refused: may_refuse(plan),
-        ..capacity.decision_inputs_for_full_queue(session, limits, plan.message.qos)
+        ..capacity.decision_inputs_for_full_queue(session, limits, plan.message.qos, delivery_qos)
     })
 }
 

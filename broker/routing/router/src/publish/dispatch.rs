@@ -179,7 +179,7 @@ impl Dispatch {
         let obstacle = match admission {
             None => None,
             Some(NotAdmitted::Wait(obstacle)) => Some(obstacle),
-            Some(NotAdmitted::Refuse) => return Ok(Published::refused()),
+            Some(NotAdmitted::Refuse(queue)) => return Ok(fan_out.refuse(router, &plan, queue)),
         };
         if !plan.needs_owned_message() && matches!(obstacle, None | Some(Obstacle::Store)) {
             fan_out.clear_retained_if_limit_reached(router, &plan);
@@ -231,6 +231,7 @@ impl Dispatch {
         let level = Some(QueueFillLevel::Full);
         let full_queue = fan_out.find_full_queue(router, &plan, burst.count, level);
         if full_queue.is_some() {
+            // Only single messages can wait or be refused.
             return None;
         }
         Some(burst::queue(fan_out, router, &plan, burst, scratch))
@@ -433,7 +434,7 @@ impl Dispatch {
         match check_admission(fan_out, router, &plan) {
             None => {}
             Some(NotAdmitted::Wait(obstacle)) => return Err(obstacle),
-            Some(NotAdmitted::Refuse) => return Ok(Published::refused()),
+            Some(NotAdmitted::Refuse(queue)) => return Ok(fan_out.refuse(router, &plan, queue)),
         }
         fan_out.clear_retained_if_limit_reached(router, &plan);
         Ok(fan_out.execute(router, message, plan, origin))

@@ -112,6 +112,7 @@ impl FanOut {
             }
         }
         let queues = &router.queues;
+        let qos = delivery.qos;
         let slow_consumer = &mut published.slow_consumer;
         let is_accepted = self
             .outbox
@@ -120,6 +121,9 @@ impl FanOut {
             published.full += 1;
             let capacity = &router.queues.capacity;
             capacity.report_dropped(session, message.topic(), &self.outbox.counters);
+            if qos.min(message.qos()) != Qos::AtMostOnce {
+                capacity.disconnect_slow_subscriber(session, &self.outbox.counters);
+            }
         }
     }
 

@@ -215,7 +215,11 @@ impl PlannedSession {
         (topic, qos): (&str, Qos),
         router: &Router,
     ) -> Self {
-        let verdict = router.queues.capacity.verdict(session, topic, qos);
+        let delivery_qos = options.as_ref().map_or(qos, |options| options.qos);
+        let verdict = router
+            .queues
+            .capacity
+            .verdict(session, topic, qos, delivery_qos);
         let usage = session.usage();
         let identifiers = options
             .as_ref()
@@ -252,7 +256,8 @@ impl NodeDelivery {
         let qos = qos.min(self.qos);
         if self.state == NodeDeliveryState::Queued
             && let Some(queue) = router.node_queue(self.store_id)
-            && let Some((Verdict::Refuse, _)) = router.queues.capacity.verdict(&queue, topic, qos)
+            && let Some((Verdict::Refuse, _)) =
+                router.queues.capacity.verdict(&queue, topic, qos, qos)
         {
             self.state = NodeDeliveryState::Refused;
         }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use dunlin_codec::Qos;
 use dunlin_journal::RetainedChange;
 use dunlin_session::Message;
 
@@ -76,6 +77,9 @@ impl FanOut {
             self.reassign_unqueued_shared_messages(router);
         } else {
             self.report_unaccepted(group, message);
+            if let Some(group) = group {
+                self.disconnect_slow_members(router, group, message);
+            }
         }
         published.commit
     }
@@ -100,6 +104,20 @@ impl FanOut {
                 access::report_denied(&first.session, message.topic(), time, counters);
             }
             _ => dropped::report_unaccepted(message.topic(), counters),
+        }
+    }
+
+    /// Disconnects the clean members that had no room for a message that no other member took, so that its loss isn't
+    /// silent.
+    #[cold]
+    fn disconnect_slow_members(&self, router: &Router, group: &Group, message: &Message) {
+        for member in group.fallback_members(false) {
+            let qos = member.flags.delivery_qos(message.qos()).min(message.qos());
+            let lacks_room = member.session.is_congested() || router.is_short_of_memory();
+            if qos != Qos::AtMostOnce && lacks_room {
+                let capacity = &router.queues.capacity;
+                capacity.disconnect_slow_subscriber(&member.session, &self.outbox.counters);
+            }
         }
     }
 
@@ -156,6 +174,7 @@ impl FanOut {
                     is_short,
                     counters,
                 );
+                self.disconnect_slow_members(router, group, message);
             }
         }
         published.matched += 1;

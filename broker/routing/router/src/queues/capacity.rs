@@ -28,12 +28,13 @@ use crate::settings::Settings;
 use crate::store_log::StoreLog;
 use crate::tenants::Tenants;
 
-/// Limit for the queue of a clean session while memory is short.
+/// Limit for a queue that isn't stored while memory is short, unless its session is persistent and would lose messages.
 const MAX_BYTES_UNDER_MEMORY_PRESSURE: usize = 512 * 1024;
 
 /// Limits of all queues, and the memory pressure of the process.
 pub(crate) struct Capacity {
     pub limits: QueueLimits,
+    clean_when_full: WhenFull,
     pub pressure: CurrentPressure,
     pub own_drops: DropCountsByClientId,
     pub own_limits: LimitsByClientId,
@@ -53,6 +54,7 @@ impl Capacity {
     pub fn new(settings: &Settings, clock: Clock, store: StoreLog, tenants: Arc<Tenants>) -> Self {
         Capacity {
             limits: settings.queue,
+            clean_when_full: settings.clean_when_full,
             pressure: CurrentPressure::default(),
             own_drops: DropCountsByClientId::default(),
             own_limits: LimitsByClientId::default(),
@@ -84,7 +86,11 @@ impl Capacity {
     #[inline(always)]
     pub fn limits_of(&self, session: &Session) -> QueueLimits {
         let limits = match session.owner() {
-            QueueOwner::Client => self.limits,
+            QueueOwner::Client if session.is_stored() || session.is_persistent() => self.limits,
+            QueueOwner::Client => QueueLimits {
+                when_full: self.clean_when_full,
+                ..self.limits
+            },
             QueueOwner::Bridge => self.own_limits.get_or(&session.client_id, self.limits),
             QueueOwner::Node => self.node_limits.get(),
             QueueOwner::DeclaredQueue | QueueOwner::Stream => self
@@ -95,7 +101,9 @@ impl Capacity {
         let mut limits = self.effective_queue_limits(limits, session.is_stored());
         if !session.is_stored() {
             limits.bytes = limits.bytes.min(session.byte_limit_from_tenant_quota());
-            if self.pressure.get() >= MemoryPressure::High && !session.is_persistent() {
+            if self.pressure.get() >= MemoryPressure::High
+                && (!session.is_persistent() || limits.when_full == WhenFull::Refuse)
+            {
                 limits.bytes = limits.bytes.min(MAX_BYTES_UNDER_MEMORY_PRESSURE);
             }
         } else if session.owner().is_feed() || session.is_exempt_from_disk_budget() {

@@ -11,6 +11,11 @@ use parking_lot::Mutex;
 use crate::admission::Shortage;
 use crate::sessions::session::{BRIDGE_CLIENT_ID_PREFIX, QueueOwner, Session};
 
+/// Event of the incident that a full queue refuses messages.
+pub const REFUSAL_EVENT: &str = "queue refuses messages";
+/// Event of the incident that the client of a clean session was disconnected instead of missing messages.
+pub const DISCONNECT_EVENT: &str = "slow subscriber disconnected";
+
 /// Number of messages that each bridge, webhook, connector, declared queue and stream has dropped. Sessions have no
 /// such counter, to keep them small.
 #[derive(Default)]

@@ -1,5 +1,6 @@
 //! Limits of one queue, and what happens when they are reached.
 
+use dunlin_codec::Qos;
 use dunlin_journal::Amount;
 
 /// Limits of one session's queue.
@@ -28,22 +29,40 @@ pub struct QueueLimits {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WhenFull {
     /// The queue doesn't get the new message.
-    #[default]
     DropNew,
     /// The oldest messages make room for the new one.
     DropOldest,
     /// The publisher gets an error, and no subscriber gets the message. If the publisher can't be told, for example
     /// because the message comes from another node, the queue accepts the message beyond its size limits instead.
+    #[default]
     Refuse,
+    /// The client is disconnected, so that it knows that it misses messages. Only for clean sessions, which end then.
+    Disconnect,
 }
 
 impl WhenFull {
-    /// Returns the value of `when_full` in the configuration.
+    /// Returns the value of `when_full` in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             WhenFull::DropNew => "drop_new",
             WhenFull::DropOldest => "drop_oldest",
             WhenFull::Refuse => "refuse",
+            WhenFull::Disconnect => "disconnect",
+        }
+    }
+
+    /// Returns whether no message above QoS 0 may be missing from the queue while its session continues.
+    pub(crate) fn allows_no_gaps(self) -> bool {
+        matches!(self, WhenFull::Refuse | WhenFull::Disconnect)
+    }
+
+    /// Returns the behaviour for a delivery with this QoS. A subscriber that has asked for QoS 0 accepts losses, so it
+    /// neither stops publishers nor is disconnected.
+    pub(crate) fn for_delivery(self, qos: Qos) -> WhenFull {
+        if qos == Qos::AtMostOnce && self.allows_no_gaps() {
+            WhenFull::DropNew
+        } else {
+            self
         }
     }
 }
@@ -72,7 +91,7 @@ impl QueueLimits {
         bytes: usize::MAX,
         keep_qos_0: true,
         upgrades_qos_0: false,
-        when_full: WhenFull::DropNew,
+        when_full: WhenFull::Refuse,
         lifted: LimitsWaivedWithDiskBacklog {
             messages: false,
             bytes: false,
@@ -84,7 +103,6 @@ impl QueueLimits {
     /// applies.
     pub const FEED: QueueLimits = QueueLimits {
         upgrades_qos_0: true,
-        when_full: WhenFull::Refuse,
         ..QueueLimits::UNLIMITED
     };
 

@@ -56,7 +56,12 @@ impl Outbox {
     ) -> bool {
         let capacity = &queues.capacity;
         if capacity.pressure.is_over()
-            && !capacity.accepts_over_memory_budget(session, &delivery, is_from_node)
+            && !capacity.accepts_over_memory_budget(
+                session,
+                &delivery,
+                is_from_node,
+                &self.counters,
+            )
         {
             dropped::report_over_memory(session, delivery.message.topic(), &self.counters);
             return false;

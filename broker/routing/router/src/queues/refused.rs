@@ -18,6 +18,16 @@ pub struct RefusedFilter {
     pub partition: Option<Partition>,
 }
 
+impl RefusedFilter {
+    pub(super) fn matches(&self, topic: TopicName<'_>, message: &MessageParts<'_>) -> bool {
+        TopicFilter::new_bounded(&self.filter, usize::MAX).is_ok_and(|filter| filter.matches(topic))
+            && self
+                .partition
+                .as_ref()
+                .is_none_or(|partition| partition.accepts(message))
+    }
+}
+
 /// Topic filters whose messages this node refuses, because a queue on another node is full. Each entry has an expiry
 /// time.
 pub(crate) struct RefusedFilters {
@@ -68,17 +78,11 @@ impl RefusedFilters {
             .read()
             .get(topic.as_str())
             .is_some_and(|until| now < *until);
-        let matches = |RefusedFilter { filter, partition }: &RefusedFilter| {
-            TopicFilter::new_bounded(filter, usize::MAX).is_ok_and(|filter| filter.matches(topic))
-                && partition
-                    .as_ref()
-                    .is_none_or(|partition| partition.accepts(message))
-        };
         let filters = self.patterns.read();
         is_listed
             || filters
                 .iter()
-                .any(|(filter, until)| now < *until && matches(filter))
+                .any(|(filter, until)| now < *until && filter.matches(topic, message))
     }
 
     /// Removes the topic filters whose entries have expired, because the node with the full queue has stopped

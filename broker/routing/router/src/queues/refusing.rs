@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dunlin_session::SessionId;
+use dunlin_session::{MessageParts, SessionId};
 use dunlin_topic::{TopicFilter, TopicName};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -30,9 +30,9 @@ pub(crate) struct RefusingQueues {
 
 impl RefusingQueues {
     /// Records that a message with this topic has reached the session's full queue, so that other nodes refuse further
-    /// matching messages.
+    /// matching messages. Returns whether the entry is new.
     #[cold]
-    pub fn add(&self, session: &Arc<Session>, topic: &str) {
+    pub fn add(&self, session: &Arc<Session>, topic: &str) -> bool {
         let refused = RefusedFilter {
             filter: topic_filter_to_refuse(session, topic),
             partition: Partition::from_client_id(&session.client_id),
@@ -40,12 +40,28 @@ impl RefusingQueues {
         let key = (refused, session.id);
         let mut all = self.by_filter.lock();
         if all.len() >= MAX_FILTERS {
-            return;
+            return false;
         }
         let is_new = all.insert(key, session.clone()).is_none();
         if is_new {
             self.added.notify_one();
         }
+        is_new
+    }
+
+    /// Forgets the queues that no longer refuse messages, and returns one of the others that would get `message`.
+    pub fn prune_and_find(
+        &self,
+        topic: TopicName<'_>,
+        message: &MessageParts<'_>,
+        is_refusing: impl Fn(&Session) -> bool,
+    ) -> Option<Arc<Session>> {
+        let mut all = self.by_filter.lock();
+        all.retain(|_, session| is_refusing(session));
+        let found = all
+            .iter()
+            .find(|((filter, _), _)| filter.matches(topic, message));
+        found.map(|(_, session)| session.clone())
     }
 
     /// Forgets the queues that no longer refuse messages, and returns the filters of the others.

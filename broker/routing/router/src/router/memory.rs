@@ -52,7 +52,7 @@ impl Router {
 
     /// Drops messages from the largest queues until half of all queued bytes are freed, or no more can be dropped.
     /// Called while the process is over its memory budget. Messages that are stored on disk are kept, because the
-    /// broker may have acknowledged them.
+    /// broker may have acknowledged them. Others above QoS 0 are only dropped if `when_full` says so.
     pub fn shed_largest_queues(&self, counters: &WorkerCounters) {
         let sessions = self.list_sessions(usize::MAX);
         let has_stored_original = self.originals.has_message_on_disk_predicate();
@@ -60,6 +60,7 @@ impl Router {
             |topic: &str| self.retained_message(TopicName::new_bounded(topic, usize::MAX).ok()?);
         crate::queues::shedding::shed_largest(
             sessions,
+            &self.queues.capacity,
             has_stored_original,
             retained_message,
             counters,

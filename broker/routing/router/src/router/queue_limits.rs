@@ -22,7 +22,7 @@ impl Router {
         session: &Session,
         qos: Qos,
     ) -> Option<(Verdict, Shortage)> {
-        self.queues.capacity.verdict(session, "", qos)
+        self.queues.capacity.verdict(session, "", qos, qos)
     }
 
     /// Sets the queue limits of the bridge, webhook, connector, declared queue or stream with this client ID. With

@@ -451,9 +451,15 @@ impl Session {
         changes
     }
 
-    /// Refuses new deliveries, so that other threads stop sending to a session that is ending.
-    pub(crate) fn refuse_deliveries(&self) {
-        self.inbox.lock().phase = Phase::Ending;
+    /// Refuses new deliveries, so that other threads stop sending to a session that is ending. Returns whether the queue
+    /// has accepted deliveries until now.
+    pub(crate) fn refuse_deliveries(&self) -> bool {
+        let mut inbox = self.inbox.lock();
+        let was_open = inbox.phase == Phase::Open;
+        if was_open {
+            inbox.phase = Phase::Ending;
+        }
+        was_open
     }
 }
 

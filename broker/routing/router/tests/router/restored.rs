@@ -412,7 +412,11 @@ async fn stored_messages_are_not_dropped_to_save_memory() {
         stored: true,
         ..delivery("a", b"acknowledged")
     };
-    session.queue = vec![delivery("a", b"QoS 0"), stored, delivery("a", b"more")];
+    let with_qos_0 = |payload: &[u8]| Delivery {
+        qos: Qos::AtMostOnce,
+        ..delivery("a", payload)
+    };
+    session.queue = vec![with_qos_0(b"QoS 0"), stored, with_qos_0(b"more")];
     broker.restore(session);
     let counters = broker.metrics.register_thread();
     broker.router.shed_largest_queues(&counters);

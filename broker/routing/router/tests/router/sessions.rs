@@ -14,13 +14,14 @@ use dunlin_router::ports::NoStore;
 use dunlin_router::{
     AttachError, AttachRequest, Attached, Control, DetachRequest, Dispatch, Origin, Publication,
     Published, QueueLimits, Recipients, Router, ScanOutcome, Session, Settings, SubscribeOutcome,
-    SubscribeRequest,
+    SubscribeRequest, WhenFull,
 };
 use dunlin_session::{Message, SessionId, SessionState, Will};
 use dunlin_time::{Clock, Now, WallTime};
 use dunlin_topic::{SubscriptionBuf, TopicName};
 
 mod bursts;
+mod gaps;
 mod large_fan_outs;
 mod limits;
 mod listing;

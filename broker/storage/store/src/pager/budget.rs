@@ -3,7 +3,8 @@
 //! | Use of the budget | Effect |
 //! |---|---|
 //! | from 95 % | The largest owners of that group are full, and their [`WhenFull`] applies. All others can grow. |
-//! | above 100 % | These owners drop messages. If they refuse messages instead, the others drop as much as they grow. |
+//! | above 100 % | These owners drop messages. If they refuse messages instead, others that may drop messages drop as much as they grow. |
+//! | up to 150 % | If sessions refuse messages too, ever smaller backlogs are full: see [`tolerated_backlog_bytes`]. |
 //!
 //! If the budget is exceeded even without the messages over quota, the next group is limited at the same time.
 //!
@@ -17,9 +18,9 @@ use std::time::Duration;
 use dunlin_router::admission::Shortage;
 use dunlin_router::admission::disk::{
     DiskBytesByCategory, DiskUsageCategory, category_exceeding_its_disk_share,
-    category_limited_with_over_quota, promised_to_tenants,
+    category_limited_with_over_quota, promised_to_tenants, tolerated_backlog_bytes,
 };
-use dunlin_router::{Session, WhenFull};
+use dunlin_router::{NODE_CLIENT_ID_PREFIX, Session, WhenFull};
 
 use super::Pager;
 use super::budget_state::BudgetCheck;
@@ -86,6 +87,9 @@ impl Pager {
             *self.store.largest_over_budget.lock() = None;
         }
         if !is_full && space.used < unpromised {
+            if std::mem::take(&mut self.budget.may_limit_sessions_early) {
+                self.paging.set_budget(false, None);
+            }
             return self.set_queues_marked_as_full(Vec::new());
         }
         let is_over = space.used > space.limit && self.budget.before.is_some();
@@ -104,6 +108,11 @@ impl Pager {
             self.budget.next_at = now + interval;
             closed.extend(self.handle_full_budget(&mut owners, space));
         } else {
+            if self.do_sessions_refuse() {
+                self.budget.may_limit_sessions_early = true;
+                self.paging
+                    .set_budget(false, size_of_full_session(&owners, unpromised));
+            }
             // Near the limit, the short interval is used, so that a full budget is noticed in time.
             let is_far = space.used < space.full_threshold_bytes() / 2;
             self.budget.next_at = now
@@ -114,6 +123,11 @@ impl Pager {
                 };
         }
         self.set_queues_marked_as_full(closed);
+    }
+
+    /// Returns whether full sessions refuse messages, so that they never give space back.
+    fn do_sessions_refuse(&self) -> bool {
+        self.router.settings().queue.when_full == WhenFull::Refuse
     }
 
     /// Returns the use of the disk budget. Once it is used up, the backlogs that moves of sessions have left behind don't
@@ -205,9 +219,15 @@ impl Pager {
         }
 
         // If the disk budget is exceeded and the largest offending backlog may not drop messages, every group of
-        // backlogs must stop growing, even groups that use less than their share of the budget.
+        // backlogs must stop growing, even groups that use less than their share of the budget. If sessions refuse
+        // messages, that would let one abandoned session stop the publishers of all others, so it happens gradually.
         let is_stuck = used > space.limit && !can_drop;
-        let is_limited = |other: DiskUsageCategory| is_stuck || group == Some(other);
+        let largest = group.and_then(|group| owners.of(group).next());
+        let tolerated = largest
+            .filter(|_| is_stuck && self.do_sessions_refuse())
+            .map(|owner| tolerated_backlog_bytes(owner.bytes, used, space.limit));
+        let are_all_full = is_stuck && tolerated.is_none();
+        let is_limited = |other: DiskUsageCategory| are_all_full || group == Some(other);
         let mut max_session_bytes = None;
         if is_limited(DiskUsageCategory::Sessions)
             && let Some(first) = owners.of(DiskUsageCategory::Sessions).next()
@@ -222,8 +242,8 @@ impl Pager {
                 _ => Some(first.bytes),
             };
         }
-        self.paging.set_budget(true, max_session_bytes);
-        let largest = group.and_then(|group| owners.of(group).next());
+        let full_session_bytes = max_session_bytes.into_iter().chain(tolerated).min();
+        self.paging.set_budget(true, full_session_bytes);
         self.budget.before = Some(BudgetCheck {
             limit: space.limit,
             ceiling,
@@ -235,9 +255,16 @@ impl Pager {
         });
         let feeds = [DiskUsageCategory::Feeds, DiskUsageCategory::LimitedFeeds].into_iter();
         let limited = feeds.filter(|group| is_limited(*group));
-        limited
-            .flat_map(|other| largest_queues(owners, other, is_stuck))
-            .collect()
+        let mut closed =
+            Vec::from_iter(limited.flat_map(|other| largest_queues(owners, other, are_all_full)));
+        if let Some(tolerated) = tolerated {
+            let large = owners
+                .queues
+                .iter()
+                .filter(|(_, _, bytes)| *bytes >= tolerated.max(1));
+            closed.extend(large.map(|(session, ..)| session.clone()));
+        }
+        closed
     }
 
     /// Drops pages from the largest backlogs in `group`, one of the categories among which the disk budget is shared,
@@ -386,6 +413,15 @@ fn droppable_sizes(owners: &Owners) -> DiskBytesByCategory {
         sizes.add(owner.group, owner.bytes);
     }
     sizes
+}
+
+/// Returns the size from which sessions are full if together they use `max_bytes`: that of the largest one. The queues for
+/// other nodes don't count as the largest, because [`queues_over_limit`] closes them.
+fn size_of_full_session(owners: &Owners, max_bytes: u64) -> Option<u64> {
+    let mut sessions = owners.of(DiskUsageCategory::Sessions);
+    let largest =
+        sessions.find(|owner| !owner.session.client_id.starts_with(NODE_CLIENT_ID_PREFIX))?;
+    (owners.sizes.get(DiskUsageCategory::Sessions) >= max_bytes).then_some(largest.bytes)
 }
 
 /// Returns the queues to mark as full so that `group`, a category of the disk budget, stays within `max_bytes`. Returns

@@ -13,8 +13,10 @@ pub(super) struct Budget {
     pub next_at: Monotonic,
     /// Result of the previous check of the disk budget. `None` while the budget has room.
     pub before: Option<BudgetCheck>,
-    /// Declared queues that are full because of the budget.
+    /// Declared queues and streams that are full because of the budget.
     pub closed: Vec<Arc<Session>>,
+    /// Whether the size of sessions may be limited although the budget has room, because the rest is promised to tenants.
+    pub may_limit_sessions_early: bool,
     /// For each backlog from which the disk budget drops the messages of particular tenants, the position at which
     /// dropping continues. The key is the session and the tenant's name, or `None` instead of a name for all messages
     /// except those of tenants that the budget exempts.

@@ -39,8 +39,8 @@ pub(super) struct Owners {
     /// Disk space of each group.
     pub sizes: DiskBytesByCategory,
     /// Queues that the disk budget can mark as full, each with its budget category and its size in bytes. These are the
-    /// declared queues, whose size includes their dead letters. If a part of the budget is reserved for the quotas of
-    /// tenants, the queues of messages for other nodes are listed too.
+    /// declared queues, whose size includes their dead letters, and the streams that refuse messages. If a part of the
+    /// budget is reserved for the quotas of tenants, the queues of messages for other nodes are listed too.
     pub queues: Vec<(Arc<Session>, DiskUsageCategory, u64)>,
 }
 
@@ -130,8 +130,14 @@ impl Owners {
         bytes: u64,
     ) {
         if bytes > 0 {
+            // History beyond a quota exceeds a limit that the operator has set, and nothing else would bound it.
+            let when_full = if group == DiskUsageCategory::OverQuota {
+                WhenFull::DropOldest
+            } else {
+                router.queue_limits(session).when_full
+            };
             self.list.push(BacklogOwner {
-                when_full: router.queue_limits(session).when_full,
+                when_full,
                 session: session.clone(),
                 part,
                 group,
@@ -221,7 +227,9 @@ impl Owners {
                 .or_default() += bytes;
         }
         for session in feeds {
-            if session.client_id.starts_with(QUEUE_CLIENT_ID_PREFIX) {
+            let is_refusing_stream = session.client_id.starts_with(STREAM_CLIENT_ID_PREFIX)
+                && router.queue_limits(session).when_full == WhenFull::Refuse;
+            if is_refusing_stream || session.client_id.starts_with(QUEUE_CLIENT_ID_PREFIX) {
                 let bytes = queue_bytes[&*session.client_id];
                 self.queues
                     .push((session.clone(), group_of(session), bytes));

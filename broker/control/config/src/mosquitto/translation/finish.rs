@@ -27,7 +27,15 @@ pub fn finish(mut translation: Translation, ports: &[u16]) -> RawConfig {
         translation.set_default(path, value.clone());
     }
     let unlimited = Value::Text("unlimited".into());
-    // Dunlin's default for bytes would drop messages that `max_queued_messages` allows.
+    // Whoever has limited Mosquitto's queues has chosen to drop messages beyond the limit.
+    let has_queue_limit = ["limits.queued_messages", "limits.queued_bytes"]
+        .into_iter()
+        .filter_map(|path| translation.root.get_path(path))
+        .any(|node| node.value != unlimited);
+    if has_queue_limit {
+        translation.set_default("limits.when_full", Value::Text("drop_new".into()));
+    }
+    // Dunlin's default for bytes would exclude messages that `max_queued_messages` allows.
     if translation
         .root
         .get_path("limits.queued_messages")

@@ -165,6 +165,15 @@ fn queue_limits_and_session_expiry_are_converted() {
     assert_eq!(queue("max_queued_messages 0"), (None, None));
     assert_eq!(queue("max_queued_bytes 5000"), (Some(Auto(None)), bytes));
     assert_eq!(queue("max_queued_bytes 0"), (Some(Auto(None)), None));
+    for (text, when_full) in [
+        ("", None),
+        ("max_queued_messages 0", None),
+        ("max_queued_messages 7", Some("drop_new")),
+        ("max_queued_bytes 5000", Some("drop_new")),
+    ] {
+        let configured = load_valid(text).config.limits.when_full.0;
+        assert_eq!(configured.map(|it| it.as_str()), when_full, "{text}");
+    }
     assert!(!load_valid("").config.sessions.queue_qos0);
     for (text, seconds) in [
         ("90s", 90),

@@ -10,6 +10,8 @@ use dunlin_session::{Delivery, SessionId};
 
 use super::Capacity;
 use crate::admission::{ResourceShortageDecisionInputs, SubscriberProgress, Verdict, decide};
+use crate::memory::MemoryPressure;
+use crate::presence::topics;
 use crate::queues::limits::{QueueLimits, WhenFull};
 use crate::sessions::queue::PushOutcome;
 use crate::sessions::session::{QueueOwner, Session};
@@ -134,7 +136,7 @@ impl Capacity {
         let mut case = ResourceShortageDecisionInputs {
             can_wait: false,
             can_be_refused: false,
-            ..self.decision_inputs_for_full_queue(session, limits, qos)
+            ..self.decision_inputs_for_full_queue(session, limits, qos, delivery.qos)
         };
         // Messages that the broker itself publishes, such as those of the admin API, must not exceed the queue's
         // limits, because backpressure doesn't slow down the code that publishes them. That code sees full queues in
@@ -150,10 +152,8 @@ impl Capacity {
         case.pace = SubscriberProgress::Stalled;
         let outcome = match decide(case) {
             Verdict::Accept => {
-                if session.owner() != QueueOwner::Node {
-                    self.refusing.add(session, delivery.message.topic());
-                }
-                if self.may_store_in_disk_backlog(session, delivery.qos) {
+                self.refuse_further_messages(session, delivery.message.topic(), counters);
+                if self.may_exceed_overflow(session, delivery) {
                     add_beyond(QueueLimits::UNLIMITED)
                 } else {
                     add_beyond(extended())
@@ -174,9 +174,26 @@ impl Capacity {
                 // are dropped later, so the queue may exceed its limits for now.
                 add_within().or_else(|| add_beyond(extended()))
             }
-            Verdict::DropNew | Verdict::Wait | Verdict::Refuse => None,
+            Verdict::DropNew | Verdict::Wait | Verdict::Refuse | Verdict::Disconnect => None,
         };
         outcome.unwrap_or(PushOutcome::Full)
+    }
+
+    /// Returns whether a full queue that refuses messages takes one that can't be refused, however full it is.
+    fn may_exceed_overflow(&self, session: &Session, delivery: &Delivery) -> bool {
+        // Nothing stops the broker's own events, so an abandoned subscriber of them would fill the disk.
+        let topic = delivery.message.topic();
+        let is_event = topic.starts_with("$SYS/") || topics::is_presence(topic);
+        if is_event
+            && !matches!(
+                session.owner(),
+                QueueOwner::Node | QueueOwner::DeclaredQueue
+            )
+        {
+            return false;
+        }
+        self.may_store_in_disk_backlog(session, delivery.qos)
+            || self.pressure.get() < MemoryPressure::Exhausted
     }
 
     /// Queues those messages of a burst that fit, and reports the others as dropped.

@@ -1,9 +1,12 @@
 //! Finds out which resource a message lacks, and asks [`decide`] what happens to the message.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use dunlin_codec::Qos;
-use dunlin_session::Delivery;
+use dunlin_metrics::WorkerCounters;
+use dunlin_session::{Delivery, MessageParts};
+use dunlin_topic::TopicName;
 
 use super::Capacity;
 use crate::admission::{
@@ -21,7 +24,16 @@ const KEEPING_UP_THRESHOLD: (usize, usize) = (1024, 256 * 1024);
 impl Capacity {
     /// Returns what would happen now to a message for a session, and which resource is short. Returns `None` if the
     /// session's queue has room.
-    pub fn verdict(&self, session: &Session, topic: &str, qos: Qos) -> Option<(Verdict, Shortage)> {
+    pub fn verdict(
+        &self,
+        session: &Session,
+        topic: &str,
+        qos: Qos,
+        delivery_qos: Qos,
+    ) -> Option<(Verdict, Shortage)> {
+        if self.refuses_over_memory_budget(session, qos.min(delivery_qos)) {
+            return Some((Verdict::Refuse, Shortage::Memory));
+        }
         let mut limits = match qos {
             Qos::AtMostOnce => self.limits_in_memory(session),
             _ => self.limits_of(session),
@@ -30,7 +42,8 @@ impl Capacity {
         if !limits.are_reached(session.usage()) {
             return None;
         }
-        let verdict = decide(self.decision_inputs_for_full_queue(session, &limits, qos));
+        let verdict =
+            decide(self.decision_inputs_for_full_queue(session, &limits, qos, delivery_qos));
         Some((verdict, self.shortage_of(session)))
     }
 
@@ -41,10 +54,11 @@ impl Capacity {
         session: &Session,
         limits: &QueueLimits,
         qos: Qos,
+        delivery_qos: Qos,
     ) -> ResourceShortageDecisionInputs {
         ResourceShortageDecisionInputs {
             pace: SubscriberProgress::progressing_if(self.overflow.makes_progress(session)),
-            when_full: limits.when_full,
+            when_full: limits.when_full.for_delivery(delivery_qos),
             // `decide` treats `Shortage::Queue` and `Shortage::DiskBudget` alike, so there is no need to find out which
             // of the two limits the queue has reached.
             ..ResourceShortageDecisionInputs::of_client(Shortage::Queue, qos != Qos::AtMostOnce)
@@ -89,42 +103,85 @@ impl Capacity {
 
     /// Returns whether a delivery may be queued although the process is over its memory budget. This is allowed if the
     /// message can wait on disk, or if it is above QoS 0 and must not be dropped: it comes from another node, or the
-    /// queue is set to refuse messages when full. Unless memory is exhausted, it is also allowed if the client is
-    /// connected and keeps up, so that the message soon leaves the queue.
+    /// queue is set to refuse messages when full. Unless memory is exhausted, it is also allowed if the client
+    /// keeps up, so that the message soon leaves the queue.
     #[cold]
     pub fn accepts_over_memory_budget(
         &self,
-        session: &Session,
+        session: &Arc<Session>,
         delivery: &Delivery,
         is_from_node: bool,
+        counters: &WorkerCounters,
     ) -> bool {
-        let keeps_up = || {
-            let (messages, bytes) = session.queue_usage();
-            session.is_connected()
-                && messages < KEEPING_UP_THRESHOLD.0
-                && bytes < KEEPING_UP_THRESHOLD.1
-        };
+        let case = self.decision_inputs_over_memory_budget(session, delivery.qos);
+        if decide(case) == Verdict::Refuse {
+            // It is too late to refuse this message. One with QoS 0 may be dropped, whatever the QoS of its delivery.
+            let is_promised = delivery.message.qos() != Qos::AtMostOnce;
+            if is_promised {
+                self.refuse_further_messages(session, delivery.message.topic(), counters);
+            }
+            return is_promised;
+        }
         let case = ResourceShortageDecisionInputs {
             can_be_refused: !is_from_node,
-            can_be_stored: self.may_store_in_disk_backlog(session, delivery.qos),
-            pace: SubscriberProgress::progressing_if(
-                self.pressure.get() < MemoryPressure::Exhausted && keeps_up(),
-            ),
-            when_full: self.limits_of(session).when_full,
-            ..ResourceShortageDecisionInputs::of_client(
-                Shortage::Memory,
-                delivery.qos != Qos::AtMostOnce,
-            )
+            ..case
         };
         decide(case) == Verdict::Accept
     }
 
+    /// Returns whether a message is refused because the process is over its memory budget, and a session would have to
+    /// keep it in memory for a delivery with this QoS.
+    pub fn refuses_over_memory_budget(&self, session: &Session, qos: Qos) -> bool {
+        self.pressure.is_over()
+            && decide(self.decision_inputs_over_memory_budget(session, qos)) == Verdict::Refuse
+    }
+
+    fn decision_inputs_over_memory_budget(
+        &self,
+        session: &Session,
+        qos: Qos,
+    ) -> ResourceShortageDecisionInputs {
+        ResourceShortageDecisionInputs {
+            can_be_stored: self.may_store_in_disk_backlog(session, qos),
+            pace: SubscriberProgress::progressing_if(
+                self.pressure.get() < MemoryPressure::Exhausted && self.keeps_up(session),
+            ),
+            when_full: self.limits_of(session).when_full,
+            ..ResourceShortageDecisionInputs::of_client(Shortage::Memory, qos != Qos::AtMostOnce)
+        }
+    }
+
     /// Returns the filters of the messages that other nodes must refuse, because a queue on this node is full.
     pub fn refused_filters(&self) -> Vec<RefusedFilter> {
-        self.refusing.prune_and_list_refused_filters(|session| {
-            !session.has_ended()
-                && session.lacks_space(1, &self.limits_of(session), None)
-                && !self.overflow.makes_progress(session)
-        })
+        self.refusing
+            .prune_and_list_refused_filters(|session| self.is_refusing(session))
+    }
+
+    /// Returns a full queue that refuses a message, without visiting the message's recipients. Only finds queues that
+    /// have already had to take a message beyond their limits.
+    pub fn find_refusing_queue(
+        &self,
+        topic: TopicName<'_>,
+        message: &MessageParts<'_>,
+    ) -> Option<Arc<Session>> {
+        self.refusing
+            .prune_and_find(topic, message, |session| self.is_refusing(session))
+    }
+
+    fn is_refusing(&self, session: &Session) -> bool {
+        if session.has_ended() {
+            return false;
+        }
+        let is_full = session.lacks_space(1, &self.limits_of(session), None);
+        is_full && !self.overflow.makes_progress(session)
+            || self.refuses_over_memory_budget(session, Qos::AtLeastOnce)
+    }
+
+    /// Returns whether a client is connected and has a short queue.
+    pub fn keeps_up(&self, session: &Session) -> bool {
+        let (messages, bytes) = session.queue_usage();
+        session.is_connected()
+            && messages < KEEPING_UP_THRESHOLD.0
+            && bytes < KEEPING_UP_THRESHOLD.1
     }
 }

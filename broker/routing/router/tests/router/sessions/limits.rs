@@ -212,13 +212,19 @@ async fn under_memory_pressure_only_known_clients_and_topics_are_accepted() {
     broker.router.set_memory_pressure(MemoryPressure::Over);
     let refused = broker.attach("new", false).await.unwrap_err();
     assert_eq!(refused, AttachError::ShortOfMemory);
-    // The message is queued for the connected client that keeps up, not for the offline one.
+    // The offline client would have to keep the message in memory, so nobody gets it.
+    assert_eq!(
+        broker.publish_with(Qos::AtLeastOnce, b"2"),
+        ReasonCode::QuotaExceeded
+    );
+    assert_eq!((queued(&known).len(), queued(&reader).len()), (0, 0));
+    assert!(broker.attach("known", true).await.unwrap().state.is_some());
+    // Now both clients keep up.
     assert_eq!(
         broker.publish_with(Qos::AtLeastOnce, b"2"),
         ReasonCode::Success
     );
-    assert_eq!((queued(&known).len(), queued(&reader).len()), (0, 1));
-    assert!(broker.attach("known", true).await.unwrap().state.is_some());
+    assert_eq!((queued(&known).len(), queued(&reader).len()), (1, 1));
 
     broker.router.set_memory_pressure(MemoryPressure::Exhausted);
     let refused = broker.publish_with(Qos::AtLeastOnce, b"3");

@@ -444,7 +444,7 @@ async fn a_plan_shows_the_state_of_each_queue() {
     broker.detach(&offline, 60);
     let planned = |messages| PlannedSession {
         queue: QueueState {
-            verdict: (messages == 2).then_some((Verdict::DropNew, Shortage::Queue)),
+            verdict: (messages == 2).then_some((Verdict::Refuse, Shortage::Queue)),
             is_connected: false,
             is_full: messages == 2,
             messages,

@@ -49,6 +49,7 @@ async fn expired_messages_free_space_in_a_full_queue() {
 async fn publishers_wait_for_a_slow_subscriber_until_one_times_out() {
     let broker = Broker::new(Settings {
         workers: 2,
+        clean_when_full: WhenFull::DropNew,
         queue: QueueLimits {
             messages: 10,
             ..Settings::default().queue

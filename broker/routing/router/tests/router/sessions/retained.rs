@@ -220,7 +220,10 @@ async fn a_subscription_during_a_publish_ends_with_the_new_value() {
 
 #[tokio::test]
 async fn a_shortage_of_memory_drops_only_retained_messages_that_were_replaced() {
-    let broker = Broker::new(Settings::default());
+    let broker = Broker::new(Settings {
+        clean_when_full: WhenFull::DropNew,
+        ..Settings::default()
+    });
     for topic in ["r/1", "r/2"] {
         broker.publish_as(&broker.dispatch, topic, topic.as_bytes(), true);
     }

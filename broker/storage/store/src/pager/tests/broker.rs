@@ -13,6 +13,7 @@ use dunlin_metrics::{Counter, Registry};
 use dunlin_router::ports::{Store, Urgency};
 use dunlin_router::{
     AttachRequest, DetachRequest, Dispatch, Origin, Router, Session, Settings, SubscribeRequest,
+    WhenFull,
 };
 use dunlin_session::{Message, MessageParts, Provenance, SessionId, SessionState};
 use dunlin_time::{Clock, ManualClock, WallTime};
@@ -52,6 +53,8 @@ impl Broker {
         let clock: &'static ManualClock = Box::leak(Box::new(ManualClock::at(WallTime(1))));
         let (metrics, mut settings) = (Arc::new(Registry::default()), Settings::default());
         settings.queue.messages = usize::MAX;
+        // These tests publish messages that can't be refused, so only dropping keeps the budget.
+        settings.queue.when_full = WhenFull::DropNew;
         let router = Router::new(
             settings,
             Clock::manual(clock),

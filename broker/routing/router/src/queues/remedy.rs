@@ -1,0 +1,51 @@
+//! Advice for operators on how to free a queue, which alarms and the log share.
+
+use crate::partitions::Partition;
+use crate::sessions::reserved_ids::{
+    BRIDGE_CLIENT_ID_PREFIX, DEAD_LETTERS_CLIENT_ID_PREFIX, NODE_CLIENT_ID_PREFIX,
+    QUEUE_CLIENT_ID_PREFIX, STREAM_CLIENT_ID_PREFIX,
+};
+
+/// Returns a part of a sentence with the command that frees the queue of the session with this client ID.
+pub fn remedy_for_full_queue(client_id: &str) -> String {
+    let owner = Partition::strip_from(client_id);
+    if let Some(name) = owner.strip_prefix(BRIDGE_CLIENT_ID_PREFIX) {
+        format!("repair its destination, or run `dunlin bridges --purge {name}`")
+    } else if let Some(name) = owner.strip_prefix(QUEUE_CLIENT_ID_PREFIX) {
+        format!("add workers, or run `dunlin queues purge {name}`")
+    } else if let Some(name) = owner.strip_prefix(DEAD_LETTERS_CLIENT_ID_PREFIX) {
+        format!("retry the dead letters, or run `dunlin queues discard {name} --all`")
+    } else if let Some(name) = owner.strip_prefix(STREAM_CLIENT_ID_PREFIX) {
+        format!("lower the stream's `max_age`, or run `dunlin streams set {name} --max-bytes SIZE`")
+    } else if client_id.starts_with(NODE_CLIENT_ID_PREFIX) {
+        "restart the node that `dunlin cluster status` shows as down, or run `dunlin cluster remove NODE`".into()
+    } else {
+        // Clients choose their IDs, and operators paste this command into a shell. Only U+0000 can't be quoted, which
+        // MQTT forbids.
+        let id = shlex::try_quote(client_id).unwrap_or_default();
+        let separator = if client_id.starts_with('-') {
+            "-- "
+        } else {
+            ""
+        };
+        format!("connect its client, or run `dunlin purge {separator}{id}`")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_can_be_pasted_into_a_shell() {
+        for (client_id, command) in [
+            ("pump-1", "`dunlin purge pump-1`"),
+            ("$tenant/a/b c", "`dunlin purge '$tenant/a/b c'`"),
+            ("--yes", "`dunlin purge -- --yes`"),
+            ("$bridge.cloud", "`dunlin bridges --purge cloud`"),
+        ] {
+            let remedy = remedy_for_full_queue(client_id);
+            assert!(remedy.ends_with(command), "{remedy}");
+        }
+    }
+}
