@@ -59,6 +59,19 @@ fn a_queue_without_a_worker_is_refused_and_displaces_nothing() {
     );
 }
 
+#[test]
+fn a_stream_without_a_size_is_refused_and_loses_nothing() {
+    let daemon =
+        Daemon::with("limits.disk = '16 MiB'\nstreams = [{ name = 'log', topics = ['t'] }]\n");
+    let mut publisher = daemon.client("publisher");
+    let is_refused =
+        |number: &u32| offer(&mut publisher, "t", *number) == ReasonCode::QuotaExceeded;
+    let accepted = (0..4000).find(is_refused).expect("a refusal");
+    let mut reader = daemon.client("reader");
+    reader.subscribe("$stream/log@earliest", Qos::AtLeastOnce);
+    drain(&mut reader, 0..accepted);
+}
+
 /// Returns a broker with the tenants `a` and `b`, each with its own listener.
 fn with_tenants(settings: &str, quotas: [&str; 2]) -> Daemon {
     let tenant = |(name, quota)| {

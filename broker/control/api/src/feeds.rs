@@ -222,7 +222,7 @@ responses! {
     } optional {
         /// Age at which a message is deleted, or `unlimited`; default `7d`.
         pub max_age: Option<String>,
-        /// Size above which the oldest messages are deleted, or `unlimited`; default `1 GiB`.
+        /// Size above which the oldest messages are deleted, or `unlimited` (default) to refuse messages at `limits.disk`.
         pub max_bytes: Option<String>,
         /// Number of partitions, up to 64; default 1. Can't be changed later.
         pub partitions: Option<u16>,

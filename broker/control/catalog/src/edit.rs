@@ -10,7 +10,7 @@ use dunlin_queues::FeedId;
 use dunlin_topic::tenant;
 
 use crate::catalog::Catalog;
-use crate::feeds::FeedSettings;
+use crate::feeds::{FeedSettings, is_same_feed};
 use crate::rules::{DEFAULT_DENY_TOPIC, RuleRecord, parse_rule};
 use crate::superusers::Superusers;
 
@@ -337,6 +337,11 @@ fn set_feed(
         let problem = format!("`topics`: each must have at most {MAX_TOPIC_BYTES} bytes");
         return Err(EditError::Invalid(problem));
     }
+    // The command that has declared a stream without a size in 0.5.0 may be repeated, and leaves it the size that it has.
+    let stored = next.stored_feed_settings(id);
+    if !may_replace && stored.is_some_and(|stored| is_same_feed(id, &stored, settings)) {
+        return Ok(());
+    }
     match next.feed_settings(id) {
         Some(before) if !may_replace && parse_feed(id, &before) != Ok(definition) => {
             let kind = id.kind().as_str();
@@ -505,6 +510,30 @@ mod tests {
             catalog = declare(number).apply(&catalog).expect("a valid change");
         }
         expect_conflict(declare(MAX_FEEDS), &catalog, "256 managed");
+    }
+
+    #[test]
+    fn a_stream_of_0_5_0_keeps_its_size_and_a_new_one_has_none_in_both_releases() {
+        const STORED: &str = r#"{"topics":["a"]}"#;
+        let id = FeedId::new(dunlin_queues::FeedKind::Stream, "log").expect("a name");
+        let declare = |may_replace| Edit::SetFeed {
+            id: id.clone(),
+            settings: serde_json::from_str(STORED).expect("valid JSON"),
+            may_replace,
+        };
+        let size = |catalog: &Catalog| match catalog.feed(&id).map(|feed| feed.settings) {
+            Some(dunlin_queues::Settings::Stream(retention)) => retention.max_bytes,
+            other => panic!("{other:?}"),
+        };
+        let mut old = Catalog::default();
+        old.entries.set("stream/log", STORED);
+        let repeated = declare(false).apply(&old).expect("a valid change");
+        assert_eq!([size(&old), size(&repeated)], [1 << 30; 2]);
+
+        let new = declare(true).apply(&old).expect("a valid change");
+        assert_eq!(size(&new), usize::MAX);
+        let stored = new.stored_feed_settings(&id).expect("a stream");
+        assert_eq!(stored["max_bytes"], "unlimited");
     }
 
     #[test]

@@ -13,6 +13,12 @@ use crate::catalog::{Catalog, DELETED, QUEUE, STREAM};
 /// Settings of a queue or stream as an operator has written them, with the keys of the configuration.
 pub type FeedSettings = Map<String, Value>;
 
+/// Key of a stream's size. In stored settings, its absence means [`SIZE_UNTIL_0_5`], as it does for nodes of that release.
+const MAX_BYTES: &str = "max_bytes";
+/// Default size of a stream until release 0.5.0.
+const SIZE_UNTIL_0_5: &str = "1 GiB";
+const UNLIMITED: &str = "unlimited";
+
 impl Catalog {
     /// Returns the queues and streams, including invalid ones.
     pub fn feed_ids(&self) -> impl Iterator<Item = FeedId> {
@@ -27,7 +33,19 @@ impl Catalog {
         self.entries.get(&key_of(id)).is_some()
     }
 
+    /// Returns the settings of a queue or stream. Missing keys have the defaults of the configuration.
     pub fn feed_settings(&self, id: &FeedId) -> Option<FeedSettings> {
+        let mut settings = self.stored_feed_settings(id)?;
+        if lacks_stream_size(id, &settings) {
+            settings.insert(MAX_BYTES.into(), SIZE_UNTIL_0_5.into());
+        } else if id.kind() == FeedKind::Stream && settings[MAX_BYTES] == UNLIMITED {
+            settings.remove(MAX_BYTES);
+        }
+        Some(settings)
+    }
+
+    /// Returns the settings of a queue or stream as they are stored and replicated.
+    pub(crate) fn stored_feed_settings(&self, id: &FeedId) -> Option<FeedSettings> {
         self.read(&key_of(id))
     }
 
@@ -62,7 +80,11 @@ impl Catalog {
     }
 
     pub(crate) fn set_feed(&mut self, id: &FeedId, settings: &FeedSettings) {
-        self.write(&key_of(id), settings);
+        let mut settings = settings.clone();
+        if lacks_stream_size(id, &settings) {
+            settings.insert(MAX_BYTES.into(), UNLIMITED.into());
+        }
+        self.write(&key_of(id), &settings);
     }
 
     /// Removes the definition of a queue or stream, but not its messages.
@@ -78,6 +100,11 @@ impl Catalog {
     }
 }
 
+/// Returns whether two sets of settings define the same queue or stream, however they are written.
+pub(crate) fn is_same_feed(id: &FeedId, one: &FeedSettings, other: &FeedSettings) -> bool {
+    one == other || parse_feed(id, one).is_ok_and(|feed| parse_feed(id, other) == Ok(feed))
+}
+
 /// Returns the queue or stream that a key names.
 pub(crate) fn parse_key(key: &str) -> Option<FeedId> {
     let (kind, name) = key.split_once('/')?;
@@ -87,6 +114,10 @@ pub(crate) fn parse_key(key: &str) -> Option<FeedId> {
 
 pub(crate) fn key_of(id: &FeedId) -> String {
     format!("{}/{}", id.kind().as_str(), id.name())
+}
+
+fn lacks_stream_size(id: &FeedId, settings: &FeedSettings) -> bool {
+    id.kind() == FeedKind::Stream && settings.get(MAX_BYTES).is_none_or(Value::is_null)
 }
 
 fn deletion_key(id: &FeedId) -> String {

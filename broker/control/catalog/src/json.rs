@@ -170,7 +170,7 @@ impl Document<Users, Generations> {
             [GENERATION, USER].map(|prefix| entries.positions_within(prefix));
         let feeds = catalog
             .feed_ids()
-            .filter_map(|id| Some((feeds::key_of(&id), catalog.feed_settings(&id)?)));
+            .filter_map(|id| Some((feeds::key_of(&id), catalog.stored_feed_settings(&id)?)));
         let mut document = Document {
             version: catalog.version,
             head: catalog.head(),

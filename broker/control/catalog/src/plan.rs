@@ -99,7 +99,11 @@ impl Wanted {
             let Some(id) = feeds::parse_key(key) else {
                 continue;
             };
-            if is_configured(&id) || self.objects.feeds.get(&id) != change.after.as_ref() {
+            let is_unchanged = match (self.objects.feeds.get(&id), &change.after) {
+                (Some(current), Some(after)) => feeds::is_same_feed(&id, current, after),
+                (current, after) => current.is_none() && after.is_none(),
+            };
+            if is_configured(&id) || !is_unchanged {
                 kept.push(id.to_string());
             } else if let Some(before) = &change.before {
                 self.objects.feeds.insert(id, before.clone());
@@ -198,8 +202,7 @@ impl Plan {
     fn set_feed(&mut self, id: &FeedId, old: Option<&FeedSettings>, new: &FeedSettings) {
         let key = key_of(id);
         if let Some(old) = old {
-            let is_same = parse_feed(id, old).is_ok_and(|feed| parse_feed(id, new) == Ok(feed));
-            if is_same || old == new {
+            if feeds::is_same_feed(id, old, new) {
                 return;
             }
             for name in BTreeSet::from_iter(old.keys().chain(new.keys())) {

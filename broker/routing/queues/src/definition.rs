@@ -228,7 +228,7 @@ impl Settings {
     /// Retention of a stream whose definition doesn't set one.
     pub const DEFAULT_RETENTION: Retention = Retention {
         max_age: Duration::from_secs(7 * 24 * 3600),
-        max_bytes: 1 << 30,
+        max_bytes: usize::MAX,
     };
 }
 

@@ -113,11 +113,13 @@ impl Stream {
         &self.reader.session
     }
 
-    /// Applies the retention. With `None`, all messages stay.
+    /// Applies the retention. With `None`, all messages stay. Only a stream with `max_bytes` makes room in the disk
+    /// budget, and the others refuse messages.
     pub fn configure(&self, retention: Option<Retention>) {
         self.retention.set(retention);
         self.session().set_retention(retention);
-        self.session().set_limits(retention.map(|_| QueueLimits {
+        let sized = retention.filter(|retention| retention.max_bytes < usize::MAX);
+        self.session().set_limits(sized.map(|_| QueueLimits {
             when_full: WhenFull::DropOldest,
             ..QueueLimits::FEED
         }));

@@ -80,7 +80,7 @@ async fn follow_catalog<P: Placement>(context: Rc<HostContext<P>>) {
         let catalog = declared.borrow_and_update().clone();
         let refuses = |feed: &Arc<Definition>| match &feed.settings {
             Settings::Queue(queue) => queue.when_full == WhenFull::Refuse,
-            Settings::Stream(_) => false,
+            Settings::Stream(retention) => retention.max_bytes == usize::MAX,
         };
         context
             .router

@@ -53,7 +53,11 @@ fn set_changes_only_the_named_settings() {
         ("streams set log --remove-topic a", false, "no topic filter"),
         ("streams set log --remove-topic b", false, "needs 1 to 64"),
         ("streams set log -t c -t d", true, "b -> c, d"),
-        ("streams set log --unset max-bytes", true, "50 GiB -> 1 GiB"),
+        (
+            "streams set log --unset max-bytes",
+            true,
+            "50 GiB -> unlimited",
+        ),
         (
             "streams set log --unset ack-timeout",
             false,
@@ -75,7 +79,7 @@ fn set_changes_only_the_named_settings() {
     }
     publish(&daemon, "d", &["3"]);
     let stream = expect_field(&daemon, "streams/log", "messages", 3);
-    let expected = json!({ "topics": ["c", "d"], "max_age": "365d", "max_bytes": "1 GiB" });
+    let expected = json!({ "topics": ["c", "d"], "max_age": "365d", "max_bytes": "unlimited" });
     assert_eq!(stream["definition"], expected);
 }
 

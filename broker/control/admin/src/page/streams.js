@@ -19,7 +19,7 @@ const STREAMS = {
   example: "dunlin streams add history --topic 'sensors/#' --max-age 1d", contents: "messages",
   settings: [
     { key: "max_age", label: "Maximum age", initial: "7d" },
-    { key: "max_bytes", label: "Maximum size", initial: "1 GiB" },
+    { key: "max_bytes", label: "Maximum size", initial: "unlimited" },
     { key: "partitions", label: "Partitions", initial: 1 },
   ],
   consumersTitle: "Readers",

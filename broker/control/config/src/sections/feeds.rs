@@ -67,8 +67,9 @@ section! {
         pub topics: Vec<String> = Vec::new(),
         /// Age at which a message is deleted.
         pub max_age: Option<Duration> = Some(Settings::DEFAULT_RETENTION.max_age); 1_000..=315_360_000_000,
-        /// Size above which the oldest messages are deleted.
-        pub max_bytes: Option<ByteSize> = Some(ByteSize(Settings::DEFAULT_RETENTION.max_bytes as u64)); 1_024..=1_125_899_906_842_624,
+        /// Size above which the oldest messages are deleted. Without it, the stream refuses new
+        /// messages when `limits.disk` is used up.
+        pub max_bytes: Option<ByteSize> = None; 1_024..=1_125_899_906_842_624,
         /// Number of partitions, which spread the stream over nodes and threads. Each has its own
         /// offsets and an equal share of `max_bytes`. Can't be changed later.
         pub partitions: u16 = 1; 1..=64,

@@ -153,7 +153,7 @@ pub struct StreamSettings {
     /// Age at which a message is deleted, or `unlimited` [default: 7d]
     #[arg(long, value_name = "DURATION")]
     pub max_age: Option<String>,
-    /// Size above which the oldest messages are deleted, or `unlimited` [default: 1GiB]
+    /// Size above which the oldest messages are deleted, or `unlimited` to refuse messages at limits.disk [default: unlimited]
     #[arg(long, value_name = "SIZE")]
     pub max_bytes: Option<String>,
     /// Number of partitions, which spread the load over nodes and threads; can't be changed later [default: 1]
