@@ -25,7 +25,7 @@ use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_peer::{Identity, MIN_SECRET_BYTES, derive_authority};
 use dunlin_queues::Feeds;
 use dunlin_router::ports::{NoStore, Store};
-use dunlin_router::{Dispatch, Presence, Router, Settings};
+use dunlin_router::{Dispatch, Presence, Router, Settings, WhenFull};
 use dunlin_store::{DiskStore, NextStep, Pager, PagerOptions, Preload};
 use tokio::sync::Notify;
 
@@ -180,11 +180,17 @@ impl Broker {
         environment.metrics.borrow_mut().push(metrics.clone());
         let features = environment.settings.features;
         let defaults = Settings::default();
-        let settings = Settings {
+        let mut settings = Settings {
             reads_inline: true,
             feed_bytes: features.small_feed_bytes.unwrap_or(defaults.feed_bytes),
             ..defaults
         };
+        if features.has_quotas {
+            // These runs check who loses messages when the disk budget is used up.
+            settings.queue.when_full = WhenFull::DropNew;
+            settings.clean_when_full = WhenFull::DropNew;
+            settings.node_when_full = WhenFull::DropNew;
+        }
         let router = Router::new(settings, clock, port, metrics.clone());
         if features.has_quotas {
             configure_tenants(&router, environment.bug);

@@ -75,11 +75,16 @@ fn catalog(features: Features, max_age: Option<Duration>, bug: Option<Bug>) -> C
     let partitioning = Partitioning::new(features.partitions.unwrap_or(1), Some(Key::Topic))
         .expect("the count is valid");
     let mut catalog = Catalog::new();
+    let mut retention = Settings::DEFAULT_RETENTION;
+    if features.has_quotas {
+        // Only streams with a size make room in the disk budget.
+        retention.max_bytes = 1 << 30;
+    }
     if features.has_feeds {
-        catalog.extend(feeds_for_jobs(&partitioning, max_age, bug));
+        catalog.extend(feeds_for_jobs(&partitioning, retention, max_age, bug));
     }
     if features.has_quotas {
-        catalog.extend(feeds_for_quotas(&partitioning));
+        catalog.extend(feeds_for_quotas(&partitioning, retention));
     }
     if features.has_tenant_deletion {
         let definition = Definition {
@@ -102,6 +107,7 @@ pub fn leftovers_id() -> FeedId {
 
 fn feeds_for_jobs(
     partitioning: &Partitioning,
+    mut retention: Retention,
     max_age: Option<Duration>,
     bug: Option<Bug>,
 ) -> Catalog {
@@ -114,7 +120,6 @@ fn feeds_for_jobs(
         max_age,
         ..QueueSettings::default()
     };
-    let mut retention = Settings::DEFAULT_RETENTION;
     retention.max_age = max_age.unwrap_or(retention.max_age);
     let max_age = Duration::from_millis(500);
     match bug {
@@ -147,9 +152,9 @@ fn feeds_for_jobs(
 
 /// Returns the queue and stream definitions for runs with tenant quotas: a queue and a stream that the tenants share,
 /// and a queue that never has a consumer.
-fn feeds_for_quotas(partitioning: &Partitioning) -> Catalog {
+fn feeds_for_quotas(partitioning: &Partitioning, retention: Retention) -> Catalog {
     let queue = || Settings::Queue(QueueSettings::default());
-    let stream = Settings::Stream(Settings::DEFAULT_RETENTION);
+    let stream = Settings::Stream(retention);
     let log = ["$tenant/+/task", "$tenant/+/log", "$hog/log"];
     let all = [
         (FeedKind::Queue, "tasks", &["$tenant/+/task"][..], queue()),
