@@ -80,6 +80,16 @@ fn refuse_gives_a_message_to_no_subscriber_and_no_publisher_a_success() {
 }
 
 #[test]
+fn the_api_reports_that_a_full_queue_prevents_the_deletion_of_a_retained_message() {
+    let daemon = with_backlog("limits.queued_messages = 1\n", 0);
+    let mut publisher = daemon.client("publisher");
+    publisher.publish_retained("t", b"x", Qos::AtLeastOnce);
+    // An offline queue may take one message beyond its limit.
+    fill_up(&daemon, "t", 0);
+    assert_eq!(daemon.http("DELETE", "/api/v1/retained/t", "").0, 409);
+}
+
+#[test]
 fn a_message_that_has_waited_for_a_stalled_client_is_refused() {
     let daemon = with_backlog(
         "limits.when_full = \"refuse\"\nlimits.queued_messages = 4\nlimits.inflight_messages = 1\n\
@@ -144,8 +154,10 @@ fn by_default_an_abandoned_session_loses_nothing_and_stops_only_its_topics() {
     let mut daemon = with_backlog(SMALL_DISK, 0);
     add_session(&daemon, "small", "s");
     let taken = fill_up(&daemon, "t", 0);
-    let line = daemon.expect_log("`dunlin purge away`");
-    assert!(line.contains("(limits.disk)"), "{line}");
+    let line = daemon.expect_log("queue refuses messages");
+    for part in ["(limits.disk)", "`dunlin purge away`"] {
+        assert!(line.contains(part), "{line}");
+    }
     Wait::seconds(20).until("the alarm", || {
         get(&daemon, "overview")["attention"]
             .to_string()

@@ -131,6 +131,11 @@ pub async fn delete(call: &Call) -> Answer<NoContent> {
         return Err(reply::bad_request("topic: must be a topic name"));
     };
     let empty = Publication::from_server(topic, Qos::AtLeastOnce, true, &[]);
-    publish_as_operator(&call.admin, empty).await?;
+    let published = publish_as_operator(&call.admin, empty).await?;
+    if published.is_refused {
+        return Err(reply::conflict(
+            "the message stays, because a full queue refuses the empty message that deletes it: `dunlin drops` names the queue",
+        ));
+    }
     Ok(NoContent)
 }
