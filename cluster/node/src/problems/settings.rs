@@ -10,7 +10,7 @@ use super::problem::{ClusterProblem, ClusterProblemKind};
 pub const SETTING_DIGEST_PREFIX: &str = "setting ";
 /// Key that marks a node that reports its settings, even if all have their defaults. Defaults aren't reported, so each
 /// release that changes some needs another marker, and only compares its own nodes.
-pub const SETTINGS_MARKER: &str = "defaults 2";
+pub const SETTINGS_MARKER: &str = "defaults 3";
 /// Maximum number of keys that the problem names.
 const MAX_KEYS_LISTED: usize = 10;
 
