@@ -12,9 +12,7 @@ use crate::nodes::{cluster_command, connect_persistent, three_nodes_with};
 
 /// Returns a cluster whose first node has a session with this many queued messages.
 fn with_backlog(messages: u32) -> [Daemon; 3] {
-    // With `min_copies`, a slow machine can't leave the replica outdated.
-    let settings = "cluster.name = \"n{node}\"\ncluster.min_copies = 2\n";
-    let nodes = three_nodes_with(settings);
+    let nodes = three_nodes_with("cluster.name = \"n{node}\"\n");
     expect_even_replicas(&nodes);
     create_session(&nodes[0], "away");
     fill(&mut nodes[0].client("publisher"), 0..messages);
@@ -70,8 +68,7 @@ const BEYOND_MEMORY: u32 = 5000;
 const WITHIN_MEMORY: u32 = 4400;
 
 fn with_small_memory() -> [Daemon; 3] {
-    let settings =
-        "cluster.name = \"n{node}\"\ncluster.min_copies = 2\nlimits.memory = \"256MiB\"\n";
+    let settings = "cluster.name = \"n{node}\"\nlimits.memory = \"256MiB\"\n";
     let nodes = three_nodes_with(settings);
     expect_even_replicas(&nodes);
     nodes

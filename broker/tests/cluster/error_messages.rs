@@ -104,7 +104,7 @@ fn expect_waiting(node: &Daemon, names: &str) {
 fn a_node_that_has_handed_over_its_sessions_names_the_missing_nodes() {
     let mut nodes = three_nodes_with(NAMES);
     let _session = connect_persistent(&nodes[0], "kept");
-    nodes[0].expect_metric("cluster_copies", 2);
+    nodes[0].expect_metric("cluster_copies", 3);
     nodes[0].signal(Signal::TERM);
     nodes[0].expect_log("handed persistent sessions over");
     nodes[0].wait();

@@ -36,7 +36,7 @@ pub fn instances(node: &Daemon) -> Vec<Pid> {
     ids.filter_map(Pid::from_raw).collect()
 }
 
-/// Returns the index of the node that has the replica of the node with the index `of`. The nodes need different names.
+/// Returns the index of the node that takes over first from the node with the index `of`. The nodes need different names.
 pub fn follower(nodes: &[Daemon], of: usize) -> usize {
     let copy = WAIT.some("a replica", || {
         Some(own_status(&nodes[of])["copy"].clone()).filter(Value::is_string)
@@ -45,8 +45,9 @@ pub fn follower(nodes: &[Daemon], of: usize) -> usize {
     nodes.iter().position(has_copy).expect("a node")
 }
 
-/// Waits until each node has one replica, as the leader places them.
+/// Waits until all replicas are current, and each node is the first to take over from one other, as the leader places them.
 pub fn expect_even_replicas(nodes: &[Daemon]) {
+    expect_replicas(&nodes[0], nodes.len());
     WAIT.until("the replicas are spread", || {
         let followers: BTreeSet<_> = (0..nodes.len()).map(|of| follower(nodes, of)).collect();
         followers.len() == nodes.len()
@@ -188,12 +189,9 @@ fn returning_nodes_with_the_only_replicas_of_each_other_get_their_sessions_back(
     const ALL_COPIES: &str = "cluster.min_copies = 3\n";
     const TAKEOVER: &str = "now serves the sessions";
     let mut nodes = three_nodes_with(&format!(
-        "cluster.name = \"n{{node}}\"\ncluster.copies = 3\n{ALL_COPIES}{SHORT_LEASE}"
+        "cluster.name = \"n{{node}}\"\n{ALL_COPIES}{SHORT_LEASE}"
     ));
-    WAIT.until("each node has two replicas", || {
-        let count = |node: &Daemon| own_status(node)["replicas"].as_array().map(Vec::len);
-        nodes.iter().all(|node| count(node) == Some(2))
-    });
+    expect_replicas(&nodes[0], 3);
     for (at, node) in nodes.iter().enumerate() {
         create_session(node, &format!("patient-{at}"));
     }

@@ -12,11 +12,10 @@ use serde_json::Value;
 use crate::failover::{WAIT, expect_even_replicas};
 use crate::nodes::three_nodes_with;
 
-/// Settings of all nodes. With `min_copies`, a slow machine can't leave a replica outdated.
-const CLUSTER: &str =
-    "cluster.name = \"n{node}\"\ncluster.takeover = \"1s\"\ncluster.min_copies = 2\n";
+/// Settings of all nodes.
+const CLUSTER: &str = "cluster.name = \"n{node}\"\ncluster.takeover = \"1s\"\n";
 
-/// Starts three nodes that declare the same queues and streams, and waits until each has a replica.
+/// Starts three nodes that declare the same queues and streams, and waits until each has its replicas.
 fn declaring(definitions: &str) -> [Daemon; 3] {
     let nodes = three_nodes_with(&format!("{CLUSTER}{definitions}\n"));
     expect_even_replicas(&nodes);

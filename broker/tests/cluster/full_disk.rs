@@ -7,7 +7,9 @@ use dunlin_testkit::backlog::{drain, fill, offer};
 use dunlin_testkit::{Client, Daemon, Wait};
 
 use crate::failover::{WAIT, create_session, resume};
-use crate::nodes::{NO_FAILOVER, cluster_command, connect_persistent, three_nodes_with};
+use crate::nodes::{
+    NO_FAILOVER, ONE_DISK_SUFFICES, cluster_command, connect_persistent, three_nodes_with,
+};
 
 /// Settings that reserve so much disk space that only the first node has enough.
 const SHORT: &str = "cluster.name = \"dunlin-{node}\"\nlimits.disk_reserve = \"{node}00000 GiB\"\n";
@@ -16,7 +18,7 @@ const EACH_QOS: [Qos; 3] = [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce]
 
 #[test]
 fn acknowledged_messages_reach_a_node_without_disk_space() {
-    let nodes = three_nodes_with(SHORT);
+    let nodes = three_nodes_with(&format!("{SHORT}{ONE_DISK_SUFFICES}"));
     Wait::seconds(30).until("the disk is full", || {
         nodes[1].http("GET", "/readyz", "").0 != 200
     });
@@ -86,7 +88,7 @@ fn nodes_stay_ready_if_no_node_has_disk_space() {
 
 #[test]
 fn consumers_drain_nodes_that_start_on_full_disks_and_need_two_copies() {
-    let mut nodes = three_nodes_with(&format!("{NO_FAILOVER}cluster.min_copies = 2\n"));
+    let mut nodes = three_nodes_with(NO_FAILOVER);
     create_session(&nodes[0], "away");
     fill(&mut nodes[0].client("publisher"), 0..100);
     nodes.iter_mut().for_each(Daemon::crash);
@@ -101,15 +103,15 @@ fn consumers_drain_nodes_that_start_on_full_disks_and_need_two_copies() {
     nodes.iter_mut().for_each(Daemon::expect_start);
     let mut consumer = resume(&nodes[0], "away");
     drain(&mut consumer, 0..100);
-    // The SUBACK shows that both copies have the acknowledgements.
+    // The SUBACK shows that two copies have the acknowledgements.
     consumer.subscribe("other", Qos::AtLeastOnce);
     assert_eq!(offer(&mut consumer, "t", 100), ReasonCode::QuotaExceeded);
 }
 
 #[test]
 fn a_node_that_needs_a_replica_on_a_full_disk_serves_only_consumers() {
-    let nodes = three_nodes_with(&format!("{SHORT}cluster.min_copies = 2\n"));
-    nodes[0].expect_metric("cluster_copies", 2);
+    let nodes = three_nodes_with(SHORT);
+    nodes[0].expect_metric_at_least("cluster_copies", 2);
     let (mut client, _) = connect_persistent(&nodes[0], "consumer");
     client.subscribe("t", Qos::AtLeastOnce);
     WAIT.every_ms(20).until("messages are refused", || {

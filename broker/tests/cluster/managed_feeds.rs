@@ -94,8 +94,7 @@ fn a_definition_of_one_node_applies_on_all_and_survives_a_restart() {
 
 #[test]
 fn a_failover_instance_runs_the_managed_queues_of_its_node() {
-    let settings =
-        "cluster.name = \"node-{node}\"\ncluster.takeover = \"1s\"\ncluster.min_copies = 2\n";
+    let settings = "cluster.name = \"node-{node}\"\ncluster.takeover = \"1s\"\n";
     let mut nodes = three_nodes_with(settings);
     expect_even_replicas(&nodes);
     declare(&nodes[0], "queues/jobs");

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use crate::nodes::{
     cluster_address, cluster_command, connect_persistent, expect_voters, init_cluster, node,
-    own_status, three_nodes,
+    own_status, three_nodes, three_nodes_with,
 };
 
 #[test]
@@ -102,7 +102,8 @@ fn a_removed_leader_stops_and_the_others_continue() {
 
 #[test]
 fn a_survivor_recreates_the_cluster_and_keeps_its_sessions() {
-    let [mut one, two, mut three] = three_nodes();
+    // With replicas, the first node would recover the session of the third one itself.
+    let [mut one, two, mut three] = three_nodes_with("cluster.copies = 1\n");
     let (mut client, _) = connect_persistent(&three, "survives");
     client.subscribe("t", Qos::AtLeastOnce);
     one.crash();

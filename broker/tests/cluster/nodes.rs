@@ -15,6 +15,12 @@ pub const NO_FAILOVER: &str = "cluster.takeover = \"1h\"\n";
 /// Setting for tests that wait until the lease of a paused or isolated node has ended, and don't measure that time.
 pub const SHORT_LEASE: &str = "cluster.lease = \"3s\"\n";
 
+/// Setting for tests in which a store has only one replica.
+pub const TWO_COPIES: &str = "cluster.copies = 2\n";
+
+/// Setting for tests in which a node acknowledges changes that no other node has.
+pub const ONE_DISK_SUFFICES: &str = "cluster.min_copies = 1\n";
+
 pub fn node(port: u16, settings: &str) -> String {
     format!(
         "cluster.address = \"127.0.0.1:{port}\"\n{settings}{}",

@@ -19,7 +19,7 @@ const ROUNDS: usize = 4;
 
 #[test]
 fn events_alternate_while_clients_change_nodes_and_one_is_killed() {
-    let mut nodes = three_nodes_with(&format!("cluster.min_copies = 2\n{ENABLED}"));
+    let mut nodes = three_nodes_with(ENABLED);
     let (clients, addresses) = (scaled(150), nodes.each_ref().map(|it| it.listener(0)));
     let mut watchers = [
         Device::new("watcher-1", "").connect(&nodes[1]),

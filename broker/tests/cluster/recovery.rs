@@ -49,16 +49,8 @@ fn recover(node: &Daemon, options: &[&str]) -> Command {
 /// Returns the crashed nodes of a cluster with three copies. `prepare` runs before the crash.
 fn with_three_copies(prepare: impl Fn(&Daemon)) -> [Daemon; 3] {
     // With `min_copies`, a slow machine can't leave a replica outdated.
-    let mut nodes = three_nodes_with(
-        "cluster.name = \"n{node}\"\ncluster.copies = 3\ncluster.min_copies = 3\n",
-    );
-    for node in &nodes {
-        WAIT.until("two replicas", || {
-            node.http("GET", "/metrics", "")
-                .1
-                .contains("dunlin_cluster_copies 3")
-        });
-    }
+    let mut nodes = three_nodes_with("cluster.name = \"n{node}\"\ncluster.min_copies = 3\n");
+    expect_replicas(&nodes[0], 3);
     fill(&nodes);
     prepare(&nodes[0]);
     nodes.iter().for_each(|node| node.signal(Signal::STOP));

@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::failover::{WAIT, create_session, follower, resume};
 use crate::moves::{expect_no_instances, sessions};
 use crate::nodes::{
-    cluster_address, cluster_command, expect_voters, init_cluster, node, own_status,
+    TWO_COPIES, cluster_address, cluster_command, expect_voters, init_cluster, node, own_status,
     three_nodes_with,
 };
 use crate::replication::expect_replicas;
@@ -27,7 +27,8 @@ fn expect_in_status(node: &Daemon, text: &str) {
 
 #[test]
 fn sessions_survive_the_loss_of_a_node_right_after_a_removal() {
-    let settings = format!("{NAMES}cluster.min_copies = 2\n");
+    // A third copy would hide a removal that doesn't wait for new replicas.
+    let settings = format!("{NAMES}{TWO_COPIES}");
     let mut nodes = Vec::from(three_nodes_with(&settings));
     let token = cluster_command(&nodes[0], &["token"]);
     let join = format!(

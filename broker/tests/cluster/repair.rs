@@ -10,7 +10,8 @@ use dunlin_testkit::{Daemon, binary};
 use rustix::process::Signal;
 
 use crate::failover::{WAIT, create_session, expect_even_replicas, follower, resume};
-use crate::nodes::{NO_FAILOVER, cluster_command, three_nodes_with};
+use crate::nodes::{NO_FAILOVER, TWO_COPIES, cluster_command, three_nodes_with};
+use crate::replication::expect_replicas;
 
 const MESSAGES: u32 = 300;
 /// Setting with which a queue keeps only about 130 messages in memory.
@@ -18,10 +19,9 @@ const SMALL_FILES: &str = "limits.disk = \"16MiB\"\n";
 /// A message that is in the file of a backlog with [`SMALL_FILES`].
 const PAGED: u32 = 200;
 
-/// Returns the owner of the empty session `away`, the node with its replica, and the third node.
+/// Returns the owner of the empty session `away`, the node with its first replica, and the third node.
 fn cluster(settings: &str) -> [Daemon; 3] {
-    // With `min_copies`, a slow machine can't leave the replica outdated.
-    let common = "cluster.name = \"n{node}\"\ncluster.min_copies = 2\nscrub.interval = \"0s\"\n";
+    let common = "cluster.name = \"n{node}\"\nscrub.interval = \"0s\"\n";
     let mut nodes = three_nodes_with(&format!("{common}{settings}"));
     expect_even_replicas(&nodes);
     create_session(&nodes[0], "away");
@@ -30,8 +30,9 @@ fn cluster(settings: &str) -> [Daemon; 3] {
     nodes
 }
 
+/// Like [`cluster`], with queued messages, of which the third node has no copy.
 fn filled_cluster(settings: &str) -> [Daemon; 3] {
-    let nodes = cluster(settings);
+    let nodes = cluster(&format!("{TWO_COPIES}{settings}"));
     fill(&mut nodes[0].client("publisher"), 0..MESSAGES);
     nodes
 }
@@ -145,12 +146,8 @@ fn local_command(node: &Daemon, arguments: &[&str]) -> Result<String, String> {
 
 /// Removes a lost node with a command to a waiting one, which has `kept_token` in its data directory.
 fn remove_lost_node(kept_token: Option<&str>) {
-    let settings = "cluster.name = \"n{node}\"\ncluster.copies = 3\ncluster.min_copies = 2\n";
-    let mut nodes = three_nodes_with(settings);
-    WAIT.until("each node has two replicas", || {
-        let has_all = |node| crate::nodes::own_status(node)["replicas"][1].is_string();
-        nodes.iter().all(has_all)
-    });
+    let mut nodes = three_nodes_with("cluster.name = \"n{node}\"\n");
+    expect_replicas(&nodes[0], 3);
     create_session(&nodes[0], "away");
     fill(&mut nodes[0].client("publisher"), 0..MESSAGES);
     for node in &nodes {
@@ -257,7 +254,7 @@ fn a_scrub_repairs_the_stores_and_replicas_of_all_nodes() {
 
 #[test]
 fn the_damaged_last_replica_of_a_removed_node_is_repaired() {
-    let [mut owner, holder, third] = cluster("auto_repair = true\n");
+    let [mut owner, holder, third] = cluster(&format!("{TWO_COPIES}auto_repair = true\n"));
     let mut publisher = owner.client("publisher");
     // The damaged message has a batch of its own.
     for numbers in [0..20, 20..21, 21..40] {

@@ -11,10 +11,10 @@ use dunlin_codec::Qos;
 use dunlin_testkit::{Client, Daemon};
 use rustix::process::Signal;
 
-use crate::failover::{WAIT, create_session, expect_even_replicas, follower, resume};
+use crate::failover::{WAIT, create_session, expect_even_replicas, follower, instances, resume};
 use crate::nodes::{
-    cluster_address, cluster_command, connect_persistent, expect_voters, node, own_status,
-    three_nodes_with,
+    ONE_DISK_SUFFICES, TWO_COPIES, cluster_address, cluster_command, connect_persistent,
+    expect_voters, node, own_status, three_nodes_with,
 };
 use crate::replication::expect_replicas;
 use crate::secret::bootstrapped;
@@ -73,7 +73,9 @@ fn lose_owner_while_degraded(owner: &mut Daemon, follower: &Daemon, publisher: &
 
 #[test]
 fn pauses_failovers_and_restarts_copy_no_store() {
-    let mut nodes = three_nodes_with(&format!("{NAMES}{UNLIMITED}"));
+    let mut nodes = three_nodes_with(&format!(
+        "{NAMES}{UNLIMITED}{TWO_COPIES}{ONE_DISK_SUFFICES}"
+    ));
     let ([owner, follower, third], mut publisher) = large_store(&mut nodes);
     let replica = large_replica(follower).expect("a replica");
     let before = (
@@ -116,7 +118,7 @@ fn pauses_failovers_and_restarts_copy_no_store() {
 
 #[test]
 fn min_copies_holds_acknowledgements_without_a_current_replica() {
-    let mut nodes = three_nodes_with(&format!("{NAMES}{UNLIMITED}cluster.min_copies = 2\n"));
+    let mut nodes = three_nodes_with(&format!("{NAMES}{UNLIMITED}{TWO_COPIES}"));
     let ([owner, follower, _], mut publisher) = large_store(&mut nodes);
     follower.signal(Signal::STOP);
     scope(|scope| {
@@ -135,7 +137,9 @@ fn min_copies_holds_acknowledgements_without_a_current_replica() {
 
 #[test]
 fn an_operator_promotes_an_outdated_replica() {
-    let mut nodes = three_nodes_with(&format!("{NAMES}{UNLIMITED}"));
+    let mut nodes = three_nodes_with(&format!(
+        "{NAMES}{UNLIMITED}{TWO_COPIES}{ONE_DISK_SUFFICES}"
+    ));
     let ([owner, follower, third], mut publisher) = large_store(&mut nodes);
     lose_owner_while_degraded(owner, follower, &mut publisher);
     WAIT.until("the status names the command", || {
@@ -160,7 +164,7 @@ fn an_operator_promotes_an_outdated_replica() {
 
 #[test]
 fn a_node_without_log_files_gets_its_sessions_from_an_outdated_replica() {
-    let mut nodes = bootstrapped(UNLIMITED);
+    let mut nodes = bootstrapped(&format!("{UNLIMITED}{TWO_COPIES}{ONE_DISK_SUFFICES}"));
     let ([owner, follower, _], mut publisher) = large_store(&mut nodes);
     lose_owner_while_degraded(owner, follower, &mut publisher);
     for entry in fs::read_dir(owner.file("dunlin-data"))
@@ -182,13 +186,24 @@ fn a_node_without_log_files_gets_its_sessions_from_an_outdated_replica() {
 }
 
 #[test]
-fn an_empty_node_gets_its_sessions_from_an_outdated_replica() {
-    let mut nodes = bootstrapped(UNLIMITED);
-    let ([owner, follower, _], mut publisher) = large_store(&mut nodes);
+fn an_empty_node_waits_until_an_operator_promotes_the_outdated_replica() {
+    let mut nodes = bootstrapped(&format!("{UNLIMITED}{TWO_COPIES}{ONE_DISK_SUFFICES}"));
+    let ([owner, follower, third], mut publisher) = large_store(&mut nodes);
     lose_owner_while_degraded(owner, follower, &mut publisher);
     fs::remove_dir_all(owner.file("dunlin-data")).expect("a directory");
-    owner.start_again();
+    // An earlier attempt to join would be refused for another reason, and the next one is only logged after 10 seconds.
+    WAIT.until("the owner is down", || {
+        cluster_command(third, &["status"])
+            .contains("remove it for good with `dunlin cluster remove dunlin-0`")
+    });
+    owner.launch_again();
+    let line = owner.expect_log("the sessions of dunlin-0 have no current replica");
+    assert!(line.contains("dunlin cluster promote"), "{line}");
+    assert!(instances(follower).is_empty());
+
+    cluster_command(third, &["promote", "dunlin-0", "--yes"]);
     follower.expect_log("the best remaining replica of these sessions was outdated");
+    owner.expect_start();
     resume(owner, "patient")
         .completing_releases()
         .expect_message("t", b"replicated");
@@ -196,8 +211,7 @@ fn an_empty_node_gets_its_sessions_from_an_outdated_replica() {
 
 #[test]
 fn three_copies_survive_the_loss_of_two_nodes() {
-    let settings = format!("{NAMES}cluster.copies = 3\n");
-    let mut nodes = Vec::from(three_nodes_with(&settings));
+    let mut nodes = Vec::from(three_nodes_with(NAMES));
     for name in ["3", "4"] {
         let (token, seed) = (
             cluster_command(&nodes[0], &["token"]),
@@ -209,7 +223,7 @@ fn three_copies_survive_the_loss_of_two_nodes() {
         );
         nodes.push(Daemon::start(&node(
             0,
-            &(settings.replace("{node}", name) + &join),
+            &(NAMES.replace("{node}", name) + &join),
         )));
     }
     expect_voters(&nodes[0], 5);

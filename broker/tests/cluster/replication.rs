@@ -1,4 +1,4 @@
-//! Replication: data acknowledged to clients is stored at two nodes, and survives the loss of one.
+//! Replication: data acknowledged to clients is stored on at least two nodes, and survives the loss of one.
 
 use std::time::{Duration, Instant};
 
@@ -19,13 +19,17 @@ fn status(at: &Daemon) -> Vec<Value> {
     status["nodes"].as_array().expect("nodes").clone()
 }
 
-/// Waits until the cluster status lists exactly this number of nodes, and the sessions of each are replicated to
-/// another node.
+/// Waits until the cluster status lists exactly this number of nodes, and each has as many current replicas as it wants,
+/// or one on every other node.
 pub fn expect_replicas(at: &Daemon, count: usize) {
+    let has_all = |node: &Value| {
+        let copies = 1 + node["replicas"].as_array().map_or(0, Vec::len);
+        let wanted = node["wanted_copies"].as_u64();
+        wanted.is_some_and(|wanted| copies >= count.min(wanted as usize))
+    };
     Wait::up_to(TIMEOUT).every_ms(100).ok(|| {
         let nodes = status(at);
-        let copied = nodes.iter().filter(|node| node["copy"].is_string());
-        if (nodes.len(), copied.count()) == (count, count) {
+        if nodes.len() == count && nodes.iter().all(has_all) {
             return Ok(());
         }
         Err(format!("{nodes:#?}"))

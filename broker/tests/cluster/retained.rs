@@ -54,7 +54,7 @@ fn start(nodes: &mut [Daemon]) {
 
 #[test]
 fn each_message_is_in_one_store_and_survives_a_restart_without_its_node() {
-    let mut nodes = three_nodes_with(&format!("{NAMES}cluster.min_copies = 2\n"));
+    let mut nodes = three_nodes_with(NAMES);
     expect_even_replicas(&nodes);
     publish_on_all(&nodes);
     WAIT.matching(
@@ -135,7 +135,7 @@ fn stopping_all_nodes_adds_no_copies() {
 
 #[test]
 fn clients_do_not_wait_for_the_takeover_of_a_missing_store() {
-    let settings = "cluster.min_copies = 2\ncluster.takeover = \"600s\"\n";
+    let settings = "cluster.takeover = \"600s\"\n";
     let mut nodes = three_nodes_with(&format!("{NAMES}{settings}"));
     expect_even_replicas(&nodes);
     publish_on_all(&nodes);
@@ -147,7 +147,7 @@ fn clients_do_not_wait_for_the_takeover_of_a_missing_store() {
 
 #[test]
 fn a_session_in_a_failover_instance_gets_the_messages_of_all_stores() {
-    let mut nodes = three_nodes_with(&format!("{NAMES}cluster.min_copies = 2\n"));
+    let mut nodes = three_nodes_with(NAMES);
     expect_even_replicas(&nodes);
     create_session(&nodes[2], "device");
     publish_on_all(&nodes);

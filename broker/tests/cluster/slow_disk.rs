@@ -22,8 +22,7 @@ fn start_faulty(directory: TempDir, settings: &str) -> Daemon {
 fn three_nodes_with_faulty(settings: &str) -> [Daemon; 3] {
     let (directory, token) = init_cluster();
     let port = free_port();
-    // With `min_copies`, a busy machine can't leave the replica outdated.
-    let own = format!("{settings}cluster.name = \"slow\"\ncluster.min_copies = 2\n");
+    let own = format!("{settings}cluster.name = \"slow\"\n");
     let slow = start_faulty(directory, &node(port, &own));
     let join =
         format!("{settings}cluster.join = [\"127.0.0.1:{port}\"]\ncluster.token = \"{token}\"\n");

@@ -7,7 +7,8 @@ use serde_json::Value;
 
 use crate::failover::expect_even_replicas;
 use crate::nodes::{
-    cluster_address, cluster_command, connect_persistent, node, own_status, three_nodes_with,
+    TWO_COPIES, cluster_address, cluster_command, connect_persistent, node, own_status,
+    three_nodes_with,
 };
 
 const NAMES: &str = "cluster.name = \"dunlin-{node}\"\n";
@@ -161,7 +162,7 @@ fn a_node_with_a_full_disk_is_not_shown_as_ready() {
 
 #[test]
 fn a_survivor_reports_the_dead_leader_lost_voters_and_unavailable_sessions() {
-    let mut nodes = three_nodes_with(NAMES);
+    let mut nodes = three_nodes_with(&format!("{NAMES}{TWO_COPIES}"));
     // Until the replicas are spread evenly, the owner's replica could still move to the survivor.
     expect_even_replicas(&nodes);
     let name = |node: &Daemon| {
@@ -224,7 +225,8 @@ fn replicas_move_to_another_machine_and_are_reported_while_they_cannot() {
     );
     let mut other = Daemon::start(&node(0, &settings));
     wait_for_status(&nodes[0], |status| {
-        members(status).filter(|it| it["copy"] == "other").count() == 3
+        let replicas = members(status).flat_map(|it| it["replicas"].as_array().expect("a list"));
+        replicas.filter(|name| **name == "other").count() == 3
     });
     nodes[0].expect_metric("cluster_troubles{kind=\"machine\"}", 0);
     other.crash();

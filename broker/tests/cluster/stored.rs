@@ -17,7 +17,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::mixed::cluster_of;
-use crate::nodes::{cluster_command, expect_voters, node, own_status};
+use crate::nodes::{ONE_DISK_SUFFICES, cluster_command, expect_voters, node, own_status};
 use crate::reference::{REFERENCE, reference_binary};
 use crate::replication::expect_replicas;
 
@@ -446,7 +446,11 @@ pub fn mark_as_original(directory: &Path) {
 }
 
 fn expect_cluster(directory: TempDir, start: impl FnOnce(TempDir, &str) -> Daemon) {
-    let settings = format!("cluster.takeover = \"1s\"\n{}", node(PORT, ""));
+    // The two other members never start.
+    let settings = node(
+        PORT,
+        &format!("cluster.takeover = \"1s\"\n{ONE_DISK_SUFFICES}"),
+    );
     let broker = start(directory, &settings);
     for client_id in SESSIONS {
         let begin = Instant::now();

@@ -11,7 +11,7 @@ use crate::nodes::{NO_FAILOVER, three_nodes_with};
 #[test]
 fn quotas_count_all_nodes_and_sessions_stay_separate_in_a_failover() {
     let tenants = "tenants = [{ name = 'a', max_connections = 2, max_stored_bytes = 5000 }, { name = 'b' }]\n";
-    let mut nodes = three_nodes_with(&format!("cluster.min_copies = 2\n{tenants}"));
+    let mut nodes = three_nodes_with(tenants);
     let users = ["ada@a", "ada@b"];
     for user in users {
         let mut sink = Device::new("sink", user).persistent().connect(&nodes[0]);
@@ -54,7 +54,7 @@ fn quotas_count_all_nodes_and_sessions_stay_separate_in_a_failover() {
 fn a_store_that_is_missing_after_a_restart_frees_no_session_quota() {
     let tenants = "tenants = [{ name = 'a', max_sessions = 1 }, { name = 'b' }]\n";
     let names = "cluster.name = \"n{node}\"\n";
-    let mut nodes = three_nodes_with(&format!("{names}cluster.min_copies = 2\n{tenants}"));
+    let mut nodes = three_nodes_with(&format!("{names}{tenants}"));
     expect_even_replicas(&nodes);
     let ask = |node: &Daemon, client_id: &'static str, user: &'static str| {
         Wait::seconds(60).some("a decision", || {

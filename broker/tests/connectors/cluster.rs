@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::database::{BLOCKING_NUMBER, Database, now_ms};
 use crate::{BATCH, connector, dist, publish, state};
 
-/// Starts three nodes with the same connector, and waits until each has a replica.
+/// Starts three nodes with the same connector, and waits until each has both replicas.
 fn three_nodes(connector: &str) -> [Daemon; 3] {
     let directory = tempfile::tempdir().expect("a directory");
     let mut init = Command::new(binary());
@@ -31,7 +31,7 @@ fn three_nodes(connector: &str) -> [Daemon; 3] {
         let (_, status) = first.http("GET", "/api/v1/cluster", "");
         let status: Value = serde_json::from_str(&status).expect("JSON");
         let nodes = status["nodes"].as_array().into_iter().flatten();
-        if status["voters"] == 3 && nodes.filter(|it| it["copy"].is_string()).count() == 3 {
+        if status["voters"] == 3 && nodes.filter(|it| it["replicas"][1].is_string()).count() == 3 {
             return Ok(());
         }
         Err(status)
