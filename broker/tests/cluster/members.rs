@@ -2,13 +2,17 @@
 
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use dunlin_codec::Qos;
+use dunlin_testkit::backlog::{drain, fill};
 use dunlin_testkit::{Daemon, Program, binary};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+use crate::failover::{WAIT, create_session, resume};
+use crate::load::StopOnDrop;
 use crate::nodes::{
     cluster_address, cluster_command, connect_persistent, expect_voters, init_cluster, node,
     own_status, three_nodes, three_nodes_with,
@@ -98,6 +102,57 @@ fn a_removed_node_stops_and_the_others_continue() {
 #[test]
 fn a_removed_leader_stops_and_the_others_continue() {
     remove(true);
+}
+
+#[test]
+fn a_cluster_acknowledges_while_it_grows_and_shrinks_and_says_what_it_survives() {
+    const TWO_NODES: &str =
+        "may have to wait if a node fails; acknowledged data survives the loss of 1 disk";
+    let (directory, token) = init_cluster();
+    let first = Daemon::prepared(directory, &node(0, ""));
+    let seed = cluster_address(&first);
+    let join = format!("cluster.join = [\"{seed}\"]\ncluster.token = \"{token}\"\n");
+    create_session(&first, "patient");
+    let mut publisher = first.client("publisher");
+    let acknowledged = AtomicU32::new(0);
+    let is_over = AtomicBool::new(false);
+    let expect_status_and_progress = |text: &str| {
+        WAIT.matching(
+            || cluster_command(&first, &["status"]),
+            |said| said.contains(text),
+        );
+        let before = acknowledged.load(Relaxed);
+        WAIT.until("a new message is acknowledged", || {
+            acknowledged.load(Relaxed) > before + 1
+        });
+    };
+    let second = std::thread::scope(|scope| {
+        let _over = StopOnDrop(&is_over);
+        scope.spawn(|| {
+            while !is_over.load(Relaxed) {
+                let number = acknowledged.load(Relaxed);
+                fill(&mut publisher, number..number + 1);
+                acknowledged.store(number + 1, Relaxed);
+                std::thread::sleep(Duration::from_millis(20));
+            }
+        });
+        expect_status_and_progress(
+            "may have to wait if a node fails; acknowledged data may be lost with one disk",
+        );
+        let second = Daemon::start(&node(0, &join));
+        expect_status_and_progress(TWO_NODES);
+        let _third = Daemon::start(&node(0, &format!("cluster.name = \"third\"\n{join}")));
+        expect_status_and_progress(
+            "continue if 1 node fails; acknowledged data survives the loss of 2 disks",
+        );
+        cluster_command(&first, &["remove", "third"]);
+        expect_status_and_progress(TWO_NODES);
+        second
+    });
+    drain(
+        &mut resume(&second, "patient"),
+        0..acknowledged.into_inner(),
+    );
 }
 
 #[test]

@@ -16,10 +16,12 @@ use dunlin_codec::{
     Connect, Packet, Property, Qos, ReasonCode, Subscribe, SubscribeFiltersBuf,
     SubscriptionOptions, Version,
 };
+use dunlin_testkit::backlog::{drain, fill};
 use dunlin_testkit::{Client, Daemon, Wait, dial, free_port, fresh, id, properties};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+use crate::failover::{create_session, resume};
 use crate::failures::SETTINGS;
 use crate::load::{Load, NodeIndex, StopOnDrop, lock_load};
 use crate::nodes::{cluster_command, expect_voters, node, own_status};
@@ -35,6 +37,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Client ID of a client whose session is stored at the node that fails.
 const CLIENT: &str = "patient";
+/// Number of messages that wait for an offline client and for a bridge during the whole update.
+const QUEUED: u32 = 20;
 
 /// Starts a node with this binary.
 fn start(binary: &Path, directory: TempDir, settings: &str) -> Daemon {
@@ -231,13 +235,31 @@ fn subscribe_once(address: SocketAddr) -> Poll<bool> {
         .map(|answer| answer.is_some_and(|answer| matches!(answer.packet(), Packet::Suback(_))))
 }
 
+/// Returns a stopped broker with the session `away`, and the setting for a bridge that sends the topic `t` to it.
+fn stopped_bridge_target() -> (Daemon, String) {
+    let address = format!("127.0.0.1:{}", free_port());
+    let mut far = Daemon::start(&format!("[[listeners]]\naddress = \"{address}\"\n"));
+    create_session(&far, "away");
+    far.crash();
+    let bridge = format!(
+        "bridges = [{{ name = \"cloud\", addresses = [\"{address}\"], restart_pause = \"1s\", restart_pause_max = \"1s\", \
+         topics = [{{ filter = \"t\", direction = \"out\", qos = 1 }}] }}]\n"
+    );
+    (far, bridge)
+}
+
 #[test]
 fn a_rolling_update_and_its_rollback_lose_no_messages() {
     let _alone = lock_load();
     let (old, new) = (reference_binary(), current_binary());
-    let settings = format!("{SETTINGS}cluster.takeover = \"5s\"\n");
+    let (mut far, bridge) = stopped_bridge_target();
+    let settings = format!("{SETTINGS}cluster.takeover = \"5s\"\n{bridge}");
     let nodes = cluster_of([&*old; 3], free_port(), &settings);
     expect_voters(&nodes[0], 3);
+    // The first node runs the bridge, because it starts before the others.
+    nodes[0].expect_metric_at_least("subscriptions", 1);
+    create_session(&nodes[1], "away");
+    fill(&mut nodes[0].client("publisher"), 0..QUEUED);
     let (mut client, ..) = connect_client(nodes[1].listener(0));
     client.subscribe("patient", Qos::AtLeastOnce);
     client.disconnect();
@@ -248,7 +270,7 @@ fn a_rolling_update_and_its_rollback_lose_no_messages() {
     });
     let load = Load::at_rate(addresses, rate);
     let (addresses, is_over) = (Mutex::new(addresses), AtomicBool::new(false));
-    let (sum, subscribed) = thread::scope(|scope| {
+    let (nodes, sum, subscribed) = thread::scope(|scope| {
         let over = StopOnDrop(&is_over);
         let subscribing = [(); 2].map(|()| scope.spawn(|| subscribe(&addresses, &is_over)));
         let mut update = Update {
@@ -270,7 +292,7 @@ fn a_rolling_update_and_its_rollback_lose_no_messages() {
         });
         drop(over);
         let subscribed = subscribing.map(|thread| thread.join().expect("it ends"));
-        (sum, subscribed)
+        (update.nodes, sum, subscribed)
     });
     println!("{sum:?}\n{subscribed:?}");
     assert_eq!((sum.lost, sum.duplicated, sum.closed), (0, 0, 0), "{sum:?}");
@@ -284,6 +306,14 @@ fn a_rolling_update_and_its_rollback_lose_no_messages() {
             answered > 0 && unanswered == 0,
             "{unanswered} of {answered}"
         );
+    }
+
+    for node in &nodes {
+        node.expect_metric("cluster_copies", 3);
+    }
+    far.start_again();
+    for broker in [&nodes[1], &far] {
+        drain(&mut resume(broker, "away"), 0..QUEUED);
     }
 }
 

@@ -5,9 +5,10 @@ use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::thread::{scope, sleep};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use dunlin_codec::Qos;
+use dunlin_testkit::backlog::{drain, fill};
 use dunlin_testkit::{Client, Daemon};
 use rustix::process::Signal;
 
@@ -69,6 +70,41 @@ fn lose_owner_while_degraded(owner: &mut Daemon, follower: &Daemon, publisher: &
     publisher.publish("t", b"degraded", Qos::ExactlyOnce);
     owner.crash();
     follower.signal(Signal::CONT);
+}
+
+/// With default settings, publishes while one follower is stopped, and then deletes the disk of the owner.
+fn lose_disk_while_a_follower_is_stopped(is_leader: bool) {
+    /// Time after which the stopped node would be marked as down.
+    const LEASE: Duration = Duration::from_secs(5);
+    let mut nodes = bootstrapped("");
+    expect_replicas(&nodes[0], 3);
+    nodes.sort_by_cached_key(|node| own_status(node)["leader"] != is_leader);
+    let [stopped, owner, _] = &mut nodes;
+    create_session(owner, "patient");
+    let mut publisher = owner.client("publisher");
+    fill(&mut publisher, 0..10);
+
+    stopped.signal(Signal::STOP);
+    let begin = Instant::now();
+    fill(&mut publisher, 10..20);
+    let waited = begin.elapsed();
+    assert!(waited < LEASE, "{waited:?}");
+
+    owner.crash();
+    stopped.signal(Signal::CONT);
+    fs::remove_dir_all(owner.file("dunlin-data")).expect("a directory");
+    owner.start_again();
+    drain(&mut resume(owner, "patient"), 0..20);
+}
+
+#[test]
+fn messages_are_acknowledged_on_two_disks_while_a_follower_is_stopped() {
+    lose_disk_while_a_follower_is_stopped(false);
+}
+
+#[test]
+fn messages_are_acknowledged_on_two_disks_while_the_leader_is_stopped() {
+    lose_disk_while_a_follower_is_stopped(true);
 }
 
 #[test]

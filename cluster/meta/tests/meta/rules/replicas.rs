@@ -125,6 +125,36 @@ fn only_a_promoted_replica_serves_an_outdated_store() {
 }
 
 #[test]
+fn only_the_loss_of_its_last_current_copy_leaves_a_store_outdated() {
+    let owner_after_loss = |log: &Log, lost: u64| {
+        let store = log.state.store_left_outdated_by(node_id(lost));
+        store.map(|store| store.owner)
+    };
+    let mut log = Log::with_followers(&[]);
+    assert_eq!(owner_after_loss(&log, 2), None, "no replica is left");
+    log.follow(2, &[3, 4], true);
+    log.follow(2, &[4], false);
+    assert_eq!(owner_after_loss(&log, 2), None, "node 4 is current");
+    log.follow(2, &[], false);
+    assert_eq!(owner_after_loss(&log, 2), Some(node_id(2)));
+    assert_eq!(owner_after_loss(&log, 4), None, "the owner is left");
+
+    // The copy of a failover instance is on the disk of its parent.
+    log.follow(2, &[4], false);
+    log.down(2).expect("it is up");
+    log.fail_over(5, 4).expect("it is a follower");
+    assert_eq!(owner_after_loss(&log, 2), None, "the instance is left");
+    assert_eq!(owner_after_loss(&log, 4), Some(node_id(5)));
+
+    let end = Command::EndSession {
+        client: CLIENT,
+        generation: log.state.session(CLIENT).expect("a session").generation,
+    };
+    log.command(1, end).expect("an existing session");
+    assert_eq!(owner_after_loss(&log, 4), None, "no session is left");
+}
+
+#[test]
 fn the_second_follower_stays_through_failover_and_failback() {
     let mut log = Log::with_followers(&[3, 4]);
     log.down(2).expect("it is up");
