@@ -96,6 +96,11 @@ class Dunlin(Broker):
         lines = self.get("/metrics").decode().splitlines()
         return [float(it.split()[-1]) for it in lines if it.startswith((f"dunlin_{name} ", f"dunlin_{name}{{"))]
 
+    def has_all_replicas(self) -> bool:
+        """Returns whether this node of a cluster has as many current copies as its `cluster.copies` says."""
+        own = next(it for it in json.loads(self.get("/api/v1/cluster"))["nodes"] if it["this"])
+        return bool(1 + len(own["replicas"]) == own["wanted_copies"])
+
 
 class Mosquitto(Broker):
     """Has one listener, which `lines` can configure further."""

@@ -8,7 +8,6 @@ Needs root, because each node gets a file system in memory, and the servers that
 
 import argparse
 import contextlib
-import functools
 import pathlib
 import shutil
 import time
@@ -16,7 +15,6 @@ import time
 from .. import mqtt
 from ..brokers import PLUGINS, Dunlin, cluster
 from ..connectors.broker import connector_table, connectors, wait_until_drained
-from ..connectors.faults import has_replica
 from ..connectors.targets import Postgres
 from ..processes import TIMEOUT, Failure, output
 from ..report import print_table
@@ -48,7 +46,7 @@ class Scenario:
         return count // BATCH * BATCH - (len(self.acknowledged) - before)
 
     def owner(self) -> Dunlin:
-        """Waits until all nodes have a replica and none has failed over. Returns the node that runs the connector."""
+        """Waits until all nodes have their replicas and none has failed over. Returns the node with the connector."""
         for node in self.nodes:
             node.wait_until_ready()
 
@@ -58,7 +56,7 @@ class Scenario:
 
         self.nodes[0].wait_until("the connector runs on a node", find)
         for node in self.nodes:
-            node.wait_until(f"{node.name} has a replica", functools.partial(has_replica, node))
+            node.wait_until(f"{node.name} has all replicas", node.has_all_replicas)
         found = find()
         return found or self.owner()
 

@@ -6,7 +6,7 @@ busiest node. The capacity is the number of nodes, times the figure of the small
 of the largest. Each node has one worker. A single node has no replica, and all nodes share this machine.
 
 NATS gets the same MQTT clients for retained messages and sessions. For the queue and the stream, it gets its own
-protocol, and one JetStream stream with two copies per partition. It doesn't sync before it acknowledges, and its
+protocol, and one JetStream stream with three copies per partition. It doesn't sync before it acknowledges, and its
 queue keeps no order per key.
 """
 

@@ -47,7 +47,7 @@ def measure(program: str, directory: pathlib.Path, load: str, size: int, partiti
     addresses = [f"{HOST}:{free_port()}" for _ in range(size)]
     mqtt_ports = [free_port() for _ in range(size)]
     routes = json.dumps([f"nats://{address}" for address in addresses])
-    copies = min(size, 2)
+    copies = min(size, 3)
     with contextlib.ExitStack() as running:
         nodes = []
         for address, mqtt_port in zip(addresses, mqtt_ports, strict=True):

@@ -44,8 +44,6 @@ LAYOUTS = ("single", "cluster")
 WARM_UP = 0.75
 # Time in seconds after which a new broker counts as idle.
 SETTLING_TIME = 6
-# Default of `cluster.copies`.
-COPIES = 2
 # Calls that are rarer in all columns get no line.
 MIN_CALLS = 0.005
 
@@ -132,8 +130,8 @@ def wait_until_ready(node: Broker, layout: str) -> None:
     if isinstance(node, Dunlin):
         node.wait_until_ready()
         if layout == "cluster":
-            # A node without a current replica acknowledges messages alone, which would be cheaper.
-            node.wait_until("it has a replica", lambda: node.metric("cluster_copies") == [COPIES], 0.1)
+            # A node doesn't wait for a replica that is not current, which would be cheaper.
+            node.wait_until("it has all replicas", node.has_all_replicas, 0.1)
 
 
 def measure_idle(nodes: list[Broker], meter: meters.Meter, seconds: float) -> Report:

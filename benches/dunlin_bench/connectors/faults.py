@@ -16,7 +16,6 @@ import argparse
 import bisect
 import contextlib
 import ctypes
-import functools
 import os
 import pathlib
 import random
@@ -56,10 +55,6 @@ def enter_network_namespace() -> None:
     output("ip", "link", "set", "lo", "up")
 
 
-def has_replica(node: Dunlin) -> bool:
-    return any(it >= 2 for it in node.metric("cluster_copies"))
-
-
 class Scenario:
     def __init__(self, options: argparse.Namespace, target: Target, nodes: list[Dunlin]) -> None:
         self.options, self.target, self.nodes = options, target, nodes
@@ -83,11 +78,11 @@ class Scenario:
         return next((it for it in self.nodes if working == [it.name]), None)
 
     def wait_for_cluster(self) -> Dunlin:
-        """Waits until all nodes have a replica, and returns the node that runs the connector."""
+        """Waits until all nodes have their replicas, and returns the node that runs the connector."""
         for node in self.nodes:
             node.wait_until_ready()
         for node in self.nodes:
-            node.wait_until(f"{node.name} has a replica", functools.partial(has_replica, node))
+            node.wait_until(f"{node.name} has all replicas", node.has_all_replicas)
         found: list[Dunlin] = []
 
         def find() -> list[Dunlin]:

@@ -47,7 +47,7 @@ def encoded(data: bytes) -> str:
     return base64.b64encode(data).decode()
 
 
-def dunlin(setup: Setup, copies: int = 2) -> list[Broker]:
+def dunlin(setup: Setup, copies: int | None = None) -> list[Broker]:
     settings = unlimited("connections_per_address", "handshakes_per_second", "queued_messages", "queued_bytes")
     settings |= {"workers": 1, "durability": "fsync", "logging.level": "warn"}
     listener = None
@@ -57,7 +57,8 @@ def dunlin(setup: Setup, copies: int = 2) -> list[Broker]:
         settings |= {f"access.{key}": path for key, path in setup.access_files().items()}
     if setup.row.nodes == 1:
         return [Dunlin(setup.program, setup.directory, settings, listener, cpus=setup.cpus)]
-    settings["cluster.copies"] = copies
+    if copies:
+        settings["cluster.copies"] = copies
     return [*cluster(setup.program, setup.directory, settings, listener=listener, cpus=setup.cpus)]
 
 
@@ -167,11 +168,11 @@ class Variant:
         return None
 
 
-DUNLIN = "synced to disk; in a cluster on 2 nodes (2 copies)"
+DUNLIN = "synced to disk; in a cluster on 2 nodes (3 copies; up to release 0.5.0, 2 copies)"
 MAJORITY = "in a cluster on 2 nodes (3 copies)"
 VARIANTS = {
     "dunlin": Variant("binary", dunlin, DUNLIN),
-    "dunlin-3": Variant("binary", partial(dunlin, copies=3), "synced to disk; in a cluster on 3 nodes (3 copies)"),
+    "dunlin-2": Variant("binary", partial(dunlin, copies=2), "synced to disk; in a cluster on 2 nodes (2 copies)"),
     "before": Variant("before", dunlin, DUNLIN),
     "before-again": Variant("before", dunlin, DUNLIN),
     "bare": Variant("bare", bare, "not stored"),

@@ -83,9 +83,9 @@ def wait_until_ready(node: Broker, setup: Setup, load: str) -> None:
 
 
 def has_replicas(node: Broker) -> bool:
-    """A node of Dunlin acknowledges messages alone while its replicas are not current, which would be cheaper."""
-    if isinstance(node, Dunlin) and (copies := node.settings.get("cluster.copies")):
-        return node.metric("cluster_copies") == [copies]
+    """A node of Dunlin doesn't wait for a replica that is not current, which would be cheaper."""
+    if isinstance(node, Dunlin) and "cluster.join" in node.settings:
+        return node.has_all_replicas()
     return True
 
 

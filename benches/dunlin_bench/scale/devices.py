@@ -8,7 +8,7 @@ use the nodes in turn, 1,000 at a time. Nodes and clients share all CPUs. A run 
    sends a QoS 1 message from the first node to the second every 20 ms.
 2. The last node gets SIGKILL. One of its devices connects to the first node until it is served.
 3. The node starts again, while that device gets a command every 20 ms. The cluster is healthy when
-   all nodes are ready and have a current replica, and the failover instance is gone.
+   all nodes are ready and have all replicas, and the failover instance is gone.
 4. All nodes get SIGKILL, and start again. Each must serve one of its own devices. A single broker
    instead gets a command for the last device from its first client, and must deliver it.
 5. All nodes get SIGKILL, and all but the last start again. Each must serve one of its own devices.
@@ -293,7 +293,8 @@ class Fleet:
         def is_healthy() -> bool:
             # A failover instance is listed as a further member.
             members = json.loads(self.nodes[0].get("/api/v1/cluster"))["nodes"]
-            return len(members) == len(self.nodes) and all(it["status"] == "ready" and it["replicas"] for it in members)
+            are_well = (it["status"] == "ready" and 1 + len(it["replicas"]) == it["wanted_copies"] for it in members)
+            return len(members) == len(self.nodes) and all(are_well)
 
         # The status counts all sessions, so it is not requested while a node still starts.
         for node in self.nodes:
