@@ -233,13 +233,7 @@ impl FeedSession {
     /// Returns `None` if `target` has no room.
     pub fn transfer(&self, taken: &Message, target: &FeedSession, new: &Message) -> Option<Commit> {
         let queues = &self.router.queues;
-        let thread = self.router.settings().workers;
-        let mut outbox = Outbox::new(thread, self.counters.clone());
-        let new_delivery = delivery(new.clone(), false);
-        let is_accepted = outbox.offer(queues, &target.session, new_delivery, true, &mut None);
-        if !is_accepted {
-            return None;
-        }
+        let mut outbox = self.offer(&target.session, delivery(new.clone(), false))?;
         let added = Change::Published {
             message: Cow::Borrowed(new),
             retained: RetainedChange::Untouched,
@@ -252,6 +246,42 @@ impl FeedSession {
         let commit = self.router.record(&[added, removed], Urgency::Now);
         outbox.enqueue_stored_deliveries(queues, &mut Vec::new());
         Some(commit)
+    }
+
+    /// Appends a message to the queue of `target`, whatever its subscriptions are. Returns `false` if it has no room.
+    pub fn append_to(&self, target: &Arc<Session>, message: &Message) -> bool {
+        let queues = &self.router.queues;
+        let new_delivery = Delivery {
+            retain: message.retain() && !target.owner().is_feed(),
+            ..delivery(message.clone(), false)
+        };
+        let Some(mut outbox) = self.offer(target, new_delivery) else {
+            return false;
+        };
+        if !outbox.stored.is_empty() {
+            let added = Change::Published {
+                message: Cow::Borrowed(message),
+                retained: RetainedChange::Untouched,
+                queued: outbox.stored.as_slice().into(),
+            };
+            self.router.record(&[added], Urgency::Now);
+        }
+        outbox.enqueue_stored_deliveries(queues, &mut Vec::new());
+        outbox.wake_workers(queues);
+        true
+    }
+
+    /// Returns whether the session has used up its share of the disk budget.
+    pub fn is_over_disk_budget(&self) -> bool {
+        self.session.full_reason() == Some(FullReason::DiskBudget)
+    }
+
+    /// Reserves room in the queue of `target`. Returns `None` if it has none.
+    fn offer(&self, target: &Arc<Session>, delivery: Delivery) -> Option<Outbox> {
+        let thread = self.router.settings().workers;
+        let mut outbox = Outbox::new(thread, self.counters.clone());
+        let is_accepted = outbox.offer(&self.router.queues, target, delivery, true, &mut None);
+        is_accepted.then_some(outbox)
     }
 }
 

@@ -144,6 +144,7 @@ pub use sessions::detached::DetachedSession;
 pub use sessions::disconnects::DisconnectRecord;
 pub use sessions::mount_points::MountPoints;
 pub use sessions::queue::{PushOutcome, TakeOutcome};
+pub use sessions::reserved_ids::BRIDGE_DEAD_LETTERS_CLIENT_ID_PREFIX;
 pub use sessions::session::{
     BRIDGE_CLIENT_ID_PREFIX, DEAD_LETTERS_CLIENT_ID_PREFIX, NODE_CLIENT_ID_PREFIX,
     QUEUE_CLIENT_ID_PREFIX, STREAM_CLIENT_ID_PREFIX, Session, is_feed_client_id,

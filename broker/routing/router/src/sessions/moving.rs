@@ -22,6 +22,11 @@ impl Session {
         self.inbox.lock().is_moving()
     }
 
+    /// Returns whether a message that is added to this queue alone, without routing, may get lost.
+    pub fn is_moving_or_ended(&self) -> bool {
+        self.is_moving() || self.has_ended()
+    }
+
     /// Marks the session as moving to or from another node, or clears the mark with `None`. During a move, `transfer`
     /// decides whether new messages stay in memory or go into the backlog on disk. Has no effect on a declared queue or
     /// stream, whose new messages always go into the backlog while it has no consumers.

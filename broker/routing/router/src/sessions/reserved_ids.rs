@@ -11,5 +11,9 @@ pub const QUEUE_CLIENT_ID_PREFIX: &str = "$queue.";
 /// Prefix of the client IDs under which declared queues keep their dead letters.
 pub const DEAD_LETTERS_CLIENT_ID_PREFIX: &str = "$dead.";
 
+/// Prefix of the client IDs under which bridges, webhooks and connectors keep their dead letters: the client ID of their
+/// queue behind [`DEAD_LETTERS_CLIENT_ID_PREFIX`]. No name of a declared queue contains `$`.
+pub const BRIDGE_DEAD_LETTERS_CLIENT_ID_PREFIX: &str = "$dead.$bridge.";
+
 /// Prefix of the client IDs of streams.
 pub const STREAM_CLIENT_ID_PREFIX: &str = "$stream.";
