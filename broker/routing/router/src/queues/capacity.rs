@@ -23,6 +23,7 @@ use super::own_limits::LimitsByClientId;
 use super::refusing::RefusingQueues;
 use crate::memory::{CurrentPressure, MemoryPressure};
 use crate::ports::PluginTime;
+use crate::sessions::reserved_ids::DEAD_LETTERS_CLIENT_ID_PREFIX;
 use crate::sessions::session::{FullReason, QueueOwner, Session};
 use crate::settings::Settings;
 use crate::store_log::StoreLog;
@@ -107,8 +108,10 @@ impl Capacity {
                 limits.bytes = limits.bytes.min(MAX_BYTES_UNDER_MEMORY_PRESSURE);
             }
         } else if session.owner().is_feed() || session.is_exempt_from_disk_budget() {
-            let is_closed =
-                session.full_reason().is_some() && limits.when_full != WhenFull::DropOldest;
+            // Dead letters stay open, because removing one appends those before it again. Their writer checks the budget.
+            let is_closed = session.full_reason().is_some()
+                && limits.when_full != WhenFull::DropOldest
+                && !session.client_id.starts_with(DEAD_LETTERS_CLIENT_ID_PREFIX);
             limits.backlog_bytes = if is_closed { 0 } else { usize::MAX };
         } else if session.owner() == QueueOwner::Node && session.full_reason().is_some() {
             limits.backlog_bytes = 0;

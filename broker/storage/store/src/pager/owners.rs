@@ -9,8 +9,9 @@ use dunlin_router::admission::disk::{
     promised_to_tenants,
 };
 use dunlin_router::{
-    DEAD_LETTERS_CLIENT_ID_PREFIX, NODE_CLIENT_ID_PREFIX, Paging, QUEUE_CLIENT_ID_PREFIX, Router,
-    STREAM_CLIENT_ID_PREFIX, Session, WhenFull, is_feed_client_id,
+    BRIDGE_DEAD_LETTERS_CLIENT_ID_PREFIX, DEAD_LETTERS_CLIENT_ID_PREFIX, NODE_CLIENT_ID_PREFIX,
+    Paging, QUEUE_CLIENT_ID_PREFIX, Router, STREAM_CLIENT_ID_PREFIX, Session, WhenFull,
+    is_feed_client_id,
 };
 use dunlin_topic::tenant;
 
@@ -192,6 +193,7 @@ impl Owners {
             BTreeMap::from_iter(retentions.map(|(stream, retention)| (stream.id, retention)));
         let limit_of = |session: &Session| match retentions.get(&session.id) {
             Some(retention) => retention.max_bytes as u64,
+            None if is_dead_letters_of_bridge(session) => u64::MAX,
             None => {
                 router
                     .own_limits(&client_id_of_owning_queue(&session.client_id))
@@ -225,6 +227,10 @@ impl Owners {
             *queue_bytes
                 .entry(client_id_of_owning_queue(&session.client_id))
                 .or_default() += bytes;
+            if is_dead_letters_of_bridge(session) {
+                self.queues
+                    .push((session.clone(), group_of(session), bytes));
+            }
         }
         for session in feeds {
             let is_refusing_stream = session.client_id.starts_with(STREAM_CLIENT_ID_PREFIX)
@@ -337,6 +343,13 @@ fn first_part_of_feed_name(client_id: &str) -> Option<&str> {
 
 fn is_dead_letters(session: &Session) -> bool {
     session.client_id.starts_with(DEAD_LETTERS_CLIENT_ID_PREFIX)
+}
+
+/// Returns whether a session has the dead letters of a bridge, webhook or connector, which only the disk budget limits.
+fn is_dead_letters_of_bridge(session: &Session) -> bool {
+    session
+        .client_id
+        .starts_with(BRIDGE_DEAD_LETTERS_CLIENT_ID_PREFIX)
 }
 
 /// Returns the client ID of the queue that dead letters belong to. Other client IDs stay as they are.
