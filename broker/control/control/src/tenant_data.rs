@@ -129,7 +129,8 @@ impl TenantData<'_> {
         // One deadline for all steps, so that this node replies while the requesting node still waits.
         let deadline = Instant::now() + TIMEOUT;
         let sessions = self.end_sessions(deadline).await?;
-        let stored = Vec::from_iter(self.feeds.stored());
+        let mut stored = Vec::from_iter(self.feeds.stored());
+        stored.extend(self.feeds.remote_systems_with_dead_letters().await);
         let mut queues_and_streams = self.erase_in_feeds(&stored, deadline).await?;
         // The wait comes last, because a node with a full disk only takes messages after it has deleted some.
         if !self.wait_until_delivered(deadline).await {

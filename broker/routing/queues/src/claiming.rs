@@ -133,7 +133,7 @@ async fn try_claim_sessions_for_this_node(
     is_here
 }
 
-async fn end_session(context: &HostContext<impl Placement>, client_id: &str) -> bool {
+pub(crate) async fn end_session(context: &HostContext<impl Placement>, client_id: &str) -> bool {
     if let Err(error) = context
         .router
         .evict(&client_id.into(), &context.dispatch)

@@ -216,12 +216,18 @@ impl Feeds {
         if id.partition().is_none()
             && let Some(router) = self.router()
         {
-            let stored = router.stored_partitions(&id.client_id());
+            let stored = router.stored_partitions(&id.subscriber_client_id());
             ids.extend(
                 stored
                     .into_iter()
                     .map(|partition| id.with_partition(partition)),
             );
+        }
+        if id.is_remote_system() && id.partition().is_none() {
+            // Dead letters outlast the partitions of a system that is no longer configured.
+            let hosts = self.0.dead_letter_hosts.lock();
+            ids.extend(hosts.keys().filter(|other| other.whole() == *id).cloned());
+            ids.insert(id.clone());
         }
         if ids.is_empty() {
             ids.insert(id.clone());

@@ -12,6 +12,8 @@ const REASON: &str = "dunlin-dead-letter-reason";
 const CONSUMER: &str = "dunlin-dead-letter-worker";
 const DELIVERIES: &str = "dunlin-dead-letter-deliveries";
 const TIME: &str = "dunlin-dead-letter-ms";
+/// Only present if the message has come from a remote system.
+const INCOMING: &str = "dunlin-dead-letter-incoming";
 
 /// Returns the dead letter for a message.
 pub(crate) fn wrap(
@@ -34,6 +36,25 @@ pub(crate) fn wrap(
         let _ = properties.push(Property::UserProperty(name, value));
     }
     copy(message, properties.as_properties(), message.provenance())
+}
+
+/// Marks a dead letter from [`wrap`] as one that a bridge or connector has received.
+pub(crate) fn mark_incoming(letter: &Message) -> Message {
+    let mut properties = properties_without(letter, |_| false);
+    // This can't fail, because the property is short.
+    let _ = properties.push(Property::UserProperty(INCOMING, "true"));
+    copy(letter, properties.as_properties(), letter.provenance())
+}
+
+pub(crate) fn is_incoming(letter: &Message) -> bool {
+    let mut properties = letter.properties().user_properties();
+    properties.any(|(name, _)| name == INCOMING)
+}
+
+/// Returns the message of a dead letter, with its ID and time.
+pub(crate) fn original(letter: &Message) -> Message {
+    let properties = original_properties(letter);
+    copy(letter, properties.as_properties(), letter.provenance())
 }
 
 /// Returns the message of a dead letter as if it was accepted now, so that `max_age` starts again.
@@ -70,15 +91,12 @@ pub(crate) fn describe(item: &Item) -> DeadLetter {
     DeadLetter {
         id: id(letter),
         position: item.number,
-        message: copy(
-            letter,
-            original_properties(letter).as_properties(),
-            letter.provenance(),
-        ),
+        message: original(letter),
         reason: value(REASON).into(),
         consumer: value(CONSUMER).into(),
         deliveries: value(DELIVERIES).parse().unwrap_or_default(),
         failed_ms: value(TIME).parse().unwrap_or_default(),
+        is_incoming: is_incoming(letter),
     }
 }
 
@@ -127,5 +145,11 @@ mod tests {
         let letter = wrap(&Message::new(parts, &mut Vec::new()), "rejected", "c", 1, 2);
         assert!(letter.expanded_properties().starts_with(&source));
         assert_eq!(for_retry(&letter, 3).expanded_properties()[..], source[..]);
+
+        let incoming = mark_incoming(&letter);
+        assert!(is_incoming(&incoming) && !is_incoming(&letter));
+        assert_eq!(id(&original(&incoming)), id(&letter));
+        // A publisher can't set the mark.
+        assert!(!is_incoming(&wrap(&incoming, "rejected", "c", 1, 2)));
     }
 }

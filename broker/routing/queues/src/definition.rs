@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_router::{
-    DEAD_LETTERS_CLIENT_ID_PREFIX, Partition, Partitioning, QUEUE_CLIENT_ID_PREFIX, Retention,
-    STREAM_CLIENT_ID_PREFIX, WhenFull,
+    BRIDGE_CLIENT_ID_PREFIX, BRIDGE_DEAD_LETTERS_CLIENT_ID_PREFIX, DEAD_LETTERS_CLIENT_ID_PREFIX,
+    Partition, Partitioning, QUEUE_CLIENT_ID_PREFIX, Retention, STREAM_CLIENT_ID_PREFIX, WhenFull,
 };
 use dunlin_topic::SubscriptionBuf;
 use serde::{Deserialize, Serialize};
@@ -46,6 +46,8 @@ impl FeedKind {
 
 /// Kind and valid name of a queue or stream, and possibly one of its partitions.
 /// A queue and a stream may have the same name.
+///
+/// It can also stand for the [dead letters of a remote system](FeedId::of_remote_system).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct FeedId {
     kind: FeedKind,
@@ -79,8 +81,27 @@ impl FeedId {
         })
     }
 
+    /// Returns the ID for the dead letters of a bridge, webhook or connector, or of one of its partitions. It names a
+    /// queue that can't be declared, and that has nothing but dead letters.
+    pub fn of_remote_system(session_name: &str) -> Self {
+        let client_id = format!("{BRIDGE_CLIENT_ID_PREFIX}{session_name}");
+        FeedId {
+            kind: FeedKind::Queue,
+            name: Partition::strip_from(&client_id).into(),
+            partition: Partition::from_client_id(&client_id),
+        }
+    }
+
+    /// Returns whether the ID comes from [`FeedId::of_remote_system`].
+    pub fn is_remote_system(&self) -> bool {
+        self.name.starts_with(BRIDGE_CLIENT_ID_PREFIX)
+    }
+
     /// Returns the queue, stream or partition whose messages the session with this client ID keeps.
     pub fn from_client_id(client_id: &str) -> Option<Self> {
+        if let Some(name) = client_id.strip_prefix(BRIDGE_DEAD_LETTERS_CLIENT_ID_PREFIX) {
+            return Some(Self::of_remote_system(name));
+        }
         let partition = Partition::from_client_id(client_id);
         let owner = if partition.is_some() {
             Partition::strip_from(client_id)
@@ -126,12 +147,25 @@ impl FeedId {
     }
 
     pub fn name(&self) -> &str {
-        &self.name
+        let of_remote_system = self.name.strip_prefix(BRIDGE_CLIENT_ID_PREFIX);
+        of_remote_system.unwrap_or(&self.name)
     }
 
     /// Returns the client ID of the internal session that stores the messages of this queue or stream.
     pub fn client_id(&self) -> String {
+        if self.is_remote_system() {
+            return self.client_id_with_prefix(DEAD_LETTERS_CLIENT_ID_PREFIX);
+        }
         self.client_id_with_prefix(self.kind.client_id_prefix())
+    }
+
+    /// Returns the client ID of the session that subscribes to the messages. Only for a remote system does it differ
+    /// from [`FeedId::client_id`].
+    pub(crate) fn subscriber_client_id(&self) -> String {
+        if self.is_remote_system() {
+            return self.client_id_with_prefix("");
+        }
+        self.client_id()
     }
 
     /// Returns the client ID of the session with the dead letters. Streams have none.
@@ -154,6 +188,9 @@ impl fmt::Display for FeedId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(index) = self.partition_index() {
             write!(f, "partition {index} of ")?;
+        }
+        if self.is_remote_system() {
+            return write!(f, "dead letters of {}", self.name());
         }
         write!(f, "{} {}", self.kind.as_str(), self.name)
     }
@@ -268,5 +305,23 @@ impl Default for QueueSettings {
             max_inflight: const { NonZeroU16::new(64).unwrap() },
             allow_qos0: false,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_dead_letters_of_a_remote_system_never_belong_to_a_queue() {
+        for name in ["db", "db:1of2:topic"] {
+            let id = FeedId::of_remote_system(name);
+            assert_eq!(id.name(), "db");
+            assert_eq!(id.client_id(), format!("$dead.$bridge.{name}"));
+            assert_eq!(id.subscriber_client_id(), format!("$bridge.{name}"));
+            assert_eq!(FeedId::from_client_id(&id.client_id()), Some(id));
+        }
+        assert!(FeedId::new(FeedKind::Queue, "$bridge.db").is_err());
+        assert_eq!(FeedId::from_client_id("$bridge.db"), None);
     }
 }

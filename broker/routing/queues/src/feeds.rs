@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
-use dunlin_router::Router;
+use dunlin_router::{FeedSession, Router};
 use dunlin_topic::{SubscriptionBuf, TopicName};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -39,12 +39,23 @@ pub(crate) struct FeedsState {
     pub hosts: Mutex<BTreeMap<FeedId, UnboundedSender<Peer>>>,
     /// Queues, streams and partitions that this node serves, or would serve if it got their sessions.
     pub followed: Mutex<BTreeSet<FeedId>>,
+    /// Hosts of the dead letters that remote systems have on this node.
+    pub dead_letter_hosts: Mutex<BTreeMap<FeedId, DeadLetterHost>>,
     pub failures: FailureObserver,
     /// Channel that passes new requests of consumers and operators to the supervisor, which forwards each one to the
     /// task or node that serves its queue or stream. It holds at most one entry for each consumer or management
     /// request.
     links: UnboundedSender<(FeedId, Peer)>,
     pub new_links: Mutex<Option<UnboundedReceiver<(FeedId, Peer)>>>,
+}
+
+/// Address of the task that serves the dead letters of a remote system.
+pub(crate) struct DeadLetterHost {
+    pub links: UnboundedSender<Peer>,
+    /// Session with the dead letters, while it can neither move nor end.
+    pub session: Option<FeedSession>,
+    /// Number of dead letters that this host has stored.
+    pub stored: u64,
 }
 
 impl Default for Feeds {
@@ -60,6 +71,7 @@ impl Default for Feeds {
             confirmed: watch::Sender::default(),
             hosts: Mutex::default(),
             followed: Mutex::default(),
+            dead_letter_hosts: Mutex::default(),
             failures: FailureObserver::default(),
             links,
             new_links: Mutex::new(Some(new_links)),
@@ -68,8 +80,19 @@ impl Default for Feeds {
 }
 
 impl FeedsState {
+    /// Passes a link to the supervisor, which finds its host.
+    pub fn route(&self, id: &FeedId, peer: Peer) {
+        // Sending fails only at shutdown, and then ends the link.
+        let _ = self.links.send((id.clone(), peer));
+    }
+
     /// Passes a new link to the host of a feed on this node. Returns `false`, and ends the link, if there is no host.
     fn send_to_host(&self, id: &FeedId, peer: Peer) -> bool {
+        if id.is_remote_system() {
+            // Such hosts start on demand.
+            self.route(id, peer);
+            return true;
+        }
         let hosts = self.hosts.lock();
         let Some(host) = hosts.get(id) else {
             return false;
@@ -169,8 +192,7 @@ impl Feeds {
     /// Only [`Request::Consume`] can address all partitions at once.
     pub fn link(&self, id: &FeedId, request: Request) -> Link {
         let (link, peer) = Link::new(request);
-        // Sending fails only at shutdown, and then ends the link.
-        let _ = self.0.links.send((id.clone(), peer));
+        self.0.route(id, peer);
         link
     }
 

@@ -22,7 +22,7 @@ use crate::link::{FrameToConsumer, Peer, Request};
 use crate::management::{Command, FeedStatus, ManageError, Reply};
 use crate::memory::FeedMemory;
 use crate::placement::{MoveRequest, Placement};
-use crate::queue::{DeadLetters, Queue};
+use crate::queue::{DeadLetters, Destination, Queue};
 use crate::stream::Stream;
 use crate::threads::{Assignment, StopReason};
 
@@ -381,19 +381,19 @@ impl<P: Placement> Host<P> {
                 scheduled + stored.ok_or(ManageError::Unavailable)? as u64
             }
             (Command::ListDeadLetters { from, limit }, QueueOrStream::Queue(queue)) => {
-                let items = queue.dead_letters.list(from, limit).await?;
-                let count = items.len() as u64;
-                peer.offer(FrameToConsumer::Messages { items, next: 0 });
-                count
+                queue.dead_letters.list(from, limit, peer).await?
             }
             (Command::RetryDeadLetters(selection), QueueOrStream::Queue(queue)) => {
                 queue
                     .dead_letters
-                    .remove(selection, Some(&queue.session))
+                    .remove(selection, Destination::Queue(&queue.session))
                     .await?
             }
             (Command::DeleteDeadLetters(selection), QueueOrStream::Queue(queue)) => {
-                queue.dead_letters.remove(selection, None).await?
+                queue
+                    .dead_letters
+                    .remove(selection, Destination::Nowhere)
+                    .await?
             }
         };
         Ok(Reply::Count(count))

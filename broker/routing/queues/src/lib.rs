@@ -13,6 +13,8 @@
 //! Each [partition](dunlin_router::Partition) has its own session and host. `queue/merger.rs` combines those of a queue for a
 //! consumer, while the reader of a stream has one link and position for each.
 //!
+//! Bridges, webhooks and connectors keep their dead letters here too; see `remote_systems.rs`.
+//!
 //! This crate doesn't speak MQTT and knows no access rules: `dunlin-connection` does both for consumers. The cluster is
 //! behind [`Placement`].
 //!
@@ -39,6 +41,7 @@ mod memory;
 mod placement;
 mod queue;
 mod remote;
+mod remote_systems;
 mod routing;
 mod start;
 mod stream;
@@ -66,6 +69,7 @@ pub use management::{ConsumerStatus, DeadLetter, FeedStatus, ManageError, Select
 pub use memory::MAX_READS;
 pub use placement::{MoveRequest, Placement, SingleNode};
 pub use queue::MAX_DRAIN_TIME;
+pub use remote_systems::NotStored;
 pub use start::{InvalidStart, START_PROPERTY, Start, Starts};
 pub use stream::MAX_PREFETCHED_BATCHES;
 pub use supervisor::supervise;

@@ -68,6 +68,7 @@ pub enum ManageError {
          remove it from the configuration of all nodes first"
     )]
     Declared,
+    /// The feed is a stream, or the dead letters belong to a remote system whose session has ended.
     #[error("only queues support this command, not streams")]
     NoQueue,
     #[error(
@@ -211,4 +212,6 @@ pub struct DeadLetter {
     pub deliveries: u32,
     /// Time of the last failure, in milliseconds since 1970.
     pub failed_ms: u64,
+    /// Whether a bridge or connector has received the message from its remote system. It can't be retried.
+    pub is_incoming: bool,
 }

@@ -41,7 +41,7 @@ use dunlin_topic::tenant;
 use foldhash::quality::FixedState;
 use tokio::time::{Instant, sleep};
 
-pub(crate) use self::dead_letters::DeadLetters;
+pub(crate) use self::dead_letters::{DeadLetters, Destination};
 use self::jobs::KeyHash;
 pub(crate) use self::merger::Merger;
 pub use self::schedule::draining::MAX_DRAIN_TIME;
@@ -245,7 +245,7 @@ impl Queue {
         self.session.counters().add(Counter::DroppedPurged, dropped);
         let dead = self
             .dead_letters
-            .remove(Selection::Tenant(name.into()), None);
+            .remove(Selection::Tenant(name.into()), Destination::Nowhere);
         Ok(dropped + dead.await?)
     }
 

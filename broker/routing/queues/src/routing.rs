@@ -19,7 +19,7 @@ use crate::link::{Answer, Consumer, FrameToConsumer, Link, Peer, Request};
 use crate::management::{ManageError, Reply};
 use crate::placement::Placement;
 use crate::queue::Merger;
-use crate::remote;
+use crate::{remote, remote_systems};
 
 /// Interval between attempts to reach a host.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -40,6 +40,9 @@ pub(crate) async fn route_to_host<P: Placement>(
         placement,
         ..
     } = &*context;
+    if id.is_remote_system() && matches!(peer.request, Request::Watch) {
+        return remote_systems::start_host(&context, &id, None);
+    }
     let client_id = id.client_id();
     while !peer.offers.is_closed() {
         if let Request::Consume(consumer, window) = &peer.request {
@@ -84,6 +87,8 @@ pub(crate) async fn route_to_host<P: Placement>(
                 // Pause, because consumers open a new link as soon as this one ends.
                 return sleep(RETRY_INTERVAL).await;
             }
+        } else if id.is_remote_system() {
+            return remote_systems::serve_link(&context, &id, peer);
         } else if matches!(peer.request, Request::Manage(_))
             && feeds.definition_of(&id).is_none()
             && router.session(&client_id).is_none()

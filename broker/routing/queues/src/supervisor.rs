@@ -20,6 +20,7 @@ use crate::host::{self, HostContext};
 use crate::link::Peer;
 use crate::memory::FeedMemory;
 use crate::placement::Placement;
+use crate::remote_systems;
 use crate::routing::route_to_host;
 use crate::threads::Job;
 
@@ -75,6 +76,9 @@ async fn follow_catalog<P: Placement>(context: Rc<HostContext<P>>) {
         })
         .await;
     stored.sort_unstable();
+    for id in stored.extract_if(.., |id| id.is_remote_system()) {
+        remote_systems::start_host(&context, &id, None);
+    }
     let mut known_topics = Vec::new();
     loop {
         let catalog = declared.borrow_and_update().clone();

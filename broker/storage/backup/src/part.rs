@@ -3,7 +3,9 @@
 use std::fmt;
 use std::str::FromStr;
 
-use dunlin_router::{BRIDGE_CLIENT_ID_PREFIX, Partition, is_feed_client_id};
+use dunlin_router::{
+    BRIDGE_CLIENT_ID_PREFIX, BRIDGE_DEAD_LETTERS_CLIENT_ID_PREFIX, Partition, is_feed_client_id,
+};
 use dunlin_session::SessionId;
 
 /// File in a data directory that names the restored [`BackupPart`], until the nodes with all parts have formed a cluster.
@@ -44,14 +46,16 @@ impl BackupPart {
     /// their ID, which gives parts of equal size because the merge numbers the sessions consecutively. The partitions of a
     /// queue or stream are assigned by their index.
     pub(crate) fn contains(self, session: SessionId, client_id: &str) -> bool {
-        let turn = if is_feed_client_id(client_id) {
+        let turn = if client_id.starts_with(BRIDGE_CLIENT_ID_PREFIX)
+            || client_id.starts_with(BRIDGE_DEAD_LETTERS_CLIENT_ID_PREFIX)
+        {
+            // Only one node may have the bridge in its configuration, so operators must know where its queue is.
+            0
+        } else if is_feed_client_id(client_id) {
             // Dead letters have the suffix of their partition, and so get the same part.
             let suffix = client_id.split_once(':');
             let partition = suffix.and_then(|(_, suffix)| Partition::parse(suffix));
             partition.map_or(0, |partition| partition.index().into())
-        } else if client_id.starts_with(BRIDGE_CLIENT_ID_PREFIX) {
-            // Only one node may have the bridge in its configuration, so operators must know where its queue is.
-            0
         } else {
             session.number()
         };
@@ -91,6 +95,7 @@ mod tests {
             ("$queue.whole", 1),
             ("$dead.whole", 1),
             ("$bridge.db:1of2:topic", 1),
+            ("$dead.$bridge.db:1of2:topic", 1),
         ] {
             let has_session = |&number: &u16| {
                 BackupPart { number, count: 3 }.contains(SessionId::from_u64(5), client_id)

@@ -1,13 +1,14 @@
-//! Dead letters of a queue: operators list them, send them again or delete them.
+//! Dead letters of a queue or remote system: operators list them, send them again or delete them.
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use dunlin_metrics::Counter;
 use dunlin_router::ports::Urgency;
-use dunlin_router::{FeedSession, WhenFull};
+use dunlin_router::{FeedSession, Session, WhenFull};
 use dunlin_session::Message;
 use tokio::sync::Mutex;
 use tokio::task::yield_now;
@@ -15,7 +16,7 @@ use tokio::time::timeout;
 
 use crate::dead_letter;
 use crate::excerpt::Reader;
-use crate::link::Item;
+use crate::link::{FrameToConsumer, Item, Peer};
 use crate::management::{ManageError, Selection};
 
 /// Timeout for each read while dead letters are listed. A read waits if its file is being repaired.
@@ -34,6 +35,15 @@ pub(crate) struct DeadLetters {
     reader: Reader,
     /// Held by the command that goes through the dead letters.
     turn: Mutex<()>,
+}
+
+/// Place to which removed dead letters go.
+#[derive(Clone, Copy)]
+pub(crate) enum Destination<'a> {
+    Nowhere,
+    Queue(&'a FeedSession),
+    /// The queue of a bridge, webhook or connector.
+    RemoteSystem(&'a Arc<Session>),
 }
 
 /// Progress of a command that retries or deletes dead letters.
@@ -91,7 +101,8 @@ impl DeadLetters {
         &self.reader.session
     }
 
-    pub async fn list(&self, from: u64, limit: usize) -> Result<Vec<Item>, ManageError> {
+    /// Sends dead letters from an offset on to `peer`, and returns their number.
+    pub async fn list(&self, from: u64, limit: usize, peer: &Peer) -> Result<u64, ManageError> {
         let mut range = from..self.session().offsets().end;
         let limit = limit.min(MAX_LETTERS);
         let mut items = Vec::new();
@@ -109,15 +120,17 @@ impl DeadLetters {
                 });
             }
         }
-        Ok(items)
+        let count = items.len() as u64;
+        peer.offer(FrameToConsumer::Messages { items, next: 0 });
+        Ok(count)
     }
 
-    /// Moves the selected dead letters to `queue`, or else deletes them. Returns their number. The store can only remove the
+    /// Moves the selected dead letters to `destination`, and returns their number. The store can only remove the
     /// oldest dead letter, so the unselected ones are moved to the end of the list, in their order.
     pub async fn remove(
         &self,
         selection: Selection,
-        queue: Option<&FeedSession>,
+        destination: Destination<'_>,
     ) -> Result<u64, ManageError> {
         let _turn = self.turn.lock().await;
         let own = self.session();
@@ -137,7 +150,7 @@ impl DeadLetters {
             while !removal.is_done()
                 && let Some(oldest) = letters.last()
             {
-                let has_left = self.remove_or_move_to_back(oldest, &mut removal, queue);
+                let has_left = self.remove_or_move_to_back(oldest, &mut removal, destination);
                 if !has_left {
                     break;
                 }
@@ -158,15 +171,23 @@ impl DeadLetters {
         &self,
         letter: &Message,
         removal: &mut RemovalProgress,
-        queue: Option<&FeedSession>,
+        destination: Destination<'_>,
     ) -> bool {
-        if removal.command_applies_to(letter) {
-            if self.remove_one(letter, queue).is_some() {
+        // A message that has come from a remote system must not be sent back to it.
+        let stays =
+            matches!(destination, Destination::RemoteSystem(_)) && dead_letter::is_incoming(letter);
+        if !stays && removal.command_applies_to(letter) {
+            if self.remove_one(letter, destination).is_some() {
                 removal.removed += 1;
                 removal.remaining -= 1;
                 return true;
             }
-            removal.error = Some(ManageError::Full(removal.removed));
+            removal.error = Some(match destination {
+                Destination::RemoteSystem(queue) if queue.is_moving_or_ended() => {
+                    ManageError::Unavailable
+                }
+                _ => ManageError::Full(removal.removed),
+            });
         }
         if removal.is_done() {
             return false;
@@ -201,15 +222,31 @@ impl DeadLetters {
             .collect()
     }
 
-    /// Moves a dead letter to `queue`, or deletes it if there is no `queue`. Returns `None` if the queue is full.
-    fn remove_one(&self, letter: &Message, queue: Option<&FeedSession>) -> Option<()> {
+    /// Moves a dead letter to `destination`. Returns `None` if that doesn't take it.
+    fn remove_one(&self, letter: &Message, destination: Destination<'_>) -> Option<()> {
+        let own = self.session();
+        match destination {
+            Destination::Nowhere => own.counters().add(Counter::DroppedPurged, 1),
+            Destination::Queue(queue) => return self.move_to_queue(letter, queue),
+            Destination::RemoteSystem(queue) => {
+                let limits = own.router().queue_limits(queue);
+                if limits.are_reached(queue.usage()) || queue.is_moving_or_ended() {
+                    return None;
+                }
+                let is_queued = own.append_to(queue, &dead_letter::original(letter));
+                // A move that has begun in between may lack the message.
+                if !is_queued || queue.is_moving_or_ended() {
+                    return None;
+                }
+            }
+        }
+        own.delete_consumed_messages(letter.id().into_iter().collect(), Urgency::Later);
+        Some(())
+    }
+
+    fn move_to_queue(&self, letter: &Message, queue: &FeedSession) -> Option<()> {
         let own = self.session();
         let router = self.session().router();
-        let Some(queue) = queue else {
-            own.delete_consumed_messages(letter.id().into_iter().collect(), Urgency::Later);
-            own.counters().add(Counter::DroppedPurged, 1);
-            return Some(());
-        };
         // Check that the queue has room, except with `when_full = "refuse"`. In that mode, dead letters already count
         // towards the queue's limit, so moving one back needs no additional room.
         let limits = router.queue_limits(queue.session());
