@@ -270,6 +270,11 @@ impl SessionMoves {
         true
     }
 
+    /// Returns the sorted client IDs of the bridges, queues and streams that run on this node.
+    pub(crate) fn running(&self) -> BTreeSet<Arc<str>> {
+        self.state.lock().running_bridges.keys().cloned().collect()
+    }
+
     /// Records that a bridge is configured on this node, but that its session is on another node.
     pub(crate) fn request_bridge_session_move(&self, client_id: &str) {
         self.state.lock().wanted_bridges.insert(client_id.into());

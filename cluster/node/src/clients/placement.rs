@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dunlin_connection::SessionRequest;
 use dunlin_meta::{ClientHash, Command, Generation, NodeId, PersistentSession, StoreId};
+use dunlin_router::BRIDGE_DEAD_LETTERS_CLIENT_ID_PREFIX;
 use tokio::time::sleep;
 
 use super::spread::is_spread;
@@ -190,9 +191,11 @@ impl SessionPlacer {
             None => {
                 // A bridge runs on the node whose store has the bridge's session. If several nodes propose to create
                 // the session, the first proposal in the metadata log wins. A failover instance proposes none: it only
-                // continues the bridges of the failed node.
+                // continues the bridges of the failed node, which may get their first dead letter there.
                 let begin = Command::BeginSession { client, store };
-                !self.is_failover_instance().await && self.metadata.propose(begin).await.is_ok()
+                let may_begin = client_id.starts_with(BRIDGE_DEAD_LETTERS_CLIENT_ID_PREFIX)
+                    || !self.is_failover_instance().await;
+                may_begin && self.metadata.propose(begin).await.is_ok()
             }
         };
         if is_here {

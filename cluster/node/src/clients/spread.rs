@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_router::{
-    DEAD_LETTERS_CLIENT_ID_PREFIX, Partition, QUEUE_CLIENT_ID_PREFIX, is_feed_client_id,
+    BRIDGE_CLIENT_ID_PREFIX, DEAD_LETTERS_CLIENT_ID_PREFIX, Partition, QUEUE_CLIENT_ID_PREFIX,
+    is_feed_client_id,
 };
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -64,8 +65,11 @@ pub(crate) fn is_spread(client_id: &str) -> bool {
     is_feed_client_id(client_id) || Partition::from_client_id(client_id).is_some()
 }
 
-/// Returns the client ID of the dead letters of a queue.
+/// Returns the client ID of the dead letters of a queue, bridge, webhook or connector.
 pub(crate) fn dead_letters_of(client_id: &str) -> Option<String> {
+    if client_id.starts_with(BRIDGE_CLIENT_ID_PREFIX) {
+        return Some(format!("{DEAD_LETTERS_CLIENT_ID_PREFIX}{client_id}"));
+    }
     let name = client_id.strip_prefix(QUEUE_CLIENT_ID_PREFIX)?;
     Some(format!("{DEAD_LETTERS_CLIENT_ID_PREFIX}{name}"))
 }

@@ -14,8 +14,8 @@ use dunlin_journal::{Change, FormatVersion};
 use dunlin_meta::{ClientHash, StoreId};
 use dunlin_metrics::Counter;
 use dunlin_router::{
-    BacklogExport, BacklogTransfer, DepartingSession, Dispatch, PrecopyReader, Router, Session,
-    is_feed_client_id,
+    BacklogExport, BacklogTransfer, DEAD_LETTERS_CLIENT_ID_PREFIX, DepartingSession, Dispatch,
+    PrecopyReader, Router, Session, is_feed_client_id,
 };
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -39,6 +39,9 @@ pub(super) const TARGET_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time after which the store of a removed node disconnects clients whose connections could not be moved, and gives its
 /// sessions to any node.
 pub(super) const FORCED_MOVE_DELAY: Duration = Duration::from_secs(10);
+/// Time after which the store of a removed node gives the queues and dead letters of bridges to any node. The nodes that
+/// have a bridge in their configuration fetch it sooner.
+const UNCONFIGURED_BRIDGE_DELAY: Duration = Duration::from_secs(12);
 /// Maximum number of messages and bytes in a queue that counts as short. Sessions with longer queues only move out of
 /// the store of a removed node.
 const SHORT_QUEUE: (usize, usize) = (1_000, 1 << 20);
@@ -122,6 +125,15 @@ pub(super) async fn give_sessions(
             source
                 .hold_internal_sessions(&request.bridges, is_feed_client_id)
                 .await;
+        }
+        let is_overdue = time > UNCONFIGURED_BRIDGE_DELAY
+            && !node
+                .moves()
+                .spread
+                .had_departure_within(UNCONFIGURED_BRIDGE_DELAY);
+        if source.held.is_empty() && request.spare > 0 && is_overdue {
+            let client_ids = source.stopped_bridges_with_messages();
+            source.hold_internal_sessions(&client_ids, |_| true).await;
         }
     }
     let sent = source.send(&mut stream).await;
@@ -318,6 +330,28 @@ impl Source<'_> {
                 sleep(Duration::from_millis(5)).await;
             }
         }
+    }
+
+    /// Returns the client IDs of the queues and dead letters of bridges that don't run here. Empty ones end by themselves.
+    fn stopped_bridges_with_messages(&self) -> Vec<String> {
+        let router = &self.router;
+        let is_stopped_with_messages = |client_id: &String| {
+            let queue = client_id.strip_prefix(DEAD_LETTERS_CLIENT_ID_PREFIX);
+            let queue = queue.unwrap_or(client_id);
+            queue.starts_with(BRIDGE_CLIENT_ID_PREFIX)
+                && router.session(queue).is_none_or(|it| !it.is_connected())
+                && router.pending_messages(client_id) > 0
+        };
+        let shards = (0..).map_while(|shard| router.sessions_in_shard(shard));
+        let reserved = shards
+            .flatten()
+            .filter(|session| is_reserved_client_id(&session.client_id));
+        let client_ids = reserved.map(|session| session.client_id.to_string());
+        let mut client_ids = Vec::from_iter(client_ids.filter(is_stopped_with_messages));
+        // Sorted, so that simulations are reproducible.
+        client_ids.sort_unstable();
+        client_ids.truncate(MAX_SESSIONS);
+        client_ids
     }
 
     /// Freezes the sessions of stopped bridges, queues or streams for the move. Those that still run are only asked to

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::shares::{Shares, Source};
 use super::stream::MoveError;
 use super::target::{SessionsToMoveHere, Target};
-use crate::clients::spread::dead_letters_of;
+use crate::clients::spread::{dead_letters_of, is_spread};
 use crate::node::Node;
 
 /// Time for which bridges stay in the store of a removed node, so that the sessions of clients move first.
@@ -141,10 +141,18 @@ fn choose(node: &Node, history: &mut History, may_balance: bool) -> Option<Strin
             .filter_map(|client_id| Some((&**client_id, store_of(node, client_id)?))),
     );
 
-    // A queue can't run without its dead letters, which a failure can leave behind.
+    // A queue can't run without its dead letters, which a failure can leave behind. A bridge without partitions always
+    // moves ahead of them.
+    let running = node.moves().running();
+    let bridges = running
+        .iter()
+        .map(|client_id| &**client_id)
+        .filter(|client_id| !is_spread(client_id) && store_of(node, client_id) == Some(own));
     let here = placed.iter().filter(|(_, store)| *store == own);
     let missing_dead_letters = here
-        .filter_map(|(client_id, _)| dead_letters_of(client_id))
+        .map(|(client_id, _)| *client_id)
+        .chain(bridges)
+        .filter_map(dead_letters_of)
         .filter(|client_id| store_of(node, client_id).is_some_and(|store| store != own));
     let mut candidates = Vec::from_iter(missing_dead_letters);
 
