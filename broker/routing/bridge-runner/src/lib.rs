@@ -26,6 +26,7 @@ use dunlin_auth::{AccessPolicy, AllowAnonymous, ManagedAccess};
 use dunlin_bridge::SkipOutcome;
 use dunlin_config::{Config, LoadedConfig, WhenFull, remote_systems, wiring};
 use dunlin_plugin_loader::plugins::Plugins;
+use dunlin_queues::Feeds;
 use dunlin_router::{Partition, Router};
 use internal_connections::{ConnectorFactory, RemoteSystemConnectionSettings};
 use placement::BridgePlacement;
@@ -34,7 +35,6 @@ use tokio::time::sleep;
 
 pub use client_ids::ClientIds;
 pub use prepared::{BridgeError, PreparedSystem, prepare};
-use removed::QueuedMessages;
 pub use running::BridgeStats;
 use running::RunningSystem;
 use session::{SystemSession, has_other_partitioning, systems_with_sessions};
@@ -46,6 +46,7 @@ const ORPHAN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Running bridges, webhooks and connectors of this broker, together called remote systems.
 pub struct Bridges {
     router: Arc<Router>,
+    feeds: Feeds,
     connectors: ConnectorFactory,
     placement: Arc<dyn BridgePlacement>,
     client_ids: ClientIds,
@@ -55,7 +56,6 @@ pub struct Bridges {
     stopping: Vec<(String, JoinHandle<()>)>,
     /// Whether the store may have sessions of remote systems that only a previous process ran.
     may_have_orphans: bool,
-    queues_of_removed: QueuedMessages,
     restart: Arc<Notify>,
 }
 
@@ -63,12 +63,14 @@ impl Bridges {
     /// Creates an empty set of remote systems.
     pub fn new(
         router: Arc<Router>,
+        feeds: Feeds,
         connectors: ConnectorFactory,
         placement: Arc<dyn BridgePlacement>,
         client_ids: ClientIds,
     ) -> Self {
         Bridges {
             router,
+            feeds,
             connectors,
             placement,
             client_ids,
@@ -76,7 +78,6 @@ impl Bridges {
             managed: ManagedAccess::default(),
             stopping: Vec::new(),
             may_have_orphans: true,
-            queues_of_removed: QueuedMessages::Keep,
             restart: Arc::default(),
         }
     }
@@ -138,7 +139,12 @@ impl Bridges {
                 );
             }
             let connector = self.connectors.create(config, &label, number, terms);
-            let session = SystemSession::new(&name, self.router.clone(), connector.clone());
+            let session = SystemSession::new(
+                &name,
+                self.router.clone(),
+                self.feeds.clone(),
+                connector.clone(),
+            );
             let placement = self.placement.clone();
             match RunningSystem::start(
                 instance,
@@ -186,7 +192,7 @@ impl Bridges {
     }
 
     /// Ends the stored sessions of bridges, webhooks and connectors that were removed from the configuration while the
-    /// broker was down. Does this once, and then waits forever. Cancel safe.
+    /// broker was down, unless they have messages. Does this once, and then waits forever. Cancel safe.
     ///
     /// A failover instance waits until the node that the sessions belong to has left the cluster, because that node may
     /// have bridges that are not configured on this machine.
@@ -215,9 +221,6 @@ impl Bridges {
         names_with_sessions: Vec<String>,
     ) {
         let config = &loaded.config;
-        if loaded.is_failover {
-            self.queues_of_removed = QueuedMessages::Delete;
-        }
         self.may_have_orphans = false;
         for name in names_with_sessions {
             let is_configured = config
@@ -245,14 +248,8 @@ impl Bridges {
             inflight_bytes: None,
         };
         let connector = self.connectors.create(config, &label, 0, terms);
-        let session = SystemSession::new(&name, self.router.clone(), connector);
-        let ending = removed::end_session(
-            name.clone(),
-            earlier,
-            session,
-            self.placement.clone(),
-            self.queues_of_removed,
-        );
+        let session = SystemSession::new(&name, self.router.clone(), self.feeds.clone(), connector);
+        let ending = removed::end_session(name.clone(), earlier, session, self.placement.clone());
         self.stopping.extend(ending.map(|thread| (name, thread)));
     }
 

@@ -4,23 +4,14 @@ use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
+use dunlin_router::Partition;
 use tokio::runtime::Builder;
 
 use crate::placement::BridgePlacement;
 use crate::session::SystemSession;
 
-/// Handling of the session of a removed remote system that has queued messages.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum QueuedMessages {
-    /// The session stays, because the system may have been renamed or removed by mistake.
-    Keep,
-    /// Ends the session and deletes its queued messages. Used on the failover instance of a removed node, which cannot
-    /// exit while its store still has sessions.
-    Delete,
-}
-
 /// Ends the session of a removed remote system after the thread `earlier`, which runs the system, has ended. Returns the
-/// thread that does this.
+/// thread that does this. Messages and dead letters stay, because the system may have been renamed or removed by mistake.
 ///
 /// # Errors
 /// The thread cannot be started.
@@ -29,13 +20,21 @@ pub fn end_session(
     earlier: Option<JoinHandle<()>>,
     session: SystemSession,
     placement: Arc<dyn BridgePlacement>,
-    queued: QueuedMessages,
 ) -> io::Result<JoinHandle<()>> {
     let end = move || {
         let _ = earlier.map(JoinHandle::join);
         let client_id = session.client_id();
+        let dead_letters = session.dead_letters();
+        if dead_letters > 0 {
+            tracing::warn!(
+                bridge = name,
+                dead_letters,
+                "keeping the dead letters of a bridge that no longer runs here; see `dunlin bridges --dead-letters {}`",
+                Partition::strip_from(&name)
+            );
+        }
         let messages = session.queued_messages();
-        if messages > 0 && queued == QueuedMessages::Keep {
+        if messages != Some(0) {
             let problem = if session.has_other_partitioning() {
                 // The other partitions get all new messages.
                 session.unsubscribe();
@@ -50,21 +49,13 @@ pub fn end_session(
             );
             return;
         }
-        match end_and_release(&session, &*placement) {
-            Ok(()) if messages == 0 => {}
-            Ok(()) => tracing::warn!(
+        if let Err(error) = end_and_release(&session, &*placement) {
+            tracing::warn!(
                 bridge = name,
-                messages,
-                "deleted the queued messages of a bridge or webhook that is no longer configured"
-            ),
-            Err(error) => {
-                tracing::warn!(
-                    bridge = name,
-                    %error,
-                    "cannot end the session of a bridge that was removed from the configuration, so its subscriptions \
-                     may keep queuing new messages: end the session with `dunlin disconnect --session '{client_id}'`"
-                );
-            }
+                %error,
+                "cannot end the session of a bridge that was removed from the configuration, so its subscriptions \
+                 may keep queuing new messages: end the session with `dunlin disconnect --session '{client_id}'`"
+            );
         }
     };
     std::thread::Builder::new().name("bridge".into()).spawn(end)
@@ -171,7 +162,8 @@ mod tests {
 
         // The session without partitions takes precedence.
         for (name, subscriptions) in [("db", 1), ("db:0of2:topic", 0)] {
-            let system = SystemSession::new(name, router.clone(), connector.clone());
+            let system =
+                SystemSession::new(name, router.clone(), Feeds::default(), connector.clone());
             let client_id = Arc::<str>::from(system.client_id());
             let request = AttachRequest {
                 client_id: &client_id,
@@ -193,13 +185,7 @@ mod tests {
             assert!(matches!(outcome, SubscribeOutcome::Done(_)));
             session.restore_deferred(Amount::one(100));
 
-            let ending = end_session(
-                name.into(),
-                None,
-                system,
-                Arc::new(Unused),
-                QueuedMessages::Keep,
-            );
+            let ending = end_session(name.into(), None, system, Arc::new(Unused));
             ending.unwrap().join().unwrap();
             assert_eq!(
                 router.subscriptions_of(&session).len(),

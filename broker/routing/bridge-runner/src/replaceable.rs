@@ -33,4 +33,8 @@ impl Mapper for ReplaceableMapper {
     fn check(&self, message: &TransitMessage) -> Result<(), MapperError> {
         self.0.load().check(message)
     }
+
+    fn is_identity(&self) -> bool {
+        self.0.load().is_identity()
+    }
 }

@@ -36,6 +36,8 @@ pub struct BridgeStats {
     pub topics: Vec<String>,
     /// Topic on which skipped messages are published.
     pub dead_letter_topic: Option<String>,
+    /// Number of dead letters that are stored on this node.
+    pub dead_letters: u64,
     /// Connections and traffic.
     pub status: StatusSnapshot,
 }
@@ -51,6 +53,7 @@ impl BridgeStats {
 pub struct RunningSystem {
     pub spec: SystemSpec,
     connector: Arc<Connector>,
+    session: Arc<SystemSession>,
     runner: Arc<Runner>,
     thread: JoinHandle<()>,
     /// Whether the next reload of the configuration restarts the remote system, even if its settings are unchanged.
@@ -82,15 +85,16 @@ impl RunningSystem {
             mapper,
         } = instance;
         let subscribed = session.subscribed_signal();
+        let session = Arc::new(session);
         let (stop, stopped) = oneshot::channel::<()>();
         let runner = Arc::new(Runner::new(&spec, mapper, client_ids));
         let name = spec.session_name();
         let thread = std::thread::Builder::new().name("bridge".into()).spawn({
             let runner = runner.clone();
+            let session = session.clone();
             move || {
                 // Wait for the previous instance of the remote system to end, because both use the same session.
                 let _ = earlier.map(JoinHandle::join);
-                let session = Arc::new(session);
                 let run = runner.run(system, session.clone(), &*placement, stopped);
                 let ended = match Builder::new_current_thread().enable_all().build() {
                     Ok(runtime) => {
@@ -99,6 +103,7 @@ impl RunningSystem {
                     }
                     Err(error) => Err(error.to_string()),
                 };
+                session.stop_delaying_startup();
                 placement.unpin_bridge_session(session.client_id());
                 if runner.has_wrong_partition() {
                     restart.notify_one();
@@ -116,6 +121,7 @@ impl RunningSystem {
         let running = RunningSystem {
             spec,
             connector,
+            session,
             runner,
             thread,
             needs_restart: false,
@@ -172,6 +178,7 @@ impl RunningSystem {
             address: self.spec.address.clone(),
             topics: self.spec.topics(),
             dead_letter_topic: self.spec.dead_letter_topic.clone(),
+            dead_letters: self.session.dead_letters() as u64,
             status,
         })
     }

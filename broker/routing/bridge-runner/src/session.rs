@@ -1,18 +1,26 @@
 //! Sessions of remote systems in this broker.
 
+use std::error::Error;
 use std::io::{self, Write};
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use dunlin_bridge::{LocalBroker, MessageError, PendingCommit, TransitMessage};
 use dunlin_codec::{Connect, Disconnect, Packet, Qos, Version, encode};
 use dunlin_config::remote_systems::local_client_id;
 use dunlin_connection::BRIDGE_CLIENT_ID_PREFIX;
 use dunlin_control::sessions;
+use dunlin_metrics::WorkerCounters;
 use dunlin_os::socket::LocalStream;
 use dunlin_plugin_loader::births::SparkplugBirthCache;
-use dunlin_router::{MemoryPressure, Partition, Partitioning, Router};
+use dunlin_queues::{FeedId, Feeds};
+use dunlin_router::{
+    MemoryPressure, Partition, Partitioning, PlannedSession, Publication, Router, Session,
+    ShareTarget,
+};
 use dunlin_sdk::sparkplug::LazyBirth;
+use dunlin_session::Message;
+use dunlin_topic::{LEVELS_CEILING, TopicName};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -46,6 +54,9 @@ pub fn has_other_partitioning(router: &Router, client_id: &str) -> bool {
 pub struct SystemSession {
     client_id: String,
     router: Arc<Router>,
+    feeds: Feeds,
+    dead_letters: FeedId,
+    counters: OnceLock<Arc<WorkerCounters>>,
     births: Arc<SparkplugBirthCache>,
     connector: Arc<Connector>,
     /// Notified when the remote system has subscribed in this broker.
@@ -55,11 +66,14 @@ pub struct SystemSession {
 
 impl SystemSession {
     /// Creates the handle for the session of the remote system with this name.
-    pub fn new(name: &str, router: Arc<Router>, connector: Arc<Connector>) -> Self {
+    pub fn new(name: &str, router: Arc<Router>, feeds: Feeds, connector: Arc<Connector>) -> Self {
         SystemSession {
             client_id: local_client_id(name),
             births: SparkplugBirthCache::new(&router),
             router,
+            feeds,
+            dead_letters: FeedId::of_remote_system(name),
+            counters: OnceLock::new(),
             connector,
             subscribed: Mutex::new(None),
             remote_client_id: Mutex::new(None),
@@ -94,10 +108,33 @@ impl SystemSession {
         *self.subscribed.lock() = None;
     }
 
-    /// Returns the number of messages queued for the session. If its client is offline, includes unacknowledged
-    /// messages.
-    pub fn queued_messages(&self) -> usize {
-        self.router.pending_messages(&self.client_id)
+    /// Returns the number of messages of a remote system that has stopped. Returns `None` if none is queued, but some may
+    /// be in flight, because the session isn't released in time.
+    pub fn queued_messages(&self) -> Option<usize> {
+        let deadline = Instant::now() + END_TIMEOUT;
+        // The messages in flight only count once a connection or a move has released the session.
+        let is_held = |it: &Session| it.is_connected() || it.is_moving();
+        while let Some(session) = self.router.session(&self.client_id)
+            && session.queue_len() == 0
+            && is_held(&session)
+        {
+            if Instant::now() >= deadline {
+                return None;
+            }
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        Some(self.router.pending_messages(&self.client_id))
+    }
+
+    /// Returns the number of dead letters that the remote system has on this node.
+    pub fn dead_letters(&self) -> usize {
+        let session = self.router.session(&self.dead_letters.client_id());
+        session.map_or(0, |session| session.queue_len())
+    }
+
+    fn counters(&self) -> &Arc<WorkerCounters> {
+        self.counters
+            .get_or_init(|| self.router.metrics().register_thread())
     }
 
     /// Removes all subscriptions of the session, and keeps its messages.
@@ -105,9 +142,9 @@ impl SystemSession {
         let Some(session) = self.router.session(&self.client_id) else {
             return;
         };
-        let counters = self.router.metrics().register_thread();
         for subscription in self.router.subscriptions_of(&session) {
-            self.router.unsubscribe(&session, &subscription, &counters);
+            self.router
+                .unsubscribe(&session, &subscription, self.counters());
         }
     }
 
@@ -184,6 +221,54 @@ impl LocalBroker for SystemSession {
             self.router.last_recorded_log_position(),
         );
         Box::pin(async move { router.commit_now(recorded).await })
+    }
+
+    fn keeps_dead_letters(&self) -> bool {
+        self.router.supports_feeds()
+    }
+
+    fn store_dead_letter(
+        &self,
+        message: &Message,
+        reason: &str,
+        is_incoming: bool,
+    ) -> Result<(), Box<dyn Error>> {
+        let id = &self.dead_letters;
+        self.feeds
+            .store_dead_letter(id, message, reason, is_incoming)?;
+        Ok(())
+    }
+
+    fn has_stored_subscriber(&self, topic: &str) -> bool {
+        let (Ok(topic), Some(own)) = (
+            TopicName::new_bounded(topic, LEVELS_CEILING),
+            self.router.session(&self.client_id),
+        ) else {
+            return false;
+        };
+        let publication = Publication::from_server(topic, Qos::AtLeastOnce, false, b"-");
+        let mut dispatch = self.router.dispatch(None, self.counters().clone());
+        let plan = dispatch.plan(&publication);
+        // A remote system ignores its own dead letters, in each of its partitions.
+        let is_taken_by = |planned: &PlannedSession| {
+            let session = self.router.session(&planned.client_id);
+            Partition::strip_from(&planned.client_id) != Partition::strip_from(&self.client_id)
+                && planned.qos > Some(Qos::AtMostOnce)
+                && !planned.queue.is_full
+                && session.is_some_and(|session| session.is_stored())
+        };
+        let mut members = plan.groups.iter().filter_map(|group| match &group.target {
+            ShareTarget::Member(member) => Some(member),
+            _ => None,
+        });
+        let filters = self.router.subscriptions_of(&own);
+        let may_reach_sibling = self.dead_letters.partition().is_some()
+            && filters
+                .iter()
+                .any(|filter| filter.as_subscription().filter.matches(topic));
+        plan.sessions.iter().any(is_taken_by)
+            || members.any(is_taken_by)
+            || plan.is_stored_on_other_node && !may_reach_sibling
     }
 
     fn birth(&self, topic: &str) -> Option<LazyBirth> {

@@ -3,7 +3,7 @@
 //!
 //! Every remote system is a client of the local broker with its own session, whose queue stores messages while the remote
 //! system is unreachable. A message with QoS 1 or 2 is acknowledged to its source only after the destination has accepted
-//! it, or after it was dropped.
+//! it, after it has become a dead letter, or after it was dropped.
 //!
 //! ```text
 //!   mqtt   webhook, connector      kinds of remote systems: protocol and settings

@@ -16,7 +16,7 @@
 //! | Response | Effect |
 //! |---|---|
 //! | 2xx | The batch is delivered. For Elasticsearch, the body has a result for each message. |
-//! | 400, 413, 422 | The batch is sent again in two halves. A single message is skipped: counted, logged, and published as a dead letter. |
+//! | 400, 413, 422 | The batch is sent again in two halves. A single message is skipped: counted, logged, and kept as a dead letter. |
 //! | Others, including redirects, timeouts and connection errors | The batch is sent again after a delay. |
 //!
 //! If the URL or the headers depend on the message, `outcome.rs` also skips messages after statuses such as 404.

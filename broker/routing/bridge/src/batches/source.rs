@@ -211,7 +211,7 @@ impl BatchSource {
             .log_dropped_qos_0(self.context.clock.now().monotonic, refused);
     }
 
-    /// Whether dead letters still have to be published, and the local broker can still accept them.
+    /// Whether dead letters still have to be published or stored, and the local broker can still accept them.
     pub fn has_dead_letters(&mut self) -> bool {
         self.local.is_up() && !self.intake.dead_letters().is_empty()
     }

@@ -14,6 +14,7 @@ use super::plugin::PolledMessage;
 use crate::client::connection::Connection;
 use crate::client::handshake::Established;
 use crate::session::intake::Intake;
+use crate::session::skipped::Skipped;
 use crate::system::blocking::{BlockingMessage, SkipOutcome};
 use crate::system::life_cycle::Context;
 use crate::system::mapper::TransitMessage;
@@ -73,7 +74,14 @@ impl Publisher {
     pub fn add(&mut self, now: Monotonic, polled: Vec<PolledMessage>) {
         for PolledMessage { message, error } in polled {
             match error {
-                Some(reason) => self.intake.skip_message(now, (&message).into(), &reason),
+                Some(reason) => {
+                    let skipped = Skipped {
+                        // The QoS of an invalid message is unknown, so it is kept.
+                        qos: Qos::AtLeastOnce,
+                        ..Skipped::from(&message)
+                    };
+                    self.intake.skip_message(now, skipped, &reason);
+                }
                 None => self.intake.push(now, message),
             }
         }
@@ -268,8 +276,12 @@ impl Publisher {
             self.retry_at = None;
         }
         if reason.is_error() {
+            let skipped = Skipped {
+                is_denied: reason == ReasonCode::NotAuthorized,
+                ..Skipped::from(&message)
+            };
             let reason = format!("the local broker refused it: {}", reason.name());
-            self.skip(now, &message, &reason);
+            self.intake.skip_message(now, skipped, &reason);
         } else {
             let traffic = self.intake.traffic();
             traffic.count_delivered(message.content_bytes());

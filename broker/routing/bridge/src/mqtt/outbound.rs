@@ -8,7 +8,7 @@ use dunlin_time::{Monotonic, Now};
 
 use super::features::{Feature, Features};
 use crate::client::connection::Connection;
-use crate::session::dead_letters::Skipped;
+use crate::session::skipped::Skipped;
 use crate::system::mapper::{MessageOrigin, TransitMessage};
 
 /// A message for the destination broker.
@@ -22,7 +22,7 @@ pub(super) struct OutboundMessage {
     /// Time when the message was last published.
     pub sent_at: Monotonic,
     pub attempts: u8,
-    /// Reason code with which the destination broker has last refused the message temporarily.
+    /// Reason code with which the destination broker has last refused the message.
     pub refusal: Option<ReasonCode>,
     /// Number of connections that have ended while the message was in flight.
     pub lost_connections: u8,
@@ -151,9 +151,12 @@ impl OutboundMessage {
         Skipped {
             origin: self.origin,
             topic: self.source_topic.as_deref().unwrap_or(self.message.topic()),
+            qos: self.message.qos(),
+            retain: self.message.retain(),
             properties: self.message.properties(),
             payload: self.message.payload(),
             metadata: None,
+            is_denied: self.refusal == Some(ReasonCode::NotAuthorized),
         }
     }
 }

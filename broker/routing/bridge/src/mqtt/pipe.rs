@@ -182,6 +182,7 @@ impl Pipe {
             self.defer(now, outbound, reason);
         } else {
             answer.refuses_status = outbound.is_status;
+            outbound.refusal = Some(reason);
             let (name, code) = (reason.name(), reason as u8);
             let reason = format!("the broker refused the message: {name} (0x{code:02x})");
             self.skip_message(now, &outbound, &reason);
@@ -303,14 +304,15 @@ impl Pipe {
         self.intake.queued() + self.pending.len() + self.deferred.len()
     }
 
-    /// Returns the size in bytes of the messages that wait to be published to the destination broker.
+    /// Returns the size in bytes of the messages that wait to be published to the destination broker, or to be stored as
+    /// dead letters.
     pub fn queued_bytes(&self) -> usize {
         let deferred = self
             .deferred
             .iter()
             .map(OutboundMessage::bytes)
             .sum::<usize>();
-        self.intake.bytes() + self.pending_bytes + deferred
+        self.intake.bytes() + self.intake.unstored_bytes() + self.pending_bytes + deferred
     }
 
     /// Returns the number of published messages that the destination broker has not acknowledged yet.

@@ -6,12 +6,14 @@
 use std::collections::HashMap;
 use std::hash::BuildHasher;
 use std::ops::Range;
+use std::rc::Rc;
 
 use dunlin_codec::{AckKind, PacketId, Publish, Qos, ReasonCode, encode_ack};
 use dunlin_session::DeferredAck;
 use dunlin_time::{Clock, Monotonic};
 use foldhash::fast::RandomState;
 
+use super::skipped::Original;
 use crate::client::connection::Connection;
 use crate::system::mapper::MessageOrigin;
 
@@ -39,6 +41,8 @@ struct Unacknowledged {
     /// message itself and the extra messages that a mapper plugin has produced from it.
     unfinished: u64,
     fingerprint: u64,
+    /// Copy for a dead letter, if a mapper plugin may have changed the message.
+    original: Option<Rc<Original>>,
     /// Size of the topic and the payload.
     bytes: usize,
     qos: Qos,
@@ -84,6 +88,7 @@ impl Acknowledgements {
             added: 0..0,
             unfinished: 1,
             fingerprint,
+            original: None,
             bytes: topic.len() + publish.payload.len(),
             qos: publish.qos,
             deferred_ack,
@@ -107,6 +112,18 @@ impl Acknowledgements {
             message.unfinished += added.end - added.start;
             message.added = added;
         }
+    }
+
+    /// Keeps the copy of a message that `copy` makes, until the message is acknowledged.
+    pub fn keep_original(&mut self, origin: MessageOrigin, copy: impl FnOnce() -> Rc<Original>) {
+        if let Some(message) = self.find(origin) {
+            message.original.get_or_insert_with(copy);
+        }
+    }
+
+    /// Returns the copy from [`Acknowledgements::keep_original`], also for a message that the plugin has added after it.
+    pub fn original(&mut self, origin: MessageOrigin) -> Option<Rc<Original>> {
+        self.find(origin)?.original.clone()
     }
 
     /// Marks a message as delivered or dropped, so that it can be acknowledged.

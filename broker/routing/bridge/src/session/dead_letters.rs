@@ -1,29 +1,33 @@
-//! Reports skipped messages, and publishes them on the dead-letter topic of their remote system.
+//! Reports skipped messages, publishes them on the dead-letter topic of their remote system, and stores them.
 //!
-//! A skipped message is acknowledged to its source when the local broker has accepted its dead letter. Acknowledgements
-//! are sent in order, so a dead letter that isn't accepted would block all later messages. It is therefore dropped after
+//! A skipped message is acknowledged to its source when a stored session has taken it from the dead-letter topic, or else
+//! when the local broker has stored it. Acknowledgements are sent in order, so the attempt to publish it ends after
 //! [`TIMEOUT`].
 //!
 //! Two rules prevent loops: a remote system ignores the messages on its own dead-letter topic, and a dead letter that
-//! is skipped again doesn't become another dead letter.
+//! is skipped again isn't published again.
 
 use std::collections::{HashMap, VecDeque};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_codec::{PacketId, Properties, PropertiesBuf, Property, Publish, Qos, ReasonCode};
+use dunlin_codec::{PacketId, Property, Publish, Qos, ReasonCode};
 use dunlin_session::client::SendError;
-use dunlin_session::{BRIDGE_PROPERTY, Message, MessageParts, SessionId};
+use dunlin_session::{Message, MessageParts, SessionId};
 use dunlin_time::{Monotonic, Now};
 use dunlin_topic::TopicName;
 use foldhash::fast::RandomState;
 
+use super::dead_letter_store::{DeadLetterStore, Unstored};
 use super::skip_log::SkipLog;
+use super::skipped::{Original, Skipped};
 use crate::client::connection::Connection;
 use crate::error::InvalidDeadLetterTopic;
 use crate::system::kind::{LogEvent, SystemId};
 use crate::system::life_cycle::Context;
-use crate::system::mapper::{MessageOrigin, TransitMessage};
+use crate::system::local_broker::LocalBroker;
+use crate::system::mapper::MessageOrigin;
 use crate::system::status::{SkippedMessage, SystemStatus, TrafficCounters};
 
 /// User property of a dead letter with the name of the remote system that has skipped the message.
@@ -74,36 +78,16 @@ pub(super) fn is_dead_letter(publish: &Publish<'_>) -> bool {
     properties.any(|(name, _)| name == NAME_PROPERTY)
 }
 
-/// A message that is skipped.
-#[derive(Clone, Copy)]
-pub(crate) struct Skipped<'m> {
-    pub origin: MessageOrigin,
-    pub topic: &'m str,
-    pub properties: Properties<'m>,
-    pub payload: &'m [u8],
-    /// Skipped message from which the dead letter copies the ID, the timestamp and the publisher. `None` for MQTT
-    /// bridges, which don't keep them.
-    pub metadata: Option<&'m TransitMessage>,
-}
-
-impl<'m> From<&'m TransitMessage> for Skipped<'m> {
-    fn from(message: &'m TransitMessage) -> Self {
-        Skipped {
-            origin: message.origin,
-            topic: message.source_topic.as_deref().unwrap_or(&message.topic),
-            properties: message.properties.as_properties(),
-            payload: &message.payload,
-            metadata: Some(message),
-        }
-    }
-}
-
 struct DeadLetter {
     /// Sequence number of the dead letter, which keeps the order when dead letters are published again.
     number: u64,
     origin: MessageOrigin,
     original_topic: String,
     message: Message,
+    /// Form in which the message is stored unless a stored session takes it. `None` if it isn't kept.
+    unstored: Option<Unstored>,
+    /// Whether a stored session was subscribed when the dead letter was published.
+    has_stored_subscriber: bool,
 }
 
 impl DeadLetter {
@@ -116,6 +100,9 @@ impl DeadLetter {
 pub(crate) struct DeadLetters {
     id: SystemId,
     topic: Option<String>,
+    broker: Arc<dyn LocalBroker>,
+    is_incoming: bool,
+    store: DeadLetterStore,
     status: Arc<SystemStatus>,
     traffic: Arc<TrafficCounters>,
     log: SkipLog,
@@ -124,11 +111,11 @@ pub(crate) struct DeadLetters {
     /// Memory use of `queue` and `in_flight`.
     bytes: usize,
     last_number: u64,
-    /// Time at which all waiting dead letters are dropped.
+    /// Time at which the attempt to publish all waiting dead letters ends.
     give_up_at: Monotonic,
     /// Time before which no dead letter is published, because the local broker has refused one.
     retry_at: Option<Monotonic>,
-    /// Whether dead letters have timed out and none was accepted since. Refused dead letters are then dropped at once,
+    /// Whether dead letters have timed out and none was accepted since. Refused dead letters are then given up at once,
     /// so that they don't slow down other messages.
     is_failing: bool,
     /// Skipped messages that can be acknowledged to their source.
@@ -137,10 +124,13 @@ pub(crate) struct DeadLetters {
 
 impl DeadLetters {
     /// Creates the dead letters of a remote system, which are counted in `traffic`.
-    pub fn new(context: &Context, traffic: Arc<TrafficCounters>) -> Self {
+    pub fn new(context: &Context, traffic: Arc<TrafficCounters>, is_incoming: bool) -> Self {
         DeadLetters {
             id: context.id.clone(),
             topic: context.dead_letter_topic.clone(),
+            broker: context.broker.clone(),
+            is_incoming,
+            store: DeadLetterStore::new(context.broker.clone(), is_incoming),
             status: context.status.clone(),
             traffic,
             log: SkipLog::new(context.id.clone()),
@@ -160,16 +150,29 @@ impl DeadLetters {
         self.topic.as_deref()
     }
 
-    /// Counts and logs a skipped message, and queues its dead letter.
-    pub fn add(&mut self, now: Monotonic, skipped: Skipped<'_>, reason: &str) {
+    /// Counts and logs a skipped message, and queues its dead letter. `original` is set if a mapper plugin has seen the
+    /// message.
+    pub fn add(
+        &mut self,
+        now: Monotonic,
+        skipped: Skipped<'_>,
+        original: Option<Rc<Original>>,
+        reason: &str,
+    ) {
         let reason: String = reason.chars().take(MAX_REASON_CHARS).collect();
         let reason = reason.replace(char::is_control, " ");
         let (topic, origin) = (skipped.topic, skipped.origin);
+        let unstored = self.must_keep(&skipped).then(|| Unstored {
+            origin,
+            original: original.unwrap_or_else(|| skipped.to_original()),
+            reason: reason.clone(),
+        });
         let dead_letter_topic = self.topic.as_deref().filter(|_| !origin.is_dead_letter);
         let event = LogEvent::MessageSkipped {
             topic,
             reason: &reason,
             dead_letter_topic,
+            is_kept: unstored.is_some(),
         };
         self.log.log(now, &event);
         let message = dead_letter_topic.map(|to| encode(to, self.id.name(), skipped, &reason));
@@ -181,9 +184,9 @@ impl DeadLetters {
         self.status.set_last_skipped(last_skipped);
         self.traffic.count_skipped();
         let Some(message) = message else {
-            return self.finished.push(origin);
+            return self.store_or_finish(now, origin, unstored);
         };
-        if self.is_empty() {
+        if !self.is_publishing() {
             self.give_up_at = now + TIMEOUT;
         }
         self.last_number += 1;
@@ -192,58 +195,87 @@ impl DeadLetters {
             origin,
             original_topic: topic,
             message,
+            unstored,
+            has_stored_subscriber: false,
         };
         let waiting = self.queue.len() + self.in_flight.len();
         let is_full = self.bytes >= MAX_BYTES
             && (origin.packet_id.is_none() || waiting >= MIN_CAPACITY_LETTERS);
         self.bytes += letter.bytes();
         if is_full {
-            self.drop_letter(now, &letter, "too many dead letters are waiting");
+            self.give_up(now, letter, "too many dead letters are waiting");
         } else {
             self.queue.push_back(letter);
         }
     }
 
-    /// Publishes queued dead letters on the connection to the local broker, and drops those that have timed out.
+    /// Returns whether a skipped message is stored as a dead letter.
+    fn must_keep(&self, skipped: &Skipped<'_>) -> bool {
+        let is_acknowledged = skipped.origin.packet_id.is_some();
+        let is_wanted = if self.is_incoming {
+            // A remote system must not fill the disk with messages that the operator's rules deny. Those of a connector
+            // have no packet ID.
+            !skipped.is_denied && (is_acknowledged || skipped.qos != Qos::AtMostOnce)
+        } else {
+            is_acknowledged
+        };
+        is_wanted && self.broker.keeps_dead_letters()
+    }
+
+    /// Publishes queued dead letters on the connection to the local broker, and stores those that need it.
     pub fn publish(&mut self, now: Now, local: Option<&mut Connection>) {
         self.log.end_rate_limit_interval_if_due(now.monotonic);
         self.retry_at.take_if(|at| *at <= now.monotonic);
-        let Some(local) = local else {
-            return;
-        };
-        if !self.is_empty() && self.give_up_at <= now.monotonic {
+        if let Some(local) = local {
+            self.publish_on_topic(now, local);
+        }
+        if let Some(reason) = self.store.advance(now.monotonic, &mut self.finished) {
+            self.id.log(&LogEvent::DeadLetterWaits { reason: &reason });
+            let error = format!("local broker: cannot store a dead letter: {reason}");
+            self.status.set_error(error);
+        }
+    }
+
+    fn publish_on_topic(&mut self, now: Now, local: &mut Connection) {
+        if self.is_publishing() && self.give_up_at <= now.monotonic {
             self.is_failing = true;
             self.requeue_in_flight();
             for letter in std::mem::take(&mut self.queue) {
                 let reason = "the local broker has not accepted it in time";
-                self.drop_letter(now.monotonic, &letter, reason);
+                self.give_up(now.monotonic, letter, reason);
             }
         }
+        let mut has_stored_subscriber = None;
         while self.retry_at.is_none()
             && local.send_quota() > 0
-            && let Some(letter) = self.queue.pop_front()
+            && let Some(mut letter) = self.queue.pop_front()
         {
+            letter.has_stored_subscriber = *has_stored_subscriber
+                .get_or_insert_with(|| self.broker.has_stored_subscriber(letter.message.topic()));
             let output = &mut local.wire.output;
             match local.client.publish(now, letter.message.clone(), output) {
                 Ok(Some(id)) => drop(self.in_flight.insert(id, letter)),
                 Err(SendError::TooLarge) => {
-                    self.drop_letter(now.monotonic, &letter, "too large for the local broker");
+                    self.give_up(now.monotonic, letter, "too large for the local broker");
                 }
-                _ => self.drop_letter(now.monotonic, &letter, "the local broker needs QoS 0"),
+                _ => self.give_up(now.monotonic, letter, "the local broker needs QoS 0"),
             }
         }
     }
 
     /// Handles an acknowledgement from the local broker. Ignores those of other messages.
     pub fn on_ack(&mut self, now: Monotonic, id: PacketId, reason: ReasonCode) {
-        let Some(letter) = self.in_flight.remove(&id) else {
+        let Some(mut letter) = self.in_flight.remove(&id) else {
             return;
         };
         match reason {
             _ if !reason.is_error() => {
                 (self.is_failing, self.give_up_at) = (false, now + TIMEOUT);
                 self.traffic.count_dead_letter();
-                self.finish(&letter);
+                if letter.has_stored_subscriber && reason == ReasonCode::Success {
+                    letter.unstored = None;
+                }
+                self.end_publishing(now, letter);
             }
             ReasonCode::QuotaExceeded | ReasonCode::ImplementationSpecificError
                 if !self.is_failing =>
@@ -251,7 +283,7 @@ impl DeadLetters {
                 self.retry_at.get_or_insert(now + RETRY_DELAY);
                 self.requeue(letter);
             }
-            _ => self.drop_letter(now, &letter, reason.name()),
+            _ => self.give_up(now, letter, reason.name()),
         }
     }
 
@@ -271,13 +303,27 @@ impl DeadLetters {
 
     /// Whether no dead letter waits for the local broker.
     pub fn is_empty(&self) -> bool {
-        self.queue.is_empty() && self.in_flight.is_empty()
+        !self.is_publishing() && self.store.is_empty()
+    }
+
+    /// Returns the memory use of the dead letters that wait for room in the store.
+    pub fn unstored_bytes(&self) -> usize {
+        self.store.bytes()
+    }
+
+    fn is_publishing(&self) -> bool {
+        !self.queue.is_empty() || !self.in_flight.is_empty()
     }
 
     /// Returns when [`DeadLetters::publish`] must be called.
     pub fn deadline(&self, is_local_up: bool) -> Option<Monotonic> {
-        let give_up_at = (is_local_up && !self.is_empty()).then_some(self.give_up_at);
-        let all = [give_up_at, self.retry_at, self.log.deadline()];
+        let give_up_at = (is_local_up && self.is_publishing()).then_some(self.give_up_at);
+        let all = [
+            give_up_at,
+            self.retry_at,
+            self.log.deadline(),
+            self.store.deadline(),
+        ];
         all.into_iter().flatten().min()
     }
 
@@ -292,25 +338,34 @@ impl DeadLetters {
         self.queue.insert(at, letter);
     }
 
-    fn drop_letter(&mut self, now: Monotonic, letter: &DeadLetter, reason: &str) {
-        let topic = &letter.original_topic;
-        let event = LogEvent::DeadLetterDropped { topic, reason };
+    /// Ends the attempt to publish a dead letter.
+    fn give_up(&mut self, now: Monotonic, letter: DeadLetter, reason: &str) {
+        let event = LogEvent::DeadLetterNotPublished {
+            topic: &letter.original_topic,
+            reason,
+            is_kept: letter.unstored.is_some(),
+        };
         self.log.log(now, &event);
         let error = format!("local broker: cannot publish a dead letter: {reason}");
         self.status.set_error(error);
-        self.finish(letter);
+        self.end_publishing(now, letter);
     }
 
-    fn finish(&mut self, letter: &DeadLetter) {
+    fn end_publishing(&mut self, now: Monotonic, letter: DeadLetter) {
         self.bytes -= letter.bytes();
-        self.finished.push(letter.origin);
+        self.store_or_finish(now, letter.origin, letter.unstored);
+    }
+
+    fn store_or_finish(&mut self, now: Monotonic, origin: MessageOrigin, letter: Option<Unstored>) {
+        match letter {
+            Some(letter) => self.store.push(now, letter),
+            None => self.finished.push(origin),
+        }
     }
 }
 
-/// Creates a dead letter. It is not retained and doesn't expire. It starts a new route, so it doesn't name the bridges
-/// that the skipped message has crossed.
+/// Creates a dead letter for the dead-letter topic. It is not retained and doesn't expire.
 fn encode(topic: &str, name: &str, skipped: Skipped<'_>, reason: &str) -> Message {
-    let is_kept = |it: &Property<'_>| !matches!(it, Property::UserProperty(BRIDGE_PROPERTY, _));
     let added = [
         Property::UserProperty(NAME_PROPERTY, name),
         Property::UserProperty(TOPIC_PROPERTY, skipped.topic),
@@ -333,9 +388,8 @@ fn encode(topic: &str, name: &str, skipped: Skipped<'_>, reason: &str) -> Messag
     ];
     let metadata = metadata.into_iter();
     let metadata = metadata.filter_map(|(name, value)| Some(Property::UserProperty(name, value?)));
-    let kept = skipped.properties.iter().filter(is_kept);
-    let mut properties = PropertiesBuf::new();
-    for property in kept.chain(metadata).chain(added) {
+    let mut properties = skipped.dead_letter_properties();
+    for property in metadata.chain(added) {
         // Fails only for an invalid topic of a message that a plugin has added. The reason then says so.
         let _ = properties.push(property);
     }
@@ -355,6 +409,7 @@ fn encode(topic: &str, name: &str, skipped: Skipped<'_>, reason: &str) -> Messag
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::system::mapper::TransitMessage;
 
     #[test]
     fn a_dead_letter_names_the_id_and_the_publisher() {

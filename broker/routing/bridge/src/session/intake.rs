@@ -22,12 +22,13 @@ use dunlin_time::{Clock, Monotonic, Now};
 use dunlin_topic::{LEVELS_CEILING, TopicName};
 
 use super::acknowledgements::Acknowledgements;
-use super::dead_letters::{DeadLetters, Skipped, is_dead_letter};
+use super::dead_letters::{DeadLetters, is_dead_letter};
 use super::mapper_failures::MapperFailures;
 use super::pending::has_room;
 use super::policy::IntakePolicy;
 use super::qos_0::Qos0DropLog;
 use super::retained::RecentRetained;
+use super::skipped::Skipped;
 use crate::client::connection::Connection;
 use crate::system::kind::SystemId;
 use crate::system::life_cycle::Context;
@@ -73,7 +74,7 @@ impl Intake {
             queue: VecDeque::new(),
             bytes: 0,
             mapper_failures: MapperFailures::default(),
-            dead_letters: DeadLetters::new(context, traffic.clone()),
+            dead_letters: DeadLetters::new(context, traffic.clone(), source == BrokerSide::Remote),
             dropped_qos_0: Qos0DropLog::default(),
             acknowledgements: Acknowledgements::default(),
             retained: (source == BrokerSide::Local).then(RecentRetained::default),
@@ -145,7 +146,8 @@ impl Intake {
             arrived: policy.now,
             is_dead_letter: dead_letter_topic.is_some() && is_dead_letter(publish),
         };
-        let source_topic = dead_letter_topic.map(|_| incoming.topic.as_str().into());
+        let needs_source_topic = dead_letter_topic.is_some() || renamed != incoming.topic.as_str();
+        let source_topic = needs_source_topic.then(|| incoming.topic.as_str().into());
         if let (Some(acknowledgement), Some(id)) = (incoming.acknowledgement, publish.packet_id) {
             origin.packet_id = Some(id);
             let deferred_ack = client.defer(acknowledgement);
@@ -284,13 +286,13 @@ impl Intake {
     }
 
     /// Skips a message that its destination rejects permanently or that can't be processed. It is acknowledged to the
-    /// source broker when its dead letter is accepted, or at once if it gets none.
+    /// source broker when its dead letter is stored, or at once if it gets none.
     pub fn skip_message(&mut self, now: Monotonic, message: Skipped<'_>, reason: &str) {
-        self.dead_letters.add(now, message, reason);
+        let original = self.acknowledgements.original(message.origin);
+        self.dead_letters.add(now, message, original, reason);
     }
 
-    /// Returns the queue of dead letters: copies of skipped messages that still have to be published on the dead-letter
-    /// topic of the local broker.
+    /// Returns the queue of dead letters: copies of skipped messages that still have to be published or stored.
     pub fn dead_letters(&mut self) -> &mut DeadLetters {
         &mut self.dead_letters
     }
@@ -306,6 +308,11 @@ impl Intake {
     /// Returns when [`Intake::publish_dead_letters`] must be called.
     pub fn dead_letter_deadline(&self, is_local_up: bool) -> Option<Monotonic> {
         self.dead_letters.deadline(is_local_up)
+    }
+
+    /// Returns the memory use of the dead letters that wait for room in the store.
+    pub fn unstored_bytes(&self) -> usize {
+        self.dead_letters.unstored_bytes()
     }
 
     /// Returns the counters of this direction.

@@ -64,13 +64,22 @@ pub enum LogEvent<'e> {
         reason: &'e str,
         /// Topic on which the message is published instead, if any.
         dead_letter_topic: Option<&'e str>,
+        /// Whether the broker stores the message, unless a stored session takes it from `dead_letter_topic`.
+        is_kept: bool,
+    },
+    /// A dead letter cannot be stored, so its message stays at its source and holds up later ones.
+    DeadLetterWaits {
+        /// Description of why the dead letter cannot be stored.
+        reason: &'e str,
     },
     /// A skipped message cannot be published on the dead-letter topic.
-    DeadLetterDropped {
+    DeadLetterNotPublished {
         /// Topic of the skipped message.
         topic: &'e str,
         /// Description of why the dead letter cannot be published.
         reason: &'e str,
+        /// Whether the broker stores the message instead.
+        is_kept: bool,
     },
     /// QoS 0 messages were dropped, because they are only kept in memory and too many are waiting.
     Qos0Dropped {
@@ -129,10 +138,19 @@ macro_rules! kind {
                         messages = blocking.map(|it| it.messages),
                         "{KIND} request failed, retrying"
                     ),
-                    LogEvent::MessageSkipped { topic, reason, dead_letter_topic } => {
+                    LogEvent::MessageSkipped { topic, reason, dead_letter_topic, is_kept: true } => {
+                        warn!($kind = name, topic, reason, dead_letter_topic, "{KIND} skipped a message that cannot be delivered, and keeps it as a dead letter unless a persistent session takes it from dead_letter_topic: see `dunlin bridges --dead-letters {}`", name);
+                    }
+                    LogEvent::MessageSkipped { topic, reason, dead_letter_topic, is_kept: false } => {
                         warn!($kind = name, topic, reason, dead_letter_topic, "{KIND} skipped a message that cannot be delivered and won't retry it: the message goes to dead_letter_topic if one is set, and is lost otherwise");
                     }
-                    LogEvent::DeadLetterDropped { topic, reason } => {
+                    LogEvent::DeadLetterWaits { reason } => {
+                        warn!($kind = name, reason, "{KIND} cannot store a dead letter, so later messages wait: if the disk is full, raise limits.disk, or retry or discard what `dunlin bridges --dead-letters {}` lists", name);
+                    }
+                    LogEvent::DeadLetterNotPublished { topic, reason, is_kept: true } => {
+                        warn!($kind = name, topic, reason, "{KIND} cannot publish a dead letter, storing it instead");
+                    }
+                    LogEvent::DeadLetterNotPublished { topic, reason, is_kept: false } => {
                         warn!($kind = name, topic, reason, "{KIND} cannot publish a dead letter, dropping it");
                     }
                     LogEvent::Qos0Dropped { messages } => warn!(
@@ -141,7 +159,7 @@ macro_rules! kind {
                         "{KIND} dropped QoS 0 messages, because too many are waiting in memory for delivery: check whether the destination is slow or unreachable"
                     ),
                     LogEvent::LinesSuppressed { lines } => {
-                        warn!($kind = name, lines, "{KIND} skipped too many undeliverable messages to log each one: the field `lines` counts the omitted log lines, and the messages are not retried");
+                        warn!($kind = name, lines, "{KIND} skipped too many undeliverable messages to log each one: the field `lines` counts the omitted log lines");
                     }
                     LogEvent::MapperFailed { fault } => warn!(
                         $kind = name,

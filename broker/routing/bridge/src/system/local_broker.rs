@@ -1,10 +1,12 @@
 //! Services of the local broker for a remote system, which runs in the same process.
 
+use std::error::Error;
 use std::io;
 use std::pin::Pin;
 
 use dunlin_os::socket::LocalStream;
 use dunlin_sdk::sparkplug::LazyBirth;
+use dunlin_session::Message;
 
 use super::mapper::TransitMessage;
 use crate::error::MessageError;
@@ -63,6 +65,30 @@ pub trait LocalBroker: Send + Sync {
     /// replicated. The broker starts a commit for it only when the future is polled.
     fn commit(&self) -> PendingCommit {
         Box::pin(std::future::ready(()))
+    }
+
+    /// Returns whether the broker has a store for dead letters. Otherwise, skipped messages are dropped.
+    fn keeps_dead_letters(&self) -> bool {
+        false
+    }
+
+    /// Records a skipped message as a dead letter, which is durable after the next [`LocalBroker::commit`]. Called only
+    /// if the broker [keeps dead letters](LocalBroker::keeps_dead_letters).
+    ///
+    /// # Errors
+    /// The broker can't store it now, and the caller must try again.
+    fn store_dead_letter(
+        &self,
+        _message: &Message,
+        _reason: &str,
+        _is_incoming: bool,
+    ) -> Result<(), Box<dyn Error>> {
+        Err("the broker has no store".into())
+    }
+
+    /// Returns whether a stored session other than the remote system's own would take a QoS 1 message with this topic.
+    fn has_stored_subscriber(&self, _topic: &str) -> bool {
+        false
     }
 
     /// Returns the retained birth certificate for a topic of Sparkplug B, and `None` for other topics.

@@ -36,6 +36,11 @@ pub trait Mapper: Send + Sync {
     fn check(&self, _message: &TransitMessage) -> Result<(), MapperError> {
         Ok(())
     }
+
+    /// Returns whether the mapper never changes a message. Otherwise, a copy of each is kept for its dead letter.
+    fn is_identity(&self) -> bool {
+        false
+    }
 }
 
 /// A mapper that doesn't change any messages.
@@ -49,6 +54,10 @@ impl Mapper for IdentityMapper {
 
     fn ingress(&self, _: &mut Vec<TransitMessage>) -> Result<(), MapperError> {
         Ok(())
+    }
+
+    fn is_identity(&self) -> bool {
+        true
     }
 }
 
@@ -86,7 +95,7 @@ pub struct TransitMessage {
     /// the renamed topic could belong to another tenant.
     pub birth: Option<LazyBirth>,
     pub(crate) origin: MessageOrigin,
-    /// Topic at the source broker. Only kept if the remote system has a dead-letter topic.
+    /// Topic at the source broker. Only kept if it was renamed, or the remote system has a dead-letter topic.
     pub(crate) source_topic: Option<Box<str>>,
 }
 

@@ -67,7 +67,7 @@ impl BridgeTask {
                 bridge = self.settings.name,
                 address = self.remote.address(),
                 ?pause,
-                "remote broker closes the connection at every message, so the bridge skips one message after each pause (it is lost unless dead_letter_topic is set): check the remote broker's quota and access rules, and set a notification_topic that it accepts, with which the bridge can tell an outage from a rejected message"
+                "remote broker closes the connection at every message, so the bridge skips one message after each pause (it becomes a dead letter): check the remote broker's quota and access rules, and set a notification_topic that it accepts, with which the bridge can tell an outage from a rejected message"
             );
         }
         self.remote

@@ -1,6 +1,6 @@
 //! Transfers messages between the two connections of a bridge.
 
-use dunlin_codec::Properties;
+use dunlin_codec::{Properties, Qos};
 use dunlin_session::Client;
 use dunlin_session::client::Event;
 use dunlin_time::Now;
@@ -10,9 +10,9 @@ use crate::client::error::ConnectionError;
 use crate::mqtt::features::Feature;
 use crate::mqtt::send_rules::SendRules;
 use crate::mqtt::settings::StartMode;
-use crate::session::dead_letters::Skipped;
 use crate::session::pending::has_room;
 use crate::session::policy::IntakePolicy;
+use crate::session::skipped::Skipped;
 use crate::system::mapper::MessageOrigin;
 use crate::topics::BrokerSide;
 
@@ -90,9 +90,13 @@ impl BridgeTask {
             let skipped = Skipped {
                 origin: MessageOrigin::default(),
                 topic: &message.topic,
+                // Nothing is left that would be worth storing.
+                qos: Qos::AtMostOnce,
+                retain: false,
                 properties: Properties::EMPTY,
                 payload: &[],
                 metadata: None,
+                is_denied: false,
             };
             let reason = format!(
                 "the packet has {} bytes and exceeds limits.packet_size, so its payload was discarded",

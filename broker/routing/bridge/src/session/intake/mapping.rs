@@ -5,6 +5,7 @@ use dunlin_topic::{LEVELS_CEILING, TopicName};
 
 use super::Intake;
 use super::added::FirstInputTimestampAndId;
+use crate::session::skipped::Skipped;
 use crate::system::blocking::{BlockingMessage, SkipOutcome};
 use crate::system::kind::LogEvent;
 use crate::system::mapper::{Mapper, MapperError, MessageOrigin, TransitMessage};
@@ -96,6 +97,13 @@ impl Intake {
         let before = batch.iter().map(|message| message.origin).collect();
         let test_message = self.mapper_failures.choose_new_test_message(now, batch);
         let anchor = FirstInputTimestampAndId::new(&batch[0]);
+        if !map.is_identity() {
+            // A retry of a dead letter passes the plugin again.
+            for message in &*batch {
+                let copy = || Skipped::from(message).to_original();
+                self.acknowledgements.keep_original(message.origin, copy);
+            }
+        }
         self.call_mapper(batch, map)?;
         anchor.set_time_and_id_of_plugin_messages(batch);
         self.mapper_failures.on_success(now, test_message);
