@@ -66,6 +66,9 @@ const CLOSED_TO_TENANTS: &str = "
     admin   POST   audit/exchange
     admin   POST   backup
     read    GET    bridges
+    read    GET    bridges/{name}/dead-letters
+    operate POST   bridges/{name}/dead-letters/delete
+    operate POST   bridges/{name}/dead-letters/retry
     operate POST   bridges/{name}/purge
     operate POST   bridges/{name}/reconnect
     operate POST   bridges/{name}/skip

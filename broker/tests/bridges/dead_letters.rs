@@ -1,9 +1,13 @@
-//! Skipped messages of bridges, which are published on a dead-letter topic.
+//! Skipped messages of bridges, which are stored, or published on a dead-letter topic.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use dunlin_codec::{Connect, Packet, PropertiesBuf, Property, Publish, Qos, Version};
 use dunlin_testkit::{Client, Daemon, LISTENER, binary};
 
 use super::rejections::SKIPPED;
+use super::status::{bridges_command, expect_status, get};
 use super::strict_broker::{Reaction, StrictBroker, on_topic};
 use super::{CONNECTED, bridge, bridged};
 
@@ -27,6 +31,105 @@ pub fn expect_dead_letter(
     assert_eq!(bridge, ("dunlin-dead-letter-bridge", name));
     assert_eq!(original, ("dunlin-dead-letter-topic", topic));
     assert!(text.contains(reason), "{text}");
+}
+
+#[test]
+fn rejected_messages_are_stored_until_an_operator_retries_or_discards_them() {
+    let is_broken = Arc::new(AtomicBool::new(true));
+    let far = StrictBroker::start(Version::Mqtt5, true, {
+        let is_broken = is_broken.clone();
+        move |packet| match packet {
+            Packet::Publish(publish) if publish.topic.starts_with("site/") => {
+                if is_broken.load(Ordering::SeqCst) || publish.topic != "site/t" {
+                    Reaction::Refuse(0x87)
+                } else {
+                    Reaction::Accept
+                }
+            }
+            _ => Reaction::Accept,
+        }
+    });
+    let topics = "{ filter = \"t/#\", qos = 1, remote_prefix = \"site/\" }";
+    let mut near = bridged(far.port, "", topics);
+    near.expect_metric(CONNECTED, 1);
+    let list = |near: &Daemon| get(near, "bridges/cloud/dead-letters")["dead_letters"].take();
+    assert_eq!(list(&near), serde_json::json!([]));
+    near.expect_status("/api/v1/bridges/other/dead-letters", 404);
+    let mut here = near.client("here");
+    for payload in [b"1", b"2", b"3"] {
+        here.publish("t", payload, Qos::AtLeastOnce);
+    }
+    near.expect_log("dunlin bridges --dead-letters cloud");
+    expect_status(&near, |it| {
+        it["dead_letters"] == 3 && it["queued_messages"] == 0
+    });
+    let (_, table) = bridges_command(&near, &["--dead-letters", "cloud"]);
+    assert!(table.contains("Not authorized (0x87)"), "{table}");
+    let letters = list(&near);
+    assert_eq!(letters[1]["topic"], "t");
+    assert_eq!(letters[1]["payload"], "2");
+
+    let mut other = near.client("other");
+    other.subscribe("t", Qos::AtLeastOnce);
+    is_broken.store(false, Ordering::SeqCst);
+    let id = |index: usize| letters[index]["id"].as_str().expect("an ID");
+    for (arguments, expected) in [
+        (["--discard", "cloud", id(1)], "1 dead letter deleted"),
+        (["--retry", "cloud", "--all"], "2 dead letters sent again"),
+    ] {
+        let (is_success, output) = bridges_command(&near, &arguments);
+        assert!(is_success && output.contains(expected), "{output}");
+    }
+    assert_eq!([far.next().0, far.next().0], ["1", "3"]);
+    expect_status(&near, |it| it["dead_letters"] == 0);
+    // Other subscribers would get the retried messages before this one.
+    here.publish("t", b"last", Qos::AtLeastOnce);
+    other.expect_message("t", b"last");
+}
+
+#[test]
+fn a_dead_letter_is_stored_unless_a_persistent_session_takes_it_from_the_topic() {
+    let refuses = on_topic("bad", Reaction::Refuse(0x87));
+    let far = StrictBroker::start(Version::Mqtt5, true, refuses);
+    // The bridge's own subscription matches the dead letters.
+    let near = bridged(far.port, DEAD, ALL);
+    near.expect_metric(CONNECTED, 1);
+    let mut here = near.client("here");
+    here.publish("bad", b"stored", Qos::AtLeastOnce);
+    expect_status(&near, |it| it["dead_letters"] == 1);
+    let mut persistent = near.client_with(&Connect {
+        version: Version::Mqtt311,
+        client_id: "persistent",
+        ..Connect::default()
+    });
+    persistent.subscribe("dead", Qos::AtLeastOnce);
+    here.publish("bad", b"taken", Qos::AtLeastOnce);
+    persistent.expect_message("dead", b"taken");
+    let status = expect_status(&near, |it| {
+        it["out"]["dead_letters"] == 2 && it["queued_messages"] == 0
+    });
+    assert_eq!(status["dead_letters"], 1);
+}
+
+#[test]
+fn a_received_message_that_the_local_broker_refuses_is_stored_and_never_sent_back() {
+    let far = Daemon::with("");
+    let topics = "{ filter = \"t\", direction = \"both\", qos = 1 }";
+    let bridge = bridge(far.listener(0).port(), "", topics);
+    let near = Daemon::start(&format!("limits.payload_size = 10\n{LISTENER}{bridge}"));
+    far.expect_metric_at_least("subscriptions", 1);
+    let payload = "x".repeat(5000);
+    far.client("there")
+        .publish("t", payload.as_bytes(), Qos::AtLeastOnce);
+    expect_status(&near, |it| it["blocking_message"]["topic"] == "t");
+    let (_, output) = bridges_command(&near, &["--skip", "cloud"]);
+    assert!(output.contains("The message is kept"), "{output}");
+    expect_status(&near, |it| it["dead_letters"] == 1);
+    let (_, output) = bridges_command(&near, &["--retry", "cloud", "--all"]);
+    assert!(output.contains("0 dead letters sent again"), "{output}");
+    let page = get(&near, "bridges/cloud/dead-letters");
+    assert_eq!(page["dead_letters"][0]["incoming"], true);
+    assert_eq!(page["dead_letters"][0]["payload"], payload.as_str());
 }
 
 #[test]
@@ -137,7 +240,8 @@ fn a_full_queue_for_dead_letters_delays_the_acknowledgement_but_blocks_nothing()
     near.expect_metric(SKIPPED, 6);
     assert_eq!(far.try_next(), None);
     assert_eq!(far.next().0, "good");
-    near.expect_log("bridge cannot publish a dead letter, dropping it");
+    near.expect_log("bridge cannot publish a dead letter, storing it instead");
+    expect_status(&near, |it| it["dead_letters"] == 2);
 }
 
 #[test]

@@ -68,7 +68,7 @@ pub fn stats_by_name(admin: &Admin, name: &str) -> Vec<BridgeStats> {
 /// Returns the bridges and webhooks on this node that have failed or have queued messages.
 pub fn failing_or_busy(admin: &Admin) -> Vec<BridgeState> {
     let mut states = all(admin);
-    states.retain(|it| it.condition() == "failing" || it.queued > it.taken);
+    states.retain(BridgeState::is_failing_or_busy);
     states
 }
 
@@ -211,6 +211,11 @@ impl BridgeState {
             (false, None) if self.is_webhook() => "idle",
             (false, None) => "connecting",
         }
+    }
+
+    /// Returns whether the remote system has failed or has queued messages.
+    pub fn is_failing_or_busy(&self) -> bool {
+        self.condition() == "failing" || self.queued > self.taken
     }
 
     /// Returns whether messages currently can't reach the remote system.

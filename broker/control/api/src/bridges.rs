@@ -1,8 +1,9 @@
 //! Bridges, webhooks and connectors.
 
 use crate::clients::Purged;
-use crate::operation::Operation;
-use crate::parameter::NODE;
+use crate::feeds::{AFTER_POSITION, DeadLetterSelection, DeadLetters, Deleted, Retried};
+use crate::operation::{Audit, Operation};
+use crate::parameter::{LIMIT, NODE};
 
 pub const PURGE: Operation<(), Purged> = Operation::post(
     "bridges/{name}/purge",
@@ -31,6 +32,25 @@ pub const SKIP: Operation<(), Skipped> = Operation::post(
 )
 .parameters(&[NODE])
 .on_all_nodes();
+
+pub const DEAD_LETTERS: Operation<(), DeadLetters> = Operation::get(
+    "bridges/{name}/dead-letters",
+    "Dead letters of a bridge, webhook or connector",
+)
+.parameters(&[LIMIT, AFTER_POSITION])
+.audit(Audit::Export);
+
+pub const RETRY: Operation<DeadLetterSelection, Retried> = Operation::post(
+    "bridges/{name}/dead-letters/retry",
+    "Move dead letters to the end of the queue of their bridge, webhook or connector",
+)
+.audit_request_fields(&["all", "ids"]);
+
+pub const DISCARD: Operation<DeadLetterSelection, Deleted> = Operation::post(
+    "bridges/{name}/dead-letters/delete",
+    "Delete dead letters of a bridge, webhook or connector",
+)
+.audit_request_fields(&["all", "ids"]);
 
 responses! {
     /// Bridges, webhooks and connectors of all nodes.
@@ -80,6 +100,8 @@ responses! {
         pub state: Option<String>,
         /// Number of messages that wait for the remote system, including those in flight.
         pub queued_messages: Option<u64> => sum_if_known,
+        /// Number of stored dead letters.
+        pub dead_letters: Option<u64> => sum_if_known,
         /// Maximum number of messages in the queue.
         pub queue_limit: Option<u64> => sum_if_known,
         /// Size of the messages in `queued_messages`.
@@ -100,7 +122,7 @@ responses! {
         pub queue_full_in_seconds: Option<Option<u64>>,
         /// Estimated time until the queue is empty; null unless it shrinks.
         pub queue_drained_in_seconds: Option<Option<u64>> => max,
-        /// Number of messages that were dropped in either direction, including `queue_dropped`.
+        /// Number of messages that were dropped in either direction, including `queue_dropped` and skipped messages.
         pub dropped: Option<u64> => sum_if_known,
         /// Time of the last successful delivery in milliseconds since 1970; null if there was none. The field is absent
         /// if the node runs a release that doesn't report it.
@@ -161,7 +183,10 @@ responses! {
         pub searching: bool,
         /// Message that was skipped.
         pub skipped: Option<BlockingMessage>,
-        /// Topic on which the message is published; null if it is dropped.
+        /// Topic on which the message is published; null if there is none.
         pub dead_letter_topic: Option<String>,
+    } optional {
+        /// Whether the message is stored as a dead letter, unless a persistent session takes it from `dead_letter_topic`.
+        pub kept: Option<bool>,
     }
 }

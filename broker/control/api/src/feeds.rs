@@ -125,7 +125,7 @@ const TOPIC: Parameter = Parameter::new(
     "Only streams with a topic filter that covers this topic or filter",
 );
 /// Parameter with the position at which a page begins.
-const AFTER_POSITION: Parameter = Parameter {
+pub(crate) const AFTER_POSITION: Parameter = Parameter {
     kind: ParameterType::Number,
     ..AFTER
 };
@@ -167,7 +167,7 @@ const MESSAGE_PARAMETERS: &[Parameter] = &[
 pub struct DeadLetterSelection {
     /// IDs of up to 1000 dead letters.
     pub ids: Vec<String>,
-    /// Whether the request applies to all dead letters of the queue.
+    /// Whether the request applies to all dead letters.
     pub all: bool,
 }
 
@@ -466,7 +466,7 @@ responses! {
         pub partition: Option<u16>,
     }
 
-    /// Page of the dead letters of a queue.
+    /// Page of the dead letters of a queue, bridge, webhook or connector.
     pub struct DeadLetters {
         /// Dead letters by partition, oldest first. A page may have fewer than `limit` although more follow.
         pub dead_letters: Vec<DeadLetter>,
@@ -474,15 +474,15 @@ responses! {
         pub next: Option<String>,
     }
 
-    /// Message that no worker has processed.
+    /// Message that no worker has processed, or that a bridge, webhook or connector has skipped.
     pub struct DeadLetter {
         /// ID of the message: 32 hexadecimal digits.
         pub id: String,
         /// Cause of the last failure.
         pub reason: String,
-        /// Client ID of the last worker.
+        /// Client ID of the last worker, or name of the bridge, webhook or connector.
         pub worker: String,
-        /// Number of deliveries.
+        /// Number of deliveries; always 1 for a bridge, webhook or connector.
         pub deliveries: u32,
         /// Time of the last failure, in milliseconds since 1970.
         pub failed_at: u64,
@@ -491,5 +491,8 @@ responses! {
     } optional {
         /// `reason` in words for display, which may change between releases.
         pub explanation: Option<String>,
+        /// Whether a bridge or connector has received the message from its remote system. Such a message has its whole
+        /// payload here, and can't be retried.
+        pub incoming: Option<bool>,
     }
 }

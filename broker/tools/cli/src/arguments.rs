@@ -5,6 +5,7 @@ mod api;
 mod audit;
 mod backup;
 mod bans;
+mod bridges;
 mod cluster;
 mod config;
 mod confirmation;
@@ -39,6 +40,7 @@ pub use self::api::ApiOptions;
 pub use self::audit::AuditOptions;
 pub use self::backup::{BackupOptions, RestoreOptions};
 pub use self::bans::{BanTarget, BansCommand};
+pub use self::bridges::BridgesOptions;
 pub use self::cluster::ClusterCommand;
 pub use self::config::{ConfigCommand, ReferenceFormat, SettingsFile, SettingsOptions};
 pub use self::confirmation::Confirmation;
@@ -228,22 +230,8 @@ pub enum Command {
         #[command(flatten)]
         api: ApiOptions,
     },
-    /// List bridges, webhooks and connectors with their state, queue and dropped messages
-    Bridges {
-        /// Restart this bridge, webhook or connector instead, so that it retries at once
-        #[arg(long, value_name = "NAME")]
-        reconnect: Option<String>,
-        /// Skip the one message that blocks this bridge, webhook or connector, and publish it as a dead letter
-        #[arg(long, value_name = "NAME", conflicts_with = "reconnect")]
-        skip: Option<String>,
-        /// Delete all queued messages of this bridge, webhook or connector
-        #[arg(long, value_name = "NAME", conflicts_with_all = ["reconnect", "skip"])]
-        purge: Option<String>,
-        #[command(flatten)]
-        confirmation: Confirmation,
-        #[command(flatten)]
-        api: ApiOptions,
-    },
+    /// List bridges, webhooks and connectors with their state, queue and dead letters
+    Bridges(BridgesOptions),
     /// Live view of the packets of a client or the messages on a topic
     Trace {
         #[command(flatten)]

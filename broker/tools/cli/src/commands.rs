@@ -15,6 +15,7 @@ mod cluster;
 mod config;
 mod confirm;
 mod credentials;
+mod dead_letters;
 mod drops;
 pub(crate) mod feeds;
 pub(crate) mod history;

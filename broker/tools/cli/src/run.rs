@@ -34,19 +34,7 @@ pub fn run<E: std::error::Error + 'static>(
         Command::Explain { question, api } => live::explain(&api, &question),
         Command::Audit(options) => audit(&options),
         Command::Drops { filter, api } => drops(&api, &filter),
-        Command::Bridges {
-            reconnect,
-            skip,
-            purge,
-            confirmation,
-            api,
-        } => bridges(
-            &api,
-            reconnect.as_deref(),
-            skip.as_deref(),
-            purge.as_deref(),
-            confirmation,
-        ),
+        Command::Bridges(options) => bridges(&options),
         Command::Trace { target, api } => live::trace(&api, &target),
         Command::Report { file, api } => bug_report(&api, &file),
         #[cfg(windows)]

@@ -165,6 +165,7 @@ fn access() -> Vec<Route> {
 }
 
 fn components() -> Vec<Route> {
+    use crate::feeds::dead_letters;
     use crate::operations::plugins::shadows;
     use crate::operations::tenants::delete;
     use crate::operations::{bridges, listeners, plugins, tenants};
@@ -179,6 +180,10 @@ fn components() -> Vec<Route> {
         merged(api::bridges::LIST, bridges::list, bridges::merge),
         first_success(api::bridges::RECONNECT, bridges::reconnect),
         first_success(api::bridges::SKIP, bridges::skip_blocking_message),
+        plain(api::bridges::DEAD_LETTERS, dead_letters::list_of_bridge),
+        json(api::bridges::RETRY, dead_letters::retry_of_bridge).limits(dead_letters::BODY_LIMITS),
+        json(api::bridges::DISCARD, dead_letters::delete_of_bridge)
+            .limits(dead_letters::BODY_LIMITS),
         merged(api::operations::PLUGINS, plugins::list, plugins::merge),
         merged(
             api::operations::shadows::LIST,

@@ -1,12 +1,12 @@
-//! `queues/{name}/dead-letters`: lists dead letters, sends them again or deletes them.
+//! `queues/{name}/dead-letters` and `bridges/{name}/dead-letters`: lists dead letters, sends them again or deletes them.
 
 use dunlin_api::feeds::{DeadLetter, DeadLetterSelection, DeadLetters, Deleted, Retried};
-use dunlin_queues::{FeedKind, Selection};
+use dunlin_queues::{FeedId, FeedKind, ManageError, Selection};
 
-use super::request::{failure, feed_id_from_path, page_start};
+use super::request::{self, feed_id_from_path, page_start};
 use super::stored;
 use crate::call::Call;
-use crate::http::reply::{self, Answer};
+use crate::http::reply::{self, Answer, Reply};
 use crate::http::request_body::BodyLimits;
 use crate::tenant_scope;
 
@@ -20,7 +20,34 @@ pub const BODY_LIMITS: BodyLimits = BodyLimits {
 };
 
 pub async fn list(call: &Call) -> Answer<DeadLetters> {
-    let id = feed_id_from_path(call, FeedKind::Queue)?;
+    list_of(call, feed_id_from_path(call, FeedKind::Queue)?).await
+}
+
+pub async fn retry(call: &Call, body: DeadLetterSelection) -> Answer<Retried> {
+    retry_of(call, feed_id_from_path(call, FeedKind::Queue)?, body).await
+}
+
+pub async fn delete(call: &Call, body: DeadLetterSelection) -> Answer<Deleted> {
+    delete_of(call, feed_id_from_path(call, FeedKind::Queue)?, body).await
+}
+
+pub async fn list_of_bridge(call: &Call) -> Answer<DeadLetters> {
+    list_of(call, bridge_from_path(call)).await
+}
+
+pub async fn retry_of_bridge(call: &Call, body: DeadLetterSelection) -> Answer<Retried> {
+    retry_of(call, bridge_from_path(call), body).await
+}
+
+pub async fn delete_of_bridge(call: &Call, body: DeadLetterSelection) -> Answer<Deleted> {
+    delete_of(call, bridge_from_path(call), body).await
+}
+
+fn bridge_from_path(call: &Call) -> FeedId {
+    FeedId::of_remote_system(call.text("name").unwrap_or_default())
+}
+
+async fn list_of(call: &Call, id: FeedId) -> Answer<DeadLetters> {
     let read = async |from, limit| {
         let letters = call.admin.feeds.feeds.dead_letters(&id, from, limit).await;
         letters.map_err(|error| failure(&id, error))
@@ -40,7 +67,13 @@ pub async fn list(call: &Call) -> Answer<DeadLetters> {
         }
     }
     let letters = letters.into_iter().map(|letter| DeadLetter {
-        message: stored::preview(&call.caller, &letter.message),
+        // A message that can't be retried is only of use with its whole payload.
+        message: if letter.is_incoming {
+            stored::with_full_payload(&call.caller, &letter.message)
+        } else {
+            stored::preview(&call.caller, &letter.message)
+        },
+        incoming: letter.is_incoming.then_some(true),
         id: letter.id,
         explanation: Some(dunlin_queues::explain_failure(&letter.reason)),
         reason: letter.reason,
@@ -54,21 +87,15 @@ pub async fn list(call: &Call) -> Answer<DeadLetters> {
     })
 }
 
-pub async fn retry(call: &Call, body: DeadLetterSelection) -> Answer<Retried> {
-    let (id, feeds) = (
-        feed_id_from_path(call, FeedKind::Queue)?,
-        &call.admin.feeds.feeds,
-    );
+async fn retry_of(call: &Call, id: FeedId, body: DeadLetterSelection) -> Answer<Retried> {
+    let feeds = &call.admin.feeds.feeds;
     let retried = feeds.retry_dead_letters(&id, selection(body)?).await;
     let retried = retried.map_err(|error| failure(&id, error))?;
     Ok(Retried { retried })
 }
 
-pub async fn delete(call: &Call, body: DeadLetterSelection) -> Answer<Deleted> {
-    let (id, feeds) = (
-        feed_id_from_path(call, FeedKind::Queue)?,
-        &call.admin.feeds.feeds,
-    );
+async fn delete_of(call: &Call, id: FeedId, body: DeadLetterSelection) -> Answer<Deleted> {
+    let feeds = &call.admin.feeds.feeds;
     let deleted = feeds.delete_dead_letters(&id, selection(body)?).await;
     let deleted = deleted.map_err(|error| failure(&id, error))?;
     tracing::warn!(
@@ -80,6 +107,27 @@ pub async fn delete(call: &Call, body: DeadLetterSelection) -> Answer<Deleted> {
         deleted,
         pending: None,
     })
+}
+
+/// Returns the response for a failed command.
+fn failure(id: &FeedId, error: ManageError) -> Reply {
+    if !id.is_remote_system() {
+        return request::failure(id, error);
+    }
+    let name = id.name();
+    match error {
+        ManageError::NotFound => {
+            reply::not_found(&format!("no bridge, webhook or connector is called {name}"))
+        }
+        ManageError::NoQueue => reply::conflict(&format!(
+            "{name} has no queue for these dead letters: configure it again with the same partitions"
+        )),
+        ManageError::Full(retried) => reply::conflict(&format!(
+            "the queue of {name} became full after {retried} dead letters were moved back into it: wait until it has \
+             room or raise its limit or limits.disk, then repeat the command"
+        )),
+        _ => request::failure(id, error),
+    }
 }
 
 fn selection(body: DeadLetterSelection) -> Answer<Selection> {

@@ -55,6 +55,11 @@ pub fn families(bridges: &[BridgeStats]) -> Vec<MetricFamily> {
             |bridge| bridge.status.in_flight,
         ),
         each(
+            "bridge_stored_dead_letters",
+            "Dead letters of a bridge that wait for an operator to retry or delete them.",
+            |bridge| bridge.dead_letters,
+        ),
+        each(
             "bridge_reconnects_total",
             "Reconnects of a bridge.",
             |bridge| bridge.status.reconnects,

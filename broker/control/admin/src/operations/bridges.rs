@@ -55,6 +55,7 @@ pub async fn skip_blocking_message(call: &Call) -> Answer<Skipped> {
         searching: skipped.is_none(),
         skipped: skipped.map(message),
         dead_letter_topic: stats.dead_letter_topic,
+        kept: Some(call.admin.router.supports_feeds()),
     })
 }
 
@@ -111,6 +112,7 @@ fn describe(node: &str, state: BridgeState, clock: ClockReading) -> Bridge {
         partitions: partition.map(|partition| vec![partition]),
         state: Some(state.condition().into()),
         queued_messages: Some(state.queued as u64),
+        dead_letters: Some(state.stats.dead_letters),
         queue_limit: Some(state.queue_limit as u64),
         queued_bytes: Some(state.bytes as u64 + status.taken_bytes),
         queue_limit_bytes: Some(finite_limit(state.bytes_limit)),

@@ -72,6 +72,20 @@ pub fn find(bridge: &BridgeState) -> Vec<Problem> {
             bridge.effect_text(),
         );
     }
+    if bridge.stats.dead_letters > 0 {
+        let text = format!(
+            "Skipped messages use disk space until you retry or discard them. List them with \
+             `dunlin bridges --dead-letters {name}`."
+        );
+        let title = format!("{subject} has dead letters");
+        problems.push(Problem::new(
+            "bridge_dead_letters",
+            name,
+            title,
+            text,
+            &["bridges"],
+        ));
+    }
     problems
 }
 

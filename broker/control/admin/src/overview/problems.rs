@@ -66,7 +66,8 @@ pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     problems.extend(certificates.iter().filter_map(|(listener, file, end)| {
         expiring_certificate(listener, file, end.duration_since(SystemTime::now()).ok())
     }));
-    let busy = bridge_state::failing_or_busy(admin);
+    let mut busy = bridge_state::all(admin);
+    busy.retain(|bridge| bridge.is_failing_or_busy() || bridge.stats.dead_letters > 0);
     // The partitions of a system tend to have the same problems.
     let mut seen = HashSet::new();
     let of_bridges = busy.iter().flat_map(bridges::find);

@@ -1,15 +1,18 @@
-//! `dunlin bridges`: lists bridges and webhooks, restarts one, or skips the message that blocks one.
+//! `dunlin bridges`: lists bridges and webhooks, restarts one, skips the message that blocks one, or handles its dead letters.
 
 use std::time::SystemTime;
 
-use dunlin_api::bridges::{Bridge, Bridges, LIST, PURGE, RECONNECT, SKIP, Skipped};
+use dunlin_api::bridges::{
+    Bridge, Bridges, DEAD_LETTERS, DISCARD, LIST, PURGE, RECONNECT, RETRY, SKIP, Skipped,
+};
 use dunlin_text::display::format_bytes;
 use dunlin_text::timestamps::{format_utc, unix_millis};
 use serde_json::json;
 
-use crate::arguments::{ApiOptions, Confirmation};
+use crate::arguments::BridgesOptions;
 use crate::commands::api_client::ApiClient;
 use crate::commands::api_client::calls::call_and_show;
+use crate::commands::dead_letters::{self, Selected};
 use crate::commands::operator;
 use crate::commands::output::{age, cell, missing_nodes, node_cell, print};
 use crate::commands::table::{Column, format_fields, format_items_or};
@@ -26,39 +29,55 @@ const COLUMNS: [Column<Bridge>; 12] = [
     ("OLDEST", |it| cell(it.queue_age_seconds.flatten().map(age))),
     ("FORECAST", |it| cell(forecast_cell(it))),
     ("DROPPED", |it| cell(it.dropped)),
+    ("DEAD LETTERS", |it| cell(it.dead_letters)),
     ("LAST SUCCESS", last_success_cell),
     ("CLIENT ID", |it| cell(&it.remote_client_id)),
     ("ERROR", error_cell),
 ];
 
-/// Runs `dunlin bridges`. Restarts the bridge or webhook named `reconnect`, skips a message of the one named `skip`,
-/// empties the queue of the one named `purge`, or else prints a table.
+/// Runs `dunlin bridges`. Prints a table, unless an option names a bridge, webhook or connector to act on.
 ///
 /// # Errors
 /// The broker cannot be reached or returned an error.
-pub fn bridges(
-    options: &ApiOptions,
-    reconnect: Option<&str>,
-    skip: Option<&str>,
-    purge: Option<&str>,
-    confirmation: Confirmation,
-) -> Result<()> {
-    if let Some(name) = purge {
+pub fn bridges(options: &BridgesOptions) -> Result<()> {
+    let api = &options.api;
+    let confirmation = options.confirmation;
+    if let Some(name) = &options.dead_letters {
+        return dead_letters::list(api, DEAD_LETTERS, name, options.limit);
+    }
+    if let Some(name) = &options.retry {
+        return selected(options, name).retry(RETRY);
+    }
+    if let Some(name) = &options.discard {
+        return selected(options, name).discard(DISCARD, confirmation);
+    }
+    if let Some(name) = options.purge.as_deref() {
         confirmation.ask(&format!("Delete all queued messages of {}?", cell(name)))?;
-        return operator::purge(options, PURGE.at(name));
+        return operator::purge(api, PURGE.at(name));
     }
-    if let Some(name) = skip {
-        return call_and_show(options, SKIP.at(name), describe_skip);
+    if let Some(name) = options.skip.as_deref() {
+        return call_and_show(api, SKIP.at(name), describe_skip);
     }
-    if let Some(name) = reconnect {
-        ApiClient::new(options)?.ask(RECONNECT.at(name))?;
-        return print(&if options.json {
+    if let Some(name) = options.reconnect.as_deref() {
+        ApiClient::new(api)?.ask(RECONNECT.at(name))?;
+        return print(&if api.json {
             format!("{}\n", json!({ "reconnecting": name }))
         } else {
             format!("Reconnecting to {name} ...\n")
         });
     }
-    call_and_show(options, LIST, describe)
+    call_and_show(api, LIST, describe)
+}
+
+fn selected<'a>(options: &'a BridgesOptions, name: &'a str) -> Selected<'a> {
+    Selected {
+        api: &options.api,
+        name,
+        ids: &options.ids,
+        all: options.all,
+        owner: cell(name),
+        list_command: "dunlin bridges --dead-letters",
+    }
 }
 
 fn describe(Bridges { bridges, missing }: Bridges) -> String {
@@ -91,6 +110,10 @@ fn describe_skip(answer: Skipped) -> String {
     fields.push(("Error:", cell(&message.reason)));
     let out = format!("Skipped one message.\n{}", format_fields(&[&fields]));
     out + &match answer.dead_letter_topic {
+        None if answer.kept == Some(true) => format!(
+            "The message is kept. List it with: dunlin bridges --dead-letters {}\n",
+            cell(&answer.name)
+        ),
         None => "The message is dropped, because there is no dead_letter_topic.\n".to_owned(),
         Some(topic) => format!("The message is published on {}.\n", cell(topic)),
     }
