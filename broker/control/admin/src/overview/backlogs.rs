@@ -5,8 +5,8 @@ use dunlin_codec::Qos;
 use dunlin_router::admission::Shortage;
 use dunlin_router::admission::disk::promised_to_tenants;
 use dunlin_router::{
-    BRIDGE_CLIENT_ID_PREFIX, DEAD_LETTERS_CLIENT_ID_PREFIX, NODE_CLIENT_ID_PREFIX,
-    QUEUE_CLIENT_ID_PREFIX, STREAM_CLIENT_ID_PREFIX, remedy_for_full_queue,
+    BRIDGE_CLIENT_ID_PREFIX, BRIDGE_DEAD_LETTERS_CLIENT_ID_PREFIX, DEAD_LETTERS_CLIENT_ID_PREFIX,
+    NODE_CLIENT_ID_PREFIX, QUEUE_CLIENT_ID_PREFIX, STREAM_CLIENT_ID_PREFIX, remedy_for_full_queue,
 };
 use dunlin_text::display::format_bytes;
 
@@ -78,6 +78,7 @@ pub fn find(admin: &Admin) -> Option<Problem> {
     let remedy = remedy_for_full_queue(client_id);
     let pages = [
         (BRIDGE_CLIENT_ID_PREFIX, "bridges"),
+        (BRIDGE_DEAD_LETTERS_CLIENT_ID_PREFIX, "bridges"),
         (QUEUE_CLIENT_ID_PREFIX, "queues"),
         (DEAD_LETTERS_CLIENT_ID_PREFIX, "queues"),
         (STREAM_CLIENT_ID_PREFIX, "streams"),

@@ -2,8 +2,8 @@
 
 use crate::partitions::Partition;
 use crate::sessions::reserved_ids::{
-    BRIDGE_CLIENT_ID_PREFIX, DEAD_LETTERS_CLIENT_ID_PREFIX, NODE_CLIENT_ID_PREFIX,
-    QUEUE_CLIENT_ID_PREFIX, STREAM_CLIENT_ID_PREFIX,
+    BRIDGE_CLIENT_ID_PREFIX, BRIDGE_DEAD_LETTERS_CLIENT_ID_PREFIX, DEAD_LETTERS_CLIENT_ID_PREFIX,
+    NODE_CLIENT_ID_PREFIX, QUEUE_CLIENT_ID_PREFIX, STREAM_CLIENT_ID_PREFIX,
 };
 
 /// Returns a part of a sentence with the command that frees the queue of the session with this client ID.
@@ -13,6 +13,8 @@ pub fn remedy_for_full_queue(client_id: &str) -> String {
         format!("repair its destination, or run `dunlin bridges --purge {name}`")
     } else if let Some(name) = owner.strip_prefix(QUEUE_CLIENT_ID_PREFIX) {
         format!("add workers, or run `dunlin queues purge {name}`")
+    } else if let Some(name) = owner.strip_prefix(BRIDGE_DEAD_LETTERS_CLIENT_ID_PREFIX) {
+        format!("retry the dead letters, or run `dunlin bridges --discard {name} --all`")
     } else if let Some(name) = owner.strip_prefix(DEAD_LETTERS_CLIENT_ID_PREFIX) {
         format!("retry the dead letters, or run `dunlin queues discard {name} --all`")
     } else if let Some(name) = owner.strip_prefix(STREAM_CLIENT_ID_PREFIX) {
@@ -43,6 +45,10 @@ mod tests {
             ("$tenant/a/b c", "`dunlin purge '$tenant/a/b c'`"),
             ("--yes", "`dunlin purge -- --yes`"),
             ("$bridge.cloud", "`dunlin bridges --purge cloud`"),
+            (
+                "$dead.$bridge.cloud",
+                "`dunlin bridges --discard cloud --all`",
+            ),
         ] {
             let remedy = remedy_for_full_queue(client_id);
             assert!(remedy.ends_with(command), "{remedy}");
