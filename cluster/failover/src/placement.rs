@@ -52,7 +52,15 @@ pub(crate) fn plan_replica_moves(
     let mut layout = Layout::new(copies, |one, other| shared_risk(view, one, other));
     layout.add_missing_replicas(followers, &targets);
     while layout.try_move_replica_to_lower_cost(&ready, &targets) {}
-    layout.spread_first_replicas(&ready);
+    // An owner that wants a single replica would copy its store if the order changed.
+    let wants_several = |node: &NodeId| {
+        let store = state
+            .member(*node)
+            .ok()
+            .and_then(|it| state.store(it.store));
+        store.is_some_and(|store| store.wanted_copies > Some(2))
+    };
+    layout.spread_first_replicas(&Vec::from_iter(ready.into_iter().filter(wants_several)));
     let placed = ids
         .into_iter()
         .zip(layout.copies)
@@ -162,6 +170,7 @@ impl<R: Fn(NodeId, NodeId) -> i64> Layout<R> {
     }
 
     /// Orders the replicas of each store so that few stores have their first one, which takes over, on the same node.
+    /// Only changes stores whose copies are all on `ready` nodes.
     fn spread_first_replicas(&mut self, ready: &[NodeId]) {
         let firsts_on = |copies: &[Vec<NodeId>], node| {
             let firsts = copies.iter().filter(|nodes| nodes.get(1) == Some(&node));

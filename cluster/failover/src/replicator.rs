@@ -164,6 +164,7 @@ impl Replicator {
         self.sources
             .replication
             .set_followers(&store.followers, is_following, plan.needed);
+        self.sources.node.set_min_copies(plan.needed + 1);
         self.log_held_acknowledgements(&plan);
         self.sources
             .log

@@ -13,6 +13,7 @@ pub(crate) mod scrub;
 mod start;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::thread::JoinHandle;
@@ -81,6 +82,7 @@ pub struct Node {
     opened_streams: Mutex<Option<mpsc::UnboundedReceiver<LinkStream>>>,
     dispatcher: Dispatcher,
     replica_streams: ReplicaStreams,
+    min_copies: AtomicUsize,
     threads: u16,
     forwarders: AtomicU16,
     /// Secret with which another process can report that this process has ended.

@@ -112,7 +112,7 @@ pub async fn join_or_bootstrap(
         }
         if last_logged.is_none_or(|last_logged: Instant| last_logged.elapsed() > LOG_INTERVAL) {
             let waiting_for = describe_awaited_seeds(&responses);
-            let message = "not in a cluster yet, refusing clients until the other nodes in cluster.join respond";
+            let message = "not in a cluster yet, refusing clients until the other nodes in cluster.join respond and admit this one";
             // The first wait is not logged as a warning, because nodes never start at exactly the same time.
             if last_logged.replace(Instant::now()).is_none() {
                 tracing::info!(?waiting_for, "{message}");

@@ -219,6 +219,7 @@ impl NodeBuilder {
             opened_streams: Some(inbox.streams).into(),
             dispatcher: dunlin_service::Dispatcher::default(),
             replica_streams: Default::default(),
+            min_copies: 1.into(),
             threads: self.threads,
             forwarders: AtomicU16::new(0),
             process_secret: OnceLock::new(),

@@ -1,6 +1,7 @@
 //! Receives the logs that other nodes replicate to this one.
 
 use std::io;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dunlin_log::Disk;
@@ -24,6 +25,16 @@ impl Node {
     pub fn merge_retained_of_replica(&self, replica: AwaitedReplica, messages: Vec<Message>) {
         self.metadata
             .send(MetadataEvent::RetainedOfReplica(replica, messages));
+    }
+
+    /// Returns the number of copies that a change of this node's store needs at present.
+    pub fn min_copies(&self) -> usize {
+        self.min_copies.load(Ordering::Relaxed)
+    }
+
+    /// Records the value for [`Node::min_copies`].
+    pub fn set_min_copies(&self, count: usize) {
+        self.min_copies.store(count, Ordering::Relaxed);
     }
 
     /// Reports that a follower has stopped responding, so that it is replaced sooner if it is the leader.

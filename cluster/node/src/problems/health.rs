@@ -190,12 +190,16 @@ impl<'a> ClusterHealth<'a> {
         spare.min().unwrap_or(0)
     }
 
-    /// Returns how many further nodes can fail now while the others serve all sessions.
-    pub fn spare_nodes(self) -> usize {
+    /// Returns how many further nodes can fail now while the others serve all sessions, if each change needs
+    /// `min_copies` copies.
+    pub fn spare_nodes(self, min_copies: usize) -> usize {
         let voters = &self.view.voters;
         let reachable = voters.iter().filter(|voter| self.is_reachable(**voter));
         let spare_voters = reachable.count().saturating_sub(voters.len() / 2 + 1);
-        spare_voters.min(self.spare_disks())
+        let nodes = self.view.state.nodes();
+        let reachable = nodes.filter(|member| self.is_reachable(member.node.id));
+        let spare_holders = reachable.count().saturating_sub(min_copies);
+        spare_voters.min(spare_holders).min(self.spare_disks())
     }
 
     /// Returns the newest outdated replica of a store on a reachable node.

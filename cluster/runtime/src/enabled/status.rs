@@ -115,7 +115,7 @@ pub async fn status(node: &Node, has_counts: bool) -> Option<Cluster> {
         troubles: problems.iter().map(|it| it.text.clone()).collect(),
         problems: details.collect(),
         unavailable_stores: unavailable.collect(),
-        spare_nodes: Some(health.spare_nodes()),
+        spare_nodes: Some(health.spare_nodes(node.min_copies())),
         spare_disks: Some(health.spare_disks()),
         on_one_host: health.is_on_one_host(),
         cluster_version: view.state.version(),
