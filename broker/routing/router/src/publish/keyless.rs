@@ -49,7 +49,11 @@ pub(super) fn prefer_local_partition(
             }
             continue;
         }
-        if session.is_congested() && capacity.verdict(session, "", Qos::AtLeastOnce).is_some() {
+        if session.is_congested()
+            && capacity
+                .verdict(session, "", Qos::AtLeastOnce, Qos::AtLeastOnce)
+                .is_some()
+        {
             full |= 1 << target.partition.index();
         } else {
             with_room |= 1 << target.partition.index();
