@@ -134,6 +134,86 @@ fn a_long_downtime_expires_only_older_data_after_the_grace_period() {
     assert_eq!(days_ahead(&ban["until_at"]), 30);
 }
 
+/// Starts a broker that keeps a command for each of these Message Expiry Intervals in several places, and restarts it
+/// a day later by the system clock. The interval is also the last level of the topic.
+fn restart_with_commands(settings: &str, intervals: &[u32]) -> (Daemon, File) {
+    let feeds = r#"
+queues = [{ name = "commands", topics = ["c/#"] }]
+streams = [{ name = "history", topics = ["c/#"] }]
+"#;
+    let (mut daemon, shifts) = start_shifted(&format!("{settings}{feeds}{LISTENER}"));
+    // With MQTT 3, the session outlasts the day.
+    let (mut door, _) = Client::resuming(&daemon, Version::Mqtt311, "door");
+    door.subscribe("c/#", Qos::AtLeastOnce);
+    door.disconnect();
+    let mut publisher = daemon.client("publisher");
+    for interval in intervals {
+        let expiry = properties(&[Property::MessageExpiryInterval(*interval)]);
+        publisher.publish_packet(&Publish {
+            topic: &format!("c/{interval}"),
+            payload: b"x",
+            qos: Qos::AtLeastOnce,
+            retain: true,
+            properties: expiry.as_properties(),
+            ..Publish::default()
+        });
+    }
+    restart(&mut daemon, &shifts, 1);
+    (daemon, shifts)
+}
+
+/// Connects the persistent session, a worker of the queue and a reader of the stream.
+fn command_receivers(daemon: &Daemon) -> [Client; 3] {
+    let (door, _) = Client::resuming(daemon, Version::Mqtt5, "door");
+    let [worker, reader] = ["$queue/commands", "$stream/history@earliest"].map(|filter| {
+        let mut client = Client::clean(daemon, Version::Mqtt5, &filter[1..6]);
+        client.subscribe(filter, Qos::AtLeastOnce);
+        client
+    });
+    [door, worker, reader]
+}
+
+/// Checks the next message of a client, and that it has about this many seconds left.
+fn expect_command(client: &mut Client, topic: &str, seconds: u32) {
+    let frame = client.expect_message(topic, b"x");
+    let left = frame.publish().properties.message_expiry_interval();
+    let left = left.expect("an expiry");
+    assert!(left <= seconds && seconds - left < 300, "{topic}: {left}");
+}
+
+#[test]
+fn messages_that_seem_to_have_expired_arrive_in_order_once_the_clock_is_corrected() {
+    let (daemon, shifts) = restart_with_commands("", &[600]);
+    let mut receivers = command_receivers(&daemon);
+    let mut watcher = Client::clean(&daemon, Version::Mqtt5, "watcher");
+    watcher.subscribe("c/600", Qos::AtLeastOnce);
+    daemon
+        .client("publisher")
+        .publish("c/new", b"x", Qos::AtLeastOnce);
+    watcher.ping();
+    receivers.iter_mut().for_each(Client::ping);
+
+    shift_clock(&shifts, 0);
+    for receiver in &mut receivers {
+        expect_command(receiver, "c/600", 600);
+        receiver.expect_message("c/new", b"x");
+    }
+    watcher.subscribe("c/600", Qos::AtLeastOnce);
+    expect_command(&mut watcher, "c/600", 600);
+}
+
+#[test]
+fn messages_that_have_expired_in_a_downtime_are_never_delivered() {
+    let (daemon, _shifts) = restart_with_commands("clock_grace = \"2s\"", &[600, 90_000]);
+    let mut watcher = Client::clean(&daemon, Version::Mqtt5, "watcher");
+    watcher.subscribe("c/#", Qos::AtLeastOnce);
+    expect_command(&mut watcher, "c/90000", 3600);
+    watcher.ping();
+    for mut receiver in command_receivers(&daemon) {
+        expect_command(&mut receiver, "c/90000", 3600);
+    }
+}
+
 /// Returns the number of days that shifts a clock to the start of 1970.
 fn days_to_1970() -> i64 {
     days_ahead(&json!(2 * DAY_MS))

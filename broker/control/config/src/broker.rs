@@ -60,8 +60,9 @@ section! {
         pub auto_repair: bool = false,
         /// Time for which the broker waits after its start before it counts a preceding downtime of
         /// more than 10 minutes towards the expiry of sessions, messages and bans. The apparent
-        /// downtime may come from a wrong system clock, which can be corrected in this time. With
-        /// `"0s"`, the downtime counts at once.
+        /// downtime may come from a wrong system clock, which can be corrected in this time.
+        /// Messages that seem to have expired are withheld meanwhile. With `"0s"`, the downtime
+        /// counts at once.
         pub clock_grace: Duration = Duration::from_secs(3600); 0..=604_800_000,
         /// Cluster settings.
         pub cluster: ClusterConfig = ClusterConfig::default(),

@@ -23,7 +23,7 @@ use dunlin_codec::Version;
 use dunlin_net::ReadinessSource;
 use dunlin_router::ports::Durability;
 use dunlin_session::{Delivery, SendOutcome, Server};
-use dunlin_time::Monotonic;
+use dunlin_time::{Monotonic, WallTime};
 
 use crate::client::Client;
 use crate::close_reason::CloseReason;
@@ -136,17 +136,18 @@ impl Output {
 
     /// Encodes a message. It gets no topic alias if it may reach the client before packets that were written earlier.
     /// `is_plain` is set if the client's socket has no TLS or WebSocket layer. For such a socket, the size from which a
-    /// payload is written without a copy is lower.
+    /// payload is written without a copy is lower. `now` is the time with which the message's expiry is compared.
     #[inline(always)]
     pub fn write_message(
         &self,
         mqtt: &mut Server,
         turn: &mut Turn<'_, '_>,
         delivery: Delivery,
+        now: WallTime,
         is_plain: bool,
     ) -> SendOutcome {
         if self.is_waiting(turn) {
-            return mqtt.deliver_without_alias(turn.now.wall, delivery, turn.out);
+            return mqtt.deliver_without_alias(now, delivery, turn.out);
         }
         let min_large_bytes = if is_plain {
             MIN_LARGE_PAYLOAD_BYTES
@@ -154,10 +155,10 @@ impl Output {
             MIN_UNCOPIED_TLS_WEBSOCKET_QUIC_PAYLOAD_BYTES
         };
         if delivery.message.payload().len() < min_large_bytes {
-            return mqtt.deliver(turn.now.wall, delivery, turn.out);
+            return mqtt.deliver(now, delivery, turn.out);
         }
         let message = delivery.message.clone();
-        let outcome = mqtt.deliver_head(turn.now.wall, delivery, turn.out);
+        let outcome = mqtt.deliver_head(now, delivery, turn.out);
         if outcome == SendOutcome::Sent {
             turn.large_payloads.push(message, turn.out);
         }

@@ -6,6 +6,7 @@ pub(crate) mod feeds;
 mod filter;
 pub(crate) mod node_refusals;
 pub(crate) mod releases;
+mod retransmission;
 pub(crate) mod subscribe;
 mod writing;
 
@@ -16,7 +17,9 @@ use dunlin_auth::Decision;
 use dunlin_codec::Qos;
 use dunlin_metrics::{Counter, Timing};
 use dunlin_queues::Start;
-use dunlin_router::{CheckScope, RETAINED_TOPICS_PER_STEP, ScanOutcome, report_expired};
+use dunlin_router::{
+    CLOCK_CHECK_INTERVAL, CheckScope, RETAINED_TOPICS_PER_STEP, ScanOutcome, report_expired,
+};
 use dunlin_session::{Arrival, Delivery, SendOutcome};
 use dunlin_time::Monotonic;
 
@@ -61,6 +64,10 @@ enum Wait {
     /// The next message has QoS 2 and waits for a free packet ID: the broker has sent PUBREL to free the ID, and the
     /// client hasn't sent PUBCOMP yet.
     Release,
+    /// The next message is withheld, because it has expired unless the system clock is wrong.
+    Clock,
+    /// The unacknowledged messages of an earlier connection aren't retransmitted yet, because one of them is withheld.
+    Retransmission,
 }
 
 /// Result of sending queued messages.
@@ -93,6 +100,16 @@ impl Subscriber {
         self.wait.map(|_| self.wait_until)
     }
 
+    /// Retransmits the unacknowledged messages of an earlier connection, now or when none of them is withheld any more.
+    pub fn resume(&mut self, client: &mut Client, turn: &mut Turn<'_, '_>) {
+        if retransmission::must_wait_for_clock(client, turn) {
+            self.wait = Some(Wait::Retransmission);
+            self.wait_until = turn.now.monotonic + CLOCK_CHECK_INTERVAL;
+        } else {
+            retransmission::retransmit_inflight(client, turn);
+        }
+    }
+
     /// Sends queued messages as far as the client's Receive Maximum and the socket permit.
     pub fn deliver(
         &mut self,
@@ -109,11 +126,16 @@ impl Subscriber {
             feeds::sync_consumers_with_subscriptions(client, worker, Start::Earliest);
         }
         let check_all = self.recheck_until.is_some();
-        if self.wait.take_if(|_| self.wait_until <= turn.now.monotonic) == Some(Wait::Release) {
-            releases::stop_waiting_for_pubcomp(client, worker);
+        match self.wait.take_if(|_| self.wait_until <= turn.now.monotonic) {
+            Some(Wait::Release) => {
+                releases::stop_waiting_for_pubcomp(client, worker);
+            }
+            Some(Wait::Retransmission) => self.resume(client, turn),
+            Some(Wait::Access | Wait::Clock) | None => {}
         }
         loop {
-            let accepts = output.accepts_messages() && self.wait != Some(Wait::Access);
+            let accepts =
+                output.accepts_messages() && matches!(self.wait, None | Some(Wait::Release));
             let bytes = client.room_for_inflight(&worker.router).min(MAX_TURN_BYTES);
             let limit = if accepts && bytes > 0 && !turn.is_output_full() {
                 client.mqtt.send_quota().min(MAX_BATCH)
@@ -182,6 +204,19 @@ impl Subscriber {
                     singles.for_each(|single| batch.push_front(single));
                 }
                 continue;
+            }
+            let router = &turn.worker.router;
+            let is_withheld =
+                |delivery: &Delivery| router.is_withheld(&client.session, delivery, turn.now.wall);
+            if is_withheld(&delivery)
+                && let Some(pause) =
+                    router.pause_at_withheld_message(&client.session, batch, is_withheld)
+            {
+                batch.push_front(delivery);
+                client.session.put_back(batch.drain(..));
+                self.wait = Some(Wait::Clock);
+                self.wait_until = turn.now.monotonic + pause;
+                return;
             }
             if delivery.qos == Qos::ExactlyOnce && !client.mqtt.try_choose_qos_2_packet_id(turn.out)
             {

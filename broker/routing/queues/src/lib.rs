@@ -33,6 +33,7 @@ mod definition;
 mod excerpt;
 mod failures;
 mod feeds;
+mod freshness;
 mod history;
 mod host;
 mod link;

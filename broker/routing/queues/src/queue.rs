@@ -237,7 +237,7 @@ impl Queue {
     pub async fn delete_messages_of_tenant(&self, name: &str) -> Result<u64, ManageError> {
         let is_own = |message: &Message| tenant::of(message.topic()) == Some(name);
         let dropped = self.update_state(|state| {
-            self.schedule_all(state, self.session.router().now(), Waker::noop());
+            self.schedule_all(state, false, Waker::noop());
             let dropped = state.schedule.drop_matching_even_if_in_flight(is_own);
             self.record_effects(state);
             dropped
@@ -287,7 +287,7 @@ impl Queue {
         let now = router.now();
         state.waker = Some(waker.clone());
         if !state.is_declared || !router.may_serve(now.monotonic) {
-            Self::send_to_consumers(state, now.monotonic);
+            self.send_to_consumers(state, now.monotonic);
             return 5 * TICK;
         }
         let is_tick = now.monotonic >= state.next_tick;
@@ -315,7 +315,7 @@ impl Queue {
         if self.assign_messages_to_consumers(state, may_take_from_session, now, waker) {
             waker.wake_by_ref();
         }
-        Self::send_to_consumers(state, now.monotonic);
+        self.send_to_consumers(state, now.monotonic);
         self.apply_limits(state);
         let progress = Progress {
             has_received: std::mem::take(&mut state.has_received),
@@ -350,7 +350,7 @@ impl Queue {
                 return false;
             }
             let Some(messages) =
-                self.take_unexpired_messages(state, requested.min(MAX_BATCH), now, waker)
+                self.take_unexpired_messages(state, requested.min(MAX_BATCH), true, waker)
             else {
                 return false;
             };
@@ -371,8 +371,8 @@ impl Queue {
     }
 
     /// Moves all messages that the session has in memory into the schedule.
-    fn schedule_all(&self, state: &mut State, now: Now, waker: &Waker) {
-        let messages = self.take_unexpired_messages(state, usize::MAX, now, waker);
+    fn schedule_all(&self, state: &mut State, may_withhold: bool, waker: &Waker) {
+        let messages = self.take_unexpired_messages(state, usize::MAX, may_withhold, waker);
         self.schedule(state, messages.unwrap_or_default());
     }
 
@@ -388,7 +388,7 @@ impl Queue {
         else {
             return false;
         };
-        self.schedule_all(state, now, waker);
+        self.schedule_all(state, true, waker);
         let messages = state.schedule.remove_newest_waiting(surplus);
         if messages.is_empty() {
             return false;

@@ -16,13 +16,14 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
+use std::ops::Range;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use dunlin_journal::{Cursor, Gaps, Offsets};
 use dunlin_router::admission::large_packets::MAX_UNRESERVED_BYTES;
-use dunlin_router::{FeedSession, QueueLimits, Retention, WhenFull};
+use dunlin_router::{CLOCK_CHECK_INTERVAL, FeedSession, QueueLimits, Retention, WhenFull};
 use dunlin_session::Message;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::{sleep, timeout};
@@ -32,6 +33,7 @@ use self::batches::{Batches, Event};
 use self::last_values::LastValues;
 use crate::annotation::accepted_ms;
 use crate::excerpt::Reader;
+use crate::freshness::Freshness;
 use crate::link::{Consumer, FrameToConsumer, Item, Opened, Peer, TopicMatcher};
 use crate::management::{ConsumerStatus, FeedStatus, Totals};
 use crate::memory::Reservation;
@@ -431,13 +433,17 @@ impl Stream {
         }
         let mut next = index.borrow().end;
         while next < end {
+            self.wait_for_withheld_messages(next..end).await?;
             let part = self
                 .reader
                 .read_messages_for_last_value_index(next..end)
                 .await?;
-            let is_current = self.freshness_check();
+            let freshness = self.freshness();
             let mut index = index.borrow_mut();
-            for (number, message) in part.messages().filter(|(_, message)| is_current(message)) {
+            for (number, message) in part
+                .messages()
+                .filter(|(_, message)| !freshness.is_outdated(message))
+            {
                 index.add(number, message.topic());
             }
             next = part.range.end;
@@ -472,6 +478,7 @@ impl Stream {
         if range.is_empty() {
             return Ok(batch);
         }
+        self.wait_for_withheld_messages(range.clone()).await?;
         let part = self
             .reader
             .read_consecutive_messages(
@@ -481,7 +488,7 @@ impl Stream {
             .await?;
         // Other readers may have taken memory during the read.
         let max_bytes = reserved.unwrap_or_else(|| memory.next_batch_bytes());
-        let is_current = self.freshness_check();
+        let freshness = self.freshness();
         let index = selection.map(|selection| (selection.index.borrow(), selection.end));
         let is_selected = |number, message: &Message| {
             index
@@ -491,7 +498,10 @@ impl Stream {
         batch.next = part.range.end;
         let mut found = 0;
         for (number, message) in part.messages() {
-            if matcher.matches(message) && is_current(message) && is_selected(number, message) {
+            if matcher.matches(message)
+                && !freshness.is_outdated(message)
+                && is_selected(number, message)
+            {
                 let bytes = message.memory_bytes() + size_of::<Item>();
                 if batch.bytes + bytes > max_bytes {
                     batch.next = number;
@@ -499,8 +509,12 @@ impl Stream {
                     break;
                 }
                 batch.bytes += bytes;
+                let mut message = message.clone();
+                let feed = self.session();
+                feed.router()
+                    .subtract_downtime(&mut message, Some(feed.session().id));
                 batch.items.push(Item {
-                    message: message.clone(),
+                    message,
                     number,
                     deliveries: 1,
                 });
@@ -511,14 +525,28 @@ impl Stream {
         Ok(batch)
     }
 
-    /// Returns a check of whether a message is neither expired nor too old. The store only drops whole pages, so it still
-    /// has some outdated messages.
-    fn freshness_check(&self) -> impl Fn(&Message) -> bool + use<> {
-        let router = self.session().router();
+    /// Waits for a correction of the system clock if the first part of `range` has a withheld message, which the reader
+    /// would skip.
+    async fn wait_for_withheld_messages(&self, range: Range<u64>) -> io::Result<()> {
+        while self.session().router().is_waiting_for_clock() {
+            let messages = self.reader.next(&mut range.clone()).await?;
+            let is_withheld = {
+                let freshness = self.freshness();
+                let mut messages = messages.into_iter();
+                messages.any(|(_, message)| freshness.is_withheld(&message))
+            };
+            if !is_withheld {
+                break;
+            }
+            sleep(CLOCK_CHECK_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Returns the check for outdated messages. The store only drops whole pages, so it still has some of them.
+    fn freshness(&self) -> Freshness<'_> {
         let max_age = self.retention.get().map(|retention| retention.max_age);
-        let limit = router.age_limit(self.session().session(), max_age);
-        let now = router.now().wall;
-        move |message| !limit.is_too_old(message) && message.expires().is_none_or(|at| at > now)
+        Freshness::new(self.session(), max_age)
     }
 }
 

@@ -41,6 +41,7 @@
 //! | `presence`, `tenants` | Format and state of client events; usage of each tenant |
 //! | `ticks` | Shared wake-ups of periodic tasks, and whether the process is idle |
 //! | `ports`, `settings` | Interfaces to storage, access rules and other nodes; limits |
+//! | `downtime` | Messages that have aged while the broker was down |
 //!
 //! Start reading at [`Dispatch::publish`], then `publish/plan.rs` and `publish/execution.rs`.
 #![forbid(unsafe_code)]
@@ -49,6 +50,7 @@ mod acceptance;
 pub mod admission;
 mod availability;
 mod balancing;
+mod downtime;
 mod feed_session;
 mod large_fan_outs;
 mod lifecycle;
@@ -80,13 +82,13 @@ mod will_access;
 
 pub use availability::{NODE_ISOLATED, ServiceState};
 pub use balancing::balance_groups;
+pub use downtime::{Downtime, EarlierMessages};
 pub use feed_session::FeedSession;
 pub use lifecycle::arrival::ArrivingSession;
 pub use lifecycle::attach::Attached;
 pub use lifecycle::backlog_copy::{BacklogExport, BacklogImport, BacklogPart};
 pub use lifecycle::departure::DepartingSession;
 pub use lifecycle::detach::DetachRequest;
-pub use lifecycle::downtime::Downtime;
 pub use lifecycle::moved_entry::MovedEntry;
 pub use lifecycle::precopy::{PrecopyReader, PrecopyWriter};
 pub use lifecycle::presence::{OnlineScan, Presence};
@@ -132,6 +134,7 @@ pub use retained::storage::RetainedCopy;
 pub use retained::withholding::WithholdCheck;
 pub use retentions::Retention;
 pub use router::Router;
+pub use router::downtime::CLOCK_CHECK_INTERVAL;
 pub use router::retained_fetches::OnDemand;
 pub use router::waiting::FullQueue;
 pub use selection::{BacklogView, SelectionStep, Selector};

@@ -5,7 +5,7 @@ pub mod attach;
 pub mod backlog_copy;
 pub mod departure;
 pub mod detach;
-pub mod downtime;
+mod downtime;
 pub mod ending;
 pub mod moved_entry;
 pub(crate) mod precopy;

@@ -5,6 +5,7 @@
 mod availability;
 mod backlogs;
 mod cluster;
+pub(crate) mod downtime;
 mod loading;
 mod memory;
 mod partitions;

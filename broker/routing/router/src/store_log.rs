@@ -8,7 +8,8 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use dunlin_journal::{Change, QueueEntry};
-use dunlin_session::SessionId;
+use dunlin_session::{Message, SessionId};
+use dunlin_time::WallTime;
 
 use crate::ports::{Commit, Durability, Store, Urgency};
 
@@ -39,6 +40,23 @@ impl StoreLog {
     #[inline]
     pub fn is_durable(&self) -> bool {
         self.is_durable
+    }
+
+    /// Returns the time with which the expiry of a message is compared: `now`, plus a long downtime that the message has
+    /// seen. `stored_in` is the session in whose stored queue the message is.
+    #[inline]
+    pub fn time_for(
+        &self,
+        message: &Message,
+        stored_in: Option<SessionId>,
+        now: WallTime,
+    ) -> WallTime {
+        if message.expires().is_some()
+            && let Some(earlier) = self.earlier_messages()
+        {
+            return now + earlier.downtime_of(message, stored_in);
+        }
+        now
     }
 
     /// Records a change of a session if the session `is_stored`, so that it survives a restart of the process.

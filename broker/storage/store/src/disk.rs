@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use dunlin_log::{
 };
 use dunlin_metrics::HistogramSnapshot;
 use dunlin_router::ports::{Commit, Durability, Store, StoreError, Urgency};
-use dunlin_router::{Downtime, Session};
+use dunlin_router::{EarlierMessages, Session};
 use dunlin_session::{Delivery, Provenance, SessionId};
 use dunlin_time::ClockReading;
 use parking_lot::Mutex;
@@ -60,9 +60,8 @@ pub struct DiskStore {
     /// While the disk budget for backlogs is used up, the session whose backlog is the first to be limited: the largest
     /// backlog in the group that exceeds its share of the budget.
     pub(crate) largest_over_budget: Mutex<Option<Arc<Session>>>,
-    /// Time for which the broker was not running before this start, while it doesn't count towards the expiry of stored
-    /// data yet. It only counts after a grace period, which lets an operator correct a wrong system clock.
-    pub(crate) downtime: Mutex<Option<Downtime>>,
+    /// Messages from before a long downtime, if one has preceded this process.
+    pub(crate) earlier_messages: OnceLock<EarlierMessages>,
 }
 
 /// Maximum capacity of the buffer for encoding records that is kept for the next record.
@@ -94,7 +93,7 @@ impl DiskStore {
             backlog_limit: u64::MAX.into(),
             damaged_at_start,
             has_reset_ids: false,
-            downtime: Mutex::default(),
+            earlier_messages: OnceLock::new(),
             journal: SharedJournal::new(state),
         })
     }
@@ -296,6 +295,9 @@ impl Store for DiskStore {
     }
 
     fn record(&self, changes: &[Change<'_>], urgency: Urgency) -> Commit {
+        if let Some(earlier) = self.earlier_messages.get() {
+            earlier.note_new_messages(changes, false);
+        }
         match self
             .journal
             .try_append_on_fast_path(&self.log, changes, log_urgency(urgency))
@@ -311,6 +313,9 @@ impl Store for DiskStore {
         queued: &EncodedDeliveries,
         urgency: Urgency,
     ) -> Commit {
+        if let Some(earlier) = self.earlier_messages.get() {
+            earlier.note_new_messages(changes, true);
+        }
         self.append(&mut self.journal.lock(), changes, Some(queued), urgency)
     }
 
@@ -365,6 +370,10 @@ impl Store for DiskStore {
     fn knows_stream(&self, name: StreamName) -> bool {
         let names = &self.journal.lock().state.stream_names;
         names.contains_key(&name) || names.len() >= StreamName::MAX_REMEMBERED
+    }
+
+    fn earlier_messages(&self) -> Option<&EarlierMessages> {
+        self.earlier_messages.get()
     }
 
     fn message_arrival_times(&self, session: SessionId) -> Option<Arrivals> {

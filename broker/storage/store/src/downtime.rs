@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dunlin_journal::{Change, ProgressChange};
-use dunlin_router::Downtime;
 use dunlin_router::ports::Urgency;
+use dunlin_router::{Downtime, EarlierMessages};
 use dunlin_time::ClockReading;
 
 use crate::DiskStore;
@@ -19,19 +19,29 @@ pub fn postpone_expiry_after_downtime(
     grace: Duration,
 ) {
     let state = &store.journal.lock().state;
-    *store.downtime.lock() = Some(Downtime {
+    let downtime = Downtime {
         duration,
         start,
         grace,
         last_session: state.last_session,
         last_message: state.highest_message_id(),
-    });
+    };
+    store
+        .earlier_messages
+        .get_or_init(|| EarlierMessages::new(downtime));
 }
 
 /// Returns the time for which the broker was not running before this start, if that time doesn't count towards the
 /// expiry of stored data yet. It only counts after a grace period, which lets an operator correct a wrong system clock.
 pub fn downtime_not_yet_applied(store: &DiskStore) -> Option<Downtime> {
-    *store.downtime.lock()
+    store.earlier_messages.get()?.unconfirmed()
+}
+
+/// Shortens the downtime that is not applied yet, if the system clock has been set back.
+pub fn follow_clock(store: &DiskStore, downtime: Downtime) {
+    if let Some(earlier) = store.earlier_messages.get() {
+        earlier.set_duration(downtime.duration);
+    }
 }
 
 /// Adds the time for which the broker was not running to the ages of the messages in declared queues and streams, so
@@ -48,5 +58,8 @@ pub fn finish(store: &DiskStore, downtime: Downtime) {
             store.append(&mut journal, &changes, None, Urgency::Later);
         }
     }
-    *store.downtime.lock() = None;
+    // The journal is still locked, so nobody adds the downtime to the new arrival times once more.
+    if let Some(earlier) = store.earlier_messages.get() {
+        earlier.confirm();
+    }
 }

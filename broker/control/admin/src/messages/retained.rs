@@ -6,7 +6,7 @@ use dunlin_api::messages::{RetainedMessage, RetainedMessages, RetainedSummary};
 use dunlin_codec::Qos;
 use dunlin_router::{Publication, Router};
 use dunlin_session::Message;
-use dunlin_time::{ClockReading, WallTime};
+use dunlin_time::WallTime;
 use dunlin_topic::{Cursor, ScanPage, TopicFilter, TopicName};
 use hyper::StatusCode;
 use tokio::task::yield_now;
@@ -47,17 +47,18 @@ pub fn scan_unexpired(
     let now = router.now().wall;
     let mut page = router.scan_retained(filter, from);
     page.matches
-        .retain(|(_, message)| is_unexpired(message, now));
+        .retain(|(_, message)| is_unexpired(router, message, now));
     page
 }
 
 /// Returns the retained message of a topic, unless it has expired.
 pub fn get_unexpired(router: &Router, topic: TopicName<'_>) -> Option<Message> {
     let message = router.retained_message(topic)?;
-    is_unexpired(&message, router.now().wall).then_some(message)
+    is_unexpired(router, &message, router.now().wall).then_some(message)
 }
 
-fn is_unexpired(message: &Message, now: WallTime) -> bool {
+fn is_unexpired(router: &Router, message: &Message, now: WallTime) -> bool {
+    let now = router.time_for(message, None, now);
     message.expires().is_none_or(|at| at > now)
 }
 
@@ -89,12 +90,14 @@ pub async fn list(call: &Call) -> Answer<RetainedMessages> {
     let next = next.map(|(topic, _)| topic.to_string());
     let retained = page
         .iter()
-        .map(|(_, message)| summary(message, router.read_clock()))
+        .map(|(_, message)| summary(router, message))
         .collect();
     Ok(RetainedMessages { retained, next })
 }
 
-fn summary(message: &Message, now: ClockReading) -> RetainedSummary {
+fn summary(router: &Router, message: &Message) -> RetainedSummary {
+    let mut now = router.read_clock();
+    now.wall = router.time_for(message, None, now.wall);
     RetainedSummary {
         topic: message.topic().into(),
         bytes: message.payload().len(),
@@ -119,7 +122,7 @@ pub async fn details(call: &Call) -> Answer<RetainedMessage> {
     let mut content = payload_excerpt(payload, payload.len());
     Decoder::new(&call.admin.router).annotate(message.topic(), &mut content, payload.len());
     Ok(RetainedMessage {
-        summary: summary(&message, call.admin.router.read_clock()),
+        summary: summary(&call.admin.router, &message),
         content,
         content_type: message.properties().content_type().map(Into::into),
     })

@@ -142,13 +142,11 @@ fn low_memory(admin: &Admin) -> Option<Problem> {
 /// sessions, messages and bans.
 fn postponed_expiry(admin: &Admin) -> Option<Problem> {
     let now = admin.router.read_clock();
-    let downtime = admin
-        .storage
-        .downtime_not_yet_counted_for_expiry()?
-        .adjusted_for_clock_set_back(now);
+    let downtime = admin.storage.downtime_not_yet_counted_for_expiry()?;
     let text = format!(
-        "According to the system clock, the broker was down for {} min. In {} min (clock_grace), this time expires \
-         sessions, messages and bans. If the clock is wrong, correct it before then.",
+        "According to the system clock, the broker was down for {} min. Messages that seem to have expired are \
+         withheld. In {} min (clock_grace), this time expires sessions, messages and bans. If the clock is wrong, \
+         correct it at once.",
         format_thousands(downtime.duration.as_secs() / 60),
         downtime.grace_left(now).as_secs().div_ceil(60)
     );

@@ -1,10 +1,9 @@
-//! Creation of the connection of a client that has its session: CONNACK, and retransmission of the session's
-//! unacknowledged messages.
+//! Creation of the connection of a client that has its session, and its CONNACK.
 
 use std::sync::Arc;
 use std::task::{Context, Waker};
 
-use dunlin_auth::{Decision, Principal};
+use dunlin_auth::Principal;
 use dunlin_metrics::Counter;
 use dunlin_net::Peer;
 use dunlin_queues::Start;
@@ -26,9 +25,8 @@ use crate::output::Output;
 use crate::output::socket::Socket;
 use crate::publisher::Publisher;
 use crate::quotas::TenantSlot;
-use crate::read_access::session_listener;
 use crate::reauthentication::Reauthentication;
-use crate::subscriber::{Subscriber, feeds, releases};
+use crate::subscriber::{Subscriber, feeds};
 use crate::worker::timer::ConnectionTimer;
 use crate::worker::turn::Turn;
 
@@ -101,6 +99,7 @@ impl ConnectingClient {
         counters.add(Counter::ConnectionsOpened, u64::from(!client.is_node()));
         worker.count_connection(1);
         let mut output = Output::default();
+        let mut subscriber = Subscriber::new(counters.turn_start_us());
         if let Some(continuation) = continuation {
             // The client has already received CONNACK and the inflight messages from the other node.
             turn.out.clear();
@@ -116,7 +115,7 @@ impl ConnectingClient {
             let _ = continuation.attached.send(());
         } else if resumes {
             client.install_read_permissions(CheckScope::All);
-            retransmit_inflight(&mut client, turn);
+            subscriber.resume(&mut client, turn);
         } else {
             client.install_read_permissions(CheckScope::Marked);
         }
@@ -141,7 +140,7 @@ impl ConnectingClient {
         output.push(turn, client.mqtt.version());
         let expires_at = grant.expires_in.map(|expires| now + expires);
         Connection {
-            subscriber: Subscriber::new(counters.turn_start_us()),
+            subscriber,
             socket: Socket::new(self.stream, counters.traffic(&client.listener.name)),
             client,
             publisher,
@@ -156,33 +155,6 @@ impl ConnectingClient {
             worker,
         }
     }
-}
-
-/// Retransmits the session's unacknowledged messages, except those that the client may no longer receive.
-fn retransmit_inflight(client: &mut Client, turn: &mut Turn<'_, '_>) {
-    releases::give_up_on_pubcomp_after_client_reconnects(client, turn.worker);
-    let now = turn.now;
-    let has_read_checks = session_listener(&client.session).is_some();
-    let Client {
-        mqtt, permissions, ..
-    } = client;
-    let mount_point = mqtt.options().mount_point.clone();
-    if permissions.is_restricted() || has_read_checks {
-        // The session's subscriptions may have been made by another user or under older access rules.
-        permissions.recheck_deliveries();
-    }
-    let denied = mqtt.remove_deliveries(|delivery| {
-        // If a plugin can't decide, the message is retransmitted, because it was allowed when it was first sent.
-        let decision = permissions.may_receive(delivery, now.monotonic);
-        !mount_point.contains(delivery.message.topic_bytes())
-            || !matches!(decision, Decision::Allow | Decision::Unavailable)
-    });
-    client.drop_inflight(turn, denied, Counter::DeliveriesDenied);
-    let too_large = client.mqtt.resume(now.wall, turn.out);
-    if !too_large.is_empty() {
-        client.report_too_large(&turn.worker.counters);
-    }
-    client.drop_inflight(turn, too_large, Counter::DroppedTooLarge);
 }
 
 fn log_connect(

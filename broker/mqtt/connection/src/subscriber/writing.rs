@@ -23,7 +23,9 @@ pub(super) fn write(
     };
     let is_plain = matches!(client.protocol, Protocol::Tcp | Protocol::Unix);
     let stored = delivery.stored.then(|| delivery.clone());
-    let sent = output.write_message(&mut client.mqtt, turn, delivery, is_plain);
+    let router = &turn.worker.router;
+    let now = router.time_for_delivery(&client.session, &delivery, turn.now.wall);
+    let sent = output.write_message(&mut client.mqtt, turn, delivery, now, is_plain);
     if let Some(delivery) = stored {
         client.record_sent(turn, &sent, &delivery);
     }

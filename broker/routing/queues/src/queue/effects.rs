@@ -74,8 +74,15 @@ impl Queue {
         }
     }
 
-    pub(super) fn send_to_consumers(state: &mut State, now: Monotonic) {
-        for (id, frame) in state.schedule.take_frames(now) {
+    pub(super) fn send_to_consumers(&self, state: &mut State, now: Monotonic) {
+        let router = self.session.router();
+        let stored_in = Some(self.session.session().id);
+        for (id, mut frame) in state.schedule.take_frames(now) {
+            if let FrameToConsumer::Messages { items, .. } = &mut frame {
+                for item in items {
+                    router.subtract_downtime(&mut item.message, stored_in);
+                }
+            }
             if let Some(link) = state.links.get(&id) {
                 // If the link has ended, `Queue::serve` is about to notice.
                 let _ = link.send(Box::new(frame));

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dunlin_journal::{Amount, Change, Page, ProgressChange, QueuePart, QueueSnapshot};
-use dunlin_session::Delivery;
+use dunlin_session::{Delivery, SessionId};
 
 use super::moved_entry::deduplication_key;
 use crate::ports::Urgency;
@@ -44,6 +44,7 @@ pub struct BacklogPart {
 /// Reads the messages that a backlog had at one moment, without removing them.
 pub struct BacklogExport {
     router: Arc<Router>,
+    session: SessionId,
     unread: QueueSnapshot,
     /// Number of the newest message, plus one.
     end: u64,
@@ -79,6 +80,7 @@ impl BacklogExport {
         let end = unread.first_offset + unread.parts.iter().map(message_count).sum::<u64>();
         BacklogExport {
             router: router.clone(),
+            session: session.id,
             unread,
             end,
             unread_end: end,
@@ -129,13 +131,15 @@ impl BacklogExport {
             };
             for delivery in content.into_iter().rev() {
                 self.unread_end -= 1;
-                let Some(delivery) = delivery else {
+                let Some(mut delivery) = delivery else {
                     damaged.push(self.unread_end);
                     continue;
                 };
                 // Skipped messages count too, which limits the time for one part.
                 bytes += delivery.memory_bytes();
                 if group_of(&delivery, &self.skipped_groups).is_none() {
+                    self.router
+                        .subtract_downtime(&mut delivery.message, Some(self.session));
                     deliveries.push(delivery);
                 }
             }

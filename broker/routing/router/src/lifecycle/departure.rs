@@ -133,11 +133,16 @@ impl DepartingSession {
             .unfinished()
             .map(|(id, delivery)| MovedEntry::Sent(id, delivery));
         let pending = self.session.queued().into_iter().map(MovedEntry::Pending);
-        let entries: Vec<_> = sent.chain(pending).collect();
+        let mut entries: Vec<_> = sent.chain(pending).collect();
         let deliveries = entries.iter().filter_map(MovedEntry::delivery);
         self.exported_shared = deliveries.filter_map(shared_message_key).collect();
         if !self.exported_shared.is_empty() {
             self.unmark_exported().await;
+        }
+        for delivery in entries.iter_mut().filter_map(MovedEntry::delivery_mut) {
+            let stored_in = delivery.stored.then_some(self.session.id);
+            self.router
+                .subtract_downtime(&mut delivery.message, stored_in);
         }
         entries
     }

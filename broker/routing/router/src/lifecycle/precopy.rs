@@ -71,7 +71,11 @@ impl PrecopyReader {
         {
             let content = read_page(&self.router, page.clone()).await?;
             // A page with damaged messages is left to the move, which reports them.
-            if let Some(deliveries) = content.into_iter().collect() {
+            if let Some(mut deliveries) = content.into_iter().collect::<Option<Vec<_>>>() {
+                for delivery in &mut deliveries {
+                    self.router
+                        .subtract_downtime(&mut delivery.message, Some(self.session.id));
+                }
                 bytes += page.memory_bytes as usize;
                 pages.push(deliveries);
                 self.copied.insert(page, self.copied.len() as u64);

@@ -11,6 +11,8 @@ use dunlin_journal::{
 use dunlin_session::{Delivery, SessionId};
 use dunlin_time::ClockReading;
 
+use crate::downtime::EarlierMessages;
+
 /// Durable storage of sessions and messages, on disk or replicated to another node.
 ///
 /// The store is a log of [`Change`]s. Before the broker acknowledges a packet to a client, the caller waits until the
@@ -84,6 +86,11 @@ pub trait Store: Send + Sync + 'static {
     /// remember offsets of that stream, so a new stream with the name must not reuse them.
     fn knows_stream(&self, _name: StreamName) -> bool {
         false
+    }
+
+    /// Returns the messages from before a long downtime, if one has preceded this process.
+    fn earlier_messages(&self) -> Option<&EarlierMessages> {
+        None
     }
 
     /// Returns the arrival times of the messages in a declared queue or stream.

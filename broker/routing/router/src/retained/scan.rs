@@ -132,7 +132,8 @@ impl Retained {
         let matched = step.matches.len();
         let partition = Partition::from_client_id(&session.client_id);
         for (_, message) in step.matches {
-            let is_expired = message.expires().is_some_and(|at| at <= turn.wall);
+            let now = self.store.time_for(&message, None, turn.wall);
+            let is_expired = message.expires().is_some_and(|at| at <= now);
             let is_own = scan.flags.no_local() && is_published_by(&message, session);
             let is_for_other_partition = partition
                 .as_ref()

@@ -43,9 +43,9 @@ pub(super) fn resume(storage: &Storage, grace: Duration) -> Clock {
             tracing::warn!(
                 seconds = pause.as_secs(),
                 grace_seconds = grace.as_secs(),
-                "the broker was down for a long time, or the system clock is wrong; when clock_grace has passed from \
-                 now, sessions, messages and bans age by this downtime and may expire: if the clock is wrong, correct \
-                 it before then"
+                "the broker was down for a long time, or the system clock is wrong; messages that seem to have expired \
+                 are withheld, and when clock_grace has passed from now, sessions, messages and bans age by this \
+                 downtime and may expire: if the clock is wrong, correct it at once"
             );
             downtime::postpone_expiry_after_downtime(disk, pause, start, grace);
             Duration::ZERO
@@ -79,6 +79,7 @@ pub async fn apply_downtime_to_expiry(
     let downtime = loop {
         let now = router.read_clock();
         let downtime = postponed.adjusted_for_clock_set_back(now);
+        downtime::follow_clock(disk, downtime);
         if downtime.duration <= MAX_TRUSTED_PAUSE || downtime.grace_left(now).is_zero() {
             break downtime;
         }
@@ -90,7 +91,9 @@ pub async fn apply_downtime_to_expiry(
             .count_broker_downtime_towards_ban(target, ban, downtime.duration);
     }
     downtime.apply_to_retained(&router);
+    let counters = router.metrics().register_thread();
     sessions::for_each(&router, |session| {
+        router.drop_expired_in_downtime(&session, &counters);
         downtime.apply_to_session(&router, &session)
     })
     .await;

@@ -64,7 +64,9 @@ impl PageChannel {
             ..Envelope::default()
         };
         let parts = copy.message.parts();
-        put_message(&parts, envelope, self.router.now().wall, out);
+        let now = self.router.now().wall;
+        let now = self.router.time_for(&copy.message, None, now);
+        put_message(&parts, envelope, now, out);
     }
 
     pub fn read(&self, bytes: &[u8]) -> Result<Vec<RetainedCopy>, DecodeError> {
