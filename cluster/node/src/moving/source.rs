@@ -173,6 +173,9 @@ impl Source<'_> {
     /// Returns how the backlog of a session is transferred, or `None` if the session doesn't fit into this move. Logs a
     /// warning if it doesn't fit even alone.
     fn admit(&self, session: &Session) -> Option<BacklogTransfer> {
+        if self.router.must_stay_for_clock(session) {
+            return None;
+        }
         let transfer = self.size.admit(&self.router, session);
         if transfer.is_none() && self.held.is_empty() && self.node.moves().start_backlog_warning() {
             tracing::warn!(
