@@ -171,7 +171,10 @@ impl Intake {
             return self.traffic.count_dropped();
         }
         self.last_number = origin.number;
-        if !policy.queue_messages {
+        // The local broker retransmits an unacknowledged message even if it has expired, with no time left.
+        let has_expired = self.source == BrokerSide::Local
+            && publish.properties.message_expiry_interval() == Some(0);
+        if !policy.queue_messages || has_expired {
             return self.drop_message(origin);
         }
         if let Some(retained) = &mut self.retained {
