@@ -80,6 +80,25 @@ fn a_failed_rule_does_not_cost_the_original() {
 }
 
 #[test]
+fn a_built_in_filter_has_enough_time_for_a_long_array() {
+    let schemas = r#"
+[[plugins]]
+name = "schemas"
+path = "builtin:filter-schema"
+config.schemas = [{ topics = ["batch"], schema = { items = { maximum = 200, multipleOf = 0.1 } } }]
+"#;
+    let daemon = Daemon::start(&format!("{LISTENER}{schemas}"));
+    let mut client = daemon.client("c");
+    for count in [1, 4_000, 40_000] {
+        let batch = format!("{:?}", vec![1; count]);
+        assert_eq!(
+            offer(&mut client, "batch", batch.as_bytes()),
+            ReasonCode::NoMatchingSubscribers
+        );
+    }
+}
+
+#[test]
 fn the_longest_array_reaches_a_subscriber() {
     let daemon = Daemon::start(&format!("{LISTENER}{}", rules(SPLIT)));
     let mut watcher = daemon.client("watcher");

@@ -144,6 +144,7 @@ pub struct Limits {
     /// The default is 60 s for connectors, 5 s for auth plugins, 50 ms for bridge plugins, and 1 ms
     /// for ACL and filter plugins. Large messages get a multiple of it: one deadline per 256 KiB
     /// for bridge plugins, and one per 8 KiB for filter plugins, or more if they derive messages.
+    /// Built-in filters get 10 ms, and one deadline per KiB up to 100 KiB.
     pub deadline: Duration,
     /// Maximum number of instances, from 1 to 128. They are created on demand.
     ///

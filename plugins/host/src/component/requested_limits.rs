@@ -35,6 +35,14 @@ impl RequestedLimits {
         deadline_ms: None,
     };
 
+    /// Returns this request with the longest deadline that a manifest can obtain.
+    pub(crate) fn with_longest_deadline(self) -> Self {
+        RequestedLimits {
+            deadline_ms: Some(MAX_DEADLINE.as_millis() as u32),
+            ..self
+        }
+    }
+
     /// Returns the limits of a plugin with this request and these configured limits.
     ///
     /// # Errors

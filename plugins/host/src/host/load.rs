@@ -76,7 +76,7 @@ pub(crate) fn load(
         PluginClass::Filter => {
             let uses_births = linked.imports.iter().any(|name| name == "sparkplug");
             let core = build::<FilterWorld>(runtime, name, settings, linked)?;
-            let filter = FilterPlugin::new(core, settings.on_failure, uses_births)
+            let filter = FilterPlugin::new(core, settings, uses_births)
                 .map_err(|error| format!("{path}: {error}"))?;
             Plugin::Filter(Arc::new(filter))
         }
@@ -108,7 +108,12 @@ fn build<W: World>(
         .map_err(|error| format!("{path}: {error}"))?;
     check_grants(&linked.imports, &manifest, &settings.grants)
         .map_err(|error| format!("{path}: {error}"))?;
-    let limits = manifest.limits.resolve(W::CLASS, &settings.limits);
+    let requested = if settings.builtin.is_some() && W::CLASS == PluginClass::Filter {
+        manifest.limits.with_longest_deadline()
+    } else {
+        manifest.limits
+    };
+    let limits = requested.resolve(W::CLASS, &settings.limits);
     let limits = limits.map_err(|error| format!("{path}: {error}"))?;
     schema::check(manifest.schema.as_ref(), &settings.config)?;
     let mut context = new_context(runtime, name, W::CLASS, settings)?;

@@ -9,7 +9,7 @@ use dunlin_topic::TopicName;
 use wasmtime::Store;
 
 use crate::{
-    Manifest, OnFailure,
+    Manifest, OnFailure, PluginSettings,
     bindings::exports::dunlin::plugin::filter::{
         self, Replacement as ContractReplacement, Verdict,
     },
@@ -34,6 +34,7 @@ pub struct FilterPlugin {
     observed_topics: TopicSet,
     /// Whether the plugin imports `sparkplug`.
     uses_births: bool,
+    is_builtin: bool,
 }
 
 world!(FilterWorld, Filter, filter);
@@ -41,7 +42,7 @@ world!(FilterWorld, Filter, filter);
 impl FilterPlugin {
     pub(crate) fn new(
         core: PluginCore<FilterWorld>,
-        on_failure: OnFailure,
+        settings: &PluginSettings,
         uses_births: bool,
     ) -> Result<Self, String> {
         let manifest = &core.component.manifest;
@@ -56,10 +57,11 @@ impl FilterPlugin {
         let observed_topics = TopicSet::parse(&manifest.observed_topics)?;
         Ok(FilterPlugin {
             core,
-            on_failure,
+            on_failure: settings.on_failure,
             topics,
             observed_topics,
             uses_births,
+            is_builtin: settings.builtin.is_some(),
         })
     }
 
@@ -124,6 +126,10 @@ impl FilterPlugin {
         if self.derives_messages() {
             deadlines += (bytes / PAYLOAD_BYTES_PER_EXTENSION_FOR_DERIVED_MESSAGES)
                 .min(MAX_DEADLINE_EXTENSIONS_FOR_DERIVED_MESSAGES);
+        }
+        if self.is_builtin {
+            let needed = 1 + bytes / PAYLOAD_BYTES_PER_BUILTIN_EXTENSION;
+            deadlines = deadlines.max(needed.min(MAX_BUILTIN_DEADLINES));
         }
         // `deadlines` is the factor by which the configured deadline is multiplied. It is computed
         // from the payload size, which is at most 2^28 bytes, so it fits into 32 bits.
@@ -207,6 +213,14 @@ const PAYLOAD_BYTES_PER_DEADLINE_EXTENSION: usize = 8 << 10;
 /// `limits.deadline` per this many payload bytes. The number is small, because each element of a
 /// JSON array can become a message, and may take only two bytes.
 const PAYLOAD_BYTES_PER_EXTENSION_FOR_DERIVED_MESSAGES: usize = 512;
+
+/// Payload size for which a built-in filter gets one more deadline. With the default of 10 ms, that is more than twice
+/// their time for the most expensive payload, an array of single digits.
+const PAYLOAD_BYTES_PER_BUILTIN_EXTENSION: usize = 1 << 10;
+
+/// Multiple of `limits.deadline` up to which [`PAYLOAD_BYTES_PER_BUILTIN_EXTENSION`] applies. A built-in filter runs out
+/// of its default memory before it needs more time.
+const MAX_BUILTIN_DEADLINES: usize = 100;
 
 /// Assumed ratio of a Sparkplug payload's decompressed size to its compressed size.
 const COMPRESSION_RATIO: usize = 8;

@@ -107,7 +107,7 @@ section! {
         /// Maximum duration of a call to the plugin. `"inherit"` is 1 ms for ACLs and filters, 50
         /// ms for bridges and 5 s for authentication. Calls with large messages get more time.
         /// Except for authentication, only CPU time counts, and `"inherit"` is 20 times as long on
-        /// 32-bit systems. ACLs and filters can ask for up to 10 ms.
+        /// 32-bit systems. ACLs and filters can ask for up to 10 ms, which built-in filters get.
         pub deadline: Override<Duration> = Override(None); 1..=60_000,
         /// Maximum number of plugin instances. Each handles one call at a time. `"inherit"` depends
         /// on the plugin's class. ACLs and filters get one per CPU core, but at least 4. Bridges get 1.
