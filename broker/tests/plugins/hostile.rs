@@ -104,7 +104,8 @@ fn a_hostile_plugin_does_not_affect_other_clients() {
                 "evil/x",
             );
         }
-        let line = daemon.expect_log("pausing calls for 1 s");
+        // All of these anonymous clients have the same address.
+        let line = daemon.expect_log("pausing calls for these clients for 1 s");
         assert!(line.contains("hostile"), "{line}");
         other.publish("good/1", b"y", Qos::AtLeastOnce);
         other.expect_message("good/1", b"y");

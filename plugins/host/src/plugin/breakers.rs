@@ -220,10 +220,10 @@ impl Breakers {
         {
             warn!(
                 plugin = &*self.plugin,
-                username = logged_id(login.username),
+                username = login.username.map(logged_id),
                 address = login.address.map(tracing::field::display),
-                "plugin keeps failing for a user at one address, pausing calls for these clients for {} s: \
-                 meanwhile, their requests to the plugin fail",
+                "plugin keeps failing for a user or anonymous clients at one address, pausing calls for these clients \
+                 for {} s: meanwhile, their requests to the plugin fail",
                 pause.as_secs()
             );
         }
@@ -270,6 +270,26 @@ mod tests {
             login: Login::new(Some("device"), "192.0.2.1:1".parse().ok()),
             tenant: Some(tenant),
         }
+    }
+
+    #[test]
+    fn anonymous_clients_only_pause_their_own_address() {
+        let breakers = Breakers::new("filter");
+        let now = Instant::now();
+        let admit = |client_id: &'static str, address: &str| {
+            let caller = Caller {
+                client_id: Some(client_id),
+                login: Login::new(None, address.parse().ok()),
+                tenant: None,
+            };
+            breakers.admit(caller, now)
+        };
+        for client_id in ["a", "b", "c", "d", "e"] {
+            let admissions = admit(client_id, "192.0.2.1:1").expect("not paused yet");
+            breakers.record_failure(FaultKind::Deadline, admissions, &RateLimiter::new(), now);
+        }
+        assert!(admit("f", "192.0.2.1:2").is_none());
+        assert!(admit("g", "192.0.2.2:1").is_some());
     }
 
     #[test]

@@ -37,17 +37,16 @@ const MAX_CLIENTS_WITH_RESERVED: usize = 8_192;
 /// User name and address of a client, which stay the same if it reconnects with another client ID.
 #[derive(Clone, Copy, Hash)]
 pub(crate) struct Login<'c> {
-    pub(crate) username: &'c str,
+    /// `None` for an anonymous client.
+    pub(crate) username: Option<&'c str>,
     pub(crate) address: Option<IpAddr>,
 }
 
 impl<'c> Login<'c> {
-    /// Returns `None` for an anonymous client.
+    /// Returns `None` for an anonymous client without an address.
     pub(crate) fn new(username: Option<&'c str>, address: Option<SocketAddr>) -> Option<Self> {
-        Some(Login {
-            username: username?,
-            address: address.map(|address| address.ip()),
-        })
+        let address = address.map(|address| address.ip());
+        (username.is_some() || address.is_some()).then_some(Login { username, address })
     }
 }
 

@@ -307,7 +307,7 @@ fn failing_plugin(plugin: PluginStats) -> Option<Problem> {
         )
     } else if is_paused_only_for_some_users(&plugin) {
         scope.push_str(" for some users");
-        "The plugin failed repeatedly for clients with the same user name and address, and is paused for them. \
+        "The plugin failed repeatedly for clients with the same address and user name, if any, and is paused for them. \
          It still serves other clients. See the log for the errors. A changed file is loaded immediately."
             .to_owned()
     } else {
