@@ -1,11 +1,11 @@
 //! Filter plugins with clients that publish many or large messages.
 
-use dunlin_codec::{Packet, Publish, Qos, ReasonCode, Version, encode};
+use dunlin_codec::{Connect, Packet, Property, Publish, Qos, ReasonCode, Version, Will, encode};
 use dunlin_testkit::fleet::{Device, offer};
-use dunlin_testkit::{Daemon, LISTENER, Wait, tenants};
+use dunlin_testkit::{Daemon, LISTENER, Wait, properties, tenants};
 use rustix::process::Signal;
 
-use crate::rules::{SPLIT, rules};
+use crate::rules::{SPLIT, message, rules};
 use crate::{outcome, plugin};
 
 fn calls(plugin: &str) -> String {
@@ -58,8 +58,47 @@ fn filters_are_only_called_for_the_topics_of_their_configuration() {
 }
 
 #[test]
-fn a_failed_rule_does_not_cost_the_original() {
-    let keys = format!("grants.broker = true\nlimits.memory = '1 MiB'\nconfig.rules = [{SPLIT}]");
+fn a_failed_rule_refuses_only_originals_that_can_be_repeated() {
+    let daemon = Daemon::start(&format!("{LISTENER}{}", rules(SPLIT)));
+    let mut watcher = daemon.client("watcher");
+    watcher.subscribe("batch", Qos::AtMostOnce);
+    // A plugin gets no message with more than 1,000 User Properties.
+    let too_many = properties(&[Property::UserProperty("a", "b"); 1_001]);
+    let mut client = daemon.client_with(&Connect {
+        version: Version::Mqtt5,
+        client_id: "c",
+        clean_start: true,
+        will: Some(Will {
+            topic: "batch",
+            payload: b"[3]",
+            qos: Qos::AtLeastOnce,
+            retain: false,
+            properties: too_many.as_properties(),
+        }),
+        ..Connect::default()
+    });
+    let refused = Publish {
+        properties: too_many.as_properties(),
+        ..message("batch", b"[1]")
+    };
+    client.send(&Packet::Publish(refused));
+    let reason = client.receive().puback().1;
+    assert_eq!(reason, ReasonCode::ImplementationSpecificError);
+    client.publish_packet(&Publish {
+        payload: b"[2]",
+        qos: Qos::AtMostOnce,
+        ..refused
+    });
+    client.lose();
+    watcher.expect_message("batch", b"[2]");
+    watcher.expect_message("batch", b"[3]");
+}
+
+#[test]
+fn a_failed_rule_passes_the_original_if_the_operator_says_so() {
+    let keys = format!(
+        "grants.broker = true\non_failure = 'pass'\nlimits.memory = '1 MiB'\nconfig.rules = [{SPLIT}]"
+    );
     let mut daemon = Daemon::start(&format!("{LISTENER}{}", plugin("rules", &keys)));
     let mut watcher = daemon.client("watcher");
     watcher.subscribe("batch", Qos::AtMostOnce);

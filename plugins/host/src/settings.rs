@@ -110,7 +110,8 @@ pub struct Grants {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnFailure {
     /// If the plugin fails, accept the message if its topic is among the manifest's observed topics, on which the
-    /// plugin never changes or drops messages. Reject all other messages.
+    /// plugin never changes or drops messages. Reject all other messages, and those whose acknowledgement would promise
+    /// derived messages.
     #[default]
     Auto,
     /// Reject the message.

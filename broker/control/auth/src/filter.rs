@@ -41,6 +41,12 @@ pub trait PublishFilter: Send + Sync {
         false
     }
 
+    /// Returns whether a will on `topic`, which its client can't repeat, is published although the filter is
+    /// [unavailable](FilterOutcome::Unavailable).
+    fn passes_will_on_failure(&self, _topic: TopicName<'_>) -> bool {
+        false
+    }
+
     /// Decides whether a message is published unchanged, changed or dropped.
     fn on_publish(&self, principal: &Principal, message: &PublishedMessage<'_>) -> FilterOutcome;
 }

@@ -192,7 +192,7 @@ impl Client {
     ) -> Result<Option<MessageChanges>, RefusedMessage> {
         // These terms apply to a changed message, which may no longer clear a retained one.
         let (terms, permissions) = self.publish_limits_and_permissions(turn.is_storage_low);
-        permissions.apply_filters(terms, turn.now.monotonic, topic, publish)
+        permissions.apply_filters(terms, turn.now.monotonic, topic, publish, false)
     }
 
     /// Returns the limits and state that apply to the client's PUBLISH packets, and the client's permissions.

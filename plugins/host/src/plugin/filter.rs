@@ -1,10 +1,11 @@
 //! Filter plugins, which pass, change or drop published messages.
 //!
-//! If a filter fails, messages pass by default only on its `observed_topics`. `derives_messages` isn't enough, because
-//! a plugin may derive some messages and check others. A filter with `configures_topics` describes itself again once it
+//! If a filter fails, messages pass by default only on its `observed_topics`, and only if no acknowledgement would promise
+//! derived messages. A filter with `configures_topics` describes itself again once it
 //! is configured, because a new export would need new worlds.
 
 use dunlin_auth::{FilterOutcome, Principal, PublishFilter, PublishedMessage, Replacement};
+use dunlin_codec::Qos;
 use dunlin_topic::TopicName;
 use wasmtime::Store;
 
@@ -91,12 +92,19 @@ impl FilterPlugin {
     }
 
     /// Decides whether to accept a message for which the plugin has failed or is paused.
-    fn failure_outcome(&self, topic: TopicName<'_>, error: &PluginError) -> FilterOutcome {
-        let is_observed = self.observed_topics.matches(topic);
+    fn failure_outcome(
+        &self,
+        message: &PublishedMessage<'_>,
+        error: &PluginError,
+    ) -> FilterOutcome {
+        let is_observed = self.observed_topics.matches(message.topic);
         let is_oversized =
             matches!(error, PluginError::Fault(fault) if fault.kind == FaultKind::Oversized);
         let passes = match self.on_failure {
-            OnFailure::Auto => is_observed,
+            // A refusal makes the publisher repeat the message. With QoS 0, it would only lose the original, too.
+            OnFailure::Auto => {
+                is_observed && (!self.derives_messages() || message.qos == Qos::AtMostOnce)
+            }
             OnFailure::Refuse => false,
             // A message that is too large for the plugin only passes if the plugin never changes or
             // drops messages on its topic. Otherwise, a client could evade the filter plugin by
@@ -170,6 +178,10 @@ impl PublishFilter for FilterPlugin {
         self.observed_topics.has_sys_topics() && self.topics.has_sys_topics()
     }
 
+    fn passes_will_on_failure(&self, topic: TopicName<'_>) -> bool {
+        self.on_failure != OnFailure::Refuse && self.observed_topics.matches(topic)
+    }
+
     fn on_publish(&self, principal: &Principal, message: &PublishedMessage<'_>) -> FilterOutcome {
         let wit_message = filter::Message {
             topic: message.topic.as_str(),
@@ -181,7 +193,7 @@ impl PublishFilter for FilterPlugin {
         };
         if let Some(fault) = oversized(&wit_message, self.core.limits.memory_bytes) {
             self.core.record_fault(&fault, Some(principal.client_id()));
-            return self.failure_outcome(message.topic, &PluginError::Fault(fault));
+            return self.failure_outcome(message, &PluginError::Fault(fault));
         }
         let client = ClientView::new(principal);
         let birth = self
@@ -201,7 +213,7 @@ impl PublishFilter for FilterPlugin {
         // any.
         result
             .answer
-            .unwrap_or_else(|error| self.failure_outcome(message.topic, &error))
+            .unwrap_or_else(|error| self.failure_outcome(message, &error))
     }
 }
 

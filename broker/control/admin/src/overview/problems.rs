@@ -311,7 +311,7 @@ fn failing_plugin(plugin: PluginStats) -> Option<Problem> {
          It still serves other clients. See the log for the errors. A changed file is loaded immediately."
             .to_owned()
     } else {
-        "The plugin failed repeatedly and is paused. Requests that it decides are refused until then, and it \
+        "The plugin failed repeatedly and is paused. Requests that need it are refused until then, and it \
          derives no messages. See the log for the errors. A changed file is loaded immediately."
             .to_owned()
     };

@@ -119,7 +119,8 @@ section! {
 choices! {
     /// Handling of a message if a filter plugin fails.
     pub enum OnFailure {
-        /// Forward the message if the plugin only observes it, and refuse it otherwise.
+        /// Forward the message if the plugin only observes it, and refuse it otherwise. If the
+        /// plugin derives messages, only wills and messages with QoS 0 are forwarded.
         Auto = "auto",
         /// Refuse the message.
         Refuse = "refuse",

@@ -29,6 +29,7 @@ pub(crate) fn apply(
     mount_point: &MountPoint,
     topic: TopicName<'_>,
     publish: &Publish<'_>,
+    is_will: bool,
 ) -> Result<Option<MessageChanges>, RefusedMessage> {
     let mut changed: Option<MessageChanges> = None;
     for (position, filter) in access.filters().iter().enumerate() {
@@ -73,6 +74,8 @@ pub(crate) fn apply(
                     plugin_reason: reason,
                 });
             }
+            FilterOutcome::Unavailable
+                if is_will && filter.passes_will_on_failure(message.topic) => {}
             FilterOutcome::Unavailable => return Err(PublishRefusal::FilterFailed(position).into()),
             FilterOutcome::Replace(mut replacement) => {
                 if sees_client_topics(&**filter, mount_point)

@@ -129,6 +129,7 @@ impl Permissions {
         now: Monotonic,
         topic: TopicName<'_>,
         publish: &Publish<'_>,
+        is_will: bool,
     ) -> Result<Option<MessageChanges>, RefusedMessage> {
         let Some(changed) = filters::apply(
             &self.access,
@@ -136,6 +137,7 @@ impl Permissions {
             &terms.options.mount_point,
             topic,
             publish,
+            is_will,
         )?
         else {
             return Ok(None);
@@ -194,7 +196,7 @@ impl Permissions {
             ..Publish::default()
         };
         self.check_publish(terms, now, topic, false, &publish)?;
-        let changed = self.apply_filters(terms, now, topic, &publish)?;
+        let changed = self.apply_filters(terms, now, topic, &publish, true)?;
         let changed = changed.unwrap_or_default();
         if let Some(topic) = changed.topic {
             will.topic = topic.into();
