@@ -146,6 +146,30 @@ fn refusals_cover_derived_messages_and_acknowledged_ones_survive_a_crash() {
 }
 
 #[test]
+fn an_original_is_refused_if_there_is_no_room_for_a_derived_message() {
+    let limits = "limits = { when_full = \"refuse\", queued_messages = 1, retained_messages = 1 }";
+    let retain = r#"{ filter = "in/+", topic = "state/{1}", retain = true }"#;
+    let copy = r#"{ filter = "job", topic = "copy" }"#;
+    let rules = rules(&format!("{retain}, {copy}"));
+    let daemon = Daemon::start(&format!("{limits}{LISTENER}{rules}"));
+    subscribe_offline(&daemon, "copies", "copy");
+    let mut client = daemon.client("c");
+    client.publish("in/1", b"x", Qos::AtLeastOnce);
+    client.publish("job", b"x", Qos::ExactlyOnce);
+
+    let mut watcher = daemon.client("watcher");
+    watcher.subscribe("in/2", Qos::AtMostOnce);
+    watcher.subscribe("job", Qos::AtMostOnce);
+    assert_eq!(outcome(&mut client, "in/2"), ReasonCode::QuotaExceeded);
+    client.send(&Packet::Publish(Publish {
+        qos: Qos::ExactlyOnce,
+        ..message("job", b"x")
+    }));
+    assert_eq!(client.receive().pubrec().1, ReasonCode::QuotaExceeded);
+    watcher.ping();
+}
+
+#[test]
 fn publishers_wait_for_full_queues_and_for_the_plugin() {
     let (daemon, mut slow) = with_slow_subscriber();
     let (mut client, batch) = (daemon.client("c"), format!("{:?}", Vec::from_iter(0..150)));

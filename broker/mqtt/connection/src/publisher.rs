@@ -189,6 +189,11 @@ impl Publisher {
                     ),
                     provenance: &[],
                 };
+                if acknowledgement.is_some()
+                    && let Some(derived) = &extras.derived
+                {
+                    derived.check_room(client, turn.worker, publish.qos)?;
+                }
                 let name = changed.topic.as_deref();
                 let name = name.and_then(|name| TopicName::new_bounded(name, usize::MAX).ok());
                 let properties = changed.properties.as_ref();

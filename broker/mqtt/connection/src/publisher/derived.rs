@@ -23,8 +23,8 @@ pub(crate) struct DerivedMessages {
     expires: Option<WallTime>,
     /// Arrival of the original message, in microseconds of the process clock.
     pub arrived_us: u64,
-    /// Whether the client's message has passed its tenant's quota and gets an acknowledgement. The derived messages then
-    /// skip the quota check.
+    /// Whether the client's message has passed the checks of its tenant's quota and of the disk space, and gets an
+    /// acknowledgement. The derived messages then skip these checks.
     pub is_promised: bool,
 }
 
@@ -55,6 +55,42 @@ impl DerivedMessages {
             arrived_us: worker.counters.turn_start_us(),
             expires: interval.map(|interval| MessageParts::expires_at(interval, now)),
         })
+    }
+
+    /// Checks, before the client's message is published and acknowledged, that no shortage keeps out a derived message
+    /// above QoS 0. `original` is the QoS of the client's message.
+    ///
+    /// # Errors
+    /// The client's message must be refused, so that the client can repeat it.
+    pub fn check_room(
+        &self,
+        client: &Client,
+        worker: &Worker,
+        original: Qos,
+    ) -> Result<(), PublishRefusal> {
+        // If a queue refuses a derived message, an original with QoS 1 can still be refused afterwards.
+        let checks_queues = original == Qos::ExactlyOnce;
+        for message in self.remaining.as_slice() {
+            if message.qos == Qos::AtMostOnce || !(message.retain || checks_queues) {
+                continue;
+            }
+            let name = client.mqtt.options().mount_point.add_prefix(&message.topic);
+            let Ok(topic) = TopicName::new_bounded(&name, usize::MAX) else {
+                continue;
+            };
+            let publication = Publication {
+                publisher: client.session.id,
+                ..Publication::from_server(topic, message.qos, message.retain, &message.payload)
+            };
+            if message.retain {
+                let checked = worker.router.check_retained(&publication.parts());
+                checked.map_err(PublishRefusal::NotRetained)?;
+            }
+            if checks_queues && worker.dispatch.borrow_mut().plan(&publication).is_refused() {
+                return Err(PublishRefusal::QueueFull);
+            }
+        }
+        Ok(())
     }
 
     /// Passes the next message to the router, or returns `None` if there is none. Reports and skips messages that
@@ -142,7 +178,8 @@ fn check_limits<'t>(
         client.check_quota(message.qos, message.retain, &message.payload)?;
     }
     let router = &worker.router;
-    let is_storage_low = router.is_storage_low_for(name, message.retain, &message.payload);
+    let is_storage_low =
+        !is_promised && router.is_storage_low_for(name, message.retain, &message.payload);
     let (terms, permissions) = client.publish_limits_and_permissions(is_storage_low);
     // The operator has chosen the QoS and the RETAIN flag, so the listener doesn't restrict them.
     let checked = terms
