@@ -8,6 +8,7 @@ use dunlin_metrics::Counter;
 use dunlin_time::Monotonic;
 
 use crate::publish::dispatch::Dispatch;
+use crate::publish::reassignment::Placement;
 use crate::router::Router;
 use crate::stored_originals::SHARED_MESSAGES_ON_DISK_QUEUE_ID;
 
@@ -15,7 +16,8 @@ use crate::stored_originals::SHARED_MESSAGES_ON_DISK_QUEUE_ID;
 const MAX_REASSIGNED_PER_STEP: usize = 1024;
 /// Interval between attempts while no member accepts a message.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
-/// Number of unsuccessful attempts after which the waiting messages are dropped. The attempts take five minutes.
+/// Number of attempts without a member after which the waiting messages are dropped, because their shared subscription has
+/// ended. The attempts take five minutes.
 const MAX_ATTEMPTS: u32 = 1200;
 
 /// Retry state for stored messages of shared subscriptions that have lost their member and wait for a new one.
@@ -49,7 +51,7 @@ impl UnassignedMessages {
             if removal.len() == MAX_REASSIGNED_PER_STEP {
                 return true;
             }
-            let is_placed = match delivery.identifiers.as_slice().first() {
+            let placement = match delivery.identifiers.as_slice().first() {
                 Some(&identifier) => {
                     let local = groups.find_by_identifier(identifier, delivery.message.topic());
                     fan_out.queue_stored_message_for_any_member(
@@ -59,13 +61,15 @@ impl UnassignedMessages {
                         &delivery.message,
                     )
                 }
-                None => false,
+                None => Placement::NoMember,
             };
-            if is_placed {
+            if placement != Placement::NoMember {
                 self.attempts = 0;
-            } else if self.attempts < MAX_ATTEMPTS {
-                return true;
-            } else {
+            }
+            if placement != Placement::Placed {
+                if self.attempts < MAX_ATTEMPTS {
+                    return true;
+                }
                 fan_out.outbox.counters.add(Counter::DroppedSessionEnded, 1);
             }
             let session = queue.id;

@@ -16,17 +16,18 @@ use tokio::time::{Instant, sleep};
 
 use crate::ports::recipients::Recipients;
 use crate::publish::dispatch::Dispatch;
+use crate::publish::reassignment::Placement;
 use crate::sessions::detached::DetachedSession;
 use crate::sessions::session::Session;
 
-/// Time after which the messages of a shared subscription are dropped if no member accepts any of them.
+/// Time after which the messages of a shared subscription are dropped if it has no member that may get them.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(300);
 /// Interval between attempts while no member accepts a message.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Deadline for each shared subscription whose members currently accept no messages. After the deadline, the messages
-/// that no member accepts are dropped.
+/// Deadline for each shared subscription that currently has no member for its messages. After the deadline, they are
+/// dropped.
 type Deadlines = BTreeMap<NonZeroU32, Instant>;
 
 /// Empties the queue for a removed session store, one part of its backlog at a time. Messages for shared subscriptions
@@ -63,8 +64,8 @@ pub async fn drain_node_queue(queue: &Arc<Session>, dispatch: &RefCell<Dispatch>
     if unplaced > 0 {
         tracing::warn!(
             messages = unplaced,
-            "dropped messages that were queued for a node that was removed from the cluster, because no other \
-             subscriber of their shared subscription accepted them within 5 minutes"
+            "dropped messages that were queued for a node that was removed from the cluster, because their \
+             shared subscription had no other member for them for 5 minutes"
         );
     }
     let mut dispatch = dispatch.borrow_mut();
@@ -97,15 +98,15 @@ async fn take_queue_state(
 #[derive(Default)]
 struct DrainStep {
     has_kept: bool,
-    /// Number of shared subscription messages that were dropped because no member accepted them within
+    /// Number of shared subscription messages that were dropped because there was no member for them within
     /// `PLACEMENT_TIMEOUT`.
     unplaced: u64,
 }
 
 impl DrainStep {
     /// Passes the shared subscription messages that the queue has in memory to other members, and drops its other
-    /// messages. A message that no member accepts stays in the queue, until the members of its shared subscription have
-    /// accepted nothing for `PLACEMENT_TIMEOUT`.
+    /// messages. A message that no member accepts stays in the queue, unless its shared subscription has no
+    /// member for it for `PLACEMENT_TIMEOUT`.
     fn run(
         queue: &Session,
         detached: &mut DetachedSession,
@@ -124,13 +125,16 @@ impl DrainStep {
                 return true;
             };
             let local = groups.find_by_identifier(group, delivery.message.topic());
-            if fan_out.queue_stored_message_for_any_member(
+            let placement = fan_out.queue_stored_message_for_any_member(
                 &router,
                 group,
                 local.as_ref(),
                 &delivery.message,
-            ) {
+            );
+            if placement != Placement::NoMember {
                 deadlines.remove(&group);
+            }
+            if placement == Placement::Placed {
                 return true;
             }
             let deadline = *deadlines.entry(group).or_insert(now + PLACEMENT_TIMEOUT);

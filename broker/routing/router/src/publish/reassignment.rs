@@ -24,6 +24,16 @@ use crate::subscriptions::delivery_group::{group_of, possible_groups};
 use crate::subscriptions::groups::Group;
 use crate::subscriptions::subscriber::SessionTarget;
 
+/// Result of offering a stored message to the members of a shared subscription.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Placement {
+    Placed,
+    /// A member could take the message, but has no room now.
+    Full,
+    /// The shared subscription has no member that may get the message.
+    NoMember,
+}
+
 impl FanOut {
     /// Passes a delivery of a shared subscription to another member, because the client of `session` may not read it.
     /// The store records this together with the removal from the session's queue.
@@ -136,6 +146,7 @@ impl FanOut {
             }
             None if location == MessageLocation::Store => {
                 self.queue_for_remote_member(router, group.identifier(), message, true)
+                    == Placement::Placed
             }
             None => {
                 self.for_remote_members
@@ -148,16 +159,15 @@ impl FanOut {
     }
 
     /// Queues a stored message for a member of the shared subscription with this identifier, on any node. `local`
-    /// contains the members on this node. Returns `false` if none accepts it. [`FanOut::record_reassigned`] must
-    /// follow.
-    pub fn queue_stored_message_for_any_member(
+    /// contains the members on this node. [`FanOut::record_reassigned`] must follow.
+    pub(crate) fn queue_stored_message_for_any_member(
         &mut self,
         router: &Router,
         identifier: NonZeroU32,
         local: Option<&Arc<Group>>,
         message: &Message,
-    ) -> bool {
-        let mut is_placed = false;
+    ) -> Placement {
+        let mut placement = Placement::NoMember;
         if let Some(group) = local {
             let published = &mut Published::default();
             let mut members =
@@ -165,13 +175,20 @@ impl FanOut {
             members.location = MessageLocation::Store;
             let choice =
                 members.offer_message_to_members(|| !has_available_remote_member(router, group));
-            is_placed = matches!(choice, Choice::Accepted);
+            placement = match choice {
+                Choice::Accepted => Placement::Placed,
+                Choice::Full if has_members(router, group) => Placement::Full,
+                Choice::Full | Choice::Denied(_) => Placement::NoMember,
+            };
         }
-        if !is_placed {
-            is_placed = self.queue_for_remote_member(router, identifier, message, false);
+        if placement != Placement::Placed {
+            match self.queue_for_remote_member(router, identifier, message, false) {
+                Placement::NoMember => {}
+                remote => placement = remote,
+            }
         }
         self.remember_message_of_new_entries(message);
-        is_placed
+        placement
     }
 
     /// Finds new members for the shared subscription messages that couldn't be queued: those whose chosen member's
@@ -237,12 +254,14 @@ impl FanOut {
                         dropped += 1;
                         true
                     }
-                    Some(group) => self.queue_stored_message_for_any_member(
-                        router,
-                        group.identifier(),
-                        Some(group),
-                        message,
-                    ),
+                    Some(group) => {
+                        self.queue_stored_message_for_any_member(
+                            router,
+                            group.identifier(),
+                            Some(group),
+                            message,
+                        ) == Placement::Placed
+                    }
                     None => false,
                 };
                 if is_finished {
@@ -266,6 +285,7 @@ impl FanOut {
                 // The last local member may have left just after it was chosen for the message.
                 let is_queued = delivery.group.is_some_and(|identifier| {
                     self.queue_for_remote_member(router, identifier, message, false)
+                        == Placement::Placed
                 });
                 dropped += u64::from(!is_queued);
             }
@@ -293,9 +313,9 @@ impl FanOut {
         location: MessageLocation,
     ) {
         if location != MessageLocation::Memory {
-            let is_queued =
+            let placement =
                 self.queue_for_remote_member(router, group.identifier(), message, false);
-            if is_queued {
+            if placement == Placement::Placed {
                 return;
             }
         }
@@ -304,17 +324,17 @@ impl FanOut {
 
     /// Puts a message into this node's queue for another node that has members of a shared subscription. Unlike a
     /// direct send, this lets the store record the new queue entry atomically with the removal from the previous
-    /// member's queue. Returns `false` if there is no such queue or it is full.
+    /// member's queue.
     fn queue_for_remote_member(
         &mut self,
         router: &Router,
         identifier: NonZeroU32,
         message: &Message,
         must_stay_stored: bool,
-    ) -> bool {
+    ) -> Placement {
         let topic = TopicName::new_bounded(message.topic(), usize::MAX);
         let (Some(forwarder), Ok(topic)) = (&mut self.forwarder, topic) else {
-            return false;
+            return Placement::NoMember;
         };
         let plan = forwarder.plan(PlanRequest {
             topic,
@@ -331,11 +351,15 @@ impl FanOut {
             .next()
             .filter(|_| message.qos() != Qos::AtMostOnce)
         else {
-            return false;
+            return Placement::NoMember;
         };
         let mut published = Published::default();
         self.queue_for_nodes(router, message, [queue].into_iter(), true, &mut published);
-        published.full == 0
+        if published.full == 0 {
+            Placement::Placed
+        } else {
+            Placement::Full
+        }
     }
 
     /// Remembers `message` as the message of all queue entries that were added to `outbox.stored` since the last call.

@@ -7,6 +7,7 @@ mod overlapping_groups;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::num::{NonZeroU16, NonZeroU32};
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
@@ -18,8 +19,8 @@ use dunlin_metrics::{Counter, Registry};
 use dunlin_router::ports::Store;
 use dunlin_router::{
     ArrivingSession, AttachRequest, Attached, BacklogTransfer, DetachRequest, Dispatch, MovedEntry,
-    Origin, Publication, RestoredSession, Router, Session, Settings, SubscribeRequest,
-    drain_node_queue, group_identifier,
+    Origin, Publication, QueueLimits, RestoredSession, Router, Session, Settings, SubscribeRequest,
+    WhenFull, drain_node_queue, group_identifier,
 };
 use dunlin_session::{
     Delivery, Identifiers, Message, MessageParts, Outbound, Provenance, SessionId, SessionState,
@@ -28,6 +29,7 @@ use dunlin_session::{
 use dunlin_store::DiskStore;
 use dunlin_time::{Clock, WallTime};
 use dunlin_topic::{SubscriptionBuf, TopicName};
+use tokio::time::timeout;
 
 struct Broker {
     router: Arc<Router>,
@@ -42,11 +44,15 @@ impl Broker {
     }
 
     fn on(files: &MemoryDisk) -> Self {
+        Self::with(files, Settings::default())
+    }
+
+    fn with(files: &MemoryDisk, settings: Settings) -> Self {
         let metrics = Arc::new(Registry::default());
         let files = Arc::new(files.clone());
         let store = Arc::new(DiskStore::open(files, Options::default(), &mut |_| ()).unwrap());
         let clock = Clock::start();
-        let router = Router::new(Settings::default(), clock, store.clone(), metrics.clone());
+        let router = Router::new(settings, clock, store.clone(), metrics.clone());
         store
             .restore(&router, clock.now(), &metrics.register_thread())
             .expect("threads can be started");
@@ -472,6 +478,35 @@ async fn the_queue_for_a_removed_store_passes_on_only_messages_for_shared_subscr
     drain_node_queue(&queue, &broker.dispatch).await;
     assert_eq!(payloads(&member.session), [b"shared"]);
     assert!(!broker.router.has_messages_for(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_messages_of_a_removed_store_wait_for_a_member_with_a_full_queue() {
+    let settings = Settings {
+        queue: QueueLimits {
+            messages: 1,
+            when_full: WhenFull::DropNew,
+            ..QueueLimits::default()
+        },
+        ..Settings::default()
+    };
+    let broker = Broker::with(&MemoryDisk::default(), settings);
+    let mut session = broker.session("$node.2", 1);
+    for payload in [b"1", b"2"] {
+        session.queue.push(Delivery {
+            identifiers: Identifiers::One(group_identifier("$share/g/t")),
+            ..delivery("t", payload)
+        });
+    }
+    broker.restore(session);
+    let member = broker.attach("member").await;
+    broker.share(&member.session);
+    let queue = broker.router.node_queue(2).unwrap();
+    let mut drain = pin!(drain_node_queue(&queue, &broker.dispatch));
+    assert!(timeout(Duration::from_secs(400), &mut drain).await.is_err());
+    assert_eq!(payloads(&member.session), [b"1"]);
+    drain.await;
+    assert_eq!(payloads(&member.session), [b"2"]);
 }
 
 #[tokio::test]
