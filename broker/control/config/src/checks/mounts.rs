@@ -1,6 +1,7 @@
 //! Finds directories on disks that are not mounted. The broker would create them on the disk of the mount point.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use crate::broker::{Config, StoreKind};
@@ -40,8 +41,22 @@ pub fn check(config: &Config, checker: &mut Checker<'_>) {
                  mount it before the broker starts",
                 point.display()
             );
-            checker.report_warning(key, &text);
+            // The broker would start without its sessions, users and rules. One that has always used the other disk
+            // keeps starting.
+            if key == "data_dir" && !has_files(&path) {
+                checker.report_error(key, &text);
+            } else {
+                checker.report_warning(key, &text);
+            }
         }
+    }
+}
+
+/// Returns whether a directory exists and isn't empty. One that this user may not read counts as in use.
+fn has_files(directory: &Path) -> bool {
+    match fs::read_dir(directory) {
+        Ok(mut entries) => entries.next().is_some(),
+        Err(error) => error.kind() != ErrorKind::NotFound,
     }
 }
 
@@ -72,6 +87,16 @@ fn mount_points(table: &str) -> impl Iterator<Item = PathBuf> {
 #[cfg(all(test, unix))]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_missing_or_empty_directory_has_no_files() {
+        let directory = tempfile::tempdir().unwrap();
+        let data = directory.path().join("data");
+        assert!(!has_files(&data));
+        fs::create_dir(&data).unwrap();
+        assert!(!has_files(&data));
+        assert!(has_files(directory.path()));
+    }
 
     #[test]
     fn disks_in_fstab_that_are_not_mounted_are_found() {
