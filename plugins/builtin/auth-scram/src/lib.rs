@@ -28,6 +28,9 @@ const METHOD: &str = "SCRAM-SHA-256";
 /// Number of random bytes in the server nonce.
 const NONCE_BYTES: u32 = 18;
 
+/// Interval at which the broker asks whether the user of a connection is still in the configuration.
+const RECHECK_SECONDS: u32 = 60;
+
 /// Plugin with its configuration.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -107,7 +110,16 @@ impl Auth for AuthScram {
         }
     }
 
-    fn resume(&mut self, _: &Request, state: &[u8], data: &[u8]) -> Outcome {
+    fn resume(&mut self, request: &Request, state: &[u8], data: &[u8]) -> Outcome {
+        // Only the periodic check of a connected client has no state.
+        if state.is_empty()
+            && let Some(username) = &request.username
+        {
+            return match self.by_name.get(username).exists {
+                0 => Outcome::Denied(Denial::NotAuthorized),
+                _ => Outcome::Next,
+            };
+        }
         let Ok(state) = serde_json::from_slice::<ExchangeState>(state) else {
             return Outcome::Denied(Denial::Unavailable(
                 "the state of the authentication exchange is invalid".into(),
@@ -132,13 +144,14 @@ impl Auth for AuthScram {
             return bad_credentials();
         }
         let signature = BASE64_STANDARD.encode(user.keys.sign(auth_message.as_bytes()));
-        Outcome::Granted(Grant {
+        let grant = Grant {
             username: Some(state.username),
             attributes: user.attributes.clone(),
             expires_in: None,
             rules: user.rules.clone(),
             data: format!("v={signature}").into_bytes(),
-        })
+        };
+        Outcome::Granted(grant.recheck_every(RECHECK_SECONDS))
     }
 }
 

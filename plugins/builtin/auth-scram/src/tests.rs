@@ -90,7 +90,10 @@ fn rfc_example_succeeds() {
         data: b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=".to_vec(),
         ..Grant::default()
     };
-    assert_eq!(outcome, Outcome::Granted(expected));
+    assert_eq!(
+        outcome,
+        Outcome::Granted(expected.recheck_every(RECHECK_SECONDS))
+    );
     let mut wrong = last.to_vec();
     wrong[last.len() - 2] = b'U';
     assert_eq!(
@@ -120,7 +123,11 @@ fn correct_password_succeeds() {
             panic!("{first} is refused");
         };
         assert_eq!(grant.username.as_deref(), Some("alice"));
-        assert_eq!(grant.attributes, [("site".to_owned(), "x".to_owned())]);
+        let attributes = [("site", "x"), ("$recheck", "60")];
+        assert_eq!(
+            grant.attributes,
+            attributes.map(|(name, value)| (name.to_owned(), value.to_owned()))
+        );
         assert_eq!(grant.rules, Grant::anonymous().rule("read", "a/#").rules);
         assert!(grant.data.starts_with(b"v="));
     }
@@ -137,6 +144,14 @@ fn correct_password_succeeds() {
         exchange(&mut plugin, "n,a=bob,n=alice,r=abc", "wonder"),
         other
     );
+}
+
+#[test]
+fn a_removed_user_fails_the_periodic_check() {
+    let mut plugin = plugin(include_str!("../config.json"));
+    let mut check = |name: &str| plugin.resume(&Request::new("c").login(name, ""), &[], &[]);
+    assert_eq!(check("user"), Outcome::Next);
+    assert_eq!(check("removed"), Outcome::Denied(Denial::NotAuthorized));
 }
 
 #[test]
