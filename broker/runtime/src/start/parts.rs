@@ -107,7 +107,7 @@ impl Parts {
         } = file::open(loaded, cluster.catalog_log(), pool).await?;
         let bridges = Rc::new(RefCell::new(Bridges::new(
             router.clone(),
-            core.feeds.clone(),
+            core.feeds.feeds.clone(),
             bridge_connectors,
             Arc::new(cluster.clone()),
             ClientIds::start(catalog.clone()),

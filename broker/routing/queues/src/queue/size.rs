@@ -14,7 +14,7 @@ impl Queue {
         let dead = || self.dead_letters.session().session().queued_bytes();
         let outside = match when_full {
             _ if settings.max_bytes.is_none() => 0,
-            WhenFull::Refuse => scheduled + dead(),
+            WhenFull::Refuse | WhenFull::Disconnect => scheduled + dead(),
             WhenFull::DropNew => scheduled,
             // With `drop_oldest`, subtract nothing from the session's limit. The queue makes room by dropping the
             // messages that it has loaded for delivery, which are older than those in the session.

@@ -19,7 +19,7 @@ use crate::commands::table::{Column, format_fields, format_items_or};
 use crate::error::Result;
 
 /// Columns of `dunlin bridges`.
-const COLUMNS: [Column<Bridge>; 12] = [
+const COLUMNS: [Column<Bridge>; 13] = [
     ("NAME", |it| cell(&it.name)),
     ("KIND", |it| cell(&it.kind)),
     ("NODE", |it| node_cell(&it.node)),
