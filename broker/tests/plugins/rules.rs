@@ -147,7 +147,7 @@ fn refusals_cover_derived_messages_and_acknowledged_ones_survive_a_crash() {
 
 #[test]
 fn an_original_is_refused_if_there_is_no_room_for_a_derived_message() {
-    let limits = "limits = { when_full = \"refuse\", queued_messages = 1, retained_messages = 1 }";
+    let limits = "sys.interval = '0s'\nlimits = { when_full = 'refuse', queued_messages = 1, retained_messages = 1 }";
     let retain = r#"{ filter = "in/+", topic = "state/{1}", retain = true }"#;
     let copy = r#"{ filter = "job", topic = "copy" }"#;
     let rules = rules(&format!("{retain}, {copy}"));
