@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dunlin_session::{MessageParts, SessionId};
-use dunlin_topic::{TopicFilter, TopicName};
+use dunlin_topic::TopicName;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -78,16 +78,61 @@ impl RefusingQueues {
 }
 
 /// Returns the topic filter for which other nodes should refuse messages, because the session's queue is full: the
-/// session's filter that matches `topic`. If access rules restrict the client, returns only `topic`, so that a client
-/// can't cause the refusal of messages that it may not read.
+/// intersection of the session's filters that match `topic`, because some of them may have QoS 0 and must cause no
+/// refusals. If access rules restrict the client, returns only `topic`, so that a client can't cause the refusal of
+/// messages that it may not read.
 fn topic_filter_to_refuse(session: &Session, topic: &str) -> Box<str> {
     let name = TopicName::new_bounded(topic, usize::MAX).ok();
     let name = name.filter(|_| !access::needs_read_permission_check(session, true));
     let subscriptions = session.subscriptions.lock();
-    let mut filters = subscriptions
+    let filters = subscriptions
         .filters
         .iter()
         .map(|subscription| subscription.as_subscription().filter);
-    let filter = filters.find(|filter| name.is_some_and(|name| filter.matches(name)));
-    filter.map_or(topic, TopicFilter::as_str).into()
+    let common = filters
+        .filter(|filter| name.is_some_and(|name| filter.matches(name)))
+        .map(|filter| filter.as_str().to_owned())
+        .reduce(|one, other| intersection(&one, &other));
+    common.as_deref().unwrap_or(topic).into()
+}
+
+/// Returns the filter for the topics that match two filters, which must have a topic in common.
+fn intersection(one: &str, other: &str) -> String {
+    let mut one = one.split('/');
+    let mut other = other.split('/');
+    let mut levels = Vec::new();
+    loop {
+        match (one.next(), other.next()) {
+            (Some("#"), level) => {
+                levels.extend(level.into_iter().chain(other));
+                break;
+            }
+            (level, Some("#")) => {
+                levels.extend(level.into_iter().chain(one));
+                break;
+            }
+            (Some("+"), Some(level)) | (Some(level), _) => levels.push(level),
+            (None, _) => break,
+        }
+    }
+    levels.join("/")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overlapping_filters_refuse_only_their_common_topics() {
+        for (one, other, common) in [
+            ("#", "commands/1", "commands/1"),
+            ("#", "a/#", "a/#"),
+            ("a/#", "a", "a"),
+            ("+/b/#", "a/+/+", "a/b/+"),
+            ("a/+", "+/+", "a/+"),
+        ] {
+            assert_eq!(intersection(one, other), common);
+            assert_eq!(intersection(other, one), common);
+        }
+    }
 }
