@@ -86,7 +86,7 @@ impl DerivedMessages {
                 let checked = worker.router.check_retained(&publication.parts());
                 checked.map_err(PublishRefusal::NotRetained)?;
             }
-            if checks_queues && worker.dispatch.borrow_mut().plan(&publication).is_refused() {
+            if checks_queues && worker.dispatch.borrow_mut().would_refuse(&publication) {
                 return Err(PublishRefusal::QueueFull);
             }
         }

@@ -119,6 +119,26 @@ impl Dispatch {
         RoutingPlan::new(&plan, origin, router)
     }
 
+    /// Returns whether a full queue on any node would refuse a message now, without publishing the message. Reports that
+    /// queue if it is on this node.
+    pub fn would_refuse(&mut self, publication: &Publication<'_>) -> bool {
+        let Dispatch {
+            router,
+            cache,
+            fan_out,
+            ..
+        } = self;
+        let topic = publication.topic;
+        let parts = publication.parts();
+        let origin = publication.origin;
+        let mut plan = Plan::new(router, cache, topic, &parts, origin, fan_out.is_for_peers);
+        fan_out.plan_remote(&mut plan, origin, true);
+        match fan_out.find_full_queue(router, &plan, 1, Some(QueueFillLevel::Full)) {
+            Some(NotAdmitted::Refuse(queue)) => fan_out.refuse(router, &plan, queue).is_refused,
+            Some(NotAdmitted::Wait(_)) | None => false,
+        }
+    }
+
     /// Queues a message for all matching subscriptions on this node, and forwards it to other nodes. Usually doesn't
     /// copy a message out of its packet if this node neither delivers nor retains it.
     ///

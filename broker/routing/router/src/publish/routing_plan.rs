@@ -109,16 +109,6 @@ pub enum NodeDeliveryState {
 }
 
 impl RoutingPlan {
-    /// Returns whether the queue of a session, or that for another node, refuses the message.
-    pub fn is_refused(&self) -> bool {
-        let refuses = |session: &PlannedSession| {
-            session.qos.is_some() && matches!(session.queue.verdict, Some((Verdict::Refuse, _)))
-        };
-        let mut nodes = self.nodes.iter();
-        self.sessions.iter().any(refuses)
-            || nodes.any(|node| node.state == NodeDeliveryState::Refused)
-    }
-
     pub(crate) fn new(plan: &Plan<'_>, origin: Origin, router: &Router) -> Self {
         let message = MessageFlags::from(plan.message);
         let mut sessions = Vec::new();

@@ -127,6 +127,19 @@ async fn a_large_fan_out_is_refused_after_a_queue_has_exceeded_its_limit() {
 }
 
 #[tokio::test]
+async fn a_refusal_is_known_before_the_message_is_published() {
+    let broker = Broker::new(short_queues());
+    let away = subscribed(&broker, "away", true, "t").await;
+    for is_refused in [false, false, true] {
+        let message = publication("t", b"");
+        let would_refuse = broker.dispatch.borrow_mut().would_refuse(&message);
+        assert_eq!(would_refuse, is_refused);
+        broker.publish(&broker.dispatch, "t", b"");
+    }
+    assert_eq!(away.queue_len(), 2);
+}
+
+#[tokio::test]
 async fn memory_pressure_deletes_no_acknowledged_message_unnoticed() {
     let broker = Broker::new(Settings::default());
     let away = subscribed(&broker, "away", true, "t").await;
