@@ -110,11 +110,23 @@ impl FanOut {
     /// Disconnects the clean members that had no room for a message that no other member took, so that its loss isn't
     /// silent.
     #[cold]
-    fn disconnect_slow_members(&self, router: &Router, group: &Group, message: &Message) {
+    fn disconnect_slow_members(&mut self, router: &Router, group: &Group, message: &Message) {
         for member in group.fallback_members(false) {
             let qos = member.flags.delivery_qos(message.qos()).min(message.qos());
             let lacks_room = member.session.is_congested() || router.is_short_of_memory();
-            if qos != Qos::AtMostOnce && lacks_room {
+            if qos == Qos::AtMostOnce || !lacks_room {
+                continue;
+            }
+            let request = ReadRequest {
+                topic: message.topic(),
+                qos,
+                retain: message.retain() && member.flags.retain_as_published(),
+            };
+            let is_unchecked = member.flags.needs_access_check();
+            let is_denied = access::needs_read_permission_check(&member.session, is_unchecked)
+                && access::decide(&member.session, request, &mut self.plugin_time)
+                    == ReadDecision::Denied;
+            if !is_denied {
                 let capacity = &router.queues.capacity;
                 capacity.disconnect_slow_subscriber(&member.session, &self.outbox.counters);
             }
