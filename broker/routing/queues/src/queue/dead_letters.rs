@@ -229,7 +229,13 @@ impl DeadLetters {
             Destination::Nowhere => own.counters().add(Counter::DroppedPurged, 1),
             Destination::Queue(queue) => return self.move_to_queue(letter, queue),
             Destination::RemoteSystem(queue) => {
-                let limits = own.router().queue_limits(queue);
+                let router = own.router();
+                let mut limits = router.queue_limits(queue);
+                // A retry needs no more of the disk budget. It must work without room there, because a sender that waits
+                // for room for a dead letter doesn't empty its queue.
+                if limits.when_full == WhenFull::Refuse && !router.is_storage_low() {
+                    limits.backlog_bytes = usize::MAX;
+                }
                 if limits.are_reached(queue.usage()) || queue.is_moving_or_ended() {
                     return None;
                 }
