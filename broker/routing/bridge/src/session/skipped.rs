@@ -73,7 +73,8 @@ impl Skipped<'_> {
         let properties = self.dead_letter_properties();
         let parts = MessageParts {
             publisher: SessionId::SERVER,
-            qos: self.qos,
+            // Shortages keep QoS 0 out of the store, for example a tenant's full quota.
+            qos: self.qos.max(Qos::AtLeastOnce),
             retain: self.retain,
             expires: None,
             topic: topic.map_or(INVALID_TOPIC, TopicName::as_str),
@@ -96,4 +97,17 @@ fn provenance_of(message: &TransitMessage) -> Option<Provenance<'_>> {
         client_id: message.client_id.as_deref().unwrap_or_default(),
         user_name: message.user_name.as_deref().unwrap_or_default(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_with_qos_0_is_stored_with_qos_1() {
+        let message = TransitMessage::new("t".into(), Vec::new());
+        assert_eq!(message.qos, Qos::AtMostOnce);
+        let original = Skipped::from(&message).to_original();
+        assert_eq!(original.message.qos(), Qos::AtLeastOnce);
+    }
 }
