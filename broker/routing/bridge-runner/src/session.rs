@@ -249,10 +249,10 @@ impl LocalBroker for SystemSession {
         let publication = Publication::from_server(topic, Qos::AtLeastOnce, false, b"-");
         let mut dispatch = self.router.dispatch(None, self.counters().clone());
         let plan = dispatch.plan(&publication);
-        // A remote system ignores its own dead letters, in each of its partitions.
+        // A remote system ignores its dead-letter topic, which its partitions and other systems may share.
         let is_taken_by = |planned: &PlannedSession| {
             let session = self.router.session(&planned.client_id);
-            Partition::strip_from(&planned.client_id) != Partition::strip_from(&self.client_id)
+            !planned.client_id.starts_with(BRIDGE_CLIENT_ID_PREFIX)
                 && planned.qos > Some(Qos::AtMostOnce)
                 && !planned.queue.is_full
                 && session.is_some_and(|session| session.is_stored())
@@ -262,10 +262,9 @@ impl LocalBroker for SystemSession {
             _ => None,
         });
         let filters = self.router.subscriptions_of(&own);
-        let may_reach_sibling = self.dead_letters.partition().is_some()
-            && filters
-                .iter()
-                .any(|filter| filter.as_subscription().filter.matches(topic));
+        let may_reach_sibling = filters
+            .iter()
+            .any(|filter| filter.as_subscription().filter.matches(topic));
         plan.sessions.iter().any(is_taken_by)
             || members.any(is_taken_by)
             || plan.is_stored_on_other_node && !may_reach_sibling
