@@ -13,7 +13,9 @@ use crate::replication::expect_replicas;
 const WAIT: Wait = Wait::seconds(60).every_ms(50);
 
 fn cluster() -> [Daemon; 3] {
-    let nodes = three_nodes_with("access.allow_anonymous = true\ncluster.takeover = \"2s\"\n");
+    let nodes = three_nodes_with(
+        "access.allow_anonymous = true\ncluster.takeover = \"2s\"\ncluster.name = \"n{node}\"\n",
+    );
     for name in ["ada", "bob"] {
         succeed(&nodes[0], "POST", "users", &user(name));
     }
@@ -45,6 +47,16 @@ fn connections_and_sessions_are_protected_on_all_nodes() {
         (reason == ReasonCode::Success).then_some(is_present)
     });
     assert!(!is_present);
+}
+
+#[test]
+fn a_drain_redirects_a_relayed_client_with_a_clean_session() {
+    let nodes = cluster();
+    let (mut first, ..) = connect_pump(&nodes[0], Some("ada"), true, 0);
+    let (mut second, ..) = connect_pump(&nodes[1], Some("ada"), true, 0);
+    first.expect_end(ReasonCode::SessionTakenOver);
+    assert_eq!(nodes[0].http("POST", "/api/v1/nodes/n0/drain", "").0, 200);
+    second.expect_end(ReasonCode::UseAnotherServer);
 }
 
 #[test]
