@@ -8,16 +8,13 @@ use std::time::{Duration, Instant};
 use dunlin_bridge::{LocalBroker, MessageError, PendingCommit, TransitMessage};
 use dunlin_codec::{Connect, Disconnect, Packet, Qos, Version, encode};
 use dunlin_config::remote_systems::local_client_id;
-use dunlin_connection::BRIDGE_CLIENT_ID_PREFIX;
+use dunlin_connection::{BRIDGE_CLIENT_ID_PREFIX, is_reserved_client_id};
 use dunlin_control::sessions;
 use dunlin_metrics::WorkerCounters;
 use dunlin_os::socket::LocalStream;
 use dunlin_plugin_loader::births::SparkplugBirthCache;
 use dunlin_queues::{FeedId, Feeds};
-use dunlin_router::{
-    MemoryPressure, Partition, Partitioning, PlannedSession, Publication, Router, Session,
-    ShareTarget,
-};
+use dunlin_router::{MemoryPressure, Partition, Partitioning, Publication, Router, Session};
 use dunlin_sdk::sparkplug::LazyBirth;
 use dunlin_session::Message;
 use dunlin_topic::{LEVELS_CEILING, TopicName};
@@ -240,34 +237,21 @@ impl LocalBroker for SystemSession {
     }
 
     fn has_stored_subscriber(&self, topic: &str) -> bool {
-        let (Ok(topic), Some(own)) = (
-            TopicName::new_bounded(topic, LEVELS_CEILING),
-            self.router.session(&self.client_id),
-        ) else {
+        let Ok(topic) = TopicName::new_bounded(topic, LEVELS_CEILING) else {
             return false;
         };
         let publication = Publication::from_server(topic, Qos::AtLeastOnce, false, b"-");
         let mut dispatch = self.router.dispatch(None, self.counters().clone());
+        // Routes don't say whether a subscriber on another node may read the message, and a shared subscription may choose
+        // another member than the plan.
         let plan = dispatch.plan(&publication);
-        // A remote system ignores its dead-letter topic, which its partitions and other systems may share.
-        let is_taken_by = |planned: &PlannedSession| {
+        plan.sessions.iter().any(|planned| {
             let session = self.router.session(&planned.client_id);
-            !planned.client_id.starts_with(BRIDGE_CLIENT_ID_PREFIX)
+            !is_reserved_client_id(&planned.client_id)
                 && planned.qos > Some(Qos::AtMostOnce)
                 && !planned.queue.is_full
                 && session.is_some_and(|session| session.is_stored())
-        };
-        let mut members = plan.groups.iter().filter_map(|group| match &group.target {
-            ShareTarget::Member(member) => Some(member),
-            _ => None,
-        });
-        let filters = self.router.subscriptions_of(&own);
-        let may_reach_sibling = filters
-            .iter()
-            .any(|filter| filter.as_subscription().filter.matches(topic));
-        plan.sessions.iter().any(is_taken_by)
-            || members.any(is_taken_by)
-            || plan.is_stored_on_other_node && !may_reach_sibling
+        })
     }
 
     fn birth(&self, topic: &str) -> Option<LazyBirth> {

@@ -272,7 +272,11 @@ impl DeadLetters {
             _ if !reason.is_error() => {
                 (self.is_failing, self.give_up_at) = (false, now + TIMEOUT);
                 self.traffic.count_dead_letter();
-                if letter.has_stored_subscriber && reason == ReasonCode::Success {
+                // The subscriber's queue may have become full since, and have dropped the dead letter.
+                if letter.has_stored_subscriber
+                    && reason == ReasonCode::Success
+                    && self.broker.has_stored_subscriber(letter.message.topic())
+                {
                     letter.unstored = None;
                 }
                 self.end_publishing(now, letter);

@@ -86,7 +86,7 @@ pub trait LocalBroker: Send + Sync {
         Err("the broker has no store".into())
     }
 
-    /// Returns whether a stored session other than that of a remote system would take a QoS 1 message with this topic.
+    /// Returns whether the stored session of a client on this node would take a QoS 1 message with this topic.
     fn has_stored_subscriber(&self, _topic: &str) -> bool {
         false
     }

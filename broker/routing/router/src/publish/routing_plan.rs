@@ -31,8 +31,6 @@ pub struct RoutingPlan {
     pub groups: Vec<PlannedGroup>,
     /// Other nodes with matching non-shared subscriptions, sorted by the ID of their session store.
     pub nodes: Vec<NodeDelivery>,
-    /// Whether a persistent session on one of `nodes` gets the message with QoS 1 or 2.
-    pub is_stored_on_other_node: bool,
     /// Effect on the retained message of the topic.
     pub retained: RetainedPlan,
 }
@@ -184,9 +182,6 @@ impl RoutingPlan {
             },
         }));
         let stores = plan.remote.iter().flat_map(|remote| &remote.stores);
-        let is_stored_on_other_node = stores
-            .clone()
-            .any(|store| store.persistent > Some(Qos::AtMostOnce));
         let mut nodes: Vec<_> = stores.map(NodeDelivery::new).collect();
         for node in &mut nodes {
             node.check_queue(published, router);
@@ -208,7 +203,6 @@ impl RoutingPlan {
             denied,
             groups,
             nodes,
-            is_stored_on_other_node,
             retained: plan.retained,
         }
     }
