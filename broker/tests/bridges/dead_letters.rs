@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use dunlin_codec::{Connect, Packet, PropertiesBuf, Property, Publish, Qos, Version};
-use dunlin_testkit::{Client, Daemon, LISTENER, binary};
+use dunlin_codec::{Connect, Packet, PropertiesBuf, Property, Publish, Qos, ReasonCode, Version};
+use dunlin_testkit::http::{HttpServer, ServerAction, response};
+use dunlin_testkit::{Client, Daemon, LISTENER, Wait, binary, fleet};
 
 use super::rejections::SKIPPED;
 use super::status::{bridges_command, expect_status, get};
@@ -242,6 +243,48 @@ fn a_full_queue_for_dead_letters_delays_the_acknowledgement_but_blocks_nothing()
     assert_eq!(far.next().0, "good");
     near.expect_log("bridge cannot publish a dead letter, storing it instead");
     expect_status(&near, |it| it["dead_letters"] == 2);
+}
+
+#[test]
+fn a_target_that_rejects_everything_empties_its_queue_and_refuses_publishers() {
+    for when_full in ["refuse", "drop_new"] {
+        let is_broken = Arc::new(AtomicBool::new(true));
+        let rejects = is_broken.clone();
+        let server = HttpServer::start(move |_| {
+            let status = if rejects.load(Ordering::SeqCst) {
+                "400 Bad Request"
+            } else {
+                "200 OK"
+            };
+            ServerAction::Send(response(status, "", ""))
+        });
+        let near = Daemon::start(&format!(
+            "limits.disk = '16 MiB'\n{LISTENER}[[webhooks]]\nname = 'app'\nurl = 'http://{}'\ntopics = ['t']\n\
+             batch_delay = '0s'\nrestart_pause = '10ms'\nwhen_full = '{when_full}'\n",
+            server.address
+        ));
+        near.expect_metric("subscriptions", 1);
+        let mut here = near.client("here");
+        let payload = vec![b'x'; 250_000];
+        let mut offer = || fleet::offer(&mut here, "t", &payload);
+        let mut accepted = 0_u64;
+        while offer() == ReasonCode::Success {
+            accepted += 1;
+            assert!(accepted < 250, "{when_full}");
+            expect_status(&near, |it| {
+                it["dead_letters"] == accepted && it["queued_messages"] == 0
+            });
+        }
+        assert!(accepted > 30, "{when_full}: {accepted}");
+
+        is_broken.store(false, Ordering::SeqCst);
+        Wait::seconds(30).until("the dead letters are retried", || {
+            bridges_command(&near, &["--retry", "app", "--all"]).0
+        });
+        let sent = "bridge_messages_total{bridge=\"app\",direction=\"out\"}";
+        near.expect_metric(sent, accepted);
+        Wait::seconds(30).until("the queue is open", || offer() == ReasonCode::Success);
+    }
 }
 
 #[test]

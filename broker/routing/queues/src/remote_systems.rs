@@ -53,9 +53,6 @@ impl Feeds {
         is_incoming: bool,
     ) -> Result<(), NotStored> {
         let router = self.router().ok_or(NotStored::Unavailable)?;
-        if router.is_storage_low() {
-            return Err(NotStored::NoRoom);
-        }
         // The host waits for this lock before it lets the session move or end.
         let mut hosts = self.0.dead_letter_hosts.lock();
         let Some(host) = hosts.get_mut(id) else {
@@ -64,7 +61,8 @@ impl Feeds {
             return Err(NotStored::Unavailable);
         };
         let session = host.session.as_ref().ok_or(NotStored::Unavailable)?;
-        if session.is_over_disk_budget() {
+        // An outgoing message only moves here from its queue, which refuses publishers while there is no room.
+        if is_incoming && (router.is_storage_low() || session.is_over_disk_budget()) {
             return Err(NotStored::NoRoom);
         }
         let now_ms = router.system_ms();

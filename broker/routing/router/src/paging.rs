@@ -61,8 +61,8 @@ impl Paging {
         session.set_exempt_from_disk_budget(is_exempt_from_disk_budget);
     }
 
-    /// Sets whether a declared queue, or the queue of messages for another node, counts as full because the disk budget
-    /// is used up.
+    /// Sets whether a declared queue, or the queue of a remote system or for another node, counts as full because the disk
+    /// budget is used up.
     pub fn set_full_for_disk_budget(&self, session: &Session, is_full: bool) {
         session.set_full(FullReason::DiskBudget, is_full);
     }

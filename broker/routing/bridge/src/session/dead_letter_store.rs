@@ -1,5 +1,5 @@
-//! Passes dead letters to the store of the local broker, and waits until they are durable. Without room, it waits as long as
-//! it takes, and the unacknowledged messages hold up their source.
+//! Passes dead letters to the store of the local broker, and waits until they are durable. If the store refuses one, it waits as
+//! long as it takes, and the unacknowledged messages hold up their source.
 
 use std::collections::VecDeque;
 use std::rc::Rc;

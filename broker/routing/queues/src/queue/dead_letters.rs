@@ -231,9 +231,9 @@ impl DeadLetters {
             Destination::RemoteSystem(queue) => {
                 let router = own.router();
                 let mut limits = router.queue_limits(queue);
-                // A retry needs no more of the disk budget. It must work without room there, because a sender that waits
-                // for room for a dead letter doesn't empty its queue.
-                if limits.when_full == WhenFull::Refuse && !router.is_storage_low() {
+                // A retry needs no more of the disk budget. It must work without room there, because the dead letters
+                // themselves may keep the queue closed.
+                if limits.when_full == WhenFull::Refuse {
                     limits.backlog_bytes = usize::MAX;
                 }
                 if limits.are_reached(queue.usage()) || queue.is_moving_or_ended() {

@@ -108,12 +108,17 @@ impl Capacity {
                 limits.bytes = limits.bytes.min(MAX_BYTES_UNDER_MEMORY_PRESSURE);
             }
         } else if session.owner().is_feed() || session.is_exempt_from_disk_budget() {
-            // Dead letters stay open, because removing one appends those before it again. Their writer checks the budget.
+            // Dead letters stay open, because removing one appends those before it again. Their queue is closed instead.
             let is_closed = session.full_reason().is_some()
                 && limits.when_full != WhenFull::DropOldest
                 && !session.client_id.starts_with(DEAD_LETTERS_CLIENT_ID_PREFIX);
             limits.backlog_bytes = if is_closed { 0 } else { usize::MAX };
         } else if session.owner() == QueueOwner::Node && session.full_reason().is_some() {
+            limits.backlog_bytes = 0;
+        }
+        if session.is_closed_by_dead_letters() {
+            // Dropping queued messages would free nothing.
+            limits.when_full = WhenFull::Refuse;
             limits.backlog_bytes = 0;
         }
         limits
@@ -143,7 +148,8 @@ impl Capacity {
         let is_exempt = if session.owner() == QueueOwner::Node {
             account().is_some_and(|account| account.is_exempt_from_disk_budget_in_node_queues())
         } else {
-            session.full_reason() == Some(FullReason::DiskBudget)
+            session.owner().is_feed()
+                && session.full_reason() == Some(FullReason::DiskBudget)
                 && account().is_some_and(|account| account.is_exempt_from_disk_budget())
         };
         if is_exempt {

@@ -90,6 +90,10 @@ impl Overflow {
 
     /// Returns when a client counts as stalled unless it makes progress. Returns `None` if it is stalled or offline.
     fn stalls_at(&self, session: &Session) -> Option<Monotonic> {
+        // Such a queue gets no room when its messages leave.
+        if session.is_closed_by_dead_letters() {
+            return None;
+        }
         let now = self.clock.now().monotonic;
         let stalls_at = session.idle_since(now)? + self.timeout;
         (now < stalls_at).then_some(stalls_at)

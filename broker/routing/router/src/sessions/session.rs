@@ -420,6 +420,12 @@ impl Session {
             .find(|reason| flags & *reason as u8 != 0)
     }
 
+    /// Returns whether this is the queue of a remote system whose dead letters have used up their share of the disk budget.
+    #[inline]
+    pub(crate) fn is_closed_by_dead_letters(&self) -> bool {
+        self.owner() == QueueOwner::Bridge && self.full_reason().is_some()
+    }
+
     pub(crate) fn set_full(&self, reason: FullReason, is_full: bool) {
         let has_changed = self.set_flag(reason as u8, is_full);
         if has_changed && is_full {

@@ -25,7 +25,7 @@ use dunlin_router::{NODE_CLIENT_ID_PREFIX, Session, WhenFull};
 use super::Pager;
 use super::budget_state::BudgetCheck;
 use super::erase::TenantFilter;
-use super::owners::{BacklogOwner, Owners};
+use super::owners::{BacklogOwner, Owners, queue_of_bridge};
 use crate::BacklogSpace;
 use crate::discard::BacklogEnd;
 
@@ -371,6 +371,12 @@ impl Pager {
 
     /// Marks these queues as full because of the disk budget, and removes that mark from all others.
     fn set_queues_marked_as_full(&mut self, mut closed: Vec<Arc<Session>>) {
+        // A remote system must be able to empty its queue, so its dead letters are limited by closing that queue.
+        let queues = closed
+            .iter()
+            .filter_map(|session| queue_of_bridge(&self.router, session));
+        let queues = Vec::from_iter(queues);
+        closed.extend(queues);
         closed.sort_unstable_by_key(|session| session.id);
         for session in &self.budget.closed {
             if closed

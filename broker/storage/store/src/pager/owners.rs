@@ -228,8 +228,14 @@ impl Owners {
                 .entry(client_id_of_owning_queue(&session.client_id))
                 .or_default() += bytes;
             if is_dead_letters_of_bridge(session) {
+                // A queue that refuses messages never gives its space back, and all of it can become dead letters.
+                let queued = queue_of_bridge(router, session)
+                    .filter(|queue| {
+                        router.own_limits(&queue.client_id).when_full == WhenFull::Refuse
+                    })
+                    .map_or(0, |queue| queue.backlog_bytes());
                 self.queues
-                    .push((session.clone(), group_of(session), bytes));
+                    .push((session.clone(), group_of(session), bytes + queued));
             }
         }
         for session in feeds {
@@ -305,6 +311,18 @@ impl Owners {
         self.add(router, session, part, group, rest);
         rest
     }
+}
+
+/// Returns the queue of the bridge, webhook or connector whose dead letters `session` has, if it has such dead letters.
+pub(super) fn queue_of_bridge(router: &Router, session: &Session) -> Option<Arc<Session>> {
+    if !is_dead_letters_of_bridge(session) {
+        return None;
+    }
+    router.session(
+        session
+            .client_id
+            .strip_prefix(DEAD_LETTERS_CLIENT_ID_PREFIX)?,
+    )
 }
 
 fn quota_statuses(
