@@ -132,7 +132,7 @@ pub(super) async fn give_sessions(
                 .spread
                 .had_departure_within(UNCONFIGURED_BRIDGE_DELAY);
         if source.held.is_empty() && request.spare > 0 && is_overdue {
-            let client_ids = source.stopped_bridges_with_messages();
+            let client_ids = source.stopped_bridges();
             source.hold_internal_sessions(&client_ids, |_| true).await;
         }
     }
@@ -335,22 +335,22 @@ impl Source<'_> {
         }
     }
 
-    /// Returns the client IDs of the queues and dead letters of bridges that don't run here. Empty ones end by themselves.
-    fn stopped_bridges_with_messages(&self) -> Vec<String> {
+    /// Returns the client IDs of the queues and dead letters of bridges that don't run here. Includes empty ones, because
+    /// a queue that had messages when its bridge stopped never ends by itself.
+    fn stopped_bridges(&self) -> Vec<String> {
         let router = &self.router;
-        let is_stopped_with_messages = |client_id: &String| {
+        let is_stopped = |client_id: &String| {
             let queue = client_id.strip_prefix(DEAD_LETTERS_CLIENT_ID_PREFIX);
             let queue = queue.unwrap_or(client_id);
             queue.starts_with(BRIDGE_CLIENT_ID_PREFIX)
                 && router.session(queue).is_none_or(|it| !it.is_connected())
-                && router.pending_messages(client_id) > 0
         };
         let shards = (0..).map_while(|shard| router.sessions_in_shard(shard));
         let reserved = shards
             .flatten()
             .filter(|session| is_reserved_client_id(&session.client_id));
         let client_ids = reserved.map(|session| session.client_id.to_string());
-        let mut client_ids = Vec::from_iter(client_ids.filter(is_stopped_with_messages));
+        let mut client_ids = Vec::from_iter(client_ids.filter(is_stopped));
         // Sorted, so that simulations are reproducible.
         client_ids.sort_unstable();
         client_ids.truncate(MAX_SESSIONS);
