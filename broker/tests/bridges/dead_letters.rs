@@ -64,6 +64,11 @@ fn rejected_messages_are_stored_until_an_operator_retries_or_discards_them() {
     expect_status(&near, |it| {
         it["dead_letters"] == 3 && it["queued_messages"] == 0
     });
+    let (is_success, output) = bridges_command(&near, &["--discard", "cloud:1", "--all"]);
+    assert!(
+        !is_success && output.contains("is called cloud:1"),
+        "{output}"
+    );
     let (_, table) = bridges_command(&near, &["--dead-letters", "cloud"]);
     assert!(table.contains("Not authorized (0x87)"), "{table}");
     let letters = list(&near);

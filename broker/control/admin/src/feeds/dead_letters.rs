@@ -32,19 +32,27 @@ pub async fn delete(call: &Call, body: DeadLetterSelection) -> Answer<Deleted> {
 }
 
 pub async fn list_of_bridge(call: &Call) -> Answer<DeadLetters> {
-    list_of(call, bridge_from_path(call)).await
+    list_of(call, bridge_from_path(call)?).await
 }
 
 pub async fn retry_of_bridge(call: &Call, body: DeadLetterSelection) -> Answer<Retried> {
-    retry_of(call, bridge_from_path(call), body).await
+    retry_of(call, bridge_from_path(call)?, body).await
 }
 
 pub async fn delete_of_bridge(call: &Call, body: DeadLetterSelection) -> Answer<Deleted> {
-    delete_of(call, bridge_from_path(call), body).await
+    delete_of(call, bridge_from_path(call)?, body).await
 }
 
-fn bridge_from_path(call: &Call) -> FeedId {
-    FeedId::of_remote_system(call.text("name").unwrap_or_default())
+fn bridge_from_path(call: &Call) -> Result<FeedId, Reply> {
+    let name = call.text("name").unwrap_or_default();
+    let id = FeedId::of_remote_system(name);
+    // Without its invalid suffix, the name would select all partitions.
+    if id.partition().is_none() && id.name() != name {
+        return Err(reply::not_found(&format!(
+            "no bridge, webhook, connector or partition is called {name}"
+        )));
+    }
+    Ok(id)
 }
 
 async fn list_of(call: &Call, id: FeedId) -> Answer<DeadLetters> {
