@@ -92,7 +92,7 @@ fn imported_configuration_is_equivalent() {
          start_type once\nbridge_bind_address 127.0.0.1\n",
     );
     let source = ConfigSource::Mosquitto(path.clone());
-    let same = load(&ConfigRequest {
+    let mut same = load(&ConfigRequest {
         source,
         ..ConfigRequest::default()
     })
@@ -101,6 +101,12 @@ fn imported_configuration_is_equivalent() {
     let imported = load_mosquitto_conf(path)
         .expect("valid configuration")
         .config;
+    // An import writes out the client ID that Mosquitto has on this machine.
+    let id = imported.remote_systems.bridges[0].remote_clientid.clone();
+    assert!(id.as_ref().is_some_and(|id| id.ends_with(".c")), "{id:?}");
+    let bridge = &mut same.remote_systems.bridges[0];
+    assert_eq!(bridge.mosquitto_name.take().as_deref(), Some("c"));
+    bridge.remote_clientid = id;
     assert_eq!(imported, same);
 
     let text = print::to_toml(&imported);
