@@ -1,5 +1,7 @@
 //! Full queues that must not lose messages, and the topics that other nodes must therefore refuse.
 
+mod merging;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -13,9 +15,11 @@ use crate::partitions::Partition;
 use crate::sessions::access;
 use crate::sessions::session::Session;
 
-/// Maximum number of topic filters for which this node asks other nodes to refuse messages, because a local queue is
-/// full. Messages for further filters aren't refused, and the full queues accept them beyond their limits.
+/// Number of entries above which the list is shortened by [merging] its filters. Only filters of different namespaces
+/// can keep it longer, and each namespace needs a subscription of its own.
 const MAX_FILTERS: usize = 4096;
+/// Number of entries that can be added after the list was shortened, before it is shortened again.
+const SPARE_FILTERS: usize = MAX_FILTERS / 4;
 
 type FilterOfSession = (RefusedFilter, SessionId);
 
@@ -24,8 +28,17 @@ type FilterOfSession = (RefusedFilter, SessionId);
 #[derive(Default)]
 pub(crate) struct RefusingQueues {
     // The queue of a session may be locked while this lock is held.
-    by_filter: Mutex<BTreeMap<FilterOfSession, Arc<Session>>>,
+    list: Mutex<List>,
     pub added: Notify,
+}
+
+#[derive(Default)]
+struct List {
+    by_filter: BTreeMap<FilterOfSession, Arc<Session>>,
+    /// Smallest number of entries since the list was last shortened.
+    shortest_len: usize,
+    /// Whether filters have been merged since the list was last empty.
+    has_merged: bool,
 }
 
 impl RefusingQueues {
@@ -38,11 +51,11 @@ impl RefusingQueues {
             partition: Partition::from_client_id(&session.client_id),
         };
         let key = (refused, session.id);
-        let mut all = self.by_filter.lock();
-        if all.len() >= MAX_FILTERS {
-            return false;
+        let mut list = self.list.lock();
+        let is_new = list.by_filter.insert(key, session.clone()).is_none();
+        if list.by_filter.len() > MAX_FILTERS.max(list.shortest_len + SPARE_FILTERS) {
+            list.shorten();
         }
-        let is_new = all.insert(key, session.clone()).is_none();
         if is_new {
             self.added.notify_one();
         }
@@ -56,9 +69,10 @@ impl RefusingQueues {
         message: &MessageParts<'_>,
         is_refusing: impl Fn(&Session) -> bool,
     ) -> Option<Arc<Session>> {
-        let mut all = self.by_filter.lock();
-        all.retain(|_, session| is_refusing(session));
-        let found = all
+        let mut list = self.list.lock();
+        list.prune(is_refusing);
+        let found = list
+            .by_filter
             .iter()
             .find(|((filter, _), _)| filter.matches(topic, message));
         found.map(|(_, session)| session.clone())
@@ -69,11 +83,45 @@ impl RefusingQueues {
         &self,
         is_refusing: impl Fn(&Session) -> bool,
     ) -> Vec<RefusedFilter> {
-        let mut all = self.by_filter.lock();
-        all.retain(|_, session| is_refusing(session));
-        let mut filters = Vec::from_iter(all.keys().map(|(filter, _)| filter.clone()));
+        let mut list = self.list.lock();
+        list.prune(is_refusing);
+        let mut filters = Vec::from_iter(list.by_filter.keys().map(|(filter, _)| filter.clone()));
         filters.dedup();
         filters
+    }
+}
+
+impl List {
+    fn prune(&mut self, is_refusing: impl Fn(&Session) -> bool) {
+        self.by_filter.retain(|_, session| is_refusing(session));
+        self.shortest_len = self.shortest_len.min(self.by_filter.len());
+        if self.by_filter.is_empty() {
+            self.has_merged = false;
+        }
+    }
+
+    /// Keeps one queue for each filter, and merges filters if that isn't enough. If the queue that was kept gets room,
+    /// the others are listed again with their next message.
+    fn shorten(&mut self) {
+        let mut entries: Vec<_> = std::mem::take(&mut self.by_filter)
+            .into_iter()
+            .map(|((refused, _), session)| (refused, session))
+            .collect();
+        entries.dedup_by(|one, other| one.0 == other.0);
+        let filters = entries.len();
+        let entries = merging::merge(entries, MAX_FILTERS - SPARE_FILTERS);
+        if entries.len() < filters && !self.has_merged {
+            self.has_merged = true;
+            tracing::warn!(
+                filters,
+                "too many topics have full queues, also refusing QoS 1 and 2 for other topics with the same prefixes; \
+                 purge or delete the sessions that `dunlin drops` lists, or raise their limits"
+            );
+        }
+        for (refused, session) in entries {
+            self.by_filter.insert((refused, session.id), session);
+        }
+        self.shortest_len = self.by_filter.len();
     }
 }
 

@@ -163,3 +163,22 @@ async fn memory_pressure_deletes_no_acknowledged_message_unnoticed() {
     assert!(!broker.publish(&broker.dispatch, "other", b"").is_refused);
     assert_eq!(small.queue_len(), 1);
 }
+
+#[tokio::test]
+async fn other_nodes_refuse_messages_for_any_number_of_full_queues() {
+    let broker = Broker::new(short_queues());
+    let counters = broker.router.metrics().register_thread();
+    let peers = RefCell::new(broker.router.dispatch_for_peers(counters));
+    let topics = Vec::from_iter((0..5000).map(|number| format!("devices/{number}")));
+    for topic in &topics {
+        subscribed(&broker, topic, true, topic).await;
+        for _ in 0..3 {
+            broker.publish(&peers, topic, b"");
+        }
+        peers.borrow_mut().flush();
+    }
+    let refused = broker.router.refused_filters();
+    let filters = Vec::from_iter(refused.iter().map(|refused| &*refused.filter));
+    assert!(filters.len() <= 4096, "{}", filters.len());
+    assert!(filters.contains(&"devices/#"));
+}
