@@ -69,6 +69,16 @@ pub fn steps(
         !bridges.is_empty(),
     ));
     steps.extend(bridges_step(&bridges, reaches_others));
+    // An earlier step that stops the message says more, because it names the queue.
+    if plan.is_refused_by_other_node && steps.iter().all(|step| step.passed) {
+        let text = "A queue on another node is full, so the message is refused and reaches no subscriber. \
+                    `dunlin drops` names the queue.";
+        steps.push(Step::with_delivery_problem(
+            "Other nodes",
+            false,
+            text.to_owned(),
+        ));
+    }
     steps
 }
 

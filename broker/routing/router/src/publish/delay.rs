@@ -137,7 +137,7 @@ impl FanOut {
         let mut found = None;
         if let Some(remote) = &plan.remote {
             let publisher = plan.message.publisher;
-            if may_refuse(plan) && queues.refused.matches(plan.topic, plan.message) {
+            if is_refused_by_other_node(router, plan) {
                 return Some(NotAdmitted::Refuse(None));
             }
             if level.is_some_and(|level| {
@@ -359,6 +359,14 @@ impl FanOut {
         let capacity = &router.queues.capacity;
         capacity.make_room(session, limits, qos, bytes, &self.outbox.counters)
     }
+}
+
+/// Returns whether this node refuses a message because a queue on another node is full.
+pub(super) fn is_refused_by_other_node(router: &Router, plan: &Plan<'_>) -> bool {
+    plan.message.qos != Qos::AtMostOnce
+        && plan.remote.is_some()
+        && may_refuse(plan)
+        && router.queues.refused.matches(plan.topic, plan.message)
 }
 
 /// Returns whether a planned message is accepted, delayed, refused or dropped if the queue of `session` is full.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use dunlin_codec::Qos;
 
+use super::delay::is_refused_by_other_node;
 use super::delivery_options::{DeliveryOptions, MessageFlags};
 use super::plan::{LocalDelivery, Plan, RetainedPlan};
 use crate::admission::{Shortage, Verdict};
@@ -31,6 +32,8 @@ pub struct RoutingPlan {
     pub groups: Vec<PlannedGroup>,
     /// Other nodes with matching non-shared subscriptions, sorted by the ID of their session store.
     pub nodes: Vec<NodeDelivery>,
+    /// Whether the message is refused, and reaches no subscriber, because a queue on another node is full.
+    pub is_refused_by_other_node: bool,
     /// Effect on the retained message of the topic.
     pub retained: RetainedPlan,
 }
@@ -203,6 +206,7 @@ impl RoutingPlan {
             denied,
             groups,
             nodes,
+            is_refused_by_other_node: is_refused_by_other_node(router, plan),
             retained: plan.retained,
         }
     }

@@ -120,3 +120,14 @@ fn a_failed_bridge_stops_a_message_that_has_no_other_subscriber() {
     let full = explained(&plan, &[with_bridge(vec![client("a", 9, true)])]);
     assert_eq!(full[2], "stop: Down.");
 }
+
+#[test]
+fn a_full_queue_on_another_node_stops_the_message() {
+    let plan = RoutingPlan {
+        nodes: vec![node(2, NodeDeliveryState::Sent)],
+        is_refused_by_other_node: true,
+        ..RoutingPlan::default()
+    };
+    let last = explained(&plan, &[]).pop().unwrap();
+    assert!(last.starts_with("stop: A queue on another node"), "{last}");
+}

@@ -368,3 +368,19 @@ async fn a_message_from_another_node_survives_a_member_that_ends_while_it_is_rec
         assert_eq!(staying.queue_usage().0, members - 1);
     }
 }
+
+#[tokio::test]
+async fn a_plan_shows_that_another_node_refuses_the_message() {
+    let (broker, _) = Broker::in_cluster(Settings::default(), &nodes());
+    let filter = dunlin_topic::TopicFilter::new("full/#").unwrap();
+    let duration = Duration::from_secs(3600);
+    broker
+        .router
+        .refuse_publishes_for_full_remote_queue(filter, None, duration);
+    for (topic, is_refused) in [("full/1", true), ("t", false)] {
+        let plan = broker.plan(publication(topic, b"1"));
+        assert_eq!(plan.is_refused_by_other_node, is_refused);
+        let published = broker.publish(&broker.dispatch, topic, b"1");
+        assert_eq!(published.is_refused, is_refused);
+    }
+}
