@@ -197,8 +197,10 @@ impl Subscriber {
         batch: &mut VecDeque<Delivery>,
         check_all: bool,
     ) {
+        let mut has_message_behind_withheld = false;
         while let Some(delivery) = batch.pop_front() {
             if delivery.message.count() > 1 {
+                has_message_behind_withheld = false;
                 if check_all || !self.send_burst(client, output, turn, &delivery) {
                     let singles = delivery.split().into_iter().rev();
                     singles.for_each(|single| batch.push_front(single));
@@ -208,15 +210,20 @@ impl Subscriber {
             let router = &turn.worker.router;
             let is_withheld =
                 |delivery: &Delivery| router.is_withheld(&client.session, delivery, turn.now.wall);
-            if is_withheld(&delivery)
-                && let Some(pause) =
+            if !is_withheld(&delivery) {
+                has_message_behind_withheld = false;
+            } else if !has_message_behind_withheld {
+                if let Some(pause) =
                     router.pause_at_withheld_message(&client.session, batch, is_withheld)
-            {
-                batch.push_front(delivery);
-                client.session.put_back(batch.drain(..));
-                self.wait = Some(Wait::Clock);
-                self.wait_until = turn.now.monotonic + pause;
-                return;
+                {
+                    batch.push_front(delivery);
+                    client.session.put_back(batch.drain(..));
+                    self.wait = Some(Wait::Clock);
+                    self.wait_until = turn.now.monotonic + pause;
+                    return;
+                }
+                // The search needn't be repeated for the withheld messages that follow directly.
+                has_message_behind_withheld = true;
             }
             if delivery.qos == Qos::ExactlyOnce && !client.mqtt.try_choose_qos_2_packet_id(turn.out)
             {

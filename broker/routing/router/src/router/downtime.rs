@@ -89,7 +89,7 @@ impl Router {
         let delays_nothing = session.owner() != QueueOwner::Node
             && session.deferred().messages == 0
             && taken.iter().all(&is_withheld)
-            && session.queued().iter().all(&is_withheld);
+            && session.are_all_queued(&is_withheld);
         delays_nothing.then_some(LATE_CLOCK_CHECK_INTERVAL)
     }
 

@@ -306,6 +306,12 @@ impl Session {
         inbox.queue.iter().cloned().collect()
     }
 
+    /// Returns whether all deliveries in memory meet a condition, starting with the newest. `condition` is called while
+    /// the queue is locked.
+    pub(crate) fn are_all_queued(&self, condition: impl Fn(&Delivery) -> bool) -> bool {
+        self.inbox.lock().queue.iter().rev().all(condition)
+    }
+
     /// Adds messages to the rates of the connected client. Locks the queue, so call it once for a batch of messages.
     pub fn count_traffic(&self, now: Monotonic, traffic: Traffic) {
         self.inbox.lock().cold_state().traffic.add(now, traffic);
