@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use dunlin_session::{MessageParts, SessionId};
 use dunlin_topic::TopicName;
-use parking_lot::Mutex;
+use parking_lot::RwLock;
 use tokio::sync::Notify;
 
 use super::refused::RefusedFilter;
@@ -28,7 +28,7 @@ type FilterOfSession = (RefusedFilter, SessionId);
 #[derive(Default)]
 pub(crate) struct RefusingQueues {
     // The queue of a session may be locked while this lock is held.
-    list: Mutex<List>,
+    list: RwLock<List>,
     pub added: Notify,
 }
 
@@ -51,7 +51,7 @@ impl RefusingQueues {
             partition: Partition::from_client_id(&session.client_id),
         };
         let key = (refused, session.id);
-        let mut list = self.list.lock();
+        let mut list = self.list.write();
         let is_new = list.by_filter.insert(key, session.clone()).is_none();
         if list.by_filter.len() > MAX_FILTERS.max(list.shortest_len + SPARE_FILTERS) {
             list.shorten();
@@ -62,19 +62,18 @@ impl RefusingQueues {
         is_new
     }
 
-    /// Forgets the queues that no longer refuse messages, and returns one of the others that would get `message`.
-    pub fn prune_and_find(
+    /// Returns a queue that is listed for `message` and still refuses messages. Only locks queues with a matching filter.
+    pub fn find(
         &self,
         topic: TopicName<'_>,
         message: &MessageParts<'_>,
         is_refusing: impl Fn(&Session) -> bool,
     ) -> Option<Arc<Session>> {
-        let mut list = self.list.lock();
-        list.prune(is_refusing);
+        let list = self.list.read();
         let found = list
             .by_filter
             .iter()
-            .find(|((filter, _), _)| filter.matches(topic, message));
+            .find(|((filter, _), session)| filter.matches(topic, message) && is_refusing(session));
         found.map(|(_, session)| session.clone())
     }
 
@@ -83,7 +82,7 @@ impl RefusingQueues {
         &self,
         is_refusing: impl Fn(&Session) -> bool,
     ) -> Vec<RefusedFilter> {
-        let mut list = self.list.lock();
+        let mut list = self.list.write();
         list.prune(is_refusing);
         let mut filters = Vec::from_iter(list.by_filter.keys().map(|(filter, _)| filter.clone()));
         filters.dedup();

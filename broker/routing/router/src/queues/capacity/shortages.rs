@@ -165,7 +165,7 @@ impl Capacity {
         message: &MessageParts<'_>,
     ) -> Option<Arc<Session>> {
         self.refusing
-            .prune_and_find(topic, message, |session| self.is_refusing(session))
+            .find(topic, message, |session| self.is_refusing(session))
     }
 
     fn is_refusing(&self, session: &Session) -> bool {
