@@ -113,7 +113,15 @@ impl FanOut {
         if !is_needed {
             return None;
         }
-        self.find_full_queue_slow_path(router, plan, messages, level)
+        self.find_full_queue_slow_path(router, plan, messages, level, false)
+    }
+
+    /// Returns the refusal of a client's message, even if the message would first wait for another queue.
+    pub(super) fn find_refusal(&mut self, router: &Router, plan: &Plan<'_>) -> Option<NotAdmitted> {
+        if plan.message.qos == Qos::AtMostOnce {
+            return None;
+        }
+        self.find_full_queue_slow_path(router, plan, 1, Some(QueueFillLevel::Full), true)
     }
 
     #[inline(never)]
@@ -123,8 +131,11 @@ impl FanOut {
         plan: &Plan<'_>,
         messages: usize,
         level: Option<QueueFillLevel>,
+        ignores_waits: bool,
     ) -> Option<NotAdmitted> {
         let queues = &router.queues;
+        let counts =
+            |found: &NotAdmitted| !ignores_waits || matches!(found, NotAdmitted::Refuse(_));
         // The recipients of a large fan-out are too many to check each.
         if plan.is_sliced
             && may_refuse(plan)
@@ -140,12 +151,14 @@ impl FanOut {
             if is_refused_by_other_node(router, plan) {
                 return Some(NotAdmitted::Refuse(None));
             }
-            if level.is_some_and(|level| {
-                queues
-                    .paused
-                    .publisher_paused_until(publisher, level, None)
-                    .is_some()
-            }) {
+            if !ignores_waits
+                && level.is_some_and(|level| {
+                    queues
+                        .paused
+                        .publisher_paused_until(publisher, level, None)
+                        .is_some()
+                })
+            {
                 let queue = FullQueue::Remote(publisher);
                 return Some(NotAdmitted::Wait(Obstacle::Queue(queue)));
             }
@@ -157,6 +170,7 @@ impl FanOut {
             found = queued.find_map(|destination| {
                 let queue = router.node_queue(destination.store_id)?;
                 self.check_queue(router, plan, &queue, messages, destination.qos, level)
+                    .filter(counts)
             });
         }
         plan.for_each_local(|local| match local {
@@ -164,10 +178,16 @@ impl FanOut {
             LocalDelivery::Session(session, Some(options)) => {
                 let may_lack_room = session.is_congested() || router.is_short_of_memory();
                 if may_lack_room && self.may_read(plan, session, &options) {
-                    found = self.check_queue(router, plan, session, messages, options.qos, level);
+                    found = self
+                        .check_queue(router, plan, session, messages, options.qos, level)
+                        .filter(counts);
                 }
             }
-            LocalDelivery::Shared(group) => found = self.check_members(router, plan, group, level),
+            LocalDelivery::Shared(group) => {
+                found = self
+                    .check_members(router, plan, group, level)
+                    .filter(counts);
+            }
             LocalDelivery::Session(_, None) | LocalDelivery::Observer(_) => {}
         });
         found

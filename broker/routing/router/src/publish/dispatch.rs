@@ -133,7 +133,7 @@ impl Dispatch {
         let origin = publication.origin;
         let mut plan = Plan::new(router, cache, topic, &parts, origin, fan_out.is_for_peers);
         fan_out.plan_remote(&mut plan, origin, true);
-        match fan_out.find_full_queue(router, &plan, 1, Some(QueueFillLevel::Full)) {
+        match fan_out.find_refusal(router, &plan) {
             Some(NotAdmitted::Refuse(queue)) => fan_out.refuse(router, &plan, queue).is_refused,
             Some(NotAdmitted::Wait(_)) | None => false,
         }

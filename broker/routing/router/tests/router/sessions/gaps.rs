@@ -182,3 +182,18 @@ async fn other_nodes_refuse_messages_for_any_number_of_full_queues() {
     assert!(filters.len() <= 4096, "{}", filters.len());
     assert!(filters.contains(&"devices/#"));
 }
+
+#[tokio::test]
+async fn a_refusal_is_known_although_another_queue_makes_the_message_wait() {
+    let broker = Broker::new(Settings {
+        back_pressure_timeout: Duration::from_secs(3600),
+        ..short_queues()
+    });
+    subscribed(&broker, "slow", false, "t").await;
+    subscribed(&broker, "away", true, "t").await;
+    for _ in 0..2 {
+        broker.publish(&broker.dispatch, "t", b"");
+    }
+    let message = publication("t", b"");
+    assert!(broker.dispatch.borrow_mut().would_refuse(&message));
+}
