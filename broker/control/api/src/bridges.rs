@@ -186,7 +186,7 @@ responses! {
         /// Topic on which the message is published; null if there is none.
         pub dead_letter_topic: Option<String>,
     } optional {
-        /// Whether the message is stored as a dead letter, unless a persistent session takes it from `dead_letter_topic`.
+        /// Whether the message is stored as a dead letter, unless a persistent session on this node takes it from `dead_letter_topic`.
         pub kept: Option<bool>,
     }
 }

@@ -79,7 +79,7 @@ section! {
         /// Name of a bridge plugin that transforms the messages in both directions.
         pub map: Option<String> = None,
         /// Local topic for messages that are rejected permanently, or on which a plugin always
-        /// fails. Those that no persistent session takes from it are stored as dead letters,
+        /// fails. Those that no persistent session on this node takes from it are stored as dead letters,
         /// like all such messages without this key.
         pub dead_letter_topic: Option<String> = None,
         /// File with test cases, as for `dunlin plugin test`. The broker only loads versions of the

@@ -117,7 +117,7 @@ section! {
         /// Name of a bridge plugin that transforms the messages before they are sent.
         pub map: Option<String> = None,
         /// Local topic for messages that are rejected permanently, or on which the plugin in `map`
-        /// always fails. Those that no persistent session takes from it are stored as dead letters,
+        /// always fails. Those that no persistent session on this node takes from it are stored as dead letters,
         /// like all such messages without this key.
         pub dead_letter_topic: Option<String> = None,
     }
