@@ -10,6 +10,7 @@ mod connecting;
 mod deadline;
 mod presence;
 mod relay;
+mod send_back;
 mod tenants;
 mod verification;
 
@@ -233,6 +234,10 @@ async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Esta
                 Box::pin(relay_until_moved(connecting, relay, *login)).await?,
                 None,
             ));
+        }
+        Some(Ok(ConnectOutcome::SendBack)) => {
+            Box::pin(connecting.send_back()).await;
+            return None;
         }
         Some(Err(refusal)) => refusal,
         None => {

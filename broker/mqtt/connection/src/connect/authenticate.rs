@@ -33,6 +33,8 @@ pub(crate) enum ConnectOutcome {
     Local(Box<Authenticated>),
     /// Another cluster node has the session. This node relays the client's bytes to it.
     Remote(Relay, Box<AcceptedLogin>),
+    /// The client is relayed to this node, but the relaying node must look for its session again.
+    SendBack,
 }
 
 /// Result of a successful authentication.
@@ -137,6 +139,7 @@ impl ConnectingClient {
                 ConnectOutcome::Local(Box::new(self.identify(login, claim)))
             }
             ReachedSession::Remote(relay) => ConnectOutcome::Remote(relay, Box::new(login)),
+            ReachedSession::SendBack => ConnectOutcome::SendBack,
         })
     }
 

@@ -51,6 +51,8 @@ pub enum ReachedSession {
     Local(Option<Box<dyn Send>>),
     /// Another node has the session, and has responded to the client's CONNECT.
     Remote(Relay),
+    /// The client is relayed to this node, but the relaying node must look for its session again.
+    SendBack,
 }
 
 /// Pause before CONNECT is relayed again after the other node has closed the stream. Doubles with each attempt.
@@ -128,14 +130,14 @@ impl ConnectingClient {
                 password_version: grant.password_version,
             });
         }
-        reached.map_err(|error| {
-            if matches!(error, LocateError::Moved) {
-                // Close without a CONNACK, so that the relaying node looks for the session again.
-                return Refusal::without_connack(ReasonCode::UnspecifiedError, error.to_string());
+        match reached {
+            Ok(reached) => Ok(reached),
+            Err(LocateError::Moved) => Ok(ReachedSession::SendBack),
+            Err(error) => {
+                let failure = Failure::new(ReasonCode::ServerUnavailable, error.to_string());
+                Err(Refusal::new(negotiated, failure))
             }
-            let failure = Failure::new(ReasonCode::ServerUnavailable, error.to_string());
-            Refusal::new(negotiated, failure)
-        })
+        }
     }
 
     /// Returns the value for [`SessionRequest::may_be_foreign`].
