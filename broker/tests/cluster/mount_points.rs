@@ -18,8 +18,10 @@ fn sessions_are_protected_on_all_nodes() {
     expect_refusals(two);
     first.ping();
     // The same customer still takes over its own session through any node.
+    let relays = two.metric("relays_opened_total");
     let (second, reason, _) = connect(two, 0, true, 0);
     assert_eq!(reason, ReasonCode::Success);
+    assert_eq!(two.metric("relays_opened_total"), relays);
     first.expect_end(ReasonCode::SessionTakenOver);
     second.disconnect();
     leave_session(one);

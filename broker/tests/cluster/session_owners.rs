@@ -13,9 +13,7 @@ use crate::replication::expect_replicas;
 const WAIT: Wait = Wait::seconds(60).every_ms(50);
 
 fn cluster() -> [Daemon; 3] {
-    let nodes = three_nodes_with(
-        "access.allow_anonymous = true\ncluster.takeover = \"2s\"\ncluster.name = \"n{node}\"\n",
-    );
+    let nodes = three_nodes_with("access.allow_anonymous = true\ncluster.takeover = \"2s\"\n");
     for name in ["ada", "bob"] {
         succeed(&nodes[0], "POST", "users", &user(name));
     }
@@ -50,13 +48,22 @@ fn connections_and_sessions_are_protected_on_all_nodes() {
 }
 
 #[test]
-fn a_drain_redirects_a_relayed_client_with_a_clean_session() {
+fn a_client_that_replaces_its_session_is_served_by_its_new_node() {
     let nodes = cluster();
-    let (mut first, ..) = connect_pump(&nodes[0], Some("ada"), true, 0);
-    let (mut second, ..) = connect_pump(&nodes[1], Some("ada"), true, 0);
-    first.expect_end(ReasonCode::SessionTakenOver);
-    assert_eq!(nodes[0].http("POST", "/api/v1/nodes/n0/drain", "").0, 200);
-    second.expect_end(ReasonCode::UseAnotherServer);
+    let (mut previous, ..) = connect_pump(&nodes[0], Some("ada"), true, 0);
+    // Each connection replaces the session of the previous one, on another node.
+    let requests = [(true, 0), (false, 0), (false, 300), (true, 300), (true, 0)];
+    for (node, (clean_start, expiry)) in nodes.iter().cycle().skip(1).zip(requests) {
+        let (client, reason, is_present) = connect_pump(node, Some("ada"), clean_start, expiry);
+        assert_eq!((reason, is_present), (ReasonCode::Success, false));
+        previous.expect_end(ReasonCode::SessionTakenOver);
+        assert_eq!(node.metric("relays_opened_total"), 0);
+        previous = client;
+    }
+    previous.ping();
+    for node in &nodes {
+        assert_eq!(node.metric("connects_refused_total"), 0);
+    }
 }
 
 #[test]

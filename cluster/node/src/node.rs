@@ -403,19 +403,21 @@ impl Node {
         &self.wills
     }
 
-    /// Returns whether a client has a persistent session in the cluster, or a session or queued messages on this node.
+    /// Returns whether a client has a persistent session in the cluster, or any session on this node.
     pub(crate) fn knows_client(&self, client_id: &str) -> bool {
+        self.directory.is_session_local(client_id).is_some() || self.has_local_session(client_id)
+    }
+
+    /// Returns whether this node has a session with this client ID, whatever the metadata log says.
+    pub(crate) fn has_local_session(&self, client_id: &str) -> bool {
         let router = self.router.upgrade();
-        self.directory.is_session_local(client_id).is_some()
-            || router.is_some_and(|it| it.session(client_id).is_some())
-            || self.claims.queued.contains(client_id)
+        router.is_some_and(|it| it.session(client_id).is_some())
     }
 
     /// Gives up a client ID unless the client has a session, an unfinished will or queued messages on this node.
     pub(crate) fn release_if_unused(&self, client_id: &str) {
-        let router = self.router.upgrade();
-        let has_session = || router.is_some_and(|it| it.session(client_id).is_some());
-        self.claims.release(client_id, has_session);
+        self.claims
+            .release(client_id, || self.has_local_session(client_id));
     }
 
     /// Lets clients move to other nodes even if their messages are still queued here, because this node is stopping.

@@ -29,14 +29,12 @@ pub async fn disconnect_gradually(
     }
 }
 
-/// Returns the sessions whose clients can move to another node. Excludes persistent sessions whose clients are
-/// connected to another node, bridges, and connections between nodes.
+/// Returns the sessions whose clients can move to another node. Excludes clients that are connected to another node,
+/// bridges, and connections between nodes.
 pub fn drainable_sessions(router: &Router) -> Vec<Arc<Session>> {
     let mut sessions = router.connected_sessions();
     sessions.retain(|session| {
-        // A clean session never follows its client, so it only leaves this node if the client reconnects.
-        let follows_client = session.is_persistent() && session.client_info().is_relayed;
-        !follows_client && !is_reserved_client_id(&session.client_id)
+        !session.client_info().is_relayed && !is_reserved_client_id(&session.client_id)
     });
     sessions
 }

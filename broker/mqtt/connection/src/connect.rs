@@ -239,6 +239,10 @@ async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Esta
             Box::pin(connecting.send_back()).await;
             return None;
         }
+        Some(Ok(ConnectOutcome::EndAndSendBack(authenticated))) => {
+            Box::pin(connecting.end_session_and_send_back(*authenticated, &limits)).await;
+            return None;
+        }
         Some(Err(refusal)) => refusal,
         None => {
             worker.counters.add(Counter::ConnectTimeouts, 1);

@@ -44,6 +44,16 @@ pub async fn run_evictions(node: Arc<Node>, router: Arc<Router>, dispatch: Rc<Re
     }
 }
 
+/// Waits briefly until the messages of a client's ended sessions have left this node's queues. Returns whether they have.
+pub(super) async fn wait_for_queued_messages(node: &Node, client_id: &str) -> bool {
+    let delivered = async {
+        while node.claims().queued.contains(client_id) {
+            sleep(QUEUED_MESSAGES_POLL_INTERVAL).await;
+        }
+    };
+    timeout(QUEUED_MESSAGES_TIMEOUT, delivered).await.is_ok()
+}
+
 async fn evict(
     eviction: Eviction,
     node: &Node,
@@ -129,13 +139,10 @@ async fn end_session(
         // No timeout: a backup node could otherwise publish the will after the client has connected again.
         removed.wait().await;
     }
-    let delivered = async {
-        while eviction.request.is_some() && node.claims().queued.contains(client_id) {
-            sleep(QUEUED_MESSAGES_POLL_INTERVAL).await;
-        }
-    };
-    // After a timeout, the response tells the other node that messages of the client are still queued here.
-    let _ = timeout(QUEUED_MESSAGES_TIMEOUT, delivered).await;
+    if eviction.request.is_some() {
+        // After a timeout, the response tells the other node that messages of the client are still queued here.
+        wait_for_queued_messages(node, client_id).await;
+    }
     if is_persistent || eviction.is_forced {
         // The end of the session must be on disk. Otherwise, the session could reappear after a
         // crash.

@@ -18,11 +18,14 @@ use dunlin_connection::{
 };
 use dunlin_meta::NodeId;
 use dunlin_peer::LinkStream;
+use dunlin_router::ports::Cluster;
 use dunlin_service::{Call, Confirmation, RelayedClient, Request, Serial};
 
+use crate::clients::attaching::ClaimGuard;
 use crate::clients::placement::SessionPlacement;
 use crate::names::name_of_node;
 use crate::node::Node;
+use crate::serving::evictions::wait_for_queued_messages;
 
 /// Finds the node that has a client's session. If it is another node, opens a stream to it.
 pub struct ClusterSessionLocator(pub Arc<Node>);
@@ -37,14 +40,8 @@ impl SessionLocator for ClusterSessionLocator {
         request: SessionRequest<'a>,
     ) -> Pin<Box<dyn Future<Output = Result<SessionLocation, LocateError>> + 'a>> {
         Box::pin(async move {
-            // The client has followed its ID to this node, which may hold it only for a will. A relay would last as long
-            // as the connection, so the relaying node is made to claim the ID again.
-            if request.is_relayed
-                && request.may_be_foreign
-                && !self.0.knows_client(request.client_id)
-            {
-                self.0.release_if_unused(request.client_id);
-                return Err(LocateError::Moved);
+            if request.is_relayed && request.may_be_foreign {
+                return locate_following_client(&self.0, request).await;
             }
             let found = self.0.find_session(request);
             let node = match found
@@ -85,6 +82,54 @@ impl SessionLocator for ClusterSessionLocator {
             LocateError::Unresponsive(names.join(", "))
         }
     }
+}
+
+/// Claim of a client that has followed its ID to this node. Releases the ID when dropped, unless it is in use.
+struct FollowerClaim {
+    node: Arc<Node>,
+    client_id: Box<str>,
+    guard: Option<ClaimGuard>,
+}
+
+impl Drop for FollowerClaim {
+    fn drop(&mut self) {
+        // The guard would prevent the release.
+        drop(self.guard.take());
+        self.node.release_if_unused(&self.client_id);
+    }
+}
+
+/// Locates a client that another node has relayed here instead of taking its ID. Sends it back unless it has a session or
+/// queued messages here, because the relay would last as long as the connection.
+async fn locate_following_client(
+    node: &Arc<Node>,
+    request: SessionRequest<'_>,
+) -> Result<SessionLocation, LocateError> {
+    let client_id = request.client_id;
+    if !node.knows_client(client_id) && wait_for_queued_messages(node, client_id).await {
+        node.release_if_unused(client_id);
+        return Err(LocateError::Moved);
+    }
+    // This is read first, because the search can enter a new session in the metadata log.
+    let was_logged_here = node.is_session_local(client_id) == Some(true);
+    let found = node.find_session(request).await;
+    let placement = found.map_err(|error| LocateError::Placement(error.into()))?;
+    let SessionPlacement::Local(guard) = placement else {
+        return Err(LocateError::Moved);
+    };
+    let claim = FollowerClaim {
+        node: node.clone(),
+        client_id: client_id.into(),
+        guard,
+    };
+    // The metadata log keeps the entry of an ended session in memory, and of a client that was refused. The entry would
+    // lead the client here again.
+    if request.clean_start && was_logged_here && !node.has_local_session(client_id) {
+        node.session_ended(&Arc::from(client_id), true);
+        return Err(LocateError::Moved);
+    }
+    let claim: Box<dyn Send> = Box::new(claim);
+    Ok(SessionLocation::Local(Some(claim)))
 }
 
 /// Calls the node that has the session of a connecting client, and waits until CONNECT may be sent.

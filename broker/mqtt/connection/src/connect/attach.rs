@@ -9,8 +9,8 @@ use dunlin_auth::{Grant, Login, LoginStatus, Principal};
 use dunlin_codec::ReasonCode;
 use dunlin_metrics::{Counter, Incident};
 use dunlin_router::{
-    AttachError, AttachRequest, Attached, ClientInfo, NODE_ISOLATED, Presence, Revocation, Router,
-    ServiceState, Session,
+    AttachError, AttachRequest, Attached, Claimant, ClientInfo, NODE_ISOLATED, Presence,
+    Revocation, Router, ServiceState, Session,
 };
 use dunlin_session::{Failure, Negotiated};
 
@@ -70,7 +70,8 @@ impl ConnectingClient {
                 }
             }
         }
-        let taken = self.take_session(limits, negotiated, principal, grant);
+        let claimant = ClientClaimant::new(&self, limits, grant, principal.tenant());
+        let taken = self.take_session(limits, negotiated, principal, grant, &claimant);
         let mut attached = match taken.await {
             Ok(attached) => attached,
             Err(failure) => {
@@ -102,12 +103,13 @@ impl ConnectingClient {
     }
 
     /// Takes the client's session over from an earlier connection, or creates it.
-    async fn take_session(
+    pub(super) async fn take_session(
         &self,
         limits: &ConnectionLimits,
         negotiated: &Negotiated,
         principal: &Principal,
         grant: &Grant,
+        claimant: &dyn Claimant,
     ) -> Result<Attached, Failure> {
         let worker = &self.worker;
         // If this node's lease in the cluster has expired, its claim of the client ID may be outdated. Bridges and other
@@ -116,7 +118,6 @@ impl ConnectingClient {
             return Err(Failure::new(ReasonCode::ServerUnavailable, NODE_ISOLATED));
         }
         let tenant = principal.tenant();
-        let claimant = ClientClaimant::new(self, limits, grant, tenant);
         let request = AttachRequest {
             client_id: principal.shared_client_id(),
             clean_start: negotiated.clean_start,
@@ -124,7 +125,7 @@ impl ConnectingClient {
             will: negotiated.will.as_ref(),
             worker: worker.number,
             connection_number: self.number,
-            claimant: Some(&claimant),
+            claimant: Some(claimant),
         };
         let previous = worker.router.session(&negotiated.client_id);
         // With several mount points, the same client ID and user name on another listener may belong to an unrelated client.

@@ -35,6 +35,8 @@ pub(crate) enum ConnectOutcome {
     Remote(Relay, Box<AcceptedLogin>),
     /// The client is relayed to this node, but the relaying node must look for its session again.
     SendBack,
+    /// The client is relayed to this node, and replaces a session here. The relaying node creates the new one.
+    EndAndSendBack(Box<Authenticated>),
 }
 
 /// Result of a successful authentication.
@@ -140,6 +142,9 @@ impl ConnectingClient {
             }
             ReachedSession::Remote(relay) => ConnectOutcome::Remote(relay, Box::new(login)),
             ReachedSession::SendBack => ConnectOutcome::SendBack,
+            ReachedSession::EndAndSendBack(claim) => {
+                ConnectOutcome::EndAndSendBack(Box::new(self.identify(login, claim)))
+            }
         })
     }
 

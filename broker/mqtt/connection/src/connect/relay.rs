@@ -53,6 +53,8 @@ pub enum ReachedSession {
     Remote(Relay),
     /// The client is relayed to this node, but the relaying node must look for its session again.
     SendBack,
+    /// The client is relayed to this node, and replaces a session here. Contains the claim for the client ID.
+    EndAndSendBack(Option<Box<dyn Send>>),
 }
 
 /// Pause before CONNECT is relayed again after the other node has closed the stream. Doubles with each attempt.
@@ -86,6 +88,7 @@ impl ConnectingClient {
             return pending().await;
         }
         let may_be_foreign = self.session_may_be_foreign(negotiated, grant)?;
+        let is_sent_back = self.is_relayed && may_be_foreign && self.replaces_session(negotiated);
         let relay_id = (negotiated.session_expiry > 0).then(|| sessions.relays().next_id());
         let pre_authenticated = PreAuthenticated {
             relay_id,
@@ -97,7 +100,8 @@ impl ConnectingClient {
         let request = SessionRequest {
             client_id: &negotiated.client_id,
             clean_start: negotiated.clean_start,
-            is_persistent: negotiated.session_expiry > 0,
+            // The relaying node enters the new session of a client that is sent back in the metadata log.
+            is_persistent: negotiated.session_expiry > 0 && !is_sent_back,
             is_relayed: self.is_relayed,
             may_be_foreign,
             client: &pre_authenticated,
@@ -131,6 +135,9 @@ impl ConnectingClient {
             });
         }
         match reached {
+            Ok(ReachedSession::Local(claim)) if is_sent_back => {
+                Ok(ReachedSession::EndAndSendBack(claim))
+            }
             Ok(reached) => Ok(reached),
             Err(LocateError::Moved) => Ok(ReachedSession::SendBack),
             Err(error) => {
