@@ -107,6 +107,8 @@ pub struct SessionRequest<'a> {
     /// mount point, and so must not be taken over. Only the node that has the session can check that, so the client
     /// must be relayed there.
     pub may_be_foreign: bool,
+    /// Whether mount points are among the reasons for `may_be_foreign`. Nodes of 0.5.0 only check those.
+    pub has_other_mount_points: bool,
     pub client: &'a PreAuthenticated,
 }
 

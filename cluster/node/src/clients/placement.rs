@@ -91,17 +91,27 @@ impl SessionPlacer {
             is_persistent: persistent,
             is_relayed,
             may_be_foreign,
+            has_other_mount_points,
             ..
         } = request;
-        let clean_start = request.clean_start && !may_be_foreign;
         let sessions = &self.directory;
+        // A node of 0.5.0 would check no owner, and would keep the client relayed.
+        let needs_check_by = |node: NodeId| {
+            may_be_foreign && (has_other_mount_points || sessions.checks_session_owners(node))
+        };
         let Some(client) = sessions.client_hash(client_id) else {
             return Ok(SessionPlacement::Local(None));
         };
         for _ in 0..MAX_ATTEMPTS {
             self.moves.wait_for(client_id).await;
             if let Some(session) = sessions.session(client) {
-                match sessions.owner(session.store) {
+                let owner = sessions.owner(session.store);
+                let needs_check = match owner {
+                    Some(owner) => needs_check_by(owner),
+                    None => may_be_foreign,
+                };
+                let clean_start = request.clean_start && !needs_check;
+                match owner {
                     Some(owner) if owner == self.me => {}
                     Some(owner) if !clean_start => return Ok(SessionPlacement::Remote(owner)),
                     None if !clean_start => return Err(PlacementError::OwnerDown),
@@ -141,7 +151,13 @@ impl SessionPlacer {
             } else {
                 ConflictPolicy::Insist
             };
-            let claimed = match self.claims.claim(client_id, contest).await? {
+            let mut outcome = self.claims.claim(client_id, contest).await?;
+            if contest == ConflictPolicy::Follow
+                && matches!(outcome, ClaimOutcome::KeptBy(node) if !needs_check_by(node))
+            {
+                outcome = self.claims.claim(client_id, ConflictPolicy::Insist).await?;
+            }
+            let claimed = match outcome {
                 ClaimOutcome::Granted(claimed) => claimed,
                 ClaimOutcome::KeptBy(node) => return Ok(SessionPlacement::Remote(node)),
             };

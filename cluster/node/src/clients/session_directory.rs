@@ -3,7 +3,7 @@
 //! Threads that accept clients read a clone of the session locations, which follows each change and is renewed after
 //! one change per 1,024 sessions. With a new clone after each entry, every entry would copy the list of all pages.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -32,6 +32,8 @@ const LINK_GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// The directory shares the sessions of the cluster state again after one change for this many sessions. Each change
 /// duplicates at most a page of about a hundred sessions, so about a tenth of them exist twice at most.
 const SESSIONS_PER_UNSHARED_CHANGE: usize = 1024;
+/// Nodes that support this cluster version check the owners of sessions, and send relayed clients back.
+const OWNER_CHECK_VERSION: u16 = 7;
 
 /// Persistent sessions according to the metadata log, for threads that accept clients.
 #[derive(Default)]
@@ -61,6 +63,8 @@ pub(crate) struct SessionDirectory {
     /// expected.
     failing_over: DashMap<StoreId, Instant, RandomState>,
     members_changed: Notify,
+    /// Members that don't support [`OWNER_CHECK_VERSION`].
+    without_owner_check: ArcSwap<BTreeSet<NodeId>>,
     /// Node names by the number of their session store.
     node_names: ArcSwap<BTreeMap<u16, String>>,
 }
@@ -216,6 +220,11 @@ impl SessionDirectory {
         self.owners.get(&store).map(|owner| *owner)
     }
 
+    /// Returns whether a node checks that a session belongs to the user of a connecting client.
+    pub fn checks_session_owners(&self, node: NodeId) -> bool {
+        !self.without_owner_check.load().contains(&node)
+    }
+
     /// Returns the node that serves a client's persistent session.
     pub fn owner_of_client(&self, client_id: &str) -> Option<NodeId> {
         self.owner(self.session(self.client_hash(client_id)?)?.store)
@@ -289,6 +298,11 @@ impl SessionDirectory {
 
     /// Updates the names of the cluster's members and the nodes that serve session stores.
     pub fn update_members(&self, state: &ClusterState) {
+        let older = state
+            .members()
+            .filter(|member| member.node.versions.newest < OWNER_CHECK_VERSION);
+        let older = older.map(|member| member.node.id);
+        self.without_owner_check.store(Arc::new(older.collect()));
         for (store, record) in state.stores() {
             // After a store's owner is removed, the node with the replica becomes the owner, but does not serve the
             // store before a failover. So an owner only counts if the store is its own (`it.store == store`).

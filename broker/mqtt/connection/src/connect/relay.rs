@@ -97,6 +97,13 @@ impl ConnectingClient {
             tenant: negotiated.options().mount_point.tenant().map(Into::into),
             ..PreAuthenticated::new(&self.peer, grant.clone(), self.listener.key.clone())
         };
+        let has_other_mount_points = pre_authenticated.tenant.is_none()
+            && self
+                .listener
+                .limits
+                .load()
+                .mount_points
+                .other_listener_has_different_mount_point();
         let request = SessionRequest {
             client_id: &negotiated.client_id,
             clean_start: negotiated.clean_start,
@@ -104,6 +111,7 @@ impl ConnectingClient {
             is_persistent: negotiated.session_expiry > 0 && !is_sent_back,
             is_relayed: self.is_relayed,
             may_be_foreign,
+            has_other_mount_points,
             client: &pre_authenticated,
         };
         let connect_packet = std::mem::take(&mut self.connect_packet);
