@@ -13,7 +13,11 @@ use crate::replication::expect_replicas;
 const WAIT: Wait = Wait::seconds(60).every_ms(50);
 
 fn cluster() -> [Daemon; 3] {
-    let nodes = three_nodes_with("access.allow_anonymous = true\ncluster.takeover = \"2s\"\n");
+    cluster_with("cluster.takeover = \"2s\"\n")
+}
+
+fn cluster_with(settings: &str) -> [Daemon; 3] {
+    let nodes = three_nodes_with(&format!("access.allow_anonymous = true\n{settings}"));
     for name in ["ada", "bob"] {
         succeed(&nodes[0], "POST", "users", &user(name));
     }
@@ -79,6 +83,18 @@ fn a_session_is_protected_during_and_after_a_failover() {
     assert_eq!(reason, ReasonCode::NotAuthorized);
     expect_pump_refusals(&nodes[0]);
     expect_pump_session(&nodes[0], Some("ada"));
+}
+
+#[test]
+fn a_clean_start_does_not_wait_for_a_lost_session_in_memory() {
+    let mut nodes = cluster_with("store = \"memory\"\n");
+    connect_pump(&nodes[1], Some("ada"), false, 300)
+        .0
+        .disconnect();
+    nodes[1].crash();
+    WAIT.until("a clean start", || {
+        connect_pump(&nodes[0], Some("ada"), true, 0).1 == ReasonCode::Success
+    });
 }
 
 #[test]

@@ -108,7 +108,8 @@ impl SessionPlacer {
                 let owner = sessions.owner(session.store);
                 let needs_check = match owner {
                     Some(owner) => needs_check_by(owner),
-                    None => may_be_foreign,
+                    // A session in memory has ended with its node, so it has no owner to protect.
+                    None => may_be_foreign && !sessions.is_in_memory(session.store),
                 };
                 let clean_start = request.clean_start && !needs_check;
                 match owner {

@@ -62,6 +62,8 @@ pub(crate) struct SessionDirectory {
     /// Session stores with a replica whose owner was marked as down, and the time until which their failover is
     /// expected.
     failing_over: DashMap<StoreId, Instant, RandomState>,
+    /// Session stores that are only in memory, so that their sessions end with their node.
+    in_memory: ArcSwap<BTreeSet<StoreId>>,
     members_changed: Notify,
     /// Members that don't support [`OWNER_CHECK_VERSION`].
     without_owner_check: ArcSwap<BTreeSet<NodeId>>,
@@ -220,6 +222,11 @@ impl SessionDirectory {
         self.owners.get(&store).map(|owner| *owner)
     }
 
+    /// Returns whether a session store is only in memory. Only reliable while no node serves the store.
+    pub fn is_in_memory(&self, store: StoreId) -> bool {
+        self.in_memory.load().contains(&store)
+    }
+
     /// Returns whether a node checks that a session belongs to the user of a connecting client.
     pub fn checks_session_owners(&self, node: NodeId) -> bool {
         !self.without_owner_check.load().contains(&node)
@@ -303,6 +310,12 @@ impl SessionDirectory {
             .filter(|member| member.node.versions.newest < OWNER_CHECK_VERSION);
         let older = older.map(|member| member.node.id);
         self.without_owner_check.store(Arc::new(older.collect()));
+        // A store's first owner announces the number of its copies, unless the store is in memory.
+        let in_memory = state
+            .stores()
+            .filter(|(_, store)| store.wanted_copies.is_none());
+        let in_memory = in_memory.map(|(id, _)| id);
+        self.in_memory.store(Arc::new(in_memory.collect()));
         for (store, record) in state.stores() {
             // After a store's owner is removed, the node with the replica becomes the owner, but does not serve the
             // store before a failover. So an owner only counts if the store is its own (`it.store == store`).
