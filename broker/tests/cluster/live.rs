@@ -64,12 +64,12 @@ fn every_node_reports_the_state_and_traces_of_all_nodes() {
 }
 
 #[test]
-fn streams_from_other_nodes_end_when_a_token_becomes_necessary() {
+fn streams_from_other_nodes_end_when_their_token_is_revoked() {
     let nodes = three_nodes_with(NAMES);
     let paths = ["trace?topic=a", "trace?topic=a&node=dunlin-1"];
     let streams = paths.map(|path| Events::open(&nodes[0], path));
-    let user = r#"{"name": "ada", "password": "secret"}"#;
-    let (status, text) = nodes[2].http("POST", "/api/v1/users", user);
-    assert_eq!(status, 200, "{text}");
+    // A configured token replaces the one that the node has created.
+    let settings = std::fs::read_to_string(nodes[0].file("dunlin.toml")).expect("a file");
+    nodes[0].configure(&format!("admin.token = \"0123456789abcdef\"\n{settings}"));
     streams.into_iter().for_each(Events::expect_end);
 }

@@ -298,7 +298,8 @@ fn expect_everything(broker: &Daemon) {
     // Check that all subscriptions still exist, and that no other messages are queued.
     let mut publisher = broker.client("publisher");
     publisher.publish("a/4", b"new", Qos::AtLeastOnce);
-    assert_eq!(receive(&mut five, 1), ["a/4 new 1 #7 #268435455"]);
+    let copies = ["a/4 new 1 #7", "a/4 new 1 #268435455"];
+    assert_eq!(receive(&mut five, 2), copies);
     assert_eq!(receive(&mut three, 1), ["a/4 new 1"]);
     five.publish("a/5", b"own", Qos::AtLeastOnce);
     assert_eq!(receive(&mut five, 1), ["a/5 own 1 #268435455"]);

@@ -76,11 +76,11 @@ impl Runner {
             if !is_claimed {
                 return Ok(());
             }
+            *self.status.lock() = Some(system.status());
             let pending_id = tokio::select! {
                 pending_id = self.choose_remote_client_id(placement, &session) => pending_id,
                 _ = &mut stopped => return Ok(()),
             };
-            *self.status.lock() = Some(system.status());
             let (stop, must_stop) = oneshot::channel::<()>();
             let mut run = pin!(system.run(session.clone(), async { drop(must_stop.await) }));
             let is_wanted = tokio::select! {

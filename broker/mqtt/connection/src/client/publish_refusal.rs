@@ -10,8 +10,7 @@ use dunlin_topic::{TopicError, TopicName};
 use crate::control_topic::CONTROL_TOPIC_REFUSAL;
 
 /// Cause of [`PublishRefusal::QueueFull`].
-pub(crate) const QUEUE_REFUSAL: &str =
-    "a queue that needs the message is full (when_full): `dunlin drops` names it";
+pub(crate) const QUEUE_REFUSAL: &str = "a queue that needs the message is full (when_full), for example at limits.disk or limits.queued_messages: `dunlin drops` names it";
 
 /// Reason why a client may not publish a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
