@@ -157,7 +157,12 @@ impl Cluster {
             let lost = voters
                 .iter()
                 .filter(|it| **it == id || self.copies.lost.contains(it));
-            voters.len() >= 3 && 2 * lost.count() < voters.len()
+            let lost: Vec<_> = lost.collect();
+            let mut remaining = voters.iter().filter(|it| !lost.contains(it));
+            let needs_all_others = lost.len() > 1;
+            voters.len() >= 3
+                && 2 * lost.len() < voters.len()
+                && !(needs_all_others && remaining.any(|it| self.has_missed_a_join(*it)))
         });
         // The machine may have the only intact copy of damaged data.
         if keeps_majority && self.machines[index].is_member() && self.damaged_logs().is_empty() {
@@ -165,6 +170,17 @@ impl Cluster {
         } else {
             MachineLossEffect::Fatal
         }
+    }
+
+    /// Returns whether a member is down, and a later member has joined since it was last up. It refuses links from such
+    /// members, so it can't vote for them.
+    fn has_missed_a_join(&self, node: NodeId) -> bool {
+        let Some(state) = self.state() else {
+            return false;
+        };
+        let last_up = self.history.values().rev().find(|it| it.is_up(node));
+        let is_known = |other| last_up.is_some_and(|it| it.member(other).is_ok());
+        !state.is_up(node) && !state.nodes().all(|other| is_known(other.node.id))
     }
 
     /// Destroys a machine with all its data. If `is_removed` is set, an operator removes the lost node from the cluster
