@@ -247,7 +247,8 @@ fn a_full_queue_for_dead_letters_delays_the_acknowledgement_but_blocks_nothing()
     assert_eq!(far.try_next(), None);
     assert_eq!(far.next().0, "good");
     near.expect_log("bridge cannot publish a dead letter, storing it instead");
-    expect_status(&near, |it| it["dead_letters"] == 2);
+    // The dead letter that has filled the subscriber's queue is stored too, because a full queue may have dropped it.
+    expect_status(&near, |it| it["dead_letters"] == 3);
 }
 
 #[test]
