@@ -5,7 +5,9 @@ use dunlin_bridge_runner::BridgeStats;
 use dunlin_codec::Qos;
 use dunlin_config::remote_systems::local_client_id;
 use dunlin_router::admission::Verdict;
-use dunlin_router::{BRIDGE_CLIENT_ID_PREFIX, QueueUsage, Session, WhenFull};
+use dunlin_router::{
+    BRIDGE_CLIENT_ID_PREFIX, QueueUsage, Session, WhenFull, remedy_for_dead_letters,
+};
 use dunlin_text::display::{format_bytes, format_thousands};
 use dunlin_text::timestamps::format_utc;
 
@@ -44,6 +46,8 @@ pub struct BridgeState {
     pub is_queue_full: bool,
     /// Whether the queue is full because `limits.disk` is reached.
     pub is_disk_full: bool,
+    /// Whether the queue is full because the dead letters have used up their share of `limits.disk`.
+    pub is_closed_by_dead_letters: bool,
     pub when_full: WhenFull,
     /// What happens to a new message with QoS 1; `None` unless the queue is full.
     pub verdict: Option<Verdict>,
@@ -118,6 +122,7 @@ impl BridgeState {
         let QueueUsage { total, backlog } = session.usage();
         let (messages, bytes) = (total.messages, total.bytes);
         state.is_disk_full = limits.is_backlog_full(backlog);
+        state.is_closed_by_dead_letters = session.is_closed_by_dead_letters();
         state.verdict = router
             .outcome_if_queue_is_full(&session, Qos::AtLeastOnce)
             .map(|(verdict, _)| verdict);
@@ -194,7 +199,7 @@ impl BridgeState {
     /// Returns the configuration keys that limit the queue.
     pub fn queue_limit_setting_names(&self) -> &'static str {
         match self.stats.kind {
-            _ if self.is_disk_full => "limits.disk",
+            _ if self.is_disk_full || self.is_closed_by_dead_letters => "limits.disk",
             "connector" => "queued_messages and queued_bytes of the connector",
             "webhook" => "queued_messages and queued_bytes of the webhook",
             _ => "limits.queued_messages, limits.queued_bytes",
@@ -265,7 +270,13 @@ impl BridgeState {
     /// Describes in whole sentences what happens to new messages while the remote system is down or its queue is full.
     pub fn effect_text(&self) -> String {
         let queue = self.queue_text();
-        if self.is_queue_full {
+        if self.is_closed_by_dead_letters {
+            format!(
+                "Its dead letters have used up their share of limits.disk, so {}. Raise the limit, or {}.",
+                verdicts::effect(Verdict::Refuse),
+                remedy_for_dead_letters(&self.stats.name)
+            )
+        } else if self.is_queue_full {
             let (keys, effect) = (
                 self.queue_limit_setting_names(),
                 verdicts::effect(self.new_message_verdict_when_queue_full()),

@@ -123,7 +123,7 @@ pub use queues::expiry::MessageExpiry;
 pub use queues::limits::{LimitsWaivedWithDiskBacklog, QueueLimits, QueueUsage, WhenFull};
 pub use queues::overflow::QueueFillLevel;
 pub use queues::refused::RefusedFilter;
-pub use queues::remedy::remedy_for_full_queue;
+pub use queues::remedy::{remedy_for_dead_letters, remedy_for_full_queue};
 pub use restore::RestoredSession;
 pub use restore_plan::RestorePlan;
 pub use retained::fetches::{FetchOrder, RetainedFetch};

@@ -42,7 +42,13 @@ pub fn find(bridge: &BridgeState) -> Vec<Problem> {
             format!("Last error: {error}. The broker keeps retrying. {effect}{advice}"),
         );
     }
-    if bridge.is_queue_full || bridge.queue_percent() >= NEARLY_FULL_QUEUE_PERCENT {
+    if bridge.is_closed_by_dead_letters {
+        add(
+            "bridge_queue_nearly_full",
+            format!("{subject} has no room for dead letters"),
+            bridge.effect_text(),
+        );
+    } else if bridge.is_queue_full || bridge.queue_percent() >= NEARLY_FULL_QUEUE_PERCENT {
         let address = &bridge.stats.address;
         let (state, cause) = if is_failing {
             (
@@ -112,6 +118,30 @@ mod tests {
         assert!(text.contains("73 of 500"), "{text}");
         (webhook.stats.status.connected, webhook.queued) = (true, 400);
         assert_eq!(titles(&webhook), ["Webhook \"alarms\" cannot keep up"]);
+    }
+
+    #[test]
+    fn a_queue_that_dead_letters_have_closed_is_not_to_be_purged() {
+        let mut webhook = BridgeState {
+            is_queue_full: true,
+            is_closed_by_dead_letters: true,
+            ..BridgeState::default()
+        };
+        (webhook.stats.kind, webhook.stats.name) = ("webhook", "app".into());
+        webhook.stats.status.last_error = Some("status 400".into());
+        let problems = find(&webhook);
+        assert_eq!(problems.len(), 3);
+        for text in problems.into_iter().map(|it| it.text) {
+            for part in [
+                "dead letters",
+                "limits.disk",
+                "--retry app",
+                "--discard app",
+            ] {
+                assert!(text.contains(part), "{text}");
+            }
+            assert!(!text.contains("--purge"), "{text}");
+        }
     }
 
     #[test]

@@ -14,7 +14,7 @@ pub fn remedy_for_full_queue(client_id: &str) -> String {
     } else if let Some(name) = owner.strip_prefix(QUEUE_CLIENT_ID_PREFIX) {
         format!("add workers, or run `dunlin queues purge {name}`")
     } else if let Some(name) = owner.strip_prefix(BRIDGE_DEAD_LETTERS_CLIENT_ID_PREFIX) {
-        format!("retry the dead letters, or run `dunlin bridges --discard {name} --all`")
+        remedy_for_dead_letters(name)
     } else if let Some(name) = owner.strip_prefix(DEAD_LETTERS_CLIENT_ID_PREFIX) {
         format!("retry the dead letters, or run `dunlin queues discard {name} --all`")
     } else if let Some(name) = owner.strip_prefix(STREAM_CLIENT_ID_PREFIX) {
@@ -32,6 +32,11 @@ pub fn remedy_for_full_queue(client_id: &str) -> String {
         };
         format!("connect its client, or run `dunlin purge {separator}{id}`")
     }
+}
+
+/// Returns a part of a sentence with the commands that remove the dead letters of the remote system with this name.
+pub fn remedy_for_dead_letters(name: &str) -> String {
+    format!("run `dunlin bridges --retry {name} --all` or `dunlin bridges --discard {name} --all`")
 }
 
 #[cfg(test)]

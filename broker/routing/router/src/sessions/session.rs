@@ -428,7 +428,7 @@ impl Session {
 
     /// Returns whether this is the queue of a remote system whose dead letters have used up their share of the disk budget.
     #[inline]
-    pub(crate) fn is_closed_by_dead_letters(&self) -> bool {
+    pub fn is_closed_by_dead_letters(&self) -> bool {
         self.owner() == QueueOwner::Bridge && self.full_reason().is_some()
     }
 

@@ -8,9 +8,11 @@ use dunlin_metrics::{Counter, Incident, Recipient, WorkerCounters};
 use super::Capacity;
 use crate::admission::Shortage;
 use crate::memory::MemoryPressure;
+use crate::partitions::Partition;
 use crate::queues::dropped::{self, DISCONNECT_EVENT, REFUSAL_EVENT};
 use crate::queues::limits::WhenFull;
-use crate::queues::remedy::remedy_for_full_queue;
+use crate::queues::remedy::{remedy_for_dead_letters, remedy_for_full_queue};
+use crate::sessions::reserved_ids::BRIDGE_CLIENT_ID_PREFIX;
 use crate::sessions::session::{QueueOwner, Session};
 
 impl Capacity {
@@ -70,13 +72,23 @@ impl Capacity {
             event: REFUSAL_EVENT,
             client_id: Some(client_id.into()),
             topic: Some(topic.into()),
-            cause: format!(
-                "it is full with {} messages ({}), so no subscriber gets those with QoS 1 or 2 that match it: raise the \
+            cause: if session.is_closed_by_dead_letters() {
+                let owner = Partition::strip_from(client_id);
+                let name = owner.strip_prefix(BRIDGE_CLIENT_ID_PREFIX).unwrap_or(owner);
+                format!(
+                    "its dead letters have used up their share of limits.disk, so no subscriber gets messages with QoS 1 or 2 \
+                     that match it: raise the limit, or {}",
+                    remedy_for_dead_letters(name)
+                )
+            } else {
+                format!(
+                    "it is full with {} messages ({}), so no subscriber gets those with QoS 1 or 2 that match it: raise the \
                  limit, {}",
-                session.queue_len(),
-                self.reached_settings(session),
-                remedy_for_full_queue(client_id)
-            ),
+                    session.queue_len(),
+                    self.reached_settings(session),
+                    remedy_for_full_queue(client_id)
+                )
+            },
             ..Incident::default()
         };
         counters
