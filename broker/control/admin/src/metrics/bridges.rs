@@ -83,7 +83,7 @@ pub fn families(bridges: &[BridgeStats]) -> Vec<MetricFamily> {
         traffic(
             "bridge_skipped_total",
             "Messages skipped because their destination rejects them permanently or a plugin always \
-             fails on them. They also count as dropped.",
+             fails on them. Those that are lost also count as dropped.",
             |traffic| traffic.skipped,
         ),
         traffic(

@@ -184,6 +184,7 @@ impl DeadLetters {
         self.status.set_last_skipped(last_skipped);
         self.traffic.count_skipped();
         let Some(message) = message else {
+            self.count_dropped_unless_kept(unstored.as_ref());
             return self.store_or_finish(now, origin, unstored);
         };
         if !self.is_publishing() {
@@ -272,6 +273,9 @@ impl DeadLetters {
             _ if !reason.is_error() => {
                 (self.is_failing, self.give_up_at) = (false, now + TIMEOUT);
                 self.traffic.count_dead_letter();
+                if reason == ReasonCode::NoMatchingSubscribers {
+                    self.count_dropped_unless_kept(letter.unstored.as_ref());
+                }
                 // The subscriber's queue may have become full since, and have dropped the dead letter.
                 if letter.has_stored_subscriber
                     && reason == ReasonCode::Success
@@ -352,7 +356,15 @@ impl DeadLetters {
         self.log.log(now, &event);
         let error = format!("local broker: cannot publish a dead letter: {reason}");
         self.status.set_error(error);
+        self.count_dropped_unless_kept(letter.unstored.as_ref());
         self.end_publishing(now, letter);
+    }
+
+    /// Counts a skipped message that no subscriber gets as dropped, unless it is stored as a dead letter.
+    fn count_dropped_unless_kept(&self, unstored: Option<&Unstored>) {
+        if unstored.is_none() {
+            self.traffic.count_dropped();
+        }
     }
 
     fn end_publishing(&mut self, now: Monotonic, letter: DeadLetter) {

@@ -95,8 +95,8 @@ pub struct TrafficSnapshot {
     /// Number of dropped messages, for example because they were expired, too large or refused by the receiver, or had
     /// QoS 0 while the receiver was unreachable or too slow.
     pub dropped: u64,
-    /// Number of dropped messages that were skipped, because the receiver rejects them permanently or they can't be
-    /// processed.
+    /// Number of messages that were skipped, because the receiver rejects them permanently or they can't be
+    /// processed. Only those that are lost also count as dropped.
     pub skipped: u64,
     /// Number of skipped messages that the local broker has accepted on the dead-letter topic.
     pub dead_letters: u64,
@@ -256,9 +256,8 @@ impl TrafficCounters {
         add(&self.dropped, 1);
     }
 
-    /// Counts a skipped message, which is also a dropped one.
+    /// Counts a skipped message. If it is lost, the caller also counts it as dropped.
     pub fn count_skipped(&self) {
-        add(&self.dropped, 1);
         add(&self.skipped, 1);
     }
 
