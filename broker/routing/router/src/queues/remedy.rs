@@ -10,11 +10,14 @@ use crate::sessions::reserved_ids::{
 pub fn remedy_for_full_queue(client_id: &str) -> String {
     let owner = Partition::strip_from(client_id);
     if let Some(name) = owner.strip_prefix(BRIDGE_CLIENT_ID_PREFIX) {
-        format!("repair its destination, or run `dunlin bridges --purge {name}`")
+        format!(
+            "repair its destination, remove any dead letters with `dunlin bridges --retry {name} --all` or \
+             `--discard {name} --all`, or run `dunlin bridges --purge {name}`"
+        )
     } else if let Some(name) = owner.strip_prefix(QUEUE_CLIENT_ID_PREFIX) {
         format!("add workers, or run `dunlin queues purge {name}`")
     } else if let Some(name) = owner.strip_prefix(BRIDGE_DEAD_LETTERS_CLIENT_ID_PREFIX) {
-        remedy_for_dead_letters(name)
+        format!("retry the dead letters, or run `dunlin bridges --discard {name} --all`")
     } else if let Some(name) = owner.strip_prefix(DEAD_LETTERS_CLIENT_ID_PREFIX) {
         format!("retry the dead letters, or run `dunlin queues discard {name} --all`")
     } else if let Some(name) = owner.strip_prefix(STREAM_CLIENT_ID_PREFIX) {
