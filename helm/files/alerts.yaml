@@ -320,8 +320,8 @@ groups:
           or sum by (bridge) (increase(dunlin_bridge_skipped_total{job="dunlin"}[10m])) > 0
         labels: { severity: warning }
         annotations:
-          summary: "The bridge, webhook or connector {{ $labels.bridge }} loses messages"
-          description: "Its queue is full, or their destination rejects them. `dunlin bridges` shows the cause."
+          summary: "The bridge, webhook or connector {{ $labels.bridge }} drops or skips messages"
+          description: "Its queue is full, or their destination rejects them. `dunlin bridges` shows the cause and the dead letters."
       - alert: DunlinPluginPaused
         # The gauge is 0 between two pauses.
         expr: max by (plugin) (max_over_time(dunlin_plugin_breaker_open{job="dunlin"}[2m])) == 1
