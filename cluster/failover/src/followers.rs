@@ -24,6 +24,8 @@ const MAX_REPLICA_WAIT_WHILE_ACKS_ARE_BLOCKED: Duration = Duration::from_secs(3)
 /// Pause before replication to a node is tried again after the second failure in a row. Doubles with each further one.
 const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(60);
+/// Maximum pause for the node that the store belongs to. It refuses the log until it has restarted, and then waits for it.
+const MAX_RETRY_INTERVAL_FOR_FAILBACK: Duration = Duration::from_secs(4);
 /// Time for which replication to a node must have worked after catching up, before the backoff between attempts to
 /// replicate to that node is reset.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
@@ -230,6 +232,10 @@ impl Followers {
             if is_blocked {
                 // Clients wait for any follower, so one that has often failed gets its next attempt soon.
                 peer.retry_at = peer.retry_at.min(Some(now + MIN_RETRY_INTERVAL));
+            } else if returning == Some(node) {
+                peer.retry_at = peer
+                    .retry_at
+                    .min(Some(now + MAX_RETRY_INTERVAL_FOR_FAILBACK));
             }
             let may_try =
                 (is_named || is_reachable && !is_full) && peer.retry_at.is_none_or(|at| at <= now);

@@ -9,6 +9,7 @@ use crate::testing::{apply_command, id, three_nodes, view_of};
 struct Owner {
     followers: Followers,
     view: ClusterView,
+    id: StoreId,
     store: SessionStore,
     log_bytes: u64,
     start: Instant,
@@ -36,6 +37,7 @@ impl Owner {
         let mut owner = Owner {
             followers: Followers::new(settings),
             view,
+            id: StoreId::new(1).expect("not 0"),
             store,
             log_bytes,
             start: Instant::now(),
@@ -60,7 +62,7 @@ impl Owner {
     fn decide(&mut self, second: u64) -> Plan {
         let situation = OwnerContext {
             view: &self.view,
-            store: (StoreId::new(1).expect("not 0"), &self.store),
+            store: (self.id, &self.store),
             connected: &[id(2), id(3)].into(),
             log_bytes: self.log_bytes,
             is_stopping: false,
@@ -135,6 +137,15 @@ fn a_node_that_has_often_failed_is_tried_again_when_clients_wait_for_it() {
     owner.record(2, &[StreamEvent::Failed], 1);
     owner.plan(1);
     assert_eq!(owner.plan(2), [2, 3]);
+}
+
+#[test]
+fn a_returning_node_that_has_often_refused_its_store_is_tried_again_soon() {
+    let mut owner = Owner::with_copies(3, None, 1 << 30);
+    owner.id = owner.view.state.member(id(3)).expect("a member").store;
+    owner.record(3, &[StreamEvent::Failed; 8], 0);
+    assert_eq!(owner.plan(1), [2]);
+    assert_eq!(owner.plan(5), [2, 3]);
 }
 
 #[test]
