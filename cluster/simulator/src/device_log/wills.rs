@@ -76,7 +76,11 @@ pub fn check(
         }
         if let Some(online) = find_online_message_that_overtook_will(records, received, number)
             && !will.may_arrive_after_next_online_message(
-                records.first_delivery(number),
+                message
+                    .publications
+                    .first()
+                    .map(|it| it.at)
+                    .or(records.first_delivery(number)),
                 received.times[online][0],
             )
         {
@@ -342,9 +346,10 @@ impl EndedConnection<'_> {
     }
 
     /// A will may arrive late if the node that has published it has an outage before it can deliver it.
+    /// `published_by` is the time of its first publication if that is known, and otherwise that of its first delivery.
     fn may_arrive_after_next_online_message(
         &self,
-        first_delivery: Option<SimTime>,
+        published_by: Option<SimTime>,
         online_delivery: SimTime,
     ) -> bool {
         // A stopping node closes its connections only after it has published their wills and moved its store.
@@ -354,10 +359,10 @@ impl EndedConnection<'_> {
         let is_closed_by_stop = self.end.how == Ending::Closed
             && stops
                 .any(|it| it.kind == IncidentKind::Stopping && it.node == self.connection.owner);
-        // If the client never got CONNACK, use the first delivery as evidence of when the will was published. The node
+        // If the client never got CONNACK, the end of its connection doesn't show when the will was published. The node
         // with the session may have ended the connection attempt long before the node that forwarded the CONNECT
         // refused the client, which is the recorded end.
-        let published_at = first_delivery.filter(|_| !self.connection.is_accepted());
+        let published_at = published_by.filter(|_| !self.connection.is_accepted());
         let mut outages = self
             .incidents
             .outages_and_planned_stops(self.end.at, online_delivery);
