@@ -32,7 +32,7 @@ pub fn replicate_store(node: &Arc<Node>, disk: &Arc<DiskStore>, config: &Config)
     let (node, log) = (node.clone(), disk.log().clone());
     let settings = ReplicationSettings {
         copies: config.cluster.copies.into(),
-        min_copies: config.cluster.min_copies.map(usize::from),
+        min_copies: config.cluster.min_copies.0.map(usize::from),
         rebuild_after: config.cluster.rebuild_after,
         syncs: config.durability == Durability::Fsync,
     };
@@ -56,7 +56,7 @@ pub fn receive_replica(
         config.data_dir.clone(),
         config.limits.disk_reserve.0,
     );
-    let min_copies = config.cluster.min_copies.map(usize::from);
+    let min_copies = config.cluster.min_copies.0.map(usize::from);
     spawn_thread("follower", move || async move {
         let open = async |store, is_own: bool| match own_log {
             _ if !is_own => open_replica(&data, store).await,

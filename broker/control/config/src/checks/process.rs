@@ -73,7 +73,7 @@ fn check_cluster(cluster: &ClusterConfig, checker: &mut Checker<'_>) {
         let text = "conflicts with cluster.token; remove one of them";
         checker.report_error("cluster.token_file", text);
     }
-    if cluster.min_copies > Some(cluster.copies) {
+    if cluster.min_copies.0 > Some(cluster.copies) {
         let text = "is more than cluster.copies; raise cluster.copies, or lower this value";
         checker.report_error("cluster.min_copies", text);
     }

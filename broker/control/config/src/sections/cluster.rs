@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::schema::collection::Auto;
 use crate::schema::declare::section;
 use crate::schema::tree::Secret;
 
@@ -33,10 +34,10 @@ section! {
         /// them takes over the sessions of a node that fails. With 2, acknowledgements wait for
         /// seconds whenever the node with the replica fails or restarts.
         pub copies: u16 = 3; 1..=3,
-        /// Minimum number of up-to-date copies; with fewer, acknowledgements are delayed. Defaults
-        /// to 2 from three nodes on, and to 1 in smaller clusters. With 1, a node continues with its
+        /// Minimum number of up-to-date copies; with fewer, acknowledgements are delayed. `"auto"`
+        /// is 2 from three nodes on, and 1 in smaller clusters. With 1, a node continues with its
         /// own disk alone while its replicas are unreachable or catching up.
-        pub min_copies: Option<u16> = None; 1..=3,
+        pub min_copies: Auto<u16> = Auto(None); 1..=3,
         /// Maximum time for which a node waits for the return of another node that has an outdated
         /// replica of its store, before it copies the whole store to a third node. The actual wait
         /// is one second per 4 MiB of the store, up to this maximum.
