@@ -23,7 +23,8 @@ const STORE_BYTES_PER_WAIT_SECOND: u64 = 4 << 20;
 const MAX_REPLICA_WAIT_WHILE_ACKS_ARE_BLOCKED: Duration = Duration::from_secs(3);
 /// Pause before replication to a node is tried again after the second failure in a row. Doubles with each further one.
 const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
-const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(60);
+/// Longest pause, and so the longest time for which a store lacks a copy after a slow node has recovered.
+const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(15);
 /// Maximum pause for the node that the store belongs to. It refuses the log until it has restarted, and then waits for it.
 const MAX_RETRY_INTERVAL_FOR_FAILBACK: Duration = Duration::from_secs(4);
 /// Time for which replication to a node must have worked after catching up, before the backoff between attempts to
