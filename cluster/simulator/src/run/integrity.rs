@@ -1,6 +1,7 @@
 //! Finds the copies of each log, and checks that they are intact.
 
 use std::error::Error;
+use std::iter::zip;
 use std::sync::Arc;
 
 use dunlin_log::{EndState, FaultyDisk, LogEnd, Scrub, inspect, segment_name};
@@ -90,7 +91,7 @@ fn compare_copies(cluster: &Cluster, store: StoreId) -> Result<(), String> {
     // The newest file is the most likely one to differ.
     for (segment, bytes) in owner.store_file_lengths().into_iter().rev() {
         let name = segment_name(segment);
-        let mut previous = None;
+        let mut previous: Option<(MachineIndex, usize, Vec<u8>)> = None;
         for machine in cluster.machines_with(store) {
             let disk = copy_on(cluster, machine, LogId::Store(store));
             let Some(mut content) = disk.and_then(|disk| disk.content(&name)) else {
@@ -99,11 +100,17 @@ fn compare_copies(cluster: &Cluster, store: StoreId) -> Result<(), String> {
                 ));
             };
             // Only some copies end with preallocated space.
+            let length = content.len();
             content.resize(bytes as usize, 0);
-            if previous.is_some_and(|previous| previous != content) {
-                return Err(format!("the copies of {name} of store {store} differ"));
+            if let Some((other, other_length, other_content)) = &previous
+                && let Some(offset) = zip(other_content, &content).position(|(a, b)| a != b)
+            {
+                return Err(format!(
+                    "the copies of {name} of store {store} differ at byte {offset} of {bytes}: machine {other} has \
+                     {other_length} bytes, and machine {machine} has {length}"
+                ));
             }
-            previous = Some(content);
+            previous = Some((machine, length, content));
         }
     }
     Ok(())
