@@ -55,7 +55,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
         for &(segment, bytes) in &own[..older] {
             // An attachment that was cut short is later repaired from the replica.
             let is_cut = has(segment) > bytes && attachments.binary_search(&segment).is_ok();
-            if !is_cut && !self.replica_has_whole_segment(segment, has(segment), bytes) {
+            if is_cut {
+                continue;
+            }
+            // A power failure during a catch-up can tear the newest file of the replica without changing its length.
+            let is_torn = segment == newest_common
+                && !self
+                    .has_same_prefix(segment, has(segment).min(bytes))
+                    .await?;
+            if is_torn || !self.replica_has_whole_segment(segment, has(segment), bytes) {
                 incomplete.push((segment, bytes));
             }
         }

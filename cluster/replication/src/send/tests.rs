@@ -164,6 +164,26 @@ async fn nothing_is_sent_for_a_segment_that_was_dropped_during_the_comparison() 
 }
 
 #[tokio::test]
+async fn an_old_attachment_that_a_power_failure_has_torn_is_sent_again() {
+    let (own, replication) = (MemoryDisk::default(), Replication::default());
+    let (log, _) = open(&own);
+    let name = segment_name(log.append_attachment(&[7; 5000]));
+    for _ in 0..10 {
+        log.append(&[7; 1000], Urgency::Now);
+        log.commit_all().expect("it is written");
+    }
+    log.drop_before(log.segment_range().1)
+        .expect("older segments");
+    let original = own.read(&name).expect("attachments stay");
+    let mut torn = original.clone();
+    torn[1024..2048].fill(0);
+    let replica_disk = MemoryDisk::default();
+    replica_disk.put(&name, torn);
+    let _following = align(&log, &replication, &replica_disk).await;
+    assert!(replica_disk.read(&name) == Some(original));
+}
+
+#[tokio::test]
 async fn attachments_are_sent_once_and_removed_with_the_original() {
     let (own, replication) = (MemoryDisk::default(), Replication::default());
     let (log, _) = open(&own);
