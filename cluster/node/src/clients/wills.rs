@@ -12,7 +12,8 @@
 //!
 //! A will has one backup node, or two if at least three other nodes are up. A node that loses its links to all backup
 //! nodes adds another, because they may discard their backups. They don't know the added node, so an adopted will is
-//! removed from all nodes.
+//! removed from all nodes. If its adopter fails too, that node's backup and the added node can both adopt it. So each
+//! adopter but the first needs the confirmation of all nodes, which of two adopters only the one with the lower ID gets.
 //!
 //! Contact to the cluster is confirmed when all other nodes have responded. After a second, the backup nodes and a
 //! renewed lease suffice. A node that is cut off gets neither. The backups are removed when the published will is
@@ -44,7 +45,7 @@ use crate::clients::wills::backups::Backups;
 pub(crate) use crate::clients::wills::content::{Content, Kind};
 pub(crate) use crate::clients::wills::own::{DueWill, WillEvent};
 use crate::clients::wills::own::{Milestone, OwnWills};
-use crate::frames::clients::{NodeEpoch, WillFrame, WillId};
+use crate::frames::clients::{NodeEpoch, StoreWill, WillFrame, WillId};
 
 pub(crate) struct Wills {
     state: Mutex<WillState>,
@@ -169,6 +170,11 @@ impl Wills {
         self.state.lock().own.is_due(id)
     }
 
+    /// Returns whether a due will must wait, because another node may have adopted it too.
+    pub fn is_contested(&self, id: WillId) -> bool {
+        self.state.lock().own.is_contested(id)
+    }
+
     /// Asks the backup nodes of a will to confirm it again, to find out whether they are reachable.
     pub fn request_backup_confirmations(&self, id: WillId) {
         self.state.lock().own.request_backup_confirmations(id);
@@ -227,13 +233,7 @@ impl Wills {
         own.nodes.remove(node);
         own.update_backups();
         for (id, backup) in backups.node_down(node) {
-            own.adopt_will_of_failed_node(
-                id,
-                backup.client_id,
-                backup.will,
-                backup.identity,
-                backup.successors,
-            );
+            own.adopt_will_of_failed_node(id, backup);
         }
     }
 
@@ -260,6 +260,16 @@ impl Wills {
         let WillState { own, backups, .. } = &mut *self.state.lock();
         let response = match frame {
             WillFrame::StoreForAdoption {
+                request: StoreWill { id, .. },
+                sender,
+                ..
+            }
+            | WillFrame::StorePresence {
+                request: StoreWill { id, .. },
+                sender,
+                ..
+            } if own.contains(id) => own.answer_other_adopter(id, sender),
+            WillFrame::StoreForAdoption {
                 request,
                 identity,
                 sender,
@@ -280,7 +290,13 @@ impl Wills {
                 later_backups,
                 &own.nodes,
             ),
-            WillFrame::Remove { id } => backups.remove(from, id, &own.nodes),
+            WillFrame::Remove { id } => {
+                if own.is_contested(id) {
+                    // Another adopter has published the will.
+                    own.start_removal(id);
+                }
+                backups.remove(from, id, &own.nodes)
+            }
             WillFrame::Stored { id, epoch } => {
                 return own.handle_backup_confirmation(id, NodeEpoch { node: from, epoch });
             }

@@ -88,12 +88,12 @@ impl WillPublisher {
             waiting.retain(|will| wills.is_due(will.id));
             let may_serve = self.router.may_serve(self.router.now().monotonic);
             let has_majority = self.node.had_majority_after(since);
-            let is_connected = |will: &mut DueWill| {
-                will.earlier_messages.iter().all(|it| it.is_complete())
-                    || has_majority && wills.is_confirmed(will.id)
-                    || wills.is_stopping()
+            let is_ready = |will: &mut DueWill| {
+                let has_contact = will.earlier_messages.iter().all(|it| it.is_complete())
+                    || has_majority && wills.is_confirmed(will.id);
+                has_contact && !wills.is_contested(will.id) || wills.is_stopping()
             };
-            let ready = waiting.extract_if(.., |will| may_serve && is_connected(will));
+            let ready = waiting.extract_if(.., |will| may_serve && is_ready(will));
             self.publish(ready.collect());
             if waiting.is_empty() {
                 return;

@@ -96,7 +96,12 @@ impl BackupNodes {
 
     /// Returns a further backup node for a client's will, or `None` if the nodes in `chosen` are enough. Prefers nodes
     /// with a link, and among them nodes that are unlikely to fail together with others.
-    pub fn choose(&self, client_id: &str, chosen: &[NodeEpoch]) -> Option<NodeEpoch> {
+    pub fn choose(
+        &self,
+        client_id: &str,
+        chosen: &[NodeEpoch],
+        needs_all: bool,
+    ) -> Option<NodeEpoch> {
         let independent = self.peers.values().filter(|it| it.is_independent).count();
         let wanted = if independent < MIN_NODES_FOR_TWO_BACKUPS {
             1
@@ -104,7 +109,7 @@ impl BackupNodes {
             2
         };
         let are_enough = chosen.len() >= wanted && !self.needs_extra_backup(chosen);
-        if are_enough {
+        if are_enough && !needs_all {
             return None;
         }
         let unused = self.peers.iter();

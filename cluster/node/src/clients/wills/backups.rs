@@ -20,6 +20,8 @@ pub(super) struct Backup {
     pub identity: Option<Arc<str>>,
     /// Nodes that get a backup after this one.
     pub successors: Vec<NodeEpoch>,
+    /// Whether only the client's node is ahead of this one, so that no other node can have adopted the will before.
+    pub is_first: bool,
     /// Nodes that are up and would publish the will before this one: the sender and earlier backup nodes.
     predecessors: Vec<NodeId>,
 }
@@ -37,6 +39,7 @@ impl Backups {
         nodes: &BackupNodes,
     ) -> Option<WillFrame> {
         let (id, epoch) = (request.id, nodes.me()?.epoch);
+        let is_first = sender == id.owner && request.earlier_backups.is_empty();
         let predecessors = [sender].into_iter().chain(request.earlier_backups);
         let is_adopted_early = sender != id.owner && nodes.is_up(id.owner);
         if request.receiver_epoch != epoch
@@ -50,6 +53,7 @@ impl Backups {
             will: request.will,
             identity,
             successors,
+            is_first,
             predecessors: predecessors.map(|it| it.node).collect(),
         };
         self.0.insert(id, backup);

@@ -15,10 +15,11 @@ use tokio::sync::mpsc;
 
 use crate::clients::attaching::AttachingClients;
 use crate::clients::wills::backup_nodes::BackupNodes;
+use crate::clients::wills::backups::Backup;
 use crate::clients::wills::content::{Content, Kind};
 pub(super) use crate::clients::wills::own::entry::Milestone;
 use crate::clients::wills::own::entry::{OwnWill, Stage};
-use crate::frames::clients::{NodeEpoch, WillId};
+use crate::frames::clients::{NodeEpoch, WillFrame, WillId};
 
 /// Calls of [`OwnWills::retry`] (10 per second) after which an unconfirmed request is repeated.
 const TICKS_BEFORE_RETRY: u64 = 3;
@@ -175,22 +176,24 @@ impl OwnWills {
         }));
     }
 
-    /// Makes this node responsible for the will of a failed node's client. `successors` are the other nodes that may
-    /// have it. They remain its backup nodes, and missing ones are added.
-    pub fn adopt_will_of_failed_node(
-        &mut self,
-        id: WillId,
-        client_id: Arc<str>,
-        will: Content,
-        identity: Option<Arc<str>>,
-        successors: Vec<NodeEpoch>,
-    ) {
+    /// Makes this node responsible for the will of a failed node's client. The other nodes that may have it remain its
+    /// backup nodes, and missing ones are added.
+    pub fn adopt_will_of_failed_node(&mut self, id: WillId, backup: Backup) {
+        let Backup {
+            client_id,
+            will,
+            identity,
+            successors,
+            is_first,
+            ..
+        } = backup;
         let mut entry = OwnWill::new(
             client_id.clone(),
             will.clone(),
             identity.clone(),
             Stage::Due,
         );
+        entry.is_contested = !is_first;
         entry.backups = successors;
         entry.update_backups(&self.nodes);
         self.wills.insert(id, entry);
@@ -273,6 +276,31 @@ impl OwnWills {
     }
 }
 
+/// Wills that two nodes have adopted.
+impl OwnWills {
+    pub fn contains(&self, id: WillId) -> bool {
+        self.wills.contains_key(&id)
+    }
+
+    pub fn is_contested(&self, id: WillId) -> bool {
+        self.wills.get(&id).is_some_and(|will| will.is_contested)
+    }
+
+    /// Answers a node that asks for a backup of a will which this node has adopted too. Only the node with the lower ID
+    /// gets its confirmation, unless the other one may already have published the will.
+    pub fn answer_other_adopter(&mut self, id: WillId, other: NodeEpoch) -> Option<WillFrame> {
+        let me = self.nodes.me()?;
+        let will = self.wills.get_mut(&id)?;
+        if !will.is_contested || me.node < other.node || !self.nodes.is_up(other) {
+            return None;
+        }
+        // The other node may have confirmed a backup before its own adoption.
+        will.confirmed = 0;
+        let epoch = me.epoch;
+        Some(WillFrame::Stored { id, epoch })
+    }
+}
+
 /// Requests to backup nodes.
 impl OwnWills {
     /// Replaces backup nodes that are down, and adds missing ones.
@@ -299,6 +327,7 @@ impl OwnWills {
     pub fn start_removal(&mut self, id: WillId) {
         if let Some(will) = self.wills.get_mut(&id) {
             will.stage = Stage::Removing;
+            will.is_contested = false;
             let is_adopted = self.nodes.me() != Some(id.owner);
             if is_adopted {
                 // This node took over the will from the client's node, which has failed. Before failing, that node may
@@ -350,6 +379,9 @@ impl OwnWills {
         let Some(will) = self.wills.get_mut(&id) else {
             return;
         };
+        if will.is_confirmed() {
+            will.is_contested = false;
+        }
         will.wake_waiters();
         if let Some((node, request)) = will.next_request(id, &self.nodes) {
             let is_sent = self.nodes.send(node, &request);

@@ -339,3 +339,43 @@ fn an_adopted_will_leaves_backup_nodes_that_its_adopter_does_not_know() {
         assert_eq!(cluster.take_due(), []);
     }
 }
+
+#[test]
+fn of_two_nodes_that_adopt_a_will_only_one_may_publish_it() {
+    let mut contests = 0;
+    for reachable in 1..7 {
+        let mut cluster = Cluster::new(7);
+        cluster
+            .first()
+            .register_will_on_connect(&meter(), Some(will()), None);
+        cluster.settle();
+        for other in (1..7).filter(|other| *other != reachable) {
+            cluster.cut(other);
+        }
+        cluster.settle();
+        cluster.mark_down(0);
+        let (first, id) = cluster.take_one_due();
+        assert!(!cluster.0[first].wills.is_contested(id));
+        cluster.settle();
+        cluster.mark_down(first);
+        let (second, _) = cluster.take_one_due();
+        cluster.mark_down(second);
+        let mut adopters = Vec::from_iter(cluster.take_due().into_iter().map(|(index, _)| index));
+        contests += adopters.len() - 1;
+        cluster.settle();
+        adopters.retain(|index| !cluster.0[*index].wills.is_contested(id));
+        let [winner] = adopters[..] else {
+            panic!("{adopters:?} may publish the will");
+        };
+        cluster.0[winner].wills.published(id);
+        cluster.settle();
+        assert!(
+            cluster
+                .0
+                .iter()
+                .all(|node| !node.wills.has_unfinished_wills())
+        );
+        cluster.expect_no_backups();
+    }
+    assert!(contests > 0);
+}

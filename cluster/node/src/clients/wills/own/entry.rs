@@ -36,6 +36,8 @@ pub(super) struct OwnWill {
     /// Encoded identity of the client.
     pub identity: Option<Arc<str>>,
     pub stage: Stage,
+    /// Whether another node may have adopted the will too. It isn't published until all nodes have confirmed it.
+    pub is_contested: bool,
     /// Nodes chosen to keep a copy of the will, whether or not they have confirmed it. If this node fails, the first of
     /// them that is up publishes the will.
     pub backups: Vec<NodeEpoch>,
@@ -62,6 +64,7 @@ impl OwnWill {
             will,
             identity,
             stage,
+            is_contested: false,
             backups: Vec::new(),
             confirmed: 0,
             holders: 0,
@@ -94,7 +97,7 @@ impl OwnWill {
         self.backups.retain(|node| nodes.is_up(*node));
         let mut has_changed = self.backups.len() < before;
         while matches!(self.stage, Stage::Connected | Stage::Due)
-            && let Some(node) = nodes.choose(&self.client_id, &self.backups)
+            && let Some(node) = nodes.choose(&self.client_id, &self.backups, self.is_contested)
         {
             self.backups.reserve_exact(1);
             self.backups.push(node);
