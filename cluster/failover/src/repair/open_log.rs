@@ -84,6 +84,12 @@ async fn repair(node: &Node, log: &Log, segments: &[u64]) -> io::Result<()> {
         }
         let state = if is_intact {
             RepairState::Repaired
+        } else if segment == end.segment {
+            // An outdated copy is only used if it closes each gap, which takes the header of the next segment to tell.
+            while log.end().segment == segment && !node.has_ended() {
+                sleep(POLL_INTERVAL).await;
+            }
+            RepairState::Pending
         } else if absent(&repair, &nodes).is_empty() {
             tracing::error!(
                 file = segment_name(segment),
