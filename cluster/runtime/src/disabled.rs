@@ -18,7 +18,6 @@ use dunlin_data_dir::ports::{
     ClusterFiles, ClusterStores, LocalReplica, RepairedAndRemaining, ServedStore,
 };
 use dunlin_data_dir::storage::Storage;
-use dunlin_journal::FormatVersion;
 use dunlin_listeners::InheritedSockets;
 use dunlin_log::DiskState;
 use dunlin_net::ByteStream;
@@ -129,13 +128,7 @@ impl Cluster {
         None
     }
 
-    /// Allows the newest store format, because no other node needs to read the store.
-    pub fn start_replication(
-        &self,
-        storage: &Storage,
-        _: &LoadedConfig,
-    ) -> Result<(), ClusterError> {
-        storage.allow_format(FormatVersion::NEWEST);
+    pub fn start_replication(&self, _: &Storage, _: &LoadedConfig) -> Result<(), ClusterError> {
         Ok(())
     }
 

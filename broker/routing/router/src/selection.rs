@@ -36,9 +36,6 @@ pub struct BacklogView {
     pub end: u64,
     /// Messages in memory that the session has not handed out yet.
     pub in_memory: Amount,
-    /// Whether the store can load single messages out of a backlog file (page), instead of only whole files. This needs
-    /// a newer record format, which is only used once all nodes of the cluster can read it.
-    pub can_select: bool,
 }
 
 /// Action that a declared queue's [`Selector`] asks the store to take on the queue's backlog on disk.

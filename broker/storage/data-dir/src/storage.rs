@@ -20,7 +20,6 @@ use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
 use dunlin_config::{Config, LoadedConfig};
-use dunlin_journal::FormatVersion;
 use dunlin_log::{Directory, Durability, Options, RecoveryProgress};
 use dunlin_metrics::WorkerCounters;
 use dunlin_router::ports::{NoStore, Store};
@@ -118,6 +117,10 @@ impl Storage {
                 &mut report,
             )
         })?;
+        let sessions = dunlin_migrate::store::migrate(&disk, clock.read());
+        if sessions > 0 {
+            tracing::info!(sessions, "converted stored sessions of an earlier release");
+        }
         Ok(Storage::Disk(Arc::new(disk)))
     }
 
@@ -126,13 +129,6 @@ impl Storage {
         match self {
             Storage::Memory => None,
             Storage::Disk(disk) => Some(disk),
-        }
-    }
-
-    /// Allows the store to write this data format. Before the first call, it writes the format of the stored data.
-    pub fn allow_format(&self, format: FormatVersion) {
-        if let Storage::Disk(disk) = self {
-            disk.allow_format(format);
         }
     }
 

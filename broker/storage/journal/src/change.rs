@@ -100,7 +100,7 @@ pub enum Change<'a> {
     /// has sent PUBCOMP.
     ///
     /// Also used instead of [`Change::Dequeued`] if a message is in flight for several shared subscriptions, because
-    /// formats before version 5 can only tell these entries apart by their packet IDs.
+    /// entries whose shared subscription is unknown differ only in their packet IDs.
     PubcompReceived {
         session: SessionId,
         packet_id: PacketId,
@@ -152,7 +152,7 @@ pub enum Change<'a> {
     /// The current time. After a restart, the broker's clock continues from the last recorded time.
     Clock(ClockReading),
     /// Records that a stream with this name has existed, so that a later stream with the same name doesn't reuse its
-    /// offsets. Older formats leave this change out.
+    /// offsets.
     StreamNamed(StreamName),
     /// The complete state of a session, written to the log again so that the old log segment that contains it can be
     /// removed.

@@ -50,9 +50,8 @@ impl StoreState {
     /// newer segment has a copy of the item, encodes it into `out`, so that the caller can append it to the log again.
     /// The caller must then call [`StoreState::record_move`].
     pub fn rewrite_next(&mut self, segment: u64, out: &mut Vec<u8>) -> CompactionItem {
-        let format = self.format;
         if let Some((reading, _)) = self.clock.filter(|(_, written_to)| *written_to == segment) {
-            Change::Clock(reading).write(format, out);
+            Change::Clock(reading).write(out);
             return CompactionItem::Clock;
         }
         let Some(contents) = self.segments.get_mut(&segment) else {
@@ -71,7 +70,7 @@ impl StoreState {
                 message: Cow::Borrowed(message),
                 retained: self.retained.get(message.topic()) == Some(id),
             };
-            kept.write(format, out);
+            kept.write(out);
             CompactionItem::Message(id)
         } else if let Some(id) = contents.sessions.pop() {
             let record = self
@@ -97,13 +96,13 @@ impl StoreState {
                 session: id,
                 record: Cow::Borrowed(record),
             };
-            whole.write(format, out);
+            whole.write(out);
             CompactionItem::Session(id)
         } else if let Some(name) = contents.stream_names.pop() {
             if self.stream_names.get(&name) != Some(&segment) {
                 return CompactionItem::Obsolete;
             }
-            Change::StreamNamed(name).write(format, out);
+            Change::StreamNamed(name).write(out);
             CompactionItem::StreamName(name)
         } else {
             CompactionItem::SegmentDone

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use dunlin_session::{Message, MessageId, SessionId, Will};
 
 use crate::{
-    Change, FormatVersion, QueuedDelivery, RecordError, RecordReader, RetainedChange,
-    SessionRecord, StoreState, SubscriptionState,
+    Change, QueuedDelivery, RecordError, RecordReader, RetainedChange, SessionRecord, StoreState,
+    SubscriptionState,
 };
 
 /// Number of changes from which [`DecodedRecords`] are full.
@@ -23,8 +23,6 @@ pub struct DecodedRecords {
     encoded: Vec<u8>,
     /// Total size of the records.
     bytes: usize,
-    /// Oldest format version that supports all changes.
-    format: FormatVersion,
 }
 
 /// The frequent variants of [`Change`] whose decoding allocates, without borrowed data and at a fraction of its size.
@@ -47,7 +45,6 @@ impl DecodedRecords {
             changes: Vec::with_capacity(FULL_CHANGES),
             encoded: Vec::new(),
             bytes: 0,
-            format: FormatVersion::OLDEST,
         }
     }
 
@@ -68,8 +65,7 @@ impl DecodedRecords {
     pub fn push(&mut self, record: &[u8], scratch: &mut Vec<u8>) -> Result<(), RecordError> {
         self.bytes += record.len();
         let mut reader = RecordReader(record);
-        while let Some(&kind) = reader.0.first() {
-            self.format = self.format.max(FormatVersion::of_kind(kind));
+        while !reader.is_empty() {
             let start = reader.0;
             let change = Change::read(&mut reader, scratch)?;
             let length = start.len() - reader.0.len();
@@ -87,7 +83,6 @@ impl DecodedRecords {
     /// # Errors
     /// A change contradicts the earlier records.
     pub fn apply_to(self, state: &mut StoreState) -> Result<(), RecordError> {
-        state.format = state.format.max(self.format);
         let mut encoded = &self.encoded[..];
         let mut scratch = Vec::new();
         for change in self.changes {

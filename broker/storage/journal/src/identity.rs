@@ -2,15 +2,8 @@
 //!
 //! An encoded identity is a list of fields. A field is a letter, the length of its value in bytes, a colon, and the value.
 //! Readers skip fields with unknown letters.
-//!
-//! Format versions before 4 have no kind of change for identities. They contain a subscription whose topic filter is
-//! [`FILTER_PREFIX`] and the encoded identity.
 
 use std::net::SocketAddr;
-
-/// Start of an identity that is stored as a subscription. It is invalid in a topic filter, and sorts before all valid
-/// filters.
-const FILTER_PREFIX: &str = "\0#";
 
 /// Maximum length of an encoded identity with [`IdentityDetails`].
 const MAX_IDENTITY_BYTES_WITH_DETAILS: usize = 8 * 1024;
@@ -124,18 +117,6 @@ impl IdentityDetails {
             }
         }
     }
-}
-
-/// Old log formats store a client's identity as a pseudo-subscription. If `filter` is the topic filter of such a
-/// subscription, returns the encoded identity in it.
-pub(crate) fn from_pseudo_subscription_filter(filter: &str) -> Option<&str> {
-    filter.strip_prefix(FILTER_PREFIX)
-}
-
-/// Builds the topic filter of the pseudo-subscription in which old log formats store a client's encoded `identity`,
-/// because they have no field for it.
-pub(crate) fn to_pseudo_subscription_filter(identity: &str) -> String {
-    format!("{FILTER_PREFIX}{identity}")
 }
 
 fn put(text: &mut String, letter: char, value: &str) {

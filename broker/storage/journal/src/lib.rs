@@ -13,9 +13,8 @@
 //!
 //! This crate uses no disk, clock or lock.
 //!
-//! Start reading at [`Change`], then [`StoreState::apply`]. `bytes.rs` contains the encoding, `recovery.rs` reads a
-//! log, and `compaction.rs` writes live data again. [`FormatVersion`] explains how to add a kind of change that older
-//! releases cannot read.
+//! Start reading at [`Change`], then [`StoreState::apply`]. `bytes.rs` contains the encoding, and explains how to add a
+//! kind of change. `recovery.rs` reads a log, and `compaction.rs` writes live data again.
 #![forbid(unsafe_code)]
 
 mod arrivals;
@@ -50,9 +49,7 @@ mod subscription_list;
 pub use arrivals::{AgeLimit, Arrivals};
 pub use backlog::{Amount, Backlog};
 pub use backlog_files::{BacklogFiles, FilePin};
-pub use bytes::{
-    EncodedDeliveries, EncodedPages, FormatVersion, PageFileWriter, RecordError, RecordReader,
-};
+pub use bytes::{EncodedDeliveries, EncodedPages, PageFileWriter, RecordError, RecordReader};
 pub use change::{Change, QueuedDelivery, RetainedChange};
 pub use compaction::CompactionItem;
 pub use decoded::DecodedRecords;

@@ -74,13 +74,9 @@ pub enum ProgressChange {
     /// `epoch` is the time at which the numbering began, which distinguishes a stream from a deleted one of the same
     /// name.
     Numbered { epoch: u64, first: u64 },
-    /// Sets the gaps in the offsets of a stream. Older formats leave this change out.
-    ///
-    /// Even an empty list is recorded, as proof that all nodes of the cluster support gaps. A node that later opens an
-    /// outdated replica then knows that it may add one.
+    /// Sets the gaps in the offsets of a stream.
     GapsSet(Gaps),
-    /// Sets the arrival times of the session's messages, and makes the store record those of later messages. Older
-    /// formats leave this change out.
+    /// Sets the arrival times of the session's messages, and makes the store record those of later messages.
     ArrivalsSet(Box<Arrivals>),
     /// Sets the position up to which the subscription with this `filter` has read its stream. The stored position is
     /// deleted when the client unsubscribes.

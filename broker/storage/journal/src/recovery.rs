@@ -6,9 +6,7 @@ use std::collections::BTreeMap;
 use dunlin_session::MessageId;
 
 use crate::state::message_bytes;
-use crate::{
-    Change, FormatVersion, RecordError, RecordReader, SessionRecord, StoreState, invariants,
-};
+use crate::{Change, RecordError, RecordReader, SessionRecord, StoreState, invariants};
 
 /// A queue refers to a message that is not in the log, so a part of the log is missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -27,8 +25,7 @@ impl StoreState {
         scratch: &mut Vec<u8>,
     ) -> Result<(), RecordError> {
         let mut reader = RecordReader(record);
-        while let Some(&kind) = reader.0.first() {
-            self.format = self.format.max(FormatVersion::of_kind(kind));
+        while !reader.is_empty() {
             let change = Change::read(&mut reader, scratch)?;
             self.check_and_apply(change, segment)?;
         }

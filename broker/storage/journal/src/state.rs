@@ -22,8 +22,8 @@ pub use self::retained::RetainedIndex;
 pub use self::stored_message::StoredMessage;
 use crate::arrivals::accepted_ms;
 use crate::{
-    BacklogFiles, Change, DeliveryState, FormatVersion, IdMap, LoadedPage, QueueEntry,
-    QueuedDelivery, RecentTexts, RetainedChange, SessionRecord, StreamName, invariants,
+    BacklogFiles, Change, DeliveryState, IdMap, LoadedPage, QueueEntry, QueuedDelivery,
+    RecentTexts, RetainedChange, SessionRecord, StreamName, invariants,
 };
 
 /// Persistent sessions, their queues and retained messages, with the log segments that contain them.
@@ -56,9 +56,6 @@ pub struct StoreState {
     last_message: u64,
     /// The last recorded time, and the log segment that contains it.
     pub(crate) clock: Option<(ClockReading, u64)>,
-    /// Format version of new records. After a log was read, this is the oldest version that supports every kind of
-    /// change found in that log.
-    pub format: FormatVersion,
     /// Approximate size of all live data in the log.
     pub live_bytes: u64,
     /// Sessions and messages written to each log segment. May still list some that were deleted or written to another

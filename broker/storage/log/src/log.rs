@@ -36,7 +36,6 @@ pub struct Log {
     disk: Arc<dyn Disk>,
     low_space_bytes: u64,
     has_follower_with_full_disk: AtomicBool,
-    has_copies: bool,
     buffer_bytes: usize,
     pub(crate) commit_delay: Duration,
     pub(crate) sync_delay: Duration,
@@ -113,13 +112,13 @@ impl Log {
         let writer = Writer::resume(disk.clone(), &options, recovered, counters.clone())?;
         let position = writer.position();
         let mut queue = Queue::new(position + 1, writer.end(), &options);
-        if writer.ends_on_reopen() || writer.kind() == SegmentKind::Attachment {
+        if options.has_copies || writer.ends_on_reopen() || writer.kind() == SegmentKind::Attachment
+        {
             queue.end_segment();
         }
         let repairs = Repairs::new(disk.clone(), writer.segments().clone());
         let log = Log {
             disk,
-            has_copies: options.has_copies,
             low_space_bytes: options.low_space_bytes,
             has_follower_with_full_disk: AtomicBool::new(false),
             buffer_bytes: options.buffer_bytes,
@@ -204,15 +203,6 @@ impl Log {
     pub fn start_segment(&self) -> u64 {
         self.queue.lock().end_segment();
         self.append(&[], Urgency::Later).segment
-    }
-
-    /// If the log [has copies](Options::has_copies), flags all new segments so that no records are appended to them
-    /// after the log is reopened. Copies of a flagged segment can't diverge, so a repair can trust more of an outdated
-    /// copy. Release 0.3.0 can't read flagged segments.
-    pub fn end_new_segments_on_reopen(&self) {
-        if self.has_copies {
-            self.queue.lock().end_new_segments_on_reopen();
-        }
     }
 
     /// Makes the result of an append visible to other threads.

@@ -51,8 +51,9 @@ pub struct Options {
     /// Seed for the tags of new segments. A tag is a secret number that marks the log's own batches, so that the
     /// content of a record is never mistaken for one. Random by default. Tests set it to get reproducible files.
     pub seed: u64,
-    /// Whether the log has copies on other machines. See
-    /// [`Log::end_new_segments_on_reopen`](crate::Log::end_new_segments_on_reopen). Default: `false`.
+    /// Whether the log has copies on other machines. Each opening then starts a new segment, and all new segments are
+    /// flagged as having a single writer. Copies of such a segment can't diverge, so a repair can trust more of an
+    /// outdated copy. Default: `false`.
     pub has_copies: bool,
 }
 

@@ -90,7 +90,7 @@ impl Queue {
             open: Batch::open(next, segment, Vec::new()),
             segment_end,
             is_segment_ended: false,
-            ends_on_reopen: false,
+            ends_on_reopen: options.has_copies,
             max_segment_bytes: options.segment_bytes,
             bytes: 0,
             max_bytes: options.buffer_bytes,
@@ -147,14 +147,6 @@ impl Queue {
         }
         self.end_segment();
         pushed
-    }
-
-    /// Gives all new segments the header flag that forbids appending records to them after the log is reopened. The
-    /// first call ends the current segment, which lacks that flag.
-    pub fn end_new_segments_on_reopen(&mut self) {
-        if !std::mem::replace(&mut self.ends_on_reopen, true) {
-            self.end_segment();
-        }
     }
 
     /// Makes the next record start a new segment.

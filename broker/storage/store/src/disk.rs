@@ -2,15 +2,15 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 use std::time::Duration;
 
 use dunlin_journal::{
-    Amount, Arrivals, Change, EncodedDeliveries, Excerpt, FilePin, FormatVersion, History,
-    HistoryPart, Page, PageEntry, PinnedQueue, Progress, ProgressChange, QueueEntry, QueueSnapshot,
-    QueuedDelivery, SessionRecord, StoreState, StreamName,
+    Amount, Arrivals, Change, EncodedDeliveries, Excerpt, FilePin, History, HistoryPart, Page,
+    PageEntry, PinnedQueue, Progress, ProgressChange, QueueEntry, QueueSnapshot, QueuedDelivery,
+    SessionRecord, StoreState, StreamName,
 };
 use dunlin_log::{
     CommitError, CommitStage, Disk, Log, LogStats, OpenError, Options, Position, RecoveryProgress,
@@ -47,9 +47,6 @@ pub struct DiskStore {
     // Locked to add a pin, and while segments are removed.
     pub(crate) pins: Mutex<Pins>,
     pub(crate) pager: PagerSignal,
-    /// Whether the format version in which the log is written supports backlogs (queued messages that are moved out of
-    /// memory into files).
-    has_backlogs: AtomicBool,
     /// Disk budget of all backlogs, in bytes.
     pub(crate) backlog_limit: AtomicU64,
     pub(crate) damaged_at_start: recovery::DamageAtStart,
@@ -89,7 +86,6 @@ impl DiskStore {
             log,
             pins: Mutex::default(),
             pager: PagerSignal::new(),
-            has_backlogs: state.format.has_backlogs().into(),
             backlog_limit: u64::MAX.into(),
             damaged_at_start,
             has_reset_ids: false,
@@ -162,9 +158,9 @@ impl DiskStore {
         self.pager.wake();
     }
 
-    /// Returns the format version of new records. It starts as the oldest one that can read the store.
-    pub fn format(&self) -> FormatVersion {
-        self.journal.lock().state.format
+    /// Calls `read` with all live data. The store is locked meanwhile.
+    pub fn read_state<T>(&self, read: impl FnOnce(&StoreState) -> T) -> T {
+        read(&self.journal.lock().state)
     }
 
     /// Returns the latest clock reading that was saved with [`DiskStore::record_clock`], by this process or before a
@@ -258,8 +254,8 @@ impl DiskStore {
         let changes = state.assign_message_ids(changes);
         for (index, change) in changes.iter().enumerate() {
             match large {
-                Some(queued) if index == 0 => queued.write(change, state.format, scratch),
-                _ => change.write(state.format, scratch),
+                Some(queued) if index == 0 => queued.write(change, scratch),
+                _ => change.write(scratch),
             }
         }
         let appended = self.log.append(scratch, log_urgency(urgency));
@@ -485,7 +481,7 @@ impl Store for DiskStore {
     }
 
     fn has_backlogs(&self) -> bool {
-        self.has_backlogs.load(Ordering::Relaxed)
+        true
     }
 
     fn oldest_backlog_message_time_ms(&self, sessions: &[SessionId]) -> Option<u64> {
@@ -509,27 +505,6 @@ impl Store for DiskStore {
 
     fn has_reset_ids(&self) -> bool {
         self.has_reset_ids
-    }
-
-    fn record_format(&self) -> FormatVersion {
-        self.format()
-    }
-
-    fn allow_format(&self, format: FormatVersion) {
-        let mut journal = self.journal.lock();
-        let before = journal.state.format;
-        if format >= FormatVersion::FIRST_WITH_SINGLE_WRITER_SEGMENT_MARK {
-            self.log.end_new_segments_on_reopen();
-        }
-        if format <= before {
-            return;
-        }
-        journal.state.format = format;
-        self.has_backlogs
-            .store(format.has_backlogs(), Ordering::Relaxed);
-        if format.supports_stream_offset_gaps() && !before.supports_stream_offset_gaps() {
-            self.write_feed_state_after_format_upgrade(&mut journal);
-        }
     }
 
     fn last_recorded_log_position(&self) -> Commit {

@@ -12,7 +12,7 @@
 use std::cell::RefCell;
 use std::ops::{Deref, DerefMut};
 
-use dunlin_journal::{Change, FormatVersion, QueuedDelivery, StoreState};
+use dunlin_journal::{Change, QueuedDelivery, StoreState};
 use dunlin_log::{Log, Position, Urgency};
 use dunlin_session::MessageId;
 use dunlin_time::{ClockReading, MAX_TRUSTED_PAUSE};
@@ -60,10 +60,9 @@ pub(crate) struct Journal {
 
 #[derive(Default)]
 struct AppendState {
-    /// `last_message`, `format` and `has_feeds` are copied from the state. `last_message` is ahead of the state while
-    /// messages are unapplied.
+    /// `last_message` and `has_feeds` are copied from the state. `last_message` is ahead of the state while messages are
+    /// unapplied.
     last_message: u64,
-    format: FormatVersion,
     has_feeds: bool,
     unapplied: Unapplied,
 }
@@ -145,7 +144,7 @@ impl SharedJournal {
         let appended = RECORD.with_borrow_mut(|record| {
             record.clear();
             for change in changes {
-                change.write(intake.format, record);
+                change.write(record);
             }
             log.append(record, urgency)
         });
@@ -194,7 +193,7 @@ impl Journal {
         }
         let mut record = Vec::new();
         let change = Change::Clock(reading);
-        change.write(self.state.format, &mut record);
+        change.write(&mut record);
         let appended = log.append(&record, Urgency::Later);
         self.state.apply([change], appended.segment);
         self.clock_at = appended.position;
@@ -204,7 +203,6 @@ impl Journal {
 impl AppendState {
     fn copy_from_state(&mut self, state: &StoreState) {
         self.last_message = state.highest_message_id();
-        self.format = state.format;
         self.has_feeds = !state.feeds.is_empty();
     }
 }

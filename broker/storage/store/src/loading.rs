@@ -128,7 +128,7 @@ impl<'scope> Applier<'scope> {
 mod tests {
     use std::sync::Arc;
 
-    use dunlin_journal::{Change, FormatVersion};
+    use dunlin_journal::Change;
     use dunlin_log::{MemoryDisk, OpenError, Options};
     use dunlin_router::ports::{Store, Urgency};
     use dunlin_session::SessionId;
@@ -193,7 +193,7 @@ mod tests {
             page: None,
         };
         let mut record = Vec::new();
-        unknown_page.write(FormatVersion::NEWEST, &mut record);
+        unknown_page.write(&mut record);
         store.log().append(&record, dunlin_log::Urgency::Now);
         store.log().commit_all().unwrap();
         drop(store);

@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
-use dunlin_journal::{Change, FormatVersion, Gaps, Progress, ProgressChange};
+use dunlin_journal::{Change, Progress, ProgressChange};
 use dunlin_log::{Disk, OpenError, Options, OutdatedMark, RecoveryProgress};
 use dunlin_router::ports::{Store, Urgency};
 use dunlin_time::Clock;
 
 use crate::DiskStore;
-use crate::journal::Journal;
 use crate::preload::Preload;
 
 impl DiskStore {
@@ -74,7 +73,6 @@ impl DiskStore {
         if !OutdatedMark(disk).exists().map_err(failed)? {
             return Ok(());
         }
-        let format = self.format();
         let mut changes = Vec::new();
         for (&session, record) in &self.journal.lock().state.sessions {
             let received = record.received.iter();
@@ -82,7 +80,7 @@ impl DiskStore {
                 .extend(received.map(|&packet_id| Change::PubrelReceived { session, packet_id }));
             changes.push(Change::PacketIdsLost { session });
             if let Some(progress) = &record.progress
-                && let Some(change) = skip_lost_offsets(progress, format, now_ms)
+                && let Some(change) = skip_lost_offsets(progress, now_ms)
             {
                 changes.push(Change::Progressed { session, change });
             }
@@ -94,50 +92,15 @@ impl DiskStore {
         self.has_reset_ids = true;
         OutdatedMark(disk).remove().map_err(failed)
     }
-
-    /// Writes the state of declared queues and streams that older log formats cannot hold, after an upgrade of the
-    /// format. Also writes an empty list of gaps (ranges of skipped offsets) for each stream. A replica is opened
-    /// before the cluster version is known, so it can only learn from such a record that the format supports gaps.
-    pub(crate) fn write_feed_state_after_format_upgrade(&self, journal: &mut Journal) {
-        let names = journal.state.stream_names.keys().copied();
-        let mut changes = Vec::from_iter(names.map(Change::StreamNamed));
-        for (&session, record) in &journal.state.sessions {
-            if let Some(arrivals) = record.arrivals() {
-                let change = ProgressChange::ArrivalsSet(arrivals.clone().into());
-                changes.push(Change::Progressed { session, change });
-            }
-            if let Some(progress) = &record.progress
-                && progress.offsets.is_some()
-            {
-                let change = ProgressChange::GapsSet(Gaps::default());
-                changes.push(Change::Progressed { session, change });
-            }
-        }
-        for changes in changes.chunks(CHANGES_PER_RECORD) {
-            self.append(journal, changes, None, Urgency::Now);
-        }
-    }
 }
 
 /// Returns the change that makes a stream skip the message offsets that lost log records may have assigned, so that new
 /// messages never reuse one. Returns `None` if the session isn't a stream with offsets.
-fn skip_lost_offsets(
-    progress: &Progress,
-    format: FormatVersion,
-    now_ms: u64,
-) -> Option<ProgressChange> {
+fn skip_lost_offsets(progress: &Progress, now_ms: u64) -> Option<ProgressChange> {
     let stored = progress.offsets?;
     let mut gaps = progress.gaps.clone();
     gaps.skip_lost(stored.first..stored.end, now_ms);
-    if format.supports_stream_offset_gaps() {
-        return Some(ProgressChange::GapsSet(gaps));
-    }
-    // Older formats require consecutive offsets, so renumber the stored messages too, starting after the skipped range.
-    // The saved positions of readers then lie before all stored messages, so readers get duplicates but miss nothing.
-    Some(ProgressChange::Numbered {
-        epoch: now_ms.max(stored.epoch + 1),
-        first: gaps.reader_offset_of_message(stored.end),
-    })
+    Some(ProgressChange::GapsSet(gaps))
 }
 
 /// Maximum number of changes that are written as one record.
@@ -152,8 +115,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns the state of a stream of format 4 that was at offset 7, after an outdated replica has taken over.
-    fn outdated_stream(cluster_version: u16) -> (Progress, FormatVersion) {
+    #[test]
+    fn an_outdated_stream_continues_after_a_gap() {
         let files = MemoryDisk::default();
         let open = || DiskStore::open(Arc::new(files.clone()), Options::default(), &mut |_| ());
         let session = SessionId::new(0, 1);
@@ -161,9 +124,7 @@ mod tests {
         record.advance(ProgressChange::Numbered { epoch: 1, first: 7 });
         let record = std::borrow::Cow::Owned(record);
         let store = open().unwrap();
-        store.allow_format(FormatVersion::for_cluster_version(4));
         store.record(&[Change::SessionSnapshot { session, record }], Urgency::Now);
-        store.allow_format(FormatVersion::for_cluster_version(cluster_version));
         store.commit().unwrap();
         drop(store);
 
@@ -175,23 +136,9 @@ mod tests {
         let restarted = open().unwrap();
         assert!(!restarted.has_reset_ids());
         assert_eq!(restarted.progress(session), progress);
-        (progress, restarted.format())
-    }
-
-    #[test]
-    fn an_outdated_stream_continues_after_a_gap() {
-        let (progress, _) = outdated_stream(5);
         assert_eq!(progress.offsets.unwrap().epoch, 1);
         assert_eq!(progress.gaps.reader_offset_of_message(6), 6);
         assert!(progress.gaps.reader_offset_of_message(7) > 1 << 40);
-    }
-
-    #[test]
-    fn an_outdated_stream_gets_new_offsets_in_a_store_of_format_4() {
-        let (progress, format) = outdated_stream(4);
-        let offsets = progress.offsets.unwrap();
-        assert!(offsets.epoch > 1 && offsets.first > 1 << 40, "{offsets:?}");
-        assert_eq!(format.number(), 4);
     }
 
     #[test]
@@ -200,7 +147,6 @@ mod tests {
         let open = || DiskStore::open(Arc::new(files.clone()), Options::default(), &mut |_| ());
         let store = |changes: &[Change<'_>]| {
             let disk = open().unwrap();
-            disk.allow_format(FormatVersion::NEWEST);
             disk.record(changes, Urgency::Now);
             disk.commit().unwrap();
         };

@@ -228,9 +228,7 @@ impl Pager {
         let state = &self.store.journal.lock().state;
         let is_scarce =
             state.memory_bytes() > options.memory_bytes + state.tail_bytes() || is_short;
-        let memory = if !state.format.has_backlogs() {
-            QueueMemory::UNLIMITED
-        } else if is_scarce {
+        let memory = if is_scarce {
             QueueMemory {
                 connected_bytes: options.page_bytes,
                 offline_bytes: 0,

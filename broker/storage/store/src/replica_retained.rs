@@ -68,7 +68,6 @@ mod tests {
     use std::sync::Arc;
 
     use dunlin_codec::Qos;
-    use dunlin_journal::FormatVersion;
     use dunlin_log::{END_MARK, FaultyDisk, Log, MemoryDisk, Options, Urgency};
     use dunlin_session::{MessageParts, SessionId};
 
@@ -123,7 +122,7 @@ mod tests {
         let log = Log::open(shared, options, &mut |_, _| Ok(()), &mut |_| ()).unwrap();
         let mut record = Vec::new();
         let change = Change::RetainedCleared { topic: "a".into() };
-        change.write(FormatVersion::NEWEST, &mut record);
+        change.write(&mut record);
         log.append(&record, Urgency::Now);
         log.commit_all().unwrap();
         assert!(read_retained(&disk.snapshot()).is_ok());

@@ -11,14 +11,12 @@ use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread::{self, Builder};
 
-use dunlin_journal::{
-    Arrivals, Change, DeliveryState, ProgressChange, QueueEntry, SessionRecord, StoreState,
-};
+use dunlin_journal::{Change, DeliveryState, QueueEntry, SessionRecord, StoreState};
 use dunlin_metrics::{Counter, WorkerCounters};
 use dunlin_router::ports::{Store, Urgency};
-use dunlin_router::{RestorePlan, RestoredSession, Router, is_feed_client_id};
+use dunlin_router::{RestorePlan, RestoredSession, Router};
 use dunlin_session::{Delivery, SessionId, SessionState};
-use dunlin_time::{ClockReading, Now, WallTime};
+use dunlin_time::{Now, WallTime};
 
 use crate::DiskStore;
 
@@ -100,7 +98,6 @@ impl DiskStore {
         for &session in &plan.replaced {
             self.record(&[Change::SessionEnded { session }], Urgency::Later);
         }
-        self.add_arrival_times_to_old_format_feeds(router.read_clock());
         let mut journal = self.journal.lock();
         journal.state.feeds.set_meter(router.tenants().clone());
         let state = &journal.state;
@@ -140,26 +137,6 @@ impl DiskStore {
         }
         self.disconnect_all(now.wall);
         Ok((restored, plan))
-    }
-
-    /// Assigns arrival times to the messages of queues and streams that were stored in an older format.
-    fn add_arrival_times_to_old_format_feeds(&self, now: ClockReading) {
-        let mut journal = self.journal.lock();
-        if !journal.state.format.has_backlogs() {
-            return;
-        }
-        // The system clock may have changed since the messages were stored.
-        let arrivals = Arrivals::new(journal.state.clock().unwrap_or(now));
-        let mut changes = Vec::new();
-        for (&session, record) in &journal.state.sessions {
-            if is_feed_client_id(&record.client_id) && record.arrivals().is_none() {
-                let change = ProgressChange::ArrivalsSet(arrivals.clone().into());
-                changes.push(Change::Progressed { session, change });
-            }
-        }
-        if !changes.is_empty() {
-            self.append(&mut journal, &changes, None, Urgency::Later);
-        }
     }
 
     /// Records that the connections of all clients have ended. Otherwise sessions and wills would never expire if the

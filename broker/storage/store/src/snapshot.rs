@@ -31,11 +31,10 @@ impl DiskStore {
 
     fn encode_pages(&self, session: SessionId) -> EncodedPages {
         let journal = self.journal.lock();
-        let format = journal.state.format;
         let backlog = journal.state.backlog(session);
         let pages = backlog.map(|backlog| backlog.pages.clone());
         drop(journal);
-        EncodedPages::new(session, format, pages.unwrap_or_default())
+        EncodedPages::new(session, pages.unwrap_or_default())
     }
 
     fn append_snapshot(
@@ -47,7 +46,7 @@ impl DiskStore {
         let Some(record) = state.sessions.get(&session) else {
             return 0;
         };
-        let pieces = pages.snapshot(record, state.format);
+        let pieces = pages.snapshot(record);
         let bytes = pieces.iter().map(Vec::len).sum();
         let appended = self.log.append_pieces(pieces, Urgency::Later);
         state.record_move(CompactionItem::Session(session), appended.segment);
@@ -60,7 +59,7 @@ mod tests {
     use std::ops::Range;
     use std::sync::Arc;
 
-    use dunlin_journal::{Change, FormatVersion, Page};
+    use dunlin_journal::{Change, Page};
     use dunlin_log::{MemoryDisk, Options};
     use dunlin_router::ports::{Store, Urgency};
 
@@ -84,7 +83,6 @@ mod tests {
     /// Returns a store with a long backlog, and the file of its pages.
     fn with_backlog(files: &MemoryDisk) -> (DiskStore, u64) {
         let store = open(files);
-        store.allow_format(FormatVersion::NEWEST);
         let created = Change::SessionCreated {
             session: session(),
             client_id: "a".into(),

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dunlin_codec::ReasonCode;
 use dunlin_connection::{BRIDGE_CLIENT_ID_PREFIX, ParkedConnection, is_reserved_client_id};
-use dunlin_journal::{Change, FormatVersion};
+use dunlin_journal::Change;
 use dunlin_meta::{ClientHash, StoreId};
 use dunlin_metrics::Counter;
 use dunlin_router::{
@@ -574,10 +574,7 @@ fn describe(held: &FrozenSession, router: &Router) -> Option<FrozenSessionState>
         record: Cow::Owned(record),
     };
     let mut record = Vec::new();
-    snapshot.write(
-        FormatVersion::for_cluster_version(router.cluster_version()),
-        &mut record,
-    );
+    snapshot.write(&mut record);
     let state = held
         .connection
         .as_ref()

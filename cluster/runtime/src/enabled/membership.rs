@@ -12,7 +12,6 @@ use dunlin_config::{Config, LoadedConfig};
 use dunlin_connection::SessionLocator;
 use dunlin_data_dir::storage::Storage;
 use dunlin_failover::{Failback, fail_back_unless_ready};
-use dunlin_journal::FormatVersion;
 use dunlin_log::DiskState;
 use dunlin_node::{
     ClusterHealth, ClusterPlacement, ClusterSessionLocator, MetadataPreload, Node,
@@ -96,8 +95,6 @@ impl Cluster {
         loaded: &LoadedConfig,
     ) -> Result<(), ClusterError> {
         let Some(node) = &self.0 else {
-            // If the broker belongs to no cluster, no node with an older release needs to read this store.
-            storage.allow_format(FormatVersion::NEWEST);
             return Ok(());
         };
         let config = &loaded.config;

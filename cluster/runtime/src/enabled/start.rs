@@ -6,9 +6,8 @@ use std::sync::Arc;
 use dunlin_config::LoadedConfig;
 use dunlin_control::LOST_NODES_DELAY;
 use dunlin_failover::{CheckDepth, StoreCheck};
-use dunlin_journal::FormatVersion;
 use dunlin_net::with_ipv4_fallback;
-use dunlin_node::{MetadataPreload, Node, Settings, Versions, record_instance};
+use dunlin_node::{MetadataPreload, Node, Settings, record_instance};
 use dunlin_process::node_identity::{directory, node_name};
 use dunlin_process::version;
 use dunlin_router::Router;
@@ -24,11 +23,6 @@ use crate::view::StartupWaitReason;
 
 /// Number of times that a node without a configured address tries another port.
 const PORT_RETRIES: usize = 3;
-
-const _: () = assert!(
-    FormatVersion::NEWEST.number() <= Versions::SUPPORTED.oldest,
-    "a node whose store has a newer format must declare that format as its oldest cluster version"
-);
 
 /// Joins the configured cluster, or reconnects to the one that the data directory belongs to. Returns `None` without
 /// either. With `checks_store`, the node stays down until [`Node::announce_node_as_up`] is called.

@@ -172,6 +172,9 @@ impl Broker {
             .map(Arc::new);
         let clocks = ProcessClock::resume(machine, store.as_deref());
         let clock = clocks.get();
+        if let Some(store) = &store {
+            dunlin_migrate::store::migrate(store, clock.read());
+        }
         let port: Arc<dyn Store> = match &store {
             Some(store) => store.clone(),
             None => Arc::new(NoStore),

@@ -273,7 +273,7 @@ impl Lookahead {
     pub fn is_blocked(&self) -> bool {
         let is_stopped = |filter: &Filter| {
             let has_more = filter.cursor < self.view.end;
-            let cannot_search = !self.view.can_select || !self.has_memory_to_search_further(filter);
+            let cannot_search = !self.has_memory_to_search_further(filter);
             filter.needed > self.free_memory_bytes_for(filter)
                 || has_more && (cannot_search || self.free_memory_bytes_for(filter) == 0)
         };
@@ -330,18 +330,13 @@ impl Lookahead {
         } else if view.first.messages == 0 {
             SelectionStep::Idle
         } else if self.demand.expiry.is_some() && self.has_consumed_loaded_messages() {
-            if view.can_select {
-                SelectionStep::Search(0)
-            } else {
-                SelectionStep::LoadFirst
-            }
+            SelectionStep::Search(0)
         } else if has_consumers && fits && !self.demand.is_crowded {
-            load_first_page_or_idle(view.in_memory.bytes < READ_AHEAD_BYTES)
-        } else if !view.can_select {
-            let is_requesting = self.filters.values().any(|filter| filter.is_requesting);
-            load_first_page_or_idle(
-                is_requesting && held < share && self.has_consumed_loaded_messages(),
-            )
+            if view.in_memory.bytes < READ_AHEAD_BYTES {
+                SelectionStep::LoadFirst
+            } else {
+                SelectionStep::Idle
+            }
         } else if self.has_stale_skipped_ranges && self.skipped_ranges_exceed_memory_budget() {
             SelectionStep::Search(0)
         } else {
@@ -511,12 +506,4 @@ pub(super) fn bytes_with_bookkeeping(amount: Amount) -> usize {
 
 fn cost_of(message: &Message) -> usize {
     bytes_with_bookkeeping(Amount::one(message.memory_bytes()))
-}
-
-fn load_first_page_or_idle(is_needed: bool) -> SelectionStep {
-    if is_needed {
-        SelectionStep::LoadFirst
-    } else {
-        SelectionStep::Idle
-    }
 }

@@ -147,10 +147,7 @@ impl Window {
         };
         let is_needed =
             used > 2 * share + reserved || used > share / 2 + reserved && self.is_blocked();
-        // Moving messages from memory back to disk only helps if the store can later load single messages of a page.
-        // Otherwise, it would load the whole pages again and use as much memory as before.
-        let is_useful = || self.session.router().record_format().has_split_pages();
-        (is_needed && is_useful()).then(|| share / 4..=used - share / 4)
+        is_needed.then(|| share / 4..=used - share / 4)
     }
 
     /// Makes the store move the messages that the session has in memory to its backlog.

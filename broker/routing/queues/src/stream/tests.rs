@@ -6,9 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Waker};
 
 use dunlin_codec::Qos;
-use dunlin_journal::{
-    Change, DeliveryState, FormatVersion, QueueEntry, QueuedDelivery, RetainedChange,
-};
+use dunlin_journal::{Change, DeliveryState, QueueEntry, QueuedDelivery, RetainedChange};
 use dunlin_log::{MemoryDisk, Options};
 use dunlin_metrics::Registry;
 use dunlin_router::ports::{Store, Urgency};
@@ -26,7 +24,6 @@ fn open() -> (Stream, Arc<DiskStore>) {
 fn open_on(files: MemoryDisk) -> (Stream, Arc<DiskStore>) {
     let files = Arc::new(files);
     let store = Arc::new(DiskStore::open(files, Options::default(), &mut |_| ()).unwrap());
-    store.allow_format(FormatVersion::NEWEST);
     let metrics = Arc::new(Registry::default());
     let counters = metrics.register_thread();
     let router = Router::new(Settings::default(), Clock::start(), store.clone(), metrics);

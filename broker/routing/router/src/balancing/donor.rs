@@ -131,8 +131,8 @@ impl MemberRebalancing<'_> {
         let session = donor.id;
         let stored = moved.iter().filter(|(_, delivery)| delivery.stored);
         // `PubcompReceived` is recorded even for QoS 1, because this change removes an entry from the stored queue by
-        // its packet ID. In formats before version 5, only the packet ID distinguishes the entry from one that holds the
-        // same message for another shared subscription.
+        // its packet ID. If the entry's shared subscription is unknown, only the packet ID distinguishes it from one that
+        // holds the same message for another shared subscription.
         let removal = stored.map(|&(packet_id, _)| Change::PubcompReceived { session, packet_id });
         let originals = moved
             .iter()

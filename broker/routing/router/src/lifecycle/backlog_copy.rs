@@ -32,7 +32,7 @@ const READ_INTERVAL: Duration = Duration::from_millis(20);
 pub struct BacklogPart {
     /// The messages, oldest first.
     pub deliveries: Vec<Delivery>,
-    /// Offset that the oldest message of the whole copy must get, based on the parts that were read so far.
+    /// Offset that the oldest message of the whole copy must get.
     pub first_offset: u64,
     /// Sequence numbers of the messages that were left out because they are damaged, newest first. Each leaves a gap in
     /// the offsets of a stream.
@@ -46,12 +46,8 @@ pub struct BacklogExport {
     router: Arc<Router>,
     session: SessionId,
     unread: QueueSnapshot,
-    /// Number of the newest message, plus one.
-    end: u64,
     /// Number of the newest unread message, plus one.
     unread_end: u64,
-    /// Whether the record format of all nodes supports gaps in the offsets of a stream, which damaged messages leave.
-    supports_stream_offset_gaps: bool,
     /// Shared subscriptions whose messages are left out.
     skipped_groups: Vec<Arc<Group>>,
     /// Pages that the other node already has, with their numbers there.
@@ -82,9 +78,7 @@ impl BacklogExport {
             router: router.clone(),
             session: session.id,
             unread,
-            end,
             unread_end: end,
-            supports_stream_offset_gaps: router.record_format().supports_stream_offset_gaps(),
             skipped_groups: Vec::new(),
             precopied: HashMap::new(),
             damaged: 0,
@@ -146,17 +140,11 @@ impl BacklogExport {
         }
         deliveries.reverse();
         self.damaged += damaged.len() as u64;
-        let mut first_offset = self.unread.first_offset;
+        let first_offset = self.unread.first_offset;
         debug_assert!(
             first_offset <= self.unread_end,
             "more messages were read than counted"
         );
-        if self.damaged > 0 && !self.supports_stream_offset_gaps {
-            // Gaps can't be recorded, so all messages get new, unused offsets instead. Readers then get messages twice,
-            // but skip none.
-            first_offset = self.end;
-            damaged.clear();
-        }
         Ok(Some(BacklogPart {
             deliveries,
             first_offset,
@@ -207,8 +195,7 @@ impl BacklogImport {
     /// must be passed from newest to oldest, each after its [precopied pages](crate::PrecopyWriter::prepend).
     ///
     /// # Errors
-    /// The disk budget is used up, or the record format can't express the gaps that damaged messages leave in the
-    /// offsets of a stream.
+    /// The disk budget is used up.
     pub fn prepend_to_local_backlog(&self, mut part: BacklogPart) -> io::Result<()> {
         let router = &self.router;
         let session = &self.session;
@@ -221,7 +208,7 @@ impl BacklogImport {
         {
             return Err(io::Error::other("the disk budget is used up (limits.disk)"));
         }
-        self.add_gaps(&part.damaged)?;
+        self.add_gaps(&part.damaged);
         // Messages that this node already has directly from their publishers are removed from the imported part. No
         // consumer has read them, so it doesn't matter if their stream offsets change.
         let is_collected = |id: &[u8]| self.collected.contains(id);
@@ -250,15 +237,10 @@ impl BacklogImport {
     }
 
     /// Records the stream offsets of damaged messages as unused (gaps), so that the intact messages keep their offsets.
-    fn add_gaps(&self, damaged: &[u64]) -> io::Result<()> {
+    fn add_gaps(&self, damaged: &[u64]) {
         let mut progress = self.router.stored_read_state(&self.session);
         if damaged.is_empty() || progress.offsets.is_none() {
-            return Ok(());
-        }
-        if !self.router.record_format().supports_stream_offset_gaps() {
-            return Err(io::Error::other(
-                "this node has not applied the new cluster version yet",
-            ));
+            return;
         }
         for &number in damaged {
             progress.gaps.remove_message(number);
@@ -267,7 +249,6 @@ impl BacklogImport {
         let change = ProgressChange::GapsSet(progress.gaps);
         self.router
             .record(&[Change::Progressed { session, change }], Urgency::Later);
-        Ok(())
     }
 }
 

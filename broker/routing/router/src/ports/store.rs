@@ -5,8 +5,8 @@ use std::io;
 use std::task::Waker;
 
 use dunlin_journal::{
-    Amount, Arrivals, Change, EncodedDeliveries, Excerpt, FilePin, FormatVersion, Page, Progress,
-    QueueEntry, QueueSnapshot, QueuedDelivery, SessionRecord, StreamName,
+    Amount, Arrivals, Change, EncodedDeliveries, Excerpt, FilePin, Page, Progress, QueueEntry,
+    QueueSnapshot, QueuedDelivery, SessionRecord, StreamName,
 };
 use dunlin_session::{Delivery, SessionId};
 use dunlin_time::ClockReading;
@@ -176,8 +176,7 @@ pub trait Store: Send + Sync + 'static {
         true
     }
 
-    /// Returns whether queues can have backlogs. A backlog is the part of a queue that is only on disk. The result
-    /// never changes back to `false`.
+    /// Returns whether queues can have backlogs. A backlog is the part of a queue that is only on disk.
     fn has_backlogs(&self) -> bool {
         false
     }
@@ -200,14 +199,6 @@ pub trait Store: Send + Sync + 'static {
     fn has_reset_ids(&self) -> bool {
         true
     }
-
-    /// Returns the format version of new records.
-    fn record_format(&self) -> FormatVersion {
-        FormatVersion::OLDEST
-    }
-
-    /// Writes new records in the format version `format` from now on. A store never returns to an older version.
-    fn allow_format(&self, _format: FormatVersion) {}
 
     /// Returns the position of the newest change in the log.
     fn last_recorded_log_position(&self) -> Commit;

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use std::task::Waker;
 use std::time::Duration;
 
-use dunlin_journal::FormatVersion;
 use dunlin_session::SessionId;
 use dunlin_topic::TopicFilter;
 
@@ -44,14 +43,9 @@ impl Router {
         self.cluster_version.load(Ordering::Relaxed)
     }
 
-    /// Sets the cluster version. The store may then write all formats that this version includes.
+    /// Sets the cluster version.
     pub fn set_cluster_version(&self, version: u16) {
-        let format = FormatVersion::for_cluster_version(version);
-        let previous = self.cluster_version.swap(version, Ordering::Relaxed);
-        if previous == version {
-            return;
-        }
-        self.store.allow_format(format);
+        self.cluster_version.store(version, Ordering::Relaxed);
     }
 
     /// Wakes `waker` once all other nodes have applied this node's announcements of subscriptions up to `barrier`.

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::task::Waker;
 use std::time::Duration;
 
-use dunlin_journal::{AgeLimit, Change, FormatVersion, Progress};
+use dunlin_journal::{AgeLimit, Change, Progress};
 
 use super::Router;
 use crate::ports::{Commit, Durability, Urgency};
@@ -57,11 +57,6 @@ impl Router {
     /// [`Store::has_reset_ids`](crate::ports::Store::has_reset_ids).
     pub fn has_store_reset_ids(&self) -> bool {
         self.store.has_reset_ids()
-    }
-
-    /// Returns the format version of new records, which all nodes can read.
-    pub fn record_format(&self) -> FormatVersion {
-        self.store.record_format()
     }
 
     /// Returns whether the store can keep declared queues and streams. It needs a disk.

@@ -355,7 +355,6 @@ async fn mqtt_4_8_2_reassigned_messages_survive_a_crash() {
 async fn timestamps_of_remote_systems_are_stored() {
     let (files, clock) = (MemoryDisk::default(), Clock::start());
     let broker = Broker::on(&files);
-    broker.router.set_cluster_version(5);
     let earliest = clock.system_ms();
     let topic = TopicName::new("t").unwrap();
     let retained = Publication::from_server(topic, Qos::AtLeastOnce, true, b"retained");

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::io;
 use std::sync::Arc;
 
-use dunlin_journal::{Change, FormatVersion, Page, PageFileWriter, SessionRecord};
+use dunlin_journal::{Change, Page, PageFileWriter, SessionRecord};
 use dunlin_log::{Disk, Log, Options, Urgency};
 use dunlin_session::{Message, MessageId, SessionId};
 use dunlin_time::ClockReading;
@@ -90,7 +90,7 @@ impl Output {
             return Ok(());
         };
         self.record.clear();
-        change.write(FormatVersion::NEWEST, &mut self.record);
+        change.write(&mut self.record);
         log.append(&self.record, Urgency::Later);
         if log.is_behind() { commit(log) } else { Ok(()) }
     }

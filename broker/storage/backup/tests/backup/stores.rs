@@ -11,9 +11,8 @@ use dunlin_backup::{
 };
 use dunlin_codec::Qos;
 use dunlin_journal::{
-    Change, DeliveryState, EntryKey, FormatVersion, LoadedPage, MessageSource, Page, PageEntry,
-    PageFileWriter, QueueEntry, QueuedDelivery, RetainedChange, StoreState, SubscriptionFlags,
-    SubscriptionState,
+    Change, DeliveryState, EntryKey, LoadedPage, MessageSource, Page, PageEntry, PageFileWriter,
+    QueueEntry, QueuedDelivery, RetainedChange, StoreState, SubscriptionFlags, SubscriptionState,
 };
 use dunlin_log::{MemoryDisk, Options};
 use dunlin_router::ports::{Store as _, Urgency};
@@ -44,7 +43,6 @@ impl Store {
         };
         let disk =
             DiskStore::open(Arc::new(files.clone()), options, &mut |_| ()).expect("a new store");
-        disk.allow_format(FormatVersion::NEWEST);
         let (node, begin) = (format!("n{id}"), None);
         Store {
             saved: SavedStore { id, node, begin },

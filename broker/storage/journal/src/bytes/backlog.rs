@@ -6,7 +6,7 @@ use dunlin_time::WallTime;
 use super::kind;
 use super::number::{RecordError, RecordReader, put_bytes, put_number};
 use super::parts::{put_entry, read_entry, read_message_id};
-use crate::{Change, FormatVersion, LoadedPage, Page, PageDetails, QueueEntry};
+use crate::{Change, LoadedPage, Page, PageDetails, QueueEntry};
 
 impl Change<'_> {
     /// Writes the fields that follow the session in a change of a backlog.
@@ -119,18 +119,11 @@ impl Change<'_> {
 }
 
 /// Writes the optional details of `page` (selected messages and bytes per tenant) as a prefix of the change that
-/// contains the page. Writes nothing if the page has no details or `format` doesn't support them.
-pub(super) fn put_details(out: &mut Vec<u8>, format: FormatVersion, page: &Page) {
+/// contains the page. Writes nothing if the page has no details.
+pub(super) fn put_details(out: &mut Vec<u8>, page: &Page) {
     let Some(details) = &page.details else {
         return;
     };
-    if !format.supports(kind::PAGE_DETAILS) {
-        debug_assert!(
-            details.selection.is_empty(),
-            "{format:?} has no split pages"
-        );
-        return;
-    }
     out.push(kind::PAGE_DETAILS);
     put_bytes(out, &details.selection);
     put_number(out, details.tenants.len() as u64);

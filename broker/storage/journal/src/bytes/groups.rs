@@ -2,18 +2,14 @@
 
 use std::num::NonZeroU32;
 
+use super::kind;
 use super::number::{RecordError, RecordReader, put_number};
-use super::{FormatVersion, kind};
 use crate::{Change, QueuedDelivery};
 
-/// Writes the prefix, unless there are no shared subscriptions or `format` doesn't support it.
-pub(super) fn put_groups(
-    out: &mut Vec<u8>,
-    format: FormatVersion,
-    groups: impl Iterator<Item = NonZeroU32> + Clone,
-) {
+/// Writes the prefix, unless there are no shared subscriptions.
+pub(super) fn put_groups(out: &mut Vec<u8>, groups: impl Iterator<Item = NonZeroU32> + Clone) {
     let count = groups.clone().count();
-    if count == 0 || !format.supports(kind::GROUPS) {
+    if count == 0 {
         return;
     }
     out.push(kind::GROUPS);

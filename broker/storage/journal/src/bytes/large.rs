@@ -2,7 +2,6 @@
 
 use std::num::NonZeroU32;
 
-use super::format::FormatVersion;
 use super::groups::put_groups;
 use super::number::put_number;
 use super::parts::{put_backlog_change_header, put_queued_delivery};
@@ -41,20 +40,20 @@ impl EncodedDeliveries {
 
     /// Like [`Change::write`], with this list as the field `queued` of `change`. The change must be
     /// [`Change::Published`] or [`Change::Enqueued`], and its own list must be empty.
-    pub fn write(&self, change: &Change<'_>, format: FormatVersion, out: &mut Vec<u8>) {
+    pub fn write(&self, change: &Change<'_>, out: &mut Vec<u8>) {
         debug_assert!(
             matches!(change, Change::Published { queued, .. } | Change::Enqueued { queued, .. } if queued.is_empty()),
             "the list replaces an empty one"
         );
-        put_groups(out, format, self.direct.groups.iter().copied());
-        change.write(format, out);
+        put_groups(out, self.direct.groups.iter().copied());
+        change.write(out);
         // The encodings of `Published` and `Enqueued` end with the list `queued`. That list is empty here, so it is a
         // single byte, the length 0. Removes this byte to write the real list in its place.
         out.pop();
         put_number(out, self.direct.count as u64);
         out.extend_from_slice(&self.direct.bytes);
         if self.deferred.count > 0 {
-            put_groups(out, format, self.deferred.groups.iter().copied());
+            put_groups(out, self.deferred.groups.iter().copied());
             put_backlog_change_header(out, change.queued_message(), self.deferred.count);
             out.extend_from_slice(&self.deferred.bytes);
         }

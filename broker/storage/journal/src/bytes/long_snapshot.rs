@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use dunlin_session::SessionId;
 
-use super::format::FormatVersion;
 use super::write::{put_snapshot_end, put_snapshot_start};
 use crate::{Change, Page, PageList, SessionRecord};
 
@@ -13,7 +12,6 @@ use crate::{Change, Page, PageList, SessionRecord};
 #[derive(Debug)]
 pub struct EncodedPages {
     session: SessionId,
-    format: FormatVersion,
     /// Clone of the session's page list. It keeps the list's reference-counted chunks of pages allocated and unchanged,
     /// so that their addresses stay valid as keys of `by_address`.
     _list: PageList,
@@ -21,11 +19,10 @@ pub struct EncodedPages {
 }
 
 impl EncodedPages {
-    pub fn new(session: SessionId, format: FormatVersion, list: PageList) -> Self {
-        let encoded = |chunk| (Arc::as_ptr(chunk), encode_chunk(session, format, chunk));
+    pub fn new(session: SessionId, list: PageList) -> Self {
+        let encoded = |chunk| (Arc::as_ptr(chunk), encode_chunk(session, chunk));
         EncodedPages {
             session,
-            format,
             by_address: list.chunks().map(encoded).collect(),
             _list: list,
         }
@@ -34,22 +31,19 @@ impl EncodedPages {
     /// Returns byte buffers whose concatenation is a log record with the effect of [`Change::SessionSnapshot`]. Reuses
     /// the bytes that [`EncodedPages::new`] has encoded for each chunk (group of pages) of the backlog, and only
     /// encodes the chunks that have changed since.
-    pub fn snapshot(&mut self, record: &SessionRecord, format: FormatVersion) -> Vec<Vec<u8>> {
+    pub fn snapshot(&mut self, record: &SessionRecord) -> Vec<Vec<u8>> {
         let session = self.session;
-        if format != self.format {
-            self.by_address.clear();
-        }
         let mut start = Vec::new();
-        put_snapshot_start(&mut start, format, session, record);
+        put_snapshot_start(&mut start, session, record);
         let mut pieces = vec![start];
         if let Some(backlog) = &record.backlog {
             for chunk in backlog.pages.chunks().rev() {
                 let encoded = self.by_address.remove(&Arc::as_ptr(chunk));
-                pieces.push(encoded.unwrap_or_else(|| encode_chunk(session, format, chunk)));
+                pieces.push(encoded.unwrap_or_else(|| encode_chunk(session, chunk)));
             }
         }
         let mut end = Vec::new();
-        put_snapshot_end(&mut end, format, session, record);
+        put_snapshot_end(&mut end, session, record);
         pieces.push(end);
         pieces
     }
@@ -57,7 +51,7 @@ impl EncodedPages {
 
 /// Encodes a chunk (group of consecutive pages) of a backlog as changes that each insert one page at index 0, last page
 /// first. The bytes thus contain no real page indexes, and stay valid if earlier pages are added or removed.
-fn encode_chunk(session: SessionId, format: FormatVersion, pages: &VecDeque<Page>) -> Vec<u8> {
+fn encode_chunk(session: SessionId, pages: &VecDeque<Page>) -> Vec<u8> {
     let mut out = Vec::new();
     for page in pages.iter().rev() {
         let stored = Change::PageStored {
@@ -66,7 +60,7 @@ fn encode_chunk(session: SessionId, format: FormatVersion, pages: &VecDeque<Page
             from_tail: Vec::new(),
             page: Some(page.clone()),
         };
-        stored.write(format, &mut out);
+        stored.write(&mut out);
     }
     out.shrink_to_fit();
     out

@@ -7,11 +7,10 @@ use dunlin_session::{Delivery, Message, MessageId, MessageParts, Provenance, Ses
 use dunlin_time::WallTime;
 
 use super::groups::put_groups;
+use super::kind;
 use super::number::{RecordError, RecordReader, put_bytes, put_number};
-use super::{FormatVersion, kind};
 use crate::{
     DeliveryState, EntryKey, QueueEntry, QueuedDelivery, SubscriptionFlags, SubscriptionState,
-    identity,
 };
 
 pub(super) fn put_expiry_and_will(out: &mut Vec<u8>, expiry: u32, will: Option<&Will>) {
@@ -62,20 +61,6 @@ pub(super) fn put_subscription(out: &mut Vec<u8>, filter: &str, subscription: &S
     out.push(subscription.flags.to_byte());
     let identifier = subscription.identifier.map_or(0, NonZeroU32::get);
     put_number(out, identifier.into());
-}
-
-/// Writes an encoded [`ClientIdentity`](crate::ClientIdentity) in the form of a subscription, for format versions
-/// before 4.
-pub(super) fn put_identity(out: &mut Vec<u8>, identity: &str) {
-    let subscription = SubscriptionState {
-        flags: SubscriptionFlags::from_byte(0),
-        identifier: None,
-    };
-    put_subscription(
-        out,
-        &identity::to_pseudo_subscription_filter(identity),
-        &subscription,
-    );
 }
 
 pub(super) fn read_subscription<'a>(
@@ -164,12 +149,7 @@ const MAX_PREALLOCATED_LIST_ELEMENTS: u64 = 1024;
 /// Writes the sessions for which a message is queued, as the last field of a `Published` or `Enqueued` change. Sessions
 /// that get the message in their backlog (the part of a long queue that goes to disk) are left out of this field, and
 /// written after it as a separate `DEFERRED` change.
-pub(super) fn put_queued(
-    out: &mut Vec<u8>,
-    format: FormatVersion,
-    message: Option<MessageId>,
-    queued: &[QueuedDelivery],
-) {
+pub(super) fn put_queued(out: &mut Vec<u8>, message: Option<MessageId>, queued: &[QueuedDelivery]) {
     let deferred = || queued.iter().filter(|delivery| delivery.goes_to_backlog());
     let count = deferred().count();
     put_number(out, (queued.len() - count) as u64);
@@ -178,7 +158,7 @@ pub(super) fn put_queued(
     }
     if count > 0 {
         let groups = deferred().filter_map(|delivery| delivery.entry.group);
-        put_groups(out, format, groups);
+        put_groups(out, groups);
         put_backlog_change_header(out, message, count);
         for delivery in deferred() {
             put_queued_delivery(out, delivery);

@@ -4,7 +4,6 @@ use dunlin_session::SessionId;
 use dunlin_time::WallTime;
 
 use super::backlog::{put_ids, read_ids};
-use super::format::FormatVersion;
 use super::kind;
 use super::number::{RecordError, RecordReader, put_bytes, put_number};
 use super::parts::read_message_id;
@@ -13,14 +12,8 @@ use crate::gaps::{Gap, Gaps};
 use crate::{Cursor, ProgressChange, StreamPosition};
 
 impl ProgressChange {
-    /// Appends the encoded change. Progress is only recorded in format versions that support backlogs.
-    pub(super) fn write(&self, session: SessionId, format: FormatVersion, out: &mut Vec<u8>) {
-        if let ProgressChange::GapsSet(gaps) = self
-            && !format.supports_stream_offset_gaps()
-        {
-            debug_assert!(gaps.is_empty(), "{format:?} has no gaps");
-            return;
-        }
+    /// Appends the encoded change.
+    pub(super) fn write(&self, session: SessionId, out: &mut Vec<u8>) {
         let kind = match self {
             ProgressChange::Numbered { .. } => kind::NUMBERED,
             ProgressChange::GapsSet(_) => kind::GAPS_SET,
@@ -32,11 +25,6 @@ impl ProgressChange {
             ProgressChange::Failed { .. } => kind::FAILED,
             ProgressChange::Consumed(_) => kind::CONSUMED,
         };
-        if matches!(kind, kind::ARRIVALS_SET | kind::POSITIONED_IN_PARTITION)
-            && !format.supports(kind)
-        {
-            return;
-        }
         out.push(kind);
         put_number(out, session.get());
         match self {

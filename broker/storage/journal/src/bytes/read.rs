@@ -8,9 +8,7 @@ use dunlin_time::{ClockReading, WallTime};
 use super::kind;
 use super::number::{RecordError, RecordReader};
 use super::parts::*;
-use crate::{
-    Change, DeliveryState, ProgressChange, RetainedChange, SessionRecord, StreamName, identity,
-};
+use crate::{Change, DeliveryState, ProgressChange, RetainedChange, SessionRecord, StreamName};
 
 impl<'a> Change<'a> {
     /// Reads the next change of a record. `scratch` is a buffer that callers can reuse.
@@ -128,10 +126,6 @@ impl<'a> Change<'a> {
             kind::SESSION_ENDED => Change::SessionEnded { session },
             kind::SUBSCRIBED => {
                 let (filter, subscription) = read_subscription(reader)?;
-                if let Some(identity) = identity::from_pseudo_subscription_filter(filter) {
-                    let identity = identity.into();
-                    return Ok(Change::Identified { session, identity });
-                }
                 Change::Subscribed {
                     session,
                     filter: filter.into(),
@@ -200,11 +194,7 @@ fn read_record(reader: &mut RecordReader<'_>) -> Result<SessionRecord, RecordErr
     record.set_disconnected_at(reader.number()?.checked_sub(1).map(WallTime));
     for _ in 0..reader.number()? {
         let (filter, subscription) = read_subscription(reader)?;
-        if let Some(identity) = identity::from_pseudo_subscription_filter(filter) {
-            record.identity = Some(identity.into());
-        } else {
-            record.subscriptions.push((filter.into(), subscription));
-        }
+        record.subscriptions.push((filter.into(), subscription));
     }
     for _ in 0..reader.number()? {
         record.received.insert(read_packet_id(reader)?);

@@ -11,7 +11,7 @@ use dunlin_codec::{PacketId, Qos};
 use dunlin_session::{Identifiers, Message, MessageId, MessageParts, SessionId, Will};
 use dunlin_time::{ClockReading, WallTime};
 
-use super::{FormatVersion, RecordReader, kind};
+use super::{RecordError, RecordReader};
 use crate::{
     Change, DecodedRecords, DeliveryState, EntryKey, QueueEntry, QueuedDelivery, RetainedChange,
     SessionRecord, StoreState, SubscriptionFlags, SubscriptionState,
@@ -99,25 +99,15 @@ fn changes() -> Vec<(Change<'static>, &'static str)> {
     let packet_id = ID;
     let entry = EntryKey {
         message: MessageId::from_u64(6),
-        group: Some(dunlin_session::Delivery::UNKNOWN_GROUP),
+        group: None,
     };
-    let mut identified = SessionRecord::new("c".into(), 60, None);
-    identified.identity = Some("u1:a".into());
-    identified.subscriptions.push(("t".into(), subscription()));
     vec![
         (
             Change::Identified {
                 session,
                 identity: "u1:a".into(),
             },
-            "05c80106002375313a610000",
-        ),
-        (
-            Change::SessionSnapshot {
-                session,
-                record: Cow::Owned(identified),
-            },
-            "12c80101633c00000206002375313a610000017405050000",
+            "16c8010475313a61",
         ),
         (
             Change::SessionCreated {
@@ -190,11 +180,11 @@ fn changes() -> Vec<(Change<'static>, &'static str)> {
                 entry,
                 packet_id,
             },
-            "0cc801ac020601",
+            "0cc801ac020600",
         ),
         (Change::PubrecReceived { session, packet_id }, "0dc801ac02"),
         (Change::PubcompReceived { session, packet_id }, "0ec801ac02"),
-        (Change::Dequeued { session, entry }, "0fc8010601"),
+        (Change::Dequeued { session, entry }, "0fc8010600"),
         (Change::WillCleared { session }, "10c801"),
         (
             Change::MessageSnapshot {
@@ -235,19 +225,20 @@ fn changes() -> Vec<(Change<'static>, &'static str)> {
     ]
 }
 
-/// Returns changes whose encoding differs in format version 4, with that encoding and the one in earlier versions.
-fn changes_of_version_4() -> Vec<(Change<'static>, &'static str, &'static str)> {
+/// Returns changes that are encoded with a prefix or as several changes, and their encoding.
+fn composite_changes() -> Vec<(Change<'static>, &'static str)> {
     let stamped = message_with(6, b"abc");
     stamped.set_stamp(300);
-    let [(identified, old_identified), (snapshot, old_snapshot), ..] = &changes()[..] else {
-        unreachable!("there are many changes");
-    };
+    let mut identified = SessionRecord::new("c".into(), 60, None);
+    identified.identity = Some("u1:a".into());
+    identified.subscriptions.push(("t".into(), subscription()));
     vec![
-        (identified.clone(), "16c8010475313a61", *old_identified),
         (
-            snapshot.clone(),
+            Change::SessionSnapshot {
+                session: SessionId::new(0, 200),
+                record: Cow::Owned(identified),
+            },
             "12c80101633c0000010174050500 00 16c8010475313a61",
-            *old_snapshot,
         ),
         (
             Change::Published {
@@ -256,7 +247,6 @@ fn changes_of_version_4() -> Vec<(Change<'static>, &'static str, &'static str)> 
                 queued: queued(),
             },
             "1503616263 07060306e90703742f31020101026f6e0101c801060107",
-            "07060306e90703742f31020101026f6e0101c801060107",
         ),
         (
             Change::MessageSnapshot {
@@ -264,27 +254,23 @@ fn changes_of_version_4() -> Vec<(Change<'static>, &'static str, &'static str)> 
                 retained: true,
             },
             "1503616263 14ac02 11060306e90703742f31020101026f6e01",
-            "14ac0211060306e90703742f31020101026f6e01",
         ),
     ]
 }
 
 #[test]
-fn provenance_and_identity_have_their_own_kinds_from_version_4() {
-    for (change, new, old) in changes_of_version_4() {
-        for (version, expected, is_new) in [(4, new, true), (3, old, false)] {
-            let mut bytes = Vec::new();
-            change.write(FormatVersion::for_cluster_version(version), &mut bytes);
-            assert_eq!(hex(&bytes), expected.replace(' ', ""), "{change:?}");
-            let mut state = StoreState::recovering();
-            state.read(&bytes, 1, &mut Vec::new()).unwrap();
-            assert_eq!(state.format.has_provenance(), is_new);
-            for message in state.messages.values().flat_map(|it| &it.message) {
-                assert_eq!(message.provenance() == b"abc", is_new);
-            }
-            for session in state.sessions.values() {
-                assert_eq!(session.identity.as_deref(), Some("u1:a"));
-            }
+fn provenance_and_identity_have_their_own_kinds() {
+    for (change, expected) in composite_changes() {
+        let mut bytes = Vec::new();
+        change.write(&mut bytes);
+        assert_eq!(hex(&bytes), expected.replace(' ', ""), "{change:?}");
+        let mut state = StoreState::recovering();
+        state.read(&bytes, 1, &mut Vec::new()).unwrap();
+        for message in state.messages.values().flat_map(|it| &it.message) {
+            assert_eq!(message.provenance(), b"abc");
+        }
+        for session in state.sessions.values() {
+            assert_eq!(session.identity.as_deref(), Some("u1:a"));
         }
     }
 }
@@ -292,14 +278,14 @@ fn provenance_and_identity_have_their_own_kinds_from_version_4() {
 #[test]
 fn decoded_records_have_the_effect_of_reading_them() {
     let describe = |state: &StoreState| {
-        let totals = (state.format, state.live_bytes, state.retained.len());
+        let totals = (state.live_bytes, state.retained.len());
         format!("{totals:?} {:?} {:?}", state.sessions, state.messages)
     };
     let mut expected = StoreState::recovering();
     let mut records = Vec::new();
     for (change, _) in changes() {
         let mut bytes = Vec::new();
-        change.write(FormatVersion::NEWEST, &mut bytes);
+        change.write(&mut bytes);
         expected.read(&bytes, 1, &mut Vec::new()).unwrap();
         records.push(bytes);
         let mut decoded = DecodedRecords::new(1);
@@ -320,14 +306,12 @@ fn the_mark_for_lost_packet_ids_follows_the_snapshot_of_its_session() {
     record.has_lost_packet_ids = true;
     let record = Cow::Owned(record);
     let snapshot = Change::SessionSnapshot { session, record };
-    for (version, is_marked) in [(4, true), (3, false)] {
-        let mut bytes = Vec::new();
-        snapshot.write(FormatVersion::for_cluster_version(version), &mut bytes);
-        assert_eq!(hex(&bytes).ends_with(PACKET_IDS_LOST), is_marked);
-        let mut state = StoreState::recovering();
-        state.read(&bytes, 1, &mut Vec::new()).unwrap();
-        assert_eq!(state.sessions[&session].has_lost_packet_ids, is_marked);
-    }
+    let mut bytes = Vec::new();
+    snapshot.write(&mut bytes);
+    assert!(hex(&bytes).ends_with(PACKET_IDS_LOST));
+    let mut state = StoreState::recovering();
+    state.read(&bytes, 1, &mut Vec::new()).unwrap();
+    assert!(state.sessions[&session].has_lost_packet_ids);
 }
 
 fn stamp(change: &Change<'_>) -> u64 {
@@ -344,10 +328,10 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn changes_are_written_in_version_1() {
+fn changes_are_written() {
     for (change, expected) in changes() {
         let mut bytes = Vec::new();
-        change.write(FormatVersion::OLDEST, &mut bytes);
+        change.write(&mut bytes);
         assert_eq!(hex(&bytes), expected, "{change:?}");
     }
 }
@@ -356,20 +340,21 @@ fn changes_are_written_in_version_1() {
 fn each_kind_of_change_has_expected_bytes() {
     let first = |hex: &str| u8::from_str_radix(&hex[..2], 16).unwrap();
     let mut expected: Vec<_> = changes().iter().map(|it| first(it.1)).collect();
-    expected.extend(changes_of_version_4().iter().map(|it| first(it.1)));
+    expected.extend(composite_changes().iter().map(|it| first(it.1)));
     expected.push(first(PACKET_IDS_LOST));
     expected.extend(backlogs::changes_of_backlogs().iter().map(|it| first(it.1)));
     expected.extend(backlogs::changes_of_progress().iter().map(|it| first(it.1)));
     expected.push(first(backlogs::DEFERRED));
     expected.push(first(groups::PREFIX));
     for kind in 0..=u8::MAX {
-        let is_declared = kind::format_version_that_introduced(kind).is_some();
-        assert_eq!(is_declared, expected.contains(&kind), "kind {kind}");
+        let error = Change::read(&mut RecordReader(&[kind, 1]), &mut Vec::new()).err();
+        let is_known = error != Some(RecordError("unknown kind of change"));
+        assert_eq!(is_known, expected.contains(&kind), "kind {kind}");
     }
 }
 
 #[test]
-fn changes_of_version_1_are_read() {
+fn changes_are_read() {
     for (change, hex) in changes() {
         let digits = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
         let bytes: Vec<_> = (0..hex.len()).step_by(2).map(digits).collect();
@@ -383,29 +368,6 @@ fn changes_of_version_1_are_read() {
             assert!(part.is_err(), "{end} of {hex}");
         }
     }
-}
-
-#[test]
-fn a_new_identity_removes_the_previous_one_for_older_releases() {
-    let session = SessionId::new(0, 1);
-    let identified = |identity: &'static str| Change::Identified {
-        session,
-        identity: identity.into(),
-    };
-    let created = Change::SessionCreated {
-        session,
-        client_id: "c".into(),
-        expiry: 1,
-        will: None,
-    };
-    let mut state = StoreState::default();
-    state.apply([created, identified("u1:b")], 1);
-    let changes = state.assign_message_ids(&[identified("u1:a")]).into_owned();
-    assert!(matches!(&changes[0], Change::Unsubscribed { filter, .. } if filter == "\0#u1:b"));
-    state.apply(changes, 1);
-    let record = &state.sessions[&session];
-    assert_eq!(record.identity.as_deref(), Some("u1:a"));
-    assert!(record.subscriptions.is_empty());
 }
 
 proptest::proptest! {

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use dunlin_session::MessageId;
 
 use super::StoreState;
-use crate::{Change, RetainedChange, identity};
+use crate::{Change, RetainedChange};
 
 impl StoreState {
     /// Returns the highest message ID used so far.
@@ -24,11 +24,8 @@ impl StoreState {
         let before = self.last_message;
         let mut prepared = Cow::Borrowed(changes);
         for (index, change) in changes.iter().enumerate() {
-            let at = index + prepared.len() - changes.len();
             if let Some(enqueued) = self.assign_message_id(change, before) {
-                prepared.to_mut()[at] = enqueued;
-            } else if let Some(removal) = self.change_to_remove_old_client_identity(change) {
-                prepared.to_mut().insert(at, removal);
+                prepared.to_mut()[index] = enqueued;
             }
         }
         prepared
@@ -54,20 +51,5 @@ impl StoreState {
         self.last_message += 1;
         message.set_id(MessageId::from_u64(self.last_message)?);
         None
-    }
-
-    /// Old log formats store a client's identity as a pseudo-subscription. If `change` sets a new identity in such a
-    /// format, returns the change that unsubscribes the previous one. Older Dunlin versions treat these entries as
-    /// ordinary subscriptions, and would otherwise accumulate them.
-    fn change_to_remove_old_client_identity<'a>(&self, change: &Change<'_>) -> Option<Change<'a>> {
-        let Change::Identified { session, .. } = *change else {
-            return None;
-        };
-        if self.format.has_identities() {
-            return None;
-        }
-        let previous = self.sessions.get(&session)?.identity.as_deref()?;
-        let filter = identity::to_pseudo_subscription_filter(previous).into();
-        Some(Change::Unsubscribed { session, filter })
     }
 }

@@ -1,7 +1,6 @@
 //! Loads the messages that a declared queue chooses from its backlog, and moves loaded messages back into the backlog.
 //!
-//! To take messages out of a page, the store splits it with bit masks, and rewrites no payload. Before store format 5,
-//! a queue only looks as far as its share of the memory.
+//! To take messages out of a page, the store splits it with bit masks, and rewrites no payload.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -116,7 +115,6 @@ impl Pager {
             first: first.unwrap_or_default(),
             end: state.feeds.get(session.id)?.end(),
             in_memory: usage.total.without(usage.backlog),
-            can_select: state.format.has_split_pages(),
         })
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use dunlin_journal::{FormatVersion, Gaps, Offsets, Progress, SessionRecord};
+use dunlin_journal::{Gaps, Offsets, Progress, SessionRecord};
 
 use super::part::{Part, PartKey};
 
@@ -68,19 +68,10 @@ impl Numbering {
     }
 
     /// Sets the offsets of the repaired session.
-    pub fn finish(mut self, progress: &mut Progress, format: FormatVersion, now_ms: u64) {
+    pub fn finish(mut self, progress: &mut Progress, now_ms: u64) {
         self.skip_until(self.old.end);
         if self.new.epoch == 0 {
             self.new.epoch = now_ms;
-        }
-        if !format.supports_stream_offset_gaps() && !self.gaps.is_empty() {
-            // This log format requires consecutive offsets, so it can't skip those of lost messages. Renumber all
-            // messages after the highest offset used so far, and set a new `epoch`, the time that identifies a
-            // numbering.
-            self.new.epoch = now_ms.max(self.new.epoch + 1);
-            let count = self.new.end - self.new.first;
-            self.new.first = std::mem::take(&mut self.gaps).reader_offset_of_message(self.new.end);
-            self.new.end = self.new.first + count;
         }
         progress.offsets = Some(self.new);
         progress.gaps = self.gaps;

@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use dunlin_journal::{
-    Change, DeliveryState, FormatVersion, MessageSource, Page, PageEntry, QueueEntry,
-    SessionRecord, StoreState,
+    Change, DeliveryState, MessageSource, Page, PageEntry, QueueEntry, SessionRecord, StoreState,
 };
 use dunlin_log::{Disk, LogSalvage};
 use dunlin_router::QUEUE_CLIENT_ID_PREFIX;
@@ -64,7 +63,7 @@ pub(super) fn rebuild(
     report.sessions = sessions.len();
     let sessions = sessions
         .into_iter()
-        .map(|(id, new)| (id, new.finish(&output.pages, replayed.state.format)));
+        .map(|(id, new)| (id, new.finish(&output.pages)));
     let sessions = Vec::from_iter(sessions);
     write_records(&replayed.state, sessions, output)?;
     report.new_bytes = output.bytes;
@@ -109,7 +108,7 @@ fn write_records(
     let mut bytes = Vec::new();
     let mut write = |change: Change<'_>| {
         bytes.clear();
-        change.write(state.format, &mut bytes);
+        change.write(&mut bytes);
         output.append(&bytes)
     };
     if let Some(reading) = state.clock() {
@@ -263,7 +262,7 @@ impl NewSession {
         })
     }
 
-    fn finish(self, written: &[Page], format: FormatVersion) -> SessionRecord {
+    fn finish(self, written: &[Page]) -> SessionRecord {
         let mut record = self.record;
         for page in self.pages {
             let page = match page {
@@ -280,7 +279,7 @@ impl NewSession {
                 .push_back(content.entry);
         }
         if let Some(numbering) = self.numbering {
-            numbering.finish(record.progress.get_or_insert_default(), format, self.now_ms);
+            numbering.finish(record.progress.get_or_insert_default(), self.now_ms);
         }
         let ids = BTreeSet::from_iter(record.entries().filter_map(|entry| entry.message));
         if let Some(progress) = &mut record.progress {

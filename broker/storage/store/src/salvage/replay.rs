@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::io;
 
 use dunlin_journal::{
-    Change, DeliveryState, FormatVersion, IdMap, Page, ProgressChange, QueueEntry, QueuedDelivery,
-    RecordError, RecordReader, SessionRecord, StoreState,
+    Change, DeliveryState, IdMap, Page, ProgressChange, QueueEntry, QueuedDelivery, RecordError,
+    RecordReader, SessionRecord, StoreState,
 };
 use dunlin_log::{DamagedPart, Disk, LogSalvage, Salvaged};
 use dunlin_router::STREAM_CLIENT_ID_PREFIX;
@@ -24,8 +24,6 @@ use super::uncertain::UncertainBacklog;
 
 /// Segment to which all records are attributed. The state is never compacted.
 const PLACEHOLDER_SEGMENT: u64 = 1;
-/// Cluster version that has introduced backlogs.
-const FIRST_CLUSTER_VERSION_WITH_BACKLOGS: u16 = 4;
 
 /// Result of replaying all readable records.
 #[derive(Default)]
@@ -76,7 +74,7 @@ impl<'a> Replay<'a> {
     }
 
     pub fn read(&mut self, part: Salvaged<'_>) -> io::Result<()> {
-        let Salvaged::Record(mut rest) = part else {
+        let Salvaged::Record(record) = part else {
             self.result.has_gaps = true;
             self.is_after_gap = true;
             for (id, record) in &self.result.state.sessions {
@@ -86,20 +84,14 @@ impl<'a> Replay<'a> {
             }
             return Ok(());
         };
-        while !rest.is_empty() {
-            let mut reader = RecordReader(rest);
+        let mut reader = RecordReader(record);
+        while !reader.is_empty() {
             let change = Change::read(&mut reader, &mut self.scratch).map_err(decode_error)?;
-            let (encoded, following) = rest.split_at(rest.len() - reader.0.len());
-            rest = following;
             self.observe(&change);
-            if self.try_apply_to_backlog_with_lost_records(&change) {
-                self.raise_format_to_support_backlogs();
-            } else {
-                // The change is passed in encoded form, because the state derives its format version from the encoding.
+            if !self.try_apply_to_backlog_with_lost_records(&change) {
                 let state = &mut self.result.state;
-                state
-                    .read(encoded, PLACEHOLDER_SEGMENT, &mut self.scratch)
-                    .map_err(decode_error)?;
+                state.check(&change).map_err(decode_error)?;
+                state.apply([change], PLACEHOLDER_SEGMENT);
             }
         }
         Ok(())
@@ -282,7 +274,7 @@ impl<'a> Replay<'a> {
             }
             Change::Dequeued { entry, .. } => {
                 backlog.delivered.insert((entry.message, entry.group));
-                // The entry may be in an older format than its removal.
+                // The entry's shared subscription may have been unknown when it was stored.
                 let unknown = entry.group.and(Some(Delivery::UNKNOWN_GROUP));
                 backlog.delivered.insert((entry.message, unknown));
             }
@@ -300,12 +292,6 @@ impl<'a> Replay<'a> {
             change,
             Change::PageStored { .. } | Change::TailLoaded { .. }
         )
-    }
-
-    fn raise_format_to_support_backlogs(&mut self) {
-        let format = &mut self.result.state.format;
-        *format =
-            FormatVersion::for_cluster_version(FIRST_CLUSTER_VERSION_WITH_BACKLOGS).max(*format);
     }
 
     /// Completes the sessions with the data in the `SessionCopy`. `recorded` has the pages that readable records refer
@@ -335,10 +321,6 @@ impl<'a> Replay<'a> {
                     &mut source,
                 )?,
                 None => {}
-            }
-            let has_pages = session.parts.iter().any(|part| part.page().is_some());
-            if has_pages || session.numbering.is_some() || session.record.progress.is_some() {
-                self.raise_format_to_support_backlogs();
             }
             session.record.queue.clear();
             session.record.backlog = None;

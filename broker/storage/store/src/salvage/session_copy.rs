@@ -4,9 +4,7 @@
 use std::borrow::Cow;
 use std::ops::Bound::{Excluded, Unbounded};
 
-use dunlin_journal::{
-    Backlog, Change, FormatVersion, Page, Progress, RecordError, SessionRecord, StoreState,
-};
+use dunlin_journal::{Backlog, Change, Page, Progress, RecordError, SessionRecord, StoreState};
 use dunlin_session::SessionId;
 
 use crate::DiskStore;
@@ -34,8 +32,7 @@ impl SessionCopy {
             let mut bytes = Vec::new();
             for (session, record) in copies {
                 let record = Cow::Owned(record);
-                Change::SessionSnapshot { session, record }
-                    .write(FormatVersion::NEWEST, &mut bytes);
+                Change::SessionSnapshot { session, record }.write(&mut bytes);
             }
             Some(bytes)
         })

@@ -80,8 +80,9 @@ fn read(path: &Path, checks_all: bool) -> Result<(StoreContents, EndState)> {
         }
     });
     let shown = path.display();
-    let contents =
+    let mut contents =
         contents.map_err(|error| format_err!("{shown}: {}", explain(&error, &directory)))?;
+    dunlin_migrate::store::migrate_in_memory(&mut contents, Clock::start().read());
     let end = LogEnd::examine(&directory).context(&shown)?;
     if checks_all {
         let documents = documents::verify_access_and_ban_files(path, false);

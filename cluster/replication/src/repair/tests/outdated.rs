@@ -145,7 +145,6 @@ async fn the_last_batch_of_an_outdated_copy_needs_no_remains_unless_it_is_from_a
         };
         let shared = Arc::new(disk.clone());
         let log = Log::open(shared, options, &mut |_, _| Ok(()), &mut |_| ()).expect("a log");
-        log.end_new_segments_on_reopen();
         let copies = records.map(|record| {
             log.append(&[record; 600], Urgency::Now);
             log.commit_all().expect("it is written");

@@ -66,7 +66,6 @@ impl Model {
                 first: first.unwrap_or_default(),
                 end: self.end,
                 in_memory: Amount::default(),
-                can_select: true,
             });
             match step {
                 SelectionStep::Search(position) => taken.extend(self.search(position)),

@@ -1,14 +1,11 @@
 //! Stored messages of a session whose shared subscriptions match the same topic.
 
-use dunlin_journal::FormatVersion;
-
 use super::*;
 
 #[tokio::test]
 async fn mqtt_4_8_2_each_shared_subscription_gets_its_own_messages_after_a_crash() {
     let files = MemoryDisk::default();
     let broker = Broker::on(&files);
-    broker.store.allow_format(FormatVersion::NEWEST);
     let both = broker.attach("both").await.session;
     broker.subscribe_to(&both, "$share/b/t");
     broker.publish(b"1");

@@ -133,7 +133,7 @@ fn changes_of_backlogs_and_progress_are_written_and_read() {
         .chain(changes_of_progress())
     {
         let mut bytes = Vec::new();
-        change.write(FormatVersion::NEWEST, &mut bytes);
+        change.write(&mut bytes);
         assert_eq!(hex(&bytes), expected.replace(' ', ""));
         let read = Change::read(&mut RecordReader(&bytes), &mut Vec::new()).unwrap();
         assert_eq!(format!("{read:?}"), format!("{change:?}"));
@@ -149,11 +149,11 @@ fn entries_for_backlogs_follow_as_a_change_of_their_own() {
     let message = MessageId::from_u64(6).unwrap();
     let change = |queued| Change::Enqueued { message, queued };
     let (mut bytes, mut large) = (Vec::new(), Vec::new());
-    change(both.clone().into()).write(FormatVersion::NEWEST, &mut bytes);
+    change(both.clone().into()).write(&mut bytes);
     assert_eq!(hex(&bytes), format!("080601c801060107{DEFERRED}"));
     let mut encoded = crate::EncodedDeliveries::default();
     encoded.extend(&both);
-    encoded.write(&change(Cow::default()), FormatVersion::NEWEST, &mut large);
+    encoded.write(&change(Cow::default()), &mut large);
     assert_eq!(large, bytes);
 }
 
@@ -161,7 +161,7 @@ fn entries_for_backlogs_follow_as_a_change_of_their_own() {
 fn a_record_for_a_page_that_the_backlog_lacks_is_an_error() {
     for (change, _) in changes_of_backlogs().into_iter().take(2) {
         let mut bytes = Vec::new();
-        change.write(FormatVersion::NEWEST, &mut bytes);
+        change.write(&mut bytes);
         let mut state = StoreState::recovering();
         // The snapshot of an unknown session may follow.
         state.read(&bytes, 1, &mut Vec::new()).unwrap();

@@ -7,7 +7,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use dunlin_codec::{Qos, RetainHandling, SubscriptionOptions};
-use dunlin_journal::{Change, EntryKey, FormatVersion};
+use dunlin_journal::{Change, EntryKey};
 use dunlin_log::{Disk, OpenError, Options};
 use dunlin_metrics::{Counter, Registry};
 use dunlin_router::ports::{Store, Urgency};
@@ -49,7 +49,6 @@ impl Broker {
             ..Options::default()
         };
         let store = Arc::new(DiskStore::open(Arc::new(disk), log_options, &mut |_| ())?);
-        store.allow_format(FormatVersion::NEWEST);
         let clock: &'static ManualClock = Box::leak(Box::new(ManualClock::at(WallTime(1))));
         let (metrics, mut settings) = (Arc::new(Registry::default()), Settings::default());
         settings.queue.messages = usize::MAX;
