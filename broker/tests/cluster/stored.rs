@@ -365,6 +365,18 @@ fn data_of_an_earlier_release_is_complete() {
     }
 }
 
+#[test]
+fn data_of_an_earlier_release_survives_kills_during_the_first_start() {
+    thread::scope(|scope| {
+        for release in RELEASES {
+            scope.spawn(move || {
+                let directory = unpacked(release, "alone");
+                expect_everything(&Daemon::prepared_after_kills(directory, &settings()));
+            });
+        }
+    });
+}
+
 /// Port at which the archived cluster node listens for other nodes. Its metadata log contains this port, and the
 /// process that serves the replica must find the node there. The port is below the range of automatically assigned
 /// ports, so no other test uses it.
@@ -470,15 +482,24 @@ fn expect_cluster(directory: TempDir, start: impl FnOnce(TempDir, &str) -> Daemo
     }
 }
 
-#[test]
-fn a_node_continues_with_data_of_an_earlier_release() {
+fn expect_all_clusters(start: fn(TempDir, &str) -> Daemon) {
     let lock = archive_lock();
     lock.lock().expect("a lock");
     for release in RELEASES {
         let directory = unpacked(release, "node");
         mark_as_original(directory.path());
-        expect_cluster(directory, Daemon::prepared);
+        expect_cluster(directory, start);
     }
+}
+
+#[test]
+fn a_node_continues_with_data_of_an_earlier_release() {
+    expect_all_clusters(Daemon::prepared);
+}
+
+#[test]
+fn a_node_of_an_earlier_release_survives_kills_during_the_first_start() {
+    expect_all_clusters(Daemon::prepared_after_kills);
 }
 
 /// Creates the archives in `stored` with the binary of the earlier release, and checks that the same binary finds all

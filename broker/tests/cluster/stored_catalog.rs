@@ -89,9 +89,11 @@ fn expect_everything(node: &Daemon) {
 #[test]
 fn the_catalog_of_an_earlier_release_is_complete() {
     for release in RELEASES {
-        let directory = unpacked(release, "catalog");
-        mark_as_original(directory.path());
-        expect_everything(&Daemon::prepared(directory, &node(PORT, "")));
+        for start in [Daemon::prepared, Daemon::prepared_after_kills] {
+            let directory = unpacked(release, "catalog");
+            mark_as_original(directory.path());
+            expect_everything(&start(directory, &node(PORT, "")));
+        }
     }
 }
 

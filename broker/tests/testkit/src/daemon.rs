@@ -2,6 +2,7 @@
 
 pub mod events;
 mod http;
+mod kills;
 #[cfg(target_os = "linux")]
 mod terminal;
 mod token;
