@@ -10,8 +10,7 @@
 //! A list names the messages of one [`Page`] by their positions, so pages of several sessions can share a message. Each
 //! `crc` is the CRC-32 of the rest of its block, little endian. The other fields are encoded as in changes.
 //!
-//! `groups` names the shared subscription of each entry with the option [`HAS_GROUP`]. Release 0.3.0 ignores the option
-//! and the block, so all format versions write the same files.
+//! `groups` names the shared subscription of each entry with the option [`HAS_GROUP`].
 
 use std::num::NonZeroU32;
 use std::ops::Range;
