@@ -19,7 +19,7 @@ mod subscriptions;
 pub(crate) mod waiting;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use dunlin_metrics::Registry;
 use dunlin_time::{Clock, ClockReading, Now};
@@ -57,8 +57,6 @@ pub struct Router {
     availability: Availability,
     disconnects: DisconnectRecords,
     large_packets: Arc<LargePackets>,
-    /// Cluster version, which determines the formats that all nodes can read. Set by [`Router::set_cluster_version`].
-    cluster_version: AtomicU16,
     /// Whether clients can log in on any listener.
     has_logins: AtomicBool,
     pub(crate) store: StoreLog,
@@ -116,7 +114,6 @@ impl Router {
             unconfirmed_wills: UnconfirmedWills::new(store.clone()).into(),
             will_access: Mutex::default(),
             store,
-            cluster_version: AtomicU16::new(u16::MAX),
             has_logins: AtomicBool::new(false),
             disconnects: DisconnectRecords::default(),
             large_packets: Arc::default(),

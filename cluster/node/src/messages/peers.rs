@@ -46,10 +46,9 @@ impl Peers {
         }
     }
 
-    /// Sets the cluster version, which decides what this node writes into frames and into its replicated store.
+    /// Sets the cluster version, which decides what this node writes into frames.
     pub fn set_version(&self, version: u16) {
         self.routing.set_version(version);
-        self.router.set_cluster_version(version);
     }
 
     /// Returns whether the cluster has no other members.

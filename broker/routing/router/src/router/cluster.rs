@@ -1,7 +1,6 @@
-//! The router's part in a cluster: its version, and the limits that nodes set for each other's publishers.
+//! The router's part in a cluster: its links, and the limits that nodes set for each other's publishers.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::Waker;
 use std::time::Duration;
 
@@ -36,16 +35,6 @@ impl Router {
     pub fn attach_worker(&self, worker: u16) -> std::io::Result<Option<WorkerLinks>> {
         let attached = self.cluster().map(|cluster| cluster.attach_worker(worker));
         attached.transpose()
-    }
-
-    /// Returns the cluster version, or `u16::MAX` without a cluster.
-    pub fn cluster_version(&self) -> u16 {
-        self.cluster_version.load(Ordering::Relaxed)
-    }
-
-    /// Sets the cluster version.
-    pub fn set_cluster_version(&self, version: u16) {
-        self.cluster_version.store(version, Ordering::Relaxed);
     }
 
     /// Wakes `waker` once all other nodes have applied this node's announcements of subscriptions up to `barrier`.
