@@ -10,10 +10,14 @@ mod alternative_names;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
+use data_encoding::{HEXLOWER, HEXUPPER};
 use ring::digest::{SHA256, digest};
 use rustls::pki_types::CertificateDer;
+use x509_parser::asn1_rs::{Any, DerParser, SequenceIterator, Tag, ToDer, oid};
+use x509_parser::error::X509Error;
+use x509_parser::x509::AttributeTypeAndValue as Attribute;
 
-use crate::der::{Element, TAG_SEQUENCE};
+use crate::der::content_of;
 use crate::revocation::CertificateSerial;
 pub use alternative_names::AlternativeNames;
 
@@ -38,11 +42,7 @@ impl ClientCertificate {
     /// Reads the names and the fingerprint of a certificate. Returns `None` if the subject cannot be parsed.
     pub(crate) fn from_der(certificate: &CertificateDer<'_>) -> Option<Self> {
         let parsed = webpki::EndEntityCert::try_from(certificate).ok()?;
-        let mut fingerprint = String::new();
-        for byte in digest(&SHA256, certificate).as_ref() {
-            push_hex(&mut fingerprint, *byte);
-        }
-        fingerprint.make_ascii_lowercase();
+        let fingerprint = HEXLOWER.encode(digest(&SHA256, certificate).as_ref());
         Some(Self {
             alternative_names: AlternativeNames::of_certificate(certificate),
             fingerprint: Some(fingerprint),
@@ -59,74 +59,56 @@ impl ClientCertificate {
     }
 
     /// Parses the content of an X.501 `Name`: a sequence of sets of attributes.
-    fn from_subject(mut subject: &[u8]) -> Option<Self> {
-        let mut attributes = Vec::new();
-        while !subject.is_empty() {
-            let mut set = Element::expect(&mut subject, TAG_SET)?;
-            let mut joined_to_previous = false;
-            while !set.is_empty() {
-                let mut attribute = Element::expect(&mut set, TAG_SEQUENCE)?;
-                let oid = Element::expect(&mut attribute, TAG_OID)?;
-                let value = Element::take(&mut attribute)?;
-                attributes.push(Attribute {
-                    oid,
-                    value,
-                    joined_to_previous,
-                });
-                joined_to_previous = true;
-            }
+    fn from_subject(subject: &[u8]) -> Option<Self> {
+        // `X509Name` would end the name before an invalid attribute, which could give the name of another client.
+        let mut sets = Vec::new();
+        for set in SequenceIterator::<Any<'_>, DerParser>::new(subject) {
+            let set = content_of(set.ok()?, Tag::Set)?;
+            let attributes = SequenceIterator::<Attribute<'_>, DerParser, X509Error>::new(set);
+            sets.push(attributes.collect::<Result<Vec<_>, _>>().ok()?);
         }
-        let common_name = attributes
+        let common_name = sets
             .iter()
-            .find(|attribute| attribute.oid == OID_COMMON_NAME);
+            .flatten()
+            .find(|attribute| attribute.attr_type().as_bytes() == OID_COMMON_NAME)
+            .and_then(|attribute| decode_text(attribute.attr_value()));
         Some(Self {
-            common_name: common_name
-                .and_then(|attribute| decode_text(&attribute.value))
-                .filter(|name| !name.contains('\0')),
-            subject: subject_text(&attributes),
-            ..Self::default()
+            subject: subject_text(&sets)?,
+            ..Self::with_common_name(common_name.as_deref())
         })
     }
 }
 
-struct Attribute<'a> {
-    oid: &'a [u8],
-    value: Element<'a>,
-    /// Whether the subject contains this attribute and the previous one in the same set, which is printed with a `+`.
-    joined_to_previous: bool,
-}
-
-fn subject_text(attributes: &[Attribute<'_>]) -> String {
+/// Formats the sets of a subject. The attributes of one set are joined with a `+`.
+fn subject_text(sets: &[Vec<Attribute<'_>>]) -> Option<String> {
     let mut text = String::new();
-    for attribute in attributes.iter().rev() {
-        let name = NAMES
-            .iter()
-            .find(|(oid, _)| *oid == attribute.oid)
-            .map(|(_, name)| *name);
-        match (name, decode_text(&attribute.value)) {
-            (Some(name), Some(value)) => {
-                text.push_str(name);
-                text.push('=');
-                push_escaped(&mut text, &value);
-            }
-            (name, _) => {
-                text.push_str(&name.map_or_else(|| format_oid(attribute.oid), str::to_owned));
-                text.push_str("=#");
-                attribute
-                    .value
-                    .encoded
-                    .iter()
-                    .for_each(|byte| push_hex(&mut text, *byte));
-            }
+    for set in sets.iter().rev() {
+        for (index, attribute) in set.iter().enumerate().rev() {
+            push_attribute(&mut text, attribute)?;
+            text.push(if index == 0 { ',' } else { '+' });
         }
-        text.push(if attribute.joined_to_previous {
-            '+'
-        } else {
-            ','
-        });
     }
     text.pop();
-    text
+    Some(text)
+}
+
+fn push_attribute(text: &mut String, attribute: &Attribute<'_>) -> Option<()> {
+    let oid = attribute.attr_type().as_bytes();
+    let known = NAMES.iter().find(|(known, _)| *known == oid);
+    match known {
+        Some((_, name)) => text.push_str(name),
+        None => text.push_str(&format_oid(oid)),
+    }
+    text.push('=');
+    let value = attribute.attr_value();
+    match known.and(decode_text(value)) {
+        Some(value) => push_escaped(text, &value),
+        None => {
+            text.push('#');
+            HEXUPPER.encode_append(&value.to_der_vec().ok()?, text);
+        }
+    }
+    Some(())
 }
 
 fn push_escaped(text: &mut String, value: &str) {
@@ -145,16 +127,12 @@ fn push_escaped(text: &mut String, value: &str) {
             text.push(char::from(byte));
         } else {
             text.push('\\');
-            push_hex(text, byte);
+            HEXUPPER.encode_append(&[byte], text);
         }
     }
 }
 
-fn push_hex(text: &mut String, byte: u8) {
-    write!(text, "{byte:02X}").expect("writing to a String cannot fail");
-}
-
-/// Formats an object identifier in dotted notation (X.690, 8.19).
+/// Formats an object identifier in dotted notation (X.690, 8.19). `Oid::to_id_string` is wrong from 2.40 on.
 fn format_oid(oid: &[u8]) -> String {
     let mut numbers = Vec::new();
     let mut number = 0u128;
@@ -173,64 +151,61 @@ fn format_oid(oid: &[u8]) -> String {
     text
 }
 
-const TAG_OID: u8 = 0x06;
-const TAG_SET: u8 = 0x31;
-
 /// Decodes an element that contains a character string (RFC 5280, 4.1.2.4 and appendix A).
-fn decode_text(element: &Element<'_>) -> Option<String> {
-    match element.tag {
-        // UTF8String, NumericString, PrintableString, IA5String, VisibleString
-        0x0C | 0x12 | 0x13 | 0x16 | 0x1A => String::from_utf8(element.content.to_vec()).ok(),
-        // TeletexString, which contains Latin-1 in practice
-        0x14 => Some(element.content.iter().copied().map(char::from).collect()),
-        // BMPString
-        0x1E => String::from_utf16be(element.content).ok(),
+fn decode_text(element: &Any<'_>) -> Option<String> {
+    if !element.header.is_universal() || element.header.is_constructed() {
+        return None;
+    }
+    match element.tag() {
+        Tag::Utf8String
+        | Tag::NumericString
+        | Tag::PrintableString
+        | Tag::Ia5String
+        | Tag::VisibleString => String::from_utf8(element.data.to_vec()).ok(),
+        // It contains Latin-1 in practice.
+        Tag::TeletexString => Some(element.data.iter().copied().map(char::from).collect()),
+        Tag::BmpString => String::from_utf16be(element.data).ok(),
         _ => None,
     }
 }
 
-const OID_COMMON_NAME: &[u8] = &[0x55, 0x04, 3];
+const OID_COMMON_NAME: &[u8] = &oid!(raw 2.5.4.3);
 
 /// Object identifiers of subject attributes, and their names as printed by OpenSSL.
 const NAMES: &[(&[u8], &str)] = &[
     (OID_COMMON_NAME, "CN"),
-    (&[0x55, 0x04, 4], "SN"),
-    (&[0x55, 0x04, 5], "serialNumber"),
-    (&[0x55, 0x04, 6], "C"),
-    (&[0x55, 0x04, 7], "L"),
-    (&[0x55, 0x04, 8], "ST"),
-    (&[0x55, 0x04, 9], "street"),
-    (&[0x55, 0x04, 10], "O"),
-    (&[0x55, 0x04, 11], "OU"),
-    (&[0x55, 0x04, 12], "title"),
-    (&[0x55, 0x04, 13], "description"),
-    (&[0x55, 0x04, 15], "businessCategory"),
-    (&[0x55, 0x04, 17], "postalCode"),
-    (&[0x55, 0x04, 41], "name"),
-    (&[0x55, 0x04, 42], "GN"),
-    (&[0x55, 0x04, 43], "initials"),
-    (&[0x55, 0x04, 44], "generationQualifier"),
-    (&[0x55, 0x04, 45], "x500UniqueIdentifier"),
-    (&[0x55, 0x04, 46], "dnQualifier"),
-    (&[0x55, 0x04, 65], "pseudonym"),
-    (&[0x55, 0x04, 97], "organizationIdentifier"),
-    (
-        &[0x09, 0x92, 0x26, 0x89, 0x93, 0xF2, 0x2C, 0x64, 0x01, 0x01],
-        "UID",
-    ),
-    (
-        &[0x09, 0x92, 0x26, 0x89, 0x93, 0xF2, 0x2C, 0x64, 0x01, 0x19],
-        "DC",
-    ),
-    (
-        &[0x2A, 0x86, 0x48, 0x86, 0xF7, 0x0D, 0x01, 0x09, 0x01],
-        "emailAddress",
-    ),
+    (&oid!(raw 2.5.4.4), "SN"),
+    (&oid!(raw 2.5.4.5), "serialNumber"),
+    (&oid!(raw 2.5.4.6), "C"),
+    (&oid!(raw 2.5.4.7), "L"),
+    (&oid!(raw 2.5.4.8), "ST"),
+    (&oid!(raw 2.5.4.9), "street"),
+    (&oid!(raw 2.5.4.10), "O"),
+    (&oid!(raw 2.5.4.11), "OU"),
+    (&oid!(raw 2.5.4.12), "title"),
+    (&oid!(raw 2.5.4.13), "description"),
+    (&oid!(raw 2.5.4.15), "businessCategory"),
+    (&oid!(raw 2.5.4.17), "postalCode"),
+    (&oid!(raw 2.5.4.41), "name"),
+    (&oid!(raw 2.5.4.42), "GN"),
+    (&oid!(raw 2.5.4.43), "initials"),
+    (&oid!(raw 2.5.4.44), "generationQualifier"),
+    (&oid!(raw 2.5.4.45), "x500UniqueIdentifier"),
+    (&oid!(raw 2.5.4.46), "dnQualifier"),
+    (&oid!(raw 2.5.4.65), "pseudonym"),
+    (&oid!(raw 2.5.4.97), "organizationIdentifier"),
+    (&oid!(raw 0.9.2342.19200300.100.1.1), "UID"),
+    (&oid!(raw 0.9.2342.19200300.100.1.25), "DC"),
+    (&oid!(raw 1.2.840.113549.1.9.1), "emailAddress"),
 ];
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const TAG_OID: u8 = 0x06;
+    const TAG_SEQUENCE: u8 = 0x30;
+    const TAG_SET: u8 = 0x31;
 
     fn element(tag: u8, content: &[u8]) -> Vec<u8> {
         assert!(content.len() < 0x80, "short form only");
@@ -307,6 +282,16 @@ mod tests {
         let subject = read(&[&[attribute(&oid, 0x0C, b"x")]]).expect("a subject");
         assert_eq!(subject.subject, "1.3.6.1.4.1.99999=#0C0178");
         assert_eq!(subject.common_name, None);
+        let subject = read(&[&[attribute(&[0x88, 0x37, 1], 0x0C, b"x")]]).expect("a subject");
+        assert_eq!(subject.subject, "2.999.1=#0C0178");
+    }
+
+    #[test]
+    fn an_invalid_attribute_does_not_shorten_a_subject() {
+        let valid = attribute(OID_COMMON_NAME, 0x0C, b"sensor");
+        let invalid = element(TAG_SEQUENCE, &element(TAG_OID, OID_COMMON_NAME));
+        assert_eq!(read(&[&[valid.clone(), invalid.clone()]]), None);
+        assert_eq!(read(&[&[valid], &[invalid]]), None);
     }
 
     #[test]

@@ -25,7 +25,7 @@
 mod certificate;
 pub mod client;
 mod crypto;
-pub mod der;
+mod der;
 mod forwarded;
 mod handshake;
 mod listener;

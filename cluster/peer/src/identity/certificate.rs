@@ -8,9 +8,8 @@ use std::num::NonZeroU64;
 use std::time::{Duration, SystemTime};
 
 use dunlin_meta::NodeId;
-use dunlin_net::der::{certificate_fields, elements};
 use rustls::pki_types::CertificateDer;
-use time::{Date, Month};
+use x509_parser::parse_x509_certificate;
 
 /// ID of a cluster: a random number generated when the cluster is bootstrapped, or derived from the cluster's secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -49,38 +48,9 @@ pub(crate) fn cluster_of(certificate: &CertificateDer<'_>) -> Option<ClusterId> 
 
 /// Returns the last second in which a certificate is valid (RFC 5280, 4.1.2.5), or `None` if it cannot be parsed.
 pub fn valid_until(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
-    let validity = certificate_fields(certificate)?.nth(3)?;
-    let not_after = elements(validity.content).nth(1)?;
-    let text = std::str::from_utf8(not_after.content).ok()?;
-    let digits = text.strip_suffix('Z')?;
-    // Two-digit years range from 1950 to 2049.
-    match (not_after.tag, digits.get(..2)?.parse::<u64>().ok()?) {
-        (TAG_UTC_TIME, year) if year < 50 => to_unix_seconds(2000 + year, digits.get(2..)?),
-        (TAG_UTC_TIME, year) => to_unix_seconds(1900 + year, digits.get(2..)?),
-        (TAG_GENERALIZED_TIME, _) => {
-            to_unix_seconds(digits.get(..4)?.parse().ok()?, digits.get(4..)?)
-        }
-        _ => None,
-    }
-    .map(|seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds))
-}
-
-const TAG_UTC_TIME: u8 = 0x17;
-const TAG_GENERALIZED_TIME: u8 = 0x18;
-
-/// Converts a year and `MMDDHHMMSS` to seconds since 1970.
-fn to_unix_seconds(year: u64, rest: &str) -> Option<u64> {
-    let mut fields = [0; 5];
-    for (index, field) in fields.iter_mut().enumerate() {
-        *field = rest.get(2 * index..2 * index + 2)?.parse::<u64>().ok()?;
-    }
-    let [month, day, hour, minute, second] = fields;
-    let month = Month::try_from(u8::try_from(month).ok()?).ok()?;
-    let start = Date::from_calendar_date(year.try_into().ok()?, month, 1).ok()?;
-    let start = u64::try_from(start.midnight().assume_utc().unix_timestamp()).ok()?;
-    (1..=31)
-        .contains(&day)
-        .then(|| start + (day - 1) * 86_400 + hour * 3_600 + minute * 60 + second)
+    let (_, parsed) = parse_x509_certificate(certificate).ok()?;
+    let seconds = parsed.validity().not_after.timestamp().try_into().ok()?;
+    Some(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds))
 }
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
 //! Verifies that a CA of the cluster has issued the certificate of another node.
 
 use dunlin_meta::NodeId;
-use dunlin_net::der::elements;
 use rustls::SignatureScheme;
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, UnixTime};
+use x509_parser::parse_x509_certificate;
 
 use crate::ClusterId;
 use crate::identity::certificate::parse_name;
@@ -145,10 +145,9 @@ pub(crate) fn is_signed_by_any(
     authorities: &[CertificateDer<'_>],
 ) -> bool {
     let has_signed = |authority: &CertificateDer<'_>| {
-        // RFC 5280, 4.1: the signed fields, the algorithm, and the signature as a bit string.
-        let mut parts = elements(elements(certificate).next()?.content);
-        let signed = parts.next()?.encoded;
-        let signature = parts.nth(1)?.content.get(1..)?;
+        let (_, parsed) = parse_x509_certificate(certificate).ok()?;
+        let signed: &[u8] = parsed.tbs_certificate.as_ref();
+        let signature: &[u8] = &parsed.signature_value.data;
         webpki::EndEntityCert::try_from(certificate).ok()?;
         let authority = webpki::EndEntityCert::try_from(authority).ok()?;
         let mut algorithms = SIGNATURE_ALGORITHMS.all.iter();

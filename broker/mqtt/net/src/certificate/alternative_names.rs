@@ -2,14 +2,14 @@
 
 use std::net::IpAddr;
 
-use crate::der::{Element, certificate_fields, elements};
+use x509_parser::asn1_rs::{DerParser, SequenceIterator, Tag};
+use x509_parser::error::X509Error;
+use x509_parser::extensions::{GeneralName, X509Extension};
+use x509_parser::oid_registry::OID_X509_EXT_SUBJECT_ALT_NAME;
 
-const TAG_EXTENSIONS: u8 = 0xA3;
-const OID_ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1D, 17];
-const TAG_EMAIL: u8 = 0x81;
-const TAG_DNS: u8 = 0x82;
-const TAG_URI: u8 = 0x86;
-const TAG_IP: u8 = 0x87;
+use crate::der::{certificate_fields, elements, sequence_content};
+
+const TAG_EXTENSIONS: Tag = Tag(3);
 
 /// Subject alternative names of a certificate by type, in the order of the certificate. Names that are empty or not
 /// printable ASCII are left out.
@@ -34,12 +34,12 @@ impl AlternativeNames {
     /// Parses the content of a `GeneralNames` sequence.
     fn parse(general_names: &[u8]) -> Self {
         let mut names = Self::default();
-        for Element { tag, content, .. } in elements(general_names) {
-            match tag {
-                TAG_DNS => names.dns.extend(printable_text(content)),
-                TAG_EMAIL => names.email.extend(printable_text(content)),
-                TAG_URI => names.uri.extend(printable_text(content)),
-                TAG_IP => names.ip.extend(address_text(content)),
+        for name in elements(general_names).flat_map(GeneralName::try_from) {
+            match name {
+                GeneralName::DNSName(name) => names.dns.extend(printable_text(name)),
+                GeneralName::RFC822Name(name) => names.email.extend(printable_text(name)),
+                GeneralName::URI(name) => names.uri.extend(printable_text(name)),
+                GeneralName::IPAddress(bytes) => names.ip.extend(address_text(bytes)),
                 _ => {}
             }
         }
@@ -49,20 +49,17 @@ impl AlternativeNames {
 
 /// Returns the encoded names in the extension `subjectAltName`, or `None` if the certificate doesn't have it.
 fn extension_content(certificate: &[u8]) -> Option<&[u8]> {
-    let field = certificate_fields(certificate)?.find(|field| field.tag == TAG_EXTENSIONS)?;
-    let extensions = elements(field.content).next()?;
-    let extension = elements(extensions.content).find(|extension| {
-        let oid = elements(extension.content).next();
-        oid.is_some_and(|oid| oid.content == OID_ALTERNATIVE_NAMES)
-    })?;
-    // The value follows the optional flag `critical`.
-    let value = elements(extension.content).last()?;
-    Some(elements(value.content).next()?.content)
+    let field = certificate_fields(certificate)?.find(|field| field.tag() == TAG_EXTENSIONS)?;
+    let extensions = sequence_content(field.data)?;
+    let extension = SequenceIterator::<X509Extension<'_>, DerParser, X509Error>::new(extensions)
+        .flatten()
+        .find(|extension| extension.oid == OID_X509_EXT_SUBJECT_ALT_NAME)?;
+    sequence_content(extension.value)
 }
 
-fn printable_text(bytes: &[u8]) -> Option<String> {
-    let is_printable = !bytes.is_empty() && bytes.iter().all(|byte| (b' '..=b'~').contains(byte));
-    is_printable.then(|| bytes.iter().copied().map(char::from).collect())
+fn printable_text(name: &str) -> Option<String> {
+    let is_printable = !name.is_empty() && name.bytes().all(|byte| (b' '..=b'~').contains(&byte));
+    is_printable.then(|| name.to_owned())
 }
 
 fn address_text(bytes: &[u8]) -> Option<String> {
@@ -78,6 +75,11 @@ mod tests {
     use std::net::Ipv6Addr;
 
     use super::*;
+
+    const TAG_EMAIL: u8 = 0x81;
+    const TAG_DNS: u8 = 0x82;
+    const TAG_URI: u8 = 0x86;
+    const TAG_IP: u8 = 0x87;
 
     fn parse(names: &[(u8, &[u8])]) -> AlternativeNames {
         let encode = |(tag, name): &(u8, &[u8])| [&[*tag, name.len() as u8], *name].concat();

@@ -177,7 +177,7 @@ pub(crate) fn has_signed(authority: &CertificateDer<'_>, certificate: &Certifica
 
 impl<'a> Fields<'a> {
     fn read(encoded: &'a [u8]) -> Option<Self> {
-        let mut fields = certificate_fields(encoded)?.map(|field| field.content);
+        let mut fields = certificate_fields(encoded)?.map(|field| field.data);
         Some(Self {
             encoded,
             number: fields.next()?,

@@ -6,14 +6,12 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use webpki::{CertRevocationList, OwnedCertRevocationList};
+use x509_parser::asn1_rs::{Any, FromDer, ToDer};
+use x509_parser::time::ASN1Time;
 
 use super::serial::{CertificateSerial, Issuer};
 use super::signature::is_signed_by;
-use crate::der::{Element, signed_fields};
-
-const TAG_UTC_TIME: u8 = 0x17;
-const TAG_GENERALIZED_TIME: u8 = 0x18;
-const TAG_EXTENSIONS: u8 = 0xA0;
+use crate::der::signed_fields;
 
 /// Maximum number of keys for which a list remembers whether they have signed it. There are only several if authorities
 /// have the same name.
@@ -38,8 +36,8 @@ pub(crate) enum ListError {
 struct List {
     encoded: Box<[u8]>,
     parsed: CertRevocationList<'static>,
-    /// End of the validity as `YYYYMMDDHHMMSSZ`, which sorts by time.
-    next_update: Vec<u8>,
+    /// End of the validity in seconds since 1970.
+    next_update: i64,
     /// Keys of issuers, and whether each has signed the list. The signature can't be checked when the list is loaded,
     /// because only clients may have the certificate of an intermediate authority.
     checked_keys: Mutex<BTreeMap<Box<[u8]>, bool>>,
@@ -74,7 +72,7 @@ impl RevocationLists {
     /// Returns the lists that an issuer has signed, starting with the one that expires last.
     pub(super) fn signed_by(&self, issuer: &Issuer) -> Vec<&CertRevocationList<'static>> {
         let mut lists = Vec::from_iter(self.0.iter().filter(|list| list.is_signed_by(issuer)));
-        lists.sort_by_key(|&list| Reverse(&list.next_update));
+        lists.sort_by_key(|&list| Reverse(list.next_update));
         lists.into_iter().map(|list| &list.parsed).collect()
     }
 }
@@ -84,12 +82,12 @@ impl List {
         let malformed = || ListError::Invalid(webpki::Error::BadDer);
         let fields = Vec::from_iter(signed_fields(encoded).ok_or_else(malformed)?);
         // Version 1 has no extensions either. webpki would only report a malformed list.
-        if !fields.iter().any(|field| field.tag == TAG_EXTENSIONS) {
+        if !fields.iter().any(|field| field.header.is_contextspecific()) {
             return Err(ListError::NoExtensions);
         }
         let parsed = OwnedCertRevocationList::from_der(encoded).map_err(ListError::Invalid)?;
-        // The first time is `thisUpdate` (RFC 5280, 5.1).
-        let next_update = fields.iter().filter_map(sortable_time).nth(1);
+        // `nextUpdate` follows the version, algorithm, issuer and `thisUpdate` (RFC 5280, 5.1).
+        let next_update = fields.get(4).and_then(unix_seconds);
         Ok(Self {
             encoded: encoded.into(),
             parsed: parsed.into(),
@@ -128,15 +126,10 @@ impl PartialEq for List {
 
 impl Eq for List {}
 
-/// Returns a time with four digits for its year (RFC 5280, 4.1.2.5), or `None` if the field is no time.
-fn sortable_time(field: &Element<'_>) -> Option<Vec<u8>> {
-    let century = match field.tag {
-        TAG_GENERALIZED_TIME => "",
-        TAG_UTC_TIME if *field.content.first()? < b'5' => "20",
-        TAG_UTC_TIME => "19",
-        _ => return None,
-    };
-    Some([century.as_bytes(), field.content].concat())
+/// Returns a time in seconds since 1970, or `None` if the field is no time.
+fn unix_seconds(field: &Any<'_>) -> Option<i64> {
+    let (_, time) = ASN1Time::from_der(&field.to_der_vec().ok()?).ok()?;
+    Some(time.timestamp())
 }
 
 #[cfg(test)]
@@ -166,7 +159,8 @@ mod tests {
         for list in [VERSION_1, NO_EXTENSIONS] {
             assert!(matches!(parse(list), Err(ListError::NoExtensions)));
         }
-        assert_eq!(parse(NUMBERED).unwrap().next_update, b"20270202134651Z");
+        // 2027-02-02 13:46:51
+        assert_eq!(parse(NUMBERED).unwrap().next_update, 1_801_576_011);
         assert!(matches!(parse(&NUMBERED[..64]), Err(ListError::Invalid(_))));
     }
 }
