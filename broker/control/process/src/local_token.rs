@@ -10,12 +10,12 @@
 //! ignore a token that isn't locked or belongs to another address, so they never send it to another process that has
 //! taken over the address.
 
-use std::fmt::Write as _;
 use std::fs::{File, TryLockError};
 use std::io::{self, Read, Seek, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use data_encoding::HEXLOWER;
 use dunlin_config::Secret;
 use dunlin_config::schema::scalar::Scalar;
 use dunlin_os::{lock, private, runtime_directory};
@@ -250,12 +250,7 @@ fn read(file: &mut File) -> Option<String> {
 fn random_token() -> Result<String, TokenError> {
     let mut bytes = [0; TOKEN_CHARS / 2];
     getrandom::fill(&mut bytes).map_err(TokenError::Random)?;
-    let mut token = String::new();
-    for byte in bytes {
-        // Writing to a `String` can't fail.
-        let _ = write!(token, "{byte:02x}");
-    }
-    Ok(token)
+    Ok(HEXLOWER.encode(&bytes))
 }
 
 /// Reason why the broker has no token of its own.

@@ -3,6 +3,7 @@
 //! Each client has a key, a text whose byte order is the requested order. The key of the last client on a page is the
 //! cursor of the next page, so all nodes continue at the same place and their pages can be merged.
 
+use data_encoding::HEXLOWER;
 use dunlin_api::clients::SORT_FIELDS;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -86,10 +87,8 @@ fn compared_part(text: &str) -> &str {
 
 /// Appends two hexadecimal digits for each byte, after inverting the bits in `mask`.
 fn push_hex(key: &mut String, bytes: &[u8], mask: u8) {
-    let digit = |half: u8| char::from(b"0123456789abcdef"[usize::from(half)]);
-    for byte in bytes.iter().map(|byte| byte ^ mask) {
-        key.extend([digit(byte >> 4), digit(byte & 15)]);
-    }
+    let masked = Vec::from_iter(bytes.iter().map(|byte| byte ^ mask));
+    HEXLOWER.encode_append(&masked, key);
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@
 use std::ops::RangeInclusive;
 
 use base64::Engine;
+use data_encoding::HEXLOWER_PERMISSIVE;
 use md4::Md4;
 use md5::Md5;
 use ripemd::Ripemd160;
@@ -115,8 +116,10 @@ impl EmqxScheme {
 
     /// Decodes the digest of a hash, and checks its length and the cost that follows from it.
     pub(super) fn decode_digest(self, text: &str) -> Result<Box<[u8]>, InvalidHash> {
-        let digest = decode_hex(text)
-            .ok_or_else(|| InvalidHash::Encoding("the digest is not hexadecimal".into()))?;
+        let digest = HEXLOWER_PERMISSIVE
+            .decode(text.as_bytes())
+            .map(Vec::into_boxed_slice)
+            .map_err(|_| InvalidHash::Encoding("the digest is not hexadecimal".into()))?;
         let fits = match self {
             Self::Digest(function, _) => digest.len() == function.output_bytes(),
             Self::Pbkdf2 { .. } => KEY_BYTES.contains(&digest.len()),
@@ -220,15 +223,6 @@ impl SaltPosition {
             Self::Disable => "disable",
         }
     }
-}
-
-fn decode_hex(text: &str) -> Option<Box<[u8]>> {
-    let (pairs, []) = text.as_bytes().as_chunks::<2>() else {
-        return None;
-    };
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    let byte = |&[high, low]: &[u8; 2]| Some((digit(high)? * 16 + digit(low)?) as u8);
-    pairs.iter().map(byte).collect()
 }
 
 #[cfg(test)]

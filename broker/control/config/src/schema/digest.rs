@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
+
 use super::scalar::{Scalar, setting_from_scalar};
 use super::tree::Value;
 
@@ -14,14 +16,8 @@ impl Scalar for Sha256Digest {
     const WORD_FOR_NONE: Option<&'static str> = Some("");
 
     fn from_text(text: &str) -> Option<Self> {
-        let mut bytes = [0; 32];
-        if text.len() != 64 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            return None;
-        }
-        for (at, byte) in bytes.iter_mut().enumerate() {
-            *byte = u8::from_str_radix(&text[2 * at..2 * at + 2], 16).ok()?;
-        }
-        Some(Sha256Digest(bytes))
+        let bytes = HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok()?;
+        bytes.try_into().ok().map(Sha256Digest)
     }
 
     fn to_value(&self) -> Value {
@@ -31,7 +27,7 @@ impl Scalar for Sha256Digest {
 
 impl fmt::Display for Sha256Digest {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(out, "{byte:02x}"))
+        HEXLOWER.encode_write(&self.0, out)
     }
 }
 

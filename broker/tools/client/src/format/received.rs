@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::io;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use data_encoding::{HEXLOWER, HEXUPPER};
 use dunlin_codec::{Properties, Publish};
 use serde::Serialize;
 use serde::ser::{SerializeMap, Serializer};
@@ -32,16 +33,8 @@ impl ReceivedMessage<'_> {
         let text = match letter {
             't' => self.topic.to_owned(),
             'p' => return Ok(publish.payload.into()),
-            'x' => publish
-                .payload
-                .iter()
-                .map(|byte| format!("{byte:02x}"))
-                .collect(),
-            'X' => publish
-                .payload
-                .iter()
-                .map(|byte| format!("{byte:02X}"))
-                .collect(),
+            'x' => HEXLOWER.encode(publish.payload),
+            'X' => HEXUPPER.encode(publish.payload),
             'D' => return Ok(properties.correlation_data().unwrap_or_default().into()),
             'j' | 'J' => return self.json(letter == 'J').map(Cow::Owned),
             'l' => publish.payload.len().to_string(),
