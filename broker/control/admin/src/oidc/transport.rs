@@ -4,7 +4,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use dunlin_plugin_services::{ClientTls, HttpClient, OutboundProxy, Request};
-use dunlin_text::percent::encode;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::sync::{Semaphore, oneshot};
@@ -98,12 +97,8 @@ pub fn fetch<T: DeserializeOwned>(
 
 /// Encodes the fields of a form or query.
 pub fn form(fields: &[(&str, &str)]) -> String {
-    Vec::from_iter(
-        fields
-            .iter()
-            .map(|(name, value)| format!("{name}={}", encode(value))),
-    )
-    .join("&")
+    let mut form = form_urlencoded::Serializer::new(String::new());
+    form.extend_pairs(fields).finish()
 }
 
 /// Appends fields to the URL of an endpoint, which may have a query already.
