@@ -2,7 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use time::{Duration, OffsetDateTime};
+use time::UtcDateTime;
 
 /// Converts a time to whole seconds since 1970.
 pub fn unix_seconds(time: SystemTime) -> f64 {
@@ -18,19 +18,28 @@ pub fn unix_millis(time: SystemTime) -> u64 {
 
 /// Formats milliseconds since 1970 as date and time in UTC, such as `2026-12-24 08:06:57`.
 pub fn format_utc(millis: u64) -> String {
-    let seconds = millis / 1000;
-    let (year, month, day) = date(seconds / 86_400);
-    let (hour, minute, second) = (seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
-    format!("{year}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}")
+    format!("{} {}", utc(millis).date(), time_of_day(millis))
 }
 
-/// Converts days since 1970-01-01 into year, month and day.
-pub fn date(days: u64) -> (u64, u64, u64) {
-    // The crate `time` ends with the year 9999, but the calendar repeats after 400 years.
-    const DAYS_IN_400_YEARS: u64 = 146_097;
-    let date =
-        OffsetDateTime::UNIX_EPOCH.date() + Duration::days((days % DAYS_IN_400_YEARS) as i64);
-    let (year, month, day) = date.to_calendar_date();
-    let year = days / DAYS_IN_400_YEARS * 400 + year as u64;
-    (year, month as u64, day.into())
+/// Formats milliseconds since 1970 as time of day in UTC, such as `08:06:57`.
+pub fn time_of_day(millis: u64) -> String {
+    let (hour, minute, second) = utc(millis).as_hms();
+    format!("{hour:02}:{minute:02}:{second:02}")
+}
+
+/// Converts milliseconds since 1970. Times after the year 9999 become its last second.
+fn utc(millis: u64) -> UtcDateTime {
+    UtcDateTime::from_unix_timestamp((millis / 1000) as i64).unwrap_or(UtcDateTime::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_have_a_fixed_width() {
+        assert_eq!(format_utc(0), "1970-01-01 00:00:00");
+        assert_eq!(format_utc(1_770_091_506_999), "2026-02-03 04:05:06");
+        assert_eq!(format_utc(u64::MAX), "9999-12-31 23:59:59");
+    }
 }

@@ -7,7 +7,6 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use dunlin_config::LogFormat;
 use dunlin_text::printable::{all_bytes, printable};
-use dunlin_text::timestamps::date;
 use serde_json::Value as Json;
 use tracing::Event;
 use tracing::field::{Field, Visit};
@@ -108,25 +107,9 @@ fn truncated(text: &str, max_bytes: usize) -> Cow<'_, str> {
 
 /// Appends a time in UTC according to RFC 3339.
 fn push_timestamp(line: &mut String, now: SystemTime) {
-    let since_1970 = now.duration_since(UNIX_EPOCH).unwrap_or_default();
-    let seconds = since_1970.as_secs();
-    let (year, month, day) = date(seconds / 86_400);
-    let mut text = *b"0000-00-00T00:00:00.000000Z";
-    for (digits, mut number) in [
-        (0..4, year),
-        (5..7, month),
-        (8..10, day),
-        (11..13, seconds / 3600 % 24),
-        (14..16, seconds / 60 % 60),
-        (17..19, seconds % 60),
-        (20..26, since_1970.subsec_micros().into()),
-    ] {
-        for digit in text[digits].iter_mut().rev() {
-            *digit += (number % 10) as u8;
-            number /= 10;
-        }
-    }
-    line.push_str(str::from_utf8(&text).unwrap_or_default());
+    // The library panics for times before 1970.
+    let time = humantime::format_rfc3339_micros(now.max(UNIX_EPOCH));
+    let _ = write!(line, "{time}");
 }
 
 /// Writes the log message, then ` key=value` for each field. Strings are quoted.
@@ -371,23 +354,6 @@ mod tests {
                 tracing::info!(cause = &long[..MAX_FIELD_BYTES], "here")
             });
             assert!(text.contains(&long[..MAX_FIELD_BYTES]) && !text.contains("..."));
-        }
-    }
-
-    #[test]
-    fn dates_handle_leap_years() {
-        for (days, expected) in [
-            (0, (1970, 1, 1)),
-            (11_015, (2000, 2, 28)),
-            (11_016, (2000, 2, 29)),
-            (11_017, (2000, 3, 1)),
-            (20_453, (2025, 12, 31)),
-            (47_540, (2100, 2, 28)),
-            (47_541, (2100, 3, 1)),
-            (2_932_897, (10_000, 1, 1)),
-            (u64::MAX / 86_400_000, (584_556_019, 4, 3)),
-        ] {
-            assert_eq!(date(days), expected, "{days}");
         }
     }
 }

@@ -1,10 +1,10 @@
 //! `dunlin drops`: lists refused logins and refused or dropped messages.
 
 use dunlin_api::messages::{DROPS, Drops};
+use dunlin_text::timestamps::time_of_day;
 
 use crate::arguments::{ApiOptions, DropFilter};
 use crate::commands::api_client::calls::call_and_show;
-use crate::commands::live::time_of_day;
 use crate::commands::output::{cell, missing_nodes, name_cell, node_cell, topic_cell};
 use crate::commands::table::format_table;
 use crate::error::Result;

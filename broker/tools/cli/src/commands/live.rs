@@ -5,6 +5,7 @@ use dunlin_api::explain::{EXPLAIN, Explanation};
 use dunlin_api::messages::{Packet, Payload, TRACE, TraceEvent};
 use dunlin_api::operation::Events;
 use dunlin_text::printable::printable;
+use dunlin_text::timestamps::time_of_day;
 use serde::de::DeserializeOwned;
 
 use crate::arguments::{ApiOptions, ExplainQuestion, TraceTarget};
@@ -122,17 +123,6 @@ pub(super) fn format_payload_on_one_line(content: &Payload) -> String {
     let payload = content.payload.as_ref().or(content.payload_base64.as_ref());
     let payload = payload.map_or("", String::as_str);
     printable(&payload.replace(['\n', '\r', '\t'], " ")).into_owned()
-}
-
-/// Formats a timestamp as UTC time of day.
-pub(super) fn time_of_day(at: u64) -> String {
-    let second = at / 1000 % 86_400;
-    format!(
-        "{:02}:{:02}:{:02}",
-        second / 3600,
-        second / 60 % 60,
-        second % 60
-    )
 }
 
 #[cfg(test)]

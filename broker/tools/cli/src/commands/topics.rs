@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use dunlin_api::messages::{Payload, Sparkplug, SparkplugMetric};
 use dunlin_api::topics::{LIST, TREE, Topic, TopicEvent, TopicValues, Topics, VALUES, WATCH};
 use dunlin_text::display::format_thousands;
+use dunlin_text::timestamps::time_of_day;
 
 use super::api_client::ApiClient;
 use super::api_client::calls::call_and_show;
-use super::live::{follow, format_payload_on_one_line, time_of_day};
+use super::live::{follow, format_payload_on_one_line};
 use super::output::{cell, missing_nodes, name_cell, print, topic_cell};
 use super::screen::Screen;
 use super::table::{Column, format_items, format_table, shorten};
