@@ -1,6 +1,7 @@
 //! Escapes and formats text for logs, terminals, URLs, metrics and the API.
 
 pub mod display;
+pub mod durations;
 pub mod percent;
 pub mod printable;
 pub mod prometheus;

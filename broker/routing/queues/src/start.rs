@@ -6,6 +6,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use dunlin_journal::Cursor;
+use dunlin_text::durations;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -147,7 +148,7 @@ impl FromStr for Start {
             (_, Some(offset)) => offset.parse().ok().map(Start::Offset),
             _ => parse_time(text)
                 .map(Start::Time)
-                .or_else(|| parse_duration(text.trim_prefix('-')).map(Start::Ago)),
+                .or_else(|| durations::parse(text.trim_prefix('-')).map(Start::Ago)),
         };
         start.ok_or(InvalidStart::UNKNOWN)
     }
@@ -161,29 +162,6 @@ fn parse_time(text: &str) -> Option<u64> {
     let parse = |text: &str| OffsetDateTime::parse(text, &Rfc3339).ok();
     let time = parse(text).or_else(|| parse(&format!("{text}T00:00:00Z")))?;
     u64::try_from(time.unix_timestamp_nanos().max(0) / 1000).ok()
-}
-
-fn parse_duration(mut text: &str) -> Option<Duration> {
-    const UNITS: [(&str, u64); 5] = [
-        ("ms", 1),
-        ("s", 1000),
-        ("m", 60_000),
-        ("h", 3_600_000),
-        ("d", 86_400_000),
-    ];
-    let mut total_ms = 0_u64;
-    loop {
-        let (number, rest) =
-            text.split_at(text.find(|character: char| !character.is_ascii_digit())?);
-        let (rest, unit_ms) = UNITS
-            .iter()
-            .find_map(|(unit, ms)| Some((rest.strip_prefix(unit)?, *ms)))?;
-        total_ms = total_ms.checked_add(number.parse::<u64>().ok()?.checked_mul(unit_ms)?)?;
-        if rest.is_empty() {
-            return Some(Duration::from_millis(total_ms));
-        }
-        text = rest;
-    }
 }
 
 #[cfg(test)]
@@ -208,6 +186,7 @@ mod tests {
                 Start::Time(1_767_225_600_250_000),
             ),
             ("1h30m", ago(5400)),
+            ("1 h", ago(3600)),
             ("-2d", ago(172_800)),
             ("2000ms", ago(2)),
         ];
@@ -226,7 +205,7 @@ mod tests {
             "2026-01-01T00:00:00",
             "h",
             "1h3",
-            "1 h",
+            "1 5h",
             "offset:",
             "offset:-1",
             "99999999999999999d",

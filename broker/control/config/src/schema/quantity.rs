@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use dunlin_text::durations;
+
 use super::scalar::{Scalar, setting_from_scalar};
 use super::tree::Value;
 
@@ -67,41 +69,13 @@ impl Scalar for ByteSize {
     }
 }
 
-const TIME_UNITS: [(&str, u64); 5] = [
-    ("d", 86_400_000),
-    ("h", 3_600_000),
-    ("m", 60_000),
-    ("s", 1_000),
-    ("ms", 1),
-];
-
 impl Scalar for Duration {
     const EXPECTED: &'static str =
         "a duration, such as \"500ms\", \"10s\", \"5m\", \"12h\" or \"7d\"";
     const WORD_FOR_NONE: Option<&'static str> = Some("unlimited");
 
-    /// Parses a duration that consists of one or more numbers with units, such as `"10s"` or
-    /// `"1h30m"`.
     fn from_text(text: &str) -> Option<Self> {
-        let mut rest = text.trim();
-        let mut total: u64 = 0;
-        if rest.is_empty() {
-            return None;
-        }
-        while !rest.is_empty() {
-            let digits = rest.find(|c: char| !c.is_ascii_digit())?;
-            let number: u64 = rest[..digits].parse().ok()?;
-            rest = rest[digits..].trim_start();
-            let letters = rest
-                .find(|c: char| !c.is_ascii_alphabetic())
-                .unwrap_or(rest.len());
-            let (_, unit) = TIME_UNITS
-                .iter()
-                .find(|(name, _)| *name == &rest[..letters])?;
-            total = total.checked_add(number.checked_mul(*unit)?)?;
-            rest = rest[letters..].trim_start();
-        }
-        Some(Duration::from_millis(total))
+        durations::parse(text)
     }
 
     fn to_value(&self) -> Value {
@@ -113,10 +87,6 @@ impl Scalar for Duration {
     }
 
     fn format_amount(milliseconds: u64) -> String {
-        let fits = |unit: u64| milliseconds > 0 && milliseconds.is_multiple_of(unit);
-        match TIME_UNITS.iter().find(|(_, unit)| fits(*unit)) {
-            Some((name, unit)) => format!("{}{name}", milliseconds / unit),
-            None => "0s".into(),
-        }
+        durations::format_millis(milliseconds)
     }
 }
