@@ -11,10 +11,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use dunlin_config::{LogDestination, LogFormat, LogLevel, LoggingConfig};
-use parking_lot::Mutex;
 use tracing::level_filters::LevelFilter;
-use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Metadata, Subscriber};
+use tracing_subscriber::layer::{Context, SubscriberExt};
+use tracing_subscriber::{Layer, Registry, reload};
 
 use format::LineFormat;
 use writer::LogWriter;
@@ -33,7 +33,7 @@ static WRITER: OnceLock<LogWriter> = OnceLock::new();
 /// Controls the log of a running broker. Clones control the same log.
 #[derive(Clone)]
 pub struct LogHandle {
-    log: Arc<LogSubscriber>,
+    level: reload::Handle<LevelFilter, Registry>,
     /// Whether to reopen the log file before the next write.
     reopen: Arc<AtomicBool>,
 }
@@ -41,8 +41,8 @@ pub struct LogHandle {
 impl LogHandle {
     /// Sets the minimum level of the log lines that are written.
     pub fn set_level(&self, level: LogLevel) {
-        *self.log.level.lock() = level_filter(level);
-        tracing_core::callsite::rebuild_interest_cache();
+        // This fails if another broker in the same process owns the log.
+        let _ = self.level.reload(level_filter(level));
     }
 
     /// Reopens the log file before the next line is written. Call this after log rotation has moved the file.
@@ -51,45 +51,26 @@ impl LogHandle {
     }
 }
 
-/// The `tracing` subscriber, which formats events and passes them to the writer.
-pub struct LogSubscriber {
-    /// Minimum level of the events to log. `tracing` caches this level for each callsite, so rebuild its interest cache
-    /// after a change.
-    level: Mutex<LevelFilter>,
-    write: Box<dyn Fn(&Event<'_>) + Send + Sync>,
+/// Creates a subscriber that passes the events that `filter` enables to `write`. It has no spans.
+pub fn subscriber(
+    filter: impl Layer<Registry> + Send + Sync,
+    write: impl Fn(&Event<'_>) + Send + Sync + 'static,
+) -> impl Subscriber + Send + Sync {
+    Registry::default().with(filter).with(EventLayer(write))
 }
 
-impl LogSubscriber {
-    /// Creates a subscriber that passes the events of `level` and above to `write`.
-    pub fn new(level: LevelFilter, write: impl Fn(&Event<'_>) + Send + Sync + 'static) -> Self {
-        LogSubscriber {
-            level: Mutex::new(level),
-            write: Box::new(write),
-        }
-    }
-}
+/// Passes events to a function. With the library's `fmt` layer, two log lines took 40 % of the instructions for a client
+/// that connects and leaves.
+struct EventLayer<F>(F);
 
-impl Subscriber for LogSubscriber {
-    fn enabled(&self, what: &Metadata<'_>) -> bool {
-        what.is_event() && what.level() <= &*self.level.lock()
+impl<S: Subscriber, F: Fn(&Event<'_>) + 'static> Layer<S> for EventLayer<F> {
+    fn enabled(&self, metadata: &Metadata<'_>, _: Context<'_, S>) -> bool {
+        metadata.is_event()
     }
 
-    fn max_level_hint(&self) -> Option<LevelFilter> {
-        Some(*self.level.lock())
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        (self.0)(event);
     }
-
-    fn event(&self, event: &Event<'_>) {
-        (self.write)(event);
-    }
-
-    // Spans are always disabled, so the methods for spans do nothing.
-    fn new_span(&self, _: &Attributes<'_>) -> Id {
-        Id::from_u64(1)
-    }
-    fn record(&self, _: &Id, _: &Record<'_>) {}
-    fn record_follows_from(&self, _: &Id, _: &Id) {}
-    fn enter(&self, _: &Id) {}
-    fn exit(&self, _: &Id) {}
 }
 
 /// Sets up logging for the process. In a failover instance, each line ends with the name `instance`.
@@ -104,25 +85,23 @@ pub fn start(logging: &LoggingConfig, instance: Option<&str>) -> Result<LogHandl
         timestamps: logging.timestamps,
     };
     let (writer, instance) = (lines.clone(), instance.map(str::to_owned));
-    let log = Arc::new(LogSubscriber::new(
-        level_filter(logging.level),
-        move |event| {
-            if let Some(lines) = &writer {
-                let mut line = format.line(event, SystemTime::now());
-                if let Some(name) = &instance {
-                    format.append_field(&mut line, "failover_instance", name);
-                }
-                lines.push(&line, *event.metadata().level());
+    let (filter, level) = reload::Layer::new(level_filter(logging.level));
+    let log = subscriber(filter, move |event| {
+        if let Some(lines) = &writer {
+            let mut line = format.line(event, SystemTime::now());
+            if let Some(name) = &instance {
+                format.append_field(&mut line, "failover_instance", name);
             }
-        },
-    ));
+            lines.push(&line, *event.metadata().level());
+        }
+    });
     // Setting the subscriber fails if another broker in the same process, as in tests, has already set one.
-    if tracing::subscriber::set_global_default(log.clone()).is_ok()
+    if tracing::subscriber::set_global_default(log).is_ok()
         && let Some(lines) = lines
     {
         let _ = WRITER.set(lines);
     }
-    Ok(LogHandle { log, reopen })
+    Ok(LogHandle { level, reopen })
 }
 
 /// Waits briefly until the last log lines are written. Call this before the process exits or replaces itself.
@@ -138,7 +117,7 @@ pub fn log_warnings_to_stderr() {
         format: LogFormat::Text,
         timestamps: false,
     };
-    let log = LogSubscriber::new(LevelFilter::WARN, move |event| {
+    let log = subscriber(LevelFilter::WARN, move |event| {
         eprint!("{}", format.line(event, SystemTime::now()));
     });
     let _ = tracing::subscriber::set_global_default(log);

@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::sync::{Arc, OnceLock};
 
-use dunlin_process::logging::LogSubscriber;
+use dunlin_process::logging;
 use tracing::field::Field;
 use tracing::level_filters::LevelFilter;
 
@@ -11,7 +11,7 @@ use tracing::level_filters::LevelFilter;
 pub fn first_during<T>(work: impl FnOnce() -> T) -> (T, Option<String>) {
     let warning = Arc::new(OnceLock::<String>::new());
     let first = warning.clone();
-    let subscriber = LogSubscriber::new(LevelFilter::WARN, move |event| {
+    let subscriber = logging::subscriber(LevelFilter::WARN, move |event| {
         event.record(&mut |field: &Field, value: &dyn Debug| {
             if field.name() == "message" {
                 first.get_or_init(|| format!("{value:?}"));

@@ -249,14 +249,16 @@ mod tests {
     use std::sync::{Arc, Mutex};
     use std::time::Duration;
 
-    use super::super::LogSubscriber;
+    use tracing::level_filters::LevelFilter;
+
+    use super::super::subscriber;
     use super::*;
 
     /// Returns the log output of a function at 2026-02-03 04:05:06.000007.
     fn logged(format: LogFormat, log: impl FnOnce()) -> String {
         let lines: Arc<Mutex<String>> = Arc::default();
         let written = lines.clone();
-        let subscriber = LogSubscriber::new(tracing::Level::INFO.into(), move |event| {
+        let subscriber = subscriber(LevelFilter::INFO, move |event| {
             let format = LineFormat {
                 format,
                 timestamps: true,

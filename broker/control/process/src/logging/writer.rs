@@ -1,4 +1,7 @@
 //! Writes log lines on a separate thread, so that a slow disk or reader doesn't block the broker.
+//!
+//! `tracing-appender` doesn't fit: it wakes its thread for each line, limits lines instead of bytes, and can't wait until
+//! an error is written without ending the log.
 
 use std::io::{self, Write};
 use std::sync::Arc;
