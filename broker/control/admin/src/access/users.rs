@@ -184,14 +184,20 @@ pub fn unknown_tenants<'a>(
     })
 }
 
-pub async fn set_password(call: &Call, user: NewPassword) -> Answer<AccessChanged> {
-    let scope = Scope::for_caller(call);
+/// Returns the user name in the path of a request, if the caller may change that user.
+async fn name_of_user_to_change(call: &Call, scope: &Scope) -> Answer<String> {
     let base = change::catalog_to_change(call, scope.reason_access_is_read_only()).await?;
     let name = call.text("name").unwrap_or_default().to_owned();
     OwnUsers::of(call).check(&name)?;
     if !base.has_user(&name) {
-        refuse_user_from_password_file(&scope, &name)?;
+        refuse_user_from_password_file(scope, &name)?;
     }
+    Ok(name)
+}
+
+pub async fn set_password(call: &Call, user: NewPassword) -> Answer<AccessChanged> {
+    let scope = Scope::for_caller(call);
+    let name = name_of_user_to_change(call, &scope).await?;
     let hash = new_hash(call, user.password, user.password_hash).await?;
     let edit = Edit::SetPassword { name, hash };
     Ok(change::commit(call, &edit, |_| Ok(())).await?.1)
@@ -199,12 +205,7 @@ pub async fn set_password(call: &Call, user: NewPassword) -> Answer<AccessChange
 
 pub async fn delete(call: &Call) -> Answer<UserDeleted> {
     let scope = Scope::for_caller(call);
-    let base = change::catalog_to_change(call, scope.reason_access_is_read_only()).await?;
-    let name = call.text("name").unwrap_or_default().to_owned();
-    OwnUsers::of(call).check(&name)?;
-    if !base.has_user(&name) {
-        refuse_user_from_password_file(&scope, &name)?;
-    }
+    let name = name_of_user_to_change(call, &scope).await?;
     let rules = leftovers::plan_rule_removal(&scope.policies, [name.clone()].into());
     let (removes_rules, needs_a_rule) = (!rules.users.is_empty(), rules.needs_a_rule);
     let edit = Edit::DeleteUser {

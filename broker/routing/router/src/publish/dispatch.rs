@@ -105,23 +105,28 @@ impl Dispatch {
     /// message with unknown content, any payload that isn't empty will do: an empty one would clear the retained
     /// message.
     pub fn plan(&mut self, publication: &Publication<'_>) -> RoutingPlan {
-        let Dispatch {
-            router,
-            cache,
-            fan_out,
-            ..
-        } = self;
-        let topic = publication.topic;
-        let parts = publication.parts();
-        let origin = publication.origin;
-        let mut plan = Plan::new(router, cache, topic, &parts, origin, fan_out.is_for_peers);
-        fan_out.plan_remote(&mut plan, origin, true);
-        RoutingPlan::new(&plan, origin, router)
+        self.preview(publication, |_, router, plan| {
+            RoutingPlan::new(plan, publication.origin, router)
+        })
     }
 
     /// Returns whether a full queue on any node would refuse a message now, without publishing the message. Reports that
     /// queue if it is on this node.
     pub fn would_refuse(&mut self, publication: &Publication<'_>) -> bool {
+        self.preview(publication, |fan_out, router, plan| {
+            match fan_out.find_refusal(router, plan) {
+                Some(NotAdmitted::Refuse(queue)) => fan_out.refuse(router, plan, queue).is_refused,
+                Some(NotAdmitted::Wait(_)) | None => false,
+            }
+        })
+    }
+
+    /// Plans a message without publishing it, and returns what `inspect` makes of the plan.
+    fn preview<T>(
+        &mut self,
+        publication: &Publication<'_>,
+        inspect: impl FnOnce(&mut FanOut, &Router, &Plan<'_>) -> T,
+    ) -> T {
         let Dispatch {
             router,
             cache,
@@ -133,10 +138,7 @@ impl Dispatch {
         let origin = publication.origin;
         let mut plan = Plan::new(router, cache, topic, &parts, origin, fan_out.is_for_peers);
         fan_out.plan_remote(&mut plan, origin, true);
-        match fan_out.find_refusal(router, &plan) {
-            Some(NotAdmitted::Refuse(queue)) => fan_out.refuse(router, &plan, queue).is_refused,
-            Some(NotAdmitted::Wait(_)) | None => false,
-        }
+        inspect(fan_out, router, &plan)
     }
 
     /// Queues a message for all matching subscriptions on this node, and forwards it to other nodes. Usually doesn't
