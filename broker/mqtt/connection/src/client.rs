@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use dunlin_auth::PrincipalDetails;
 use dunlin_codec::{Publish, Qos};
+use dunlin_journal::Change;
 use dunlin_net::Protocol;
 use dunlin_router::admission::{ResourceShortageDecisionInputs, Shortage, Verdict, decide};
 use dunlin_router::{CheckScope, Session};
@@ -30,7 +31,7 @@ use dunlin_topic::TopicName;
 use crate::admission::Admission;
 use crate::listener::{ClientKind, ListenerContext};
 use crate::rate::recent::{RateKey, RecentRates};
-use crate::read_access::ReadPermissions;
+use crate::read_access::{ReadPermissions, identity};
 use crate::worker::trace::Traces;
 use crate::worker::turn::Turn;
 use consumers::Consumers;
@@ -65,6 +66,16 @@ impl Client {
     /// Returns the address of the client, or `None` if it is unknown, for example for a Unix socket.
     pub fn address(&self) -> Option<SocketAddr> {
         self.session.client_info().address()
+    }
+
+    /// Replaces the details of the client's principal. Returns the change that stores them, if the session needs one.
+    pub fn replace_details(&mut self, details: PrincipalDetails) -> Option<Change<'static>> {
+        self.permissions.set_details(details);
+        // The client's subscriptions and queued messages were checked against its old details.
+        self.permissions.recheck_deliveries();
+        let info = self.session.client_info();
+        let principal = &self.permissions.principal;
+        identity::store_change_for_identity(&self.session, &info, principal, &self.listener)
     }
 
     /// Applies the current access rules, and rate limits that a configuration reload may have changed.

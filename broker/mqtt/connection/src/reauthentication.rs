@@ -18,7 +18,6 @@ use dunlin_time::Monotonic;
 
 use crate::client::Client;
 use crate::client::permissions::needs_principal_details;
-use crate::read_access::identity;
 use crate::worker::turn::Turn;
 use user_check::UserCheck;
 
@@ -211,21 +210,10 @@ fn apply_grant(client: &mut Client, grant: Grant, turn: &mut Turn<'_, '_>) {
         address: client.address(),
         listener: client.listener.name.clone(),
     };
-    let permissions = &mut client.permissions;
+    let permissions = &client.permissions;
     let had_details = permissions.principal.details().is_some();
-    if had_details || needs_principal_details(&permissions.access, &details) {
-        permissions.set_details(details);
-        // The client's subscriptions and queued messages were checked against its old rules and attributes.
-        permissions.recheck_deliveries();
-        let (session, principal) = (&client.session, &permissions.principal);
-        let change = identity::store_change_for_identity(
-            session,
-            &session.client_info(),
-            principal,
-            &client.listener,
-        );
-        if let Some(change) = change {
-            turn.record(change, Urgency::Now);
-        }
+    let needs_details = had_details || needs_principal_details(&permissions.access, &details);
+    if needs_details && let Some(change) = client.replace_details(details) {
+        turn.record(change, Urgency::Now);
     }
 }

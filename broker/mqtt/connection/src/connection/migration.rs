@@ -12,7 +12,6 @@ use dunlin_session::Failure;
 use crate::address_change::AddressChange;
 use crate::client::Client;
 use crate::connection::Connection;
-use crate::read_access::identity;
 
 /// Applies the new IP address of a QUIC client, if it has changed. Otherwise, registers the task to be woken when it
 /// changes. The QUIC driver runs on the same thread, so the address can't change during the rest of this poll.
@@ -61,8 +60,7 @@ fn move_client(connection: &mut Connection, to: SocketAddr) -> Result<(), Failur
 
 /// Updates the address that plugins see, and discards their decisions for the previous address.
 fn update_details(client: &mut Client, address: SocketAddr, router: &Router) {
-    let permissions = &mut client.permissions;
-    let Some(details) = permissions.principal.details() else {
+    let Some(details) = client.permissions.principal.details() else {
         return;
     };
     let details = PrincipalDetails {
@@ -71,16 +69,7 @@ fn update_details(client: &mut Client, address: SocketAddr, router: &Router) {
         rules: details.rules.clone(),
         listener: details.listener.clone(),
     };
-    permissions.set_details(details);
-    permissions.recheck_deliveries();
-    let (session, principal) = (&client.session, &permissions.principal);
-    let change = identity::store_change_for_identity(
-        session,
-        &session.client_info(),
-        principal,
-        &client.listener,
-    );
-    if let Some(change) = change {
+    if let Some(change) = client.replace_details(details) {
         router.record(&[change], Urgency::Later);
     }
 }
