@@ -205,11 +205,6 @@ impl<'a> Properties<'a> {
         self.u32_value(id::WILL_DELAY_INTERVAL)
     }
 
-    /// Returns whether the client requests Response Information. The default is `false`.
-    pub fn request_response_information(&self) -> bool {
-        self.flag(id::REQUEST_RESPONSE_INFORMATION).unwrap_or(false)
-    }
-
     /// Returns information from which the client can create response topics.
     pub fn response_information(&self) -> Option<&'a str> {
         self.text(id::RESPONSE_INFORMATION)
@@ -266,23 +261,6 @@ impl<'a> Properties<'a> {
     pub fn maximum_packet_size(&self) -> Option<NonZeroU32> {
         self.u32_value(id::MAXIMUM_PACKET_SIZE)
             .and_then(NonZeroU32::new)
-    }
-
-    /// Returns whether the server supports subscriptions with wildcards. The default is `true`.
-    pub fn wildcard_subscription_available(&self) -> bool {
-        self.flag(id::WILDCARD_SUBSCRIPTION_AVAILABLE)
-            .unwrap_or(true)
-    }
-
-    /// Returns whether the server supports subscription identifiers. The default is `true`.
-    pub fn subscription_identifier_available(&self) -> bool {
-        self.flag(id::SUBSCRIPTION_IDENTIFIER_AVAILABLE)
-            .unwrap_or(true)
-    }
-
-    /// Returns whether the server supports shared subscriptions. The default is `true`.
-    pub fn shared_subscription_available(&self) -> bool {
-        self.flag(id::SHARED_SUBSCRIPTION_AVAILABLE).unwrap_or(true)
     }
 }
 

@@ -88,7 +88,6 @@ fn mqtt5_2_2_2_2_every_property_is_found_by_its_name() {
     assert_eq!(all.authentication_data(), Some(&b"\xFE"[..]));
     assert!(!all.request_problem_information());
     assert_eq!(all.will_delay_interval(), Some(6));
-    assert!(all.request_response_information());
     assert_eq!(all.response_information(), Some("i"));
     assert_eq!(all.server_reference(), Some("s"));
     assert_eq!(all.reason_string(), Some("w"));
@@ -99,9 +98,6 @@ fn mqtt5_2_2_2_2_every_property_is_found_by_its_name() {
     assert!(!all.retain_available());
     assert!(all.user_properties().eq([("k", "v")]));
     assert_eq!(all.maximum_packet_size(), Some(FOUR));
-    assert!(!all.wildcard_subscription_available());
-    assert!(!all.subscription_identifier_available());
-    assert!(!all.shared_subscription_available());
 }
 
 #[test]
@@ -124,11 +120,7 @@ fn mqtt5_2_2_2_2_what_is_absent_has_its_default() {
     assert_eq!(none.maximum_qos(), None);
     assert_eq!(none.reason_string(), None);
     assert!(none.request_problem_information());
-    assert!(!none.request_response_information());
     assert!(none.retain_available());
-    assert!(none.wildcard_subscription_available());
-    assert!(none.subscription_identifier_available());
-    assert!(none.shared_subscription_available());
 }
 
 #[test]
