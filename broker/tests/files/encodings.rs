@@ -1,4 +1,4 @@
-//! Configuration files mean the same in all encodings and with all line endings that editors use.
+//! Text files mean the same in all forms of Unicode and with all line endings that editors use. Other files are refused.
 
 use std::fs;
 use std::path::Path;
@@ -16,14 +16,25 @@ fn variants(text: &str) -> Vec<Vec<u8>> {
         variants.extend([
             marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
             marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-            text.chars()
-                .map(|it| u8::try_from(it).expect("Latin-1"))
-                .collect(),
             marked.into_bytes(),
             text.into_bytes(),
         ]);
     }
     variants
+}
+
+/// Returns a text in forms that are refused, each with the start of its error and the command that converts it. The
+/// errors expect the first letter outside ASCII in line 2.
+fn refused_variants(text: &str) -> [(Vec<u8>, &'static str, &'static str); 3] {
+    let to_latin_1 = |letter| u8::try_from(letter).expect("Latin-1");
+    let latin_1 = text.chars().map(to_latin_1).collect();
+    let little_endian = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let big_endian = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
+    [
+        (latin_1, "line 2 is not UTF-8", "iconv -f WINDOWS-1252"),
+        (little_endian, "line 1 has a NUL", "iconv -f UTF-16"),
+        (big_endian, "line 1 has a NUL", "iconv -f UTF-16"),
+    ]
 }
 
 /// Runs `dunlin` in the directory. Returns whether it succeeded, and its output.
@@ -49,13 +60,6 @@ fn mosquitto_conf_and_included_files() {
         let listeners = "[[listeners]]\naddress = \"[::]:1883\"\n\n\
                          [[listeners]]\naddress = \"[::]:1884\"\nmount_point = \"büro/\"\n";
         assert!(is_valid && output.contains(listeners), "{output}");
-        let is_latin_1 = included.starts_with(b"# B\xFC");
-        assert_eq!(
-            output.contains("a.conf:3: is not UTF-8"),
-            is_latin_1,
-            "{output}"
-        );
-        assert!(!output.contains("m.conf:1"), "{output}");
     }
 }
 
@@ -79,16 +83,103 @@ fn toml_and_acl_files() {
 }
 
 #[test]
-fn toml_in_latin_1_causes_a_warning() {
+fn toml_values_keep_their_letters() {
     let directory = tempfile::tempdir().expect("a directory");
-    let text = b"# K\xFCche\raccess.auto_id_prefix = \"k\xFCche\"\r";
-    fs::write(directory.path().join("d.toml"), text).expect("a file");
-    let (is_valid, output) = dunlin(directory.path(), &["check", "--config", "d.toml"]);
-    assert!(
-        is_valid && output.contains("d.toml:2: is not UTF-8"),
-        "{output}"
-    );
-    assert!(output.contains("auto_id_prefix = \"küche\""), "{output}");
+    for variant in variants("# Küche\n\naccess.auto_id_prefix = \"küche\"\n") {
+        fs::write(directory.path().join("d.toml"), variant).expect("a file");
+        let (is_valid, output) = dunlin(directory.path(), &["check", "--config", "d.toml"]);
+        assert!(
+            is_valid && output.contains("auto_id_prefix = \"küche\""),
+            "{output}"
+        );
+    }
+}
+
+#[test]
+fn check_says_how_to_convert_each_kind_of_file() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let directory = directory.path();
+    fs::create_dir(directory.join("conf.d")).expect("a directory");
+    let toml = "--config";
+    let conf = "--mosquitto-conf";
+    let plugin = "[[plugins]]\nname = 'a'\npath = 'builtin:auth-jwt'";
+    let oidc = "[admin.oidc]\nissuer = 'https://id.test'\nclient_id = 'a'\nauthorities = ['old']";
+    let tls =
+        "[[listeners]]\naddress = '127.0.0.1:8883'\ntls = { certificate = 'old', key = 'old' }";
+    let secret = format!("{plugin}\nconfig.a = {{ from_file = 'old' }}");
+    let mut cases = vec![
+        (toml, "", "main"),
+        (conf, "", "main"),
+        (conf, "include_dir conf.d", "conf.d/old.conf"),
+        (toml, "access.acl_file = 'old'", "old"),
+        (toml, "access.password_file = 'old'", "old"),
+        (toml, tls, "old"),
+        (toml, oidc, "old"),
+    ];
+    if cfg!(feature = "plugins") {
+        cases.push((toml, secret.as_str(), "old"));
+    }
+    for (option, main, file) in cases {
+        // Even a comment counts.
+        for (bytes, problem, command) in refused_variants("#\n# Küche\n") {
+            fs::write(directory.join("main"), main).expect("a file");
+            fs::write(directory.join(file), bytes).expect("a file");
+            let (is_valid, output) = dunlin(directory, &["check", option, "main"]);
+            assert!(!is_valid, "{main}: {output}");
+            let name = file.trim_start_matches("conf.d/");
+            for part in [name, problem, "as UTF-8", command] {
+                assert!(output.contains(part), "{main}: {output}");
+            }
+        }
+    }
+}
+
+#[test]
+fn passwords_from_standard_input() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let input = directory.path().join("input");
+    let users = directory.path().join("users");
+    let passwd = |bytes: Vec<u8>| {
+        fs::write(&input, bytes).expect("a file");
+        let mut command = Command::new(binary());
+        command
+            .args(["passwd", "--password-stdin"])
+            .arg(&users)
+            .arg("ada");
+        command.stdin(fs::File::open(&input).expect("a file"));
+        command.output().expect("start process").status.success()
+    };
+    for variant in variants("grüße\nignored\n") {
+        assert!(passwd(variant));
+        let users = PasswordFile::load(&users).expect("a valid file");
+        assert_eq!(users.verify("ada", "grüße".as_bytes()), Ok(true));
+    }
+    for (bytes, ..) in refused_variants("grüße\n") {
+        assert!(!passwd(bytes));
+    }
+}
+
+#[test]
+fn users_import_takes_an_encoding() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let directory = directory.path();
+    // The warning about the last column shows the decoded text, before the command needs a broker.
+    let text = "\nname;password;Büro\nada;secret;1\n";
+    let import = |options: &[&str]| {
+        let command = ["users", "import", "u.csv", "--check-password", "nobody"];
+        dunlin(directory, &[&command[..], options].concat()).1
+    };
+    let labels = ["latin1", "UTF-16LE", "utf-16be"];
+    for ((bytes, problem, _), label) in refused_variants(text).into_iter().zip(labels) {
+        fs::write(directory.join("u.csv"), bytes).expect("a file");
+        let output = import(&[]);
+        assert!(output.contains(&format!("u.csv: {problem}")), "{output}");
+        assert!(output.contains("--encoding"), "{output}");
+        let output = import(&["--encoding", label]);
+        assert!(output.contains("column 3 (\"Büro\")"), "{output}");
+    }
+    let output = import(&["--encoding", "klingon"]);
+    assert!(output.contains("unknown encoding"), "{output}");
 }
 
 #[test]
@@ -117,8 +208,6 @@ fn dynamic_security_files() {
         fs::write(directory.join("security"), &variant).expect("a file");
         let (is_valid, output) = dunlin(directory, &["import-mosquitto", "security"]);
         assert!(is_valid, "{output}");
-        let is_latin_1 = variant.starts_with(b"{") && str::from_utf8(&variant).is_err();
-        assert_eq!(output.contains("security:2: is not UTF-8"), is_latin_1);
         let acl = fs::read_to_string(directory.join("acl")).expect("a file");
         assert_eq!(acl, "\nuser jörg\ntopic write büro\n");
     }

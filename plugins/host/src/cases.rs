@@ -12,12 +12,14 @@ mod run;
 
 use std::path::Path;
 
+use dunlin_text::decode::decode;
+
 pub use self::case::{Case, CaseResult, parse_cases};
 pub use self::run::replay;
 use crate::{Plugin, settings::read_file};
 
 /// Maximum size of a test case file.
-const MAX_FILE_BYTES: u64 = 16 << 20;
+pub const MAX_CASES_BYTES: u64 = 16 << 20;
 
 /// Runs all test cases of a file.
 ///
@@ -25,9 +27,9 @@ const MAX_FILE_BYTES: u64 = 16 << 20;
 /// If the file cannot be read or parsed, or if a test case fails.
 pub(crate) fn self_test(plugin: &Plugin, path: &Path, skips_expired: bool) -> Result<(), String> {
     let path_text = path.display();
-    let bytes = read_file(path, MAX_FILE_BYTES)?;
-    let text = str::from_utf8(&bytes).map_err(|error| format!("{path_text}: {error}"))?;
-    let cases = parse_cases(text).map_err(|error| format!("{path_text}: {error}"))?;
+    let bytes = read_file(path, MAX_CASES_BYTES)?;
+    let text = decode(&bytes).map_err(|error| format!("{path_text}: {error}"))?;
+    let cases = parse_cases(&text).map_err(|error| format!("{path_text}: {error}"))?;
     for case in &cases {
         let name = &case.name;
         let replayed = replay(plugin, case)

@@ -57,7 +57,7 @@ mod qos;
 mod settings;
 
 pub use builtin::{BUILTINS, Builtin};
-pub use cases::{Case, CaseResult, parse_cases, replay};
+pub use cases::{Case, CaseResult, MAX_CASES_BYTES, parse_cases, replay};
 pub use class::PluginClass;
 pub use component::manifest::{GrantName, Manifest};
 pub use component::requested_limits::RequestedLimits;

@@ -26,9 +26,6 @@ use crate::{
     rules::{Rule, RuleKind, RuleSet, decision, matching_rule, read_access_coverage_of_filter},
 };
 
-/// Maximum size of an ACL file.
-const MAX_FILE_BYTES: u64 = 16 << 20;
-
 /// Rules of an ACL file, grouped by user.
 ///
 /// ```text
@@ -75,12 +72,15 @@ pub struct AclFile {
 }
 
 impl AclFile {
+    /// Maximum size of an ACL file.
+    pub const MAX_FILE_BYTES: u64 = 16 << 20;
+
     /// Reads and parses an ACL file.
     ///
     /// # Errors
     /// If the file cannot be read, is larger than 16 MiB or contains an invalid line.
     pub fn load(file: &Path) -> Result<Self, FileError> {
-        Self::parse(file, &read_text(file, MAX_FILE_BYTES)?)
+        Self::parse(file, &read_text(file, Self::MAX_FILE_BYTES)?)
     }
 
     /// Reads the file again. Skips parsing if its text is unchanged.
@@ -88,7 +88,7 @@ impl AclFile {
     /// # Errors
     /// If the file cannot be read, is larger than 16 MiB or contains an invalid line.
     pub fn reload(&self, file: &Path) -> Result<Self, FileError> {
-        let text = read_text(file, MAX_FILE_BYTES)?;
+        let text = read_text(file, Self::MAX_FILE_BYTES)?;
         if self.path() == Some(file) && Sha256::digest(&text)[..] == self.digest {
             return Ok(self.clone());
         }

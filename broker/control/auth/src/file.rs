@@ -6,7 +6,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::encoding::DecodedText;
+use dunlin_text::decode::decode;
+
 use crate::invisible::find_invisible;
 
 /// Problem with a password or ACL file.
@@ -53,7 +54,7 @@ impl fmt::Display for FileError {
 
 impl std::error::Error for FileError {}
 
-/// Reads a text file of at most `max_bytes`, in any form that [`DecodedText::decode`] accepts.
+/// Reads a text file of at most `max_bytes`, in any form that [`decode`] accepts.
 pub(crate) fn read_text(file: &Path, max_bytes: u64) -> Result<String, FileError> {
     let cannot_read = |error| FileError::io(file, "read it", &error);
     let mut bytes = Vec::new();
@@ -69,20 +70,14 @@ pub(crate) fn read_text(file: &Path, max_bytes: u64) -> Result<String, FileError
             ),
         ));
     }
-    let decoded = DecodedText::decode(&bytes);
-    let decoded =
-        decoded.ok_or_else(|| FileError::new(file, "not a text file; save it as UTF-8"))?;
-    if let Some(line) = decoded.latin_1_line {
-        let problem = FileError::at_line(file, line, DecodedText::LATIN_1_WARNING);
-        tracing::warn!(%problem, "a password or ACL file is not UTF-8, reading it as Windows-1252; names and topics with special characters may not match until it is saved as UTF-8");
-    }
+    let text = decode(&bytes).map_err(|error| FileError::new(file, error.to_string()))?;
     // A line with an invisible character is often valid but means something else: `topic deny a` with a no-break space
     // denies nothing.
-    if let Some((line, problem)) = find_invisible(&decoded.text) {
+    if let Some((line, problem)) = find_invisible(&text) {
         let problem = FileError::at_line(file, line, problem);
         tracing::warn!(%problem, "a password or ACL file contains an invisible character, using it anyway");
     }
-    Ok(decoded.text)
+    Ok(text)
 }
 
 /// Returns the trimmed lines and their numbers, without empty lines and comments.
@@ -106,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn large_and_binary_files_are_rejected() {
+    fn large_and_undecodable_files_are_rejected() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("acl");
         fs::write(&file, "12345").unwrap();
@@ -121,10 +116,8 @@ mod tests {
         );
 
         fs::write(&file, b"# a\ruser j\xF6rg\r").unwrap();
-        assert_eq!(read_text(&file, 100).unwrap(), "# a\nuser jörg\n");
-        fs::write(&file, b"user a\n\xff\0\n").unwrap();
         let error = read_text(&file, 100).unwrap_err();
-        assert!(error.problem.contains("not a text file"), "{error}");
+        assert!(error.problem.contains("line 2 is not UTF-8"), "{error}");
 
         let error = read_text(&folder.path().join("absent"), 1).unwrap_err();
         assert!(

@@ -44,7 +44,6 @@ mod background_drop;
 mod client_names;
 mod connect;
 mod decision_cache;
-mod encoding;
 mod file;
 mod filter;
 mod invisible;
@@ -71,7 +70,6 @@ pub use connect::{
     network_of,
 };
 pub use decision_cache::{CachedDecision, DecisionCache};
-pub use encoding::DecodedText;
 pub use file::FileError;
 pub use filter::{DerivedMessage, FilterOutcome, PublishFilter, PublishedMessage, Replacement};
 pub use invisible::{describe_invisible, find_invisible, is_invisible};

@@ -9,20 +9,17 @@ use toml::de::{DeInteger, DeTable, DeValue};
 use crate::mosquitto;
 use crate::schema::diagnostic::Diagnostic;
 use crate::schema::setting::{Reader, Setting};
-use crate::schema::text_file::{
-    encoding_warnings, name_invisible_characters, read_decoded, read_text,
-};
+use crate::schema::text_file::{invisible_character_warning, name_invisible_characters, read_text};
 use crate::schema::tree::{Node, Origin, Value};
 
-/// Reads and parses a TOML file. Adds warnings about its encoding and invisible characters.
+/// Reads and parses a TOML file. Adds a warning about invisible characters.
 ///
 /// # Errors
 /// The file cannot be read, is longer than 1 MiB, or is not valid TOML.
 pub fn read(path: &Path, warnings: &mut Vec<Diagnostic>) -> Result<Node, Diagnostic> {
     let file: Arc<Path> = path.into();
-    let decoded = read_decoded(path).map_err(|error| file_error(&file, error.to_string()))?;
-    warnings.extend(encoding_warnings(&file, &decoded));
-    let text = decoded.text;
+    let text = read_text(path).map_err(|error| file_error(&file, error.to_string()))?;
+    warnings.extend(invisible_character_warning(&file, &text));
     parse(&file, &text).map_err(|error| {
         if mosquitto::is_mosquitto_conf(&text) {
             file_error(

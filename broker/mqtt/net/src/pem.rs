@@ -4,6 +4,7 @@ use std::fs::{DirEntry, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use dunlin_text::decode::{DecodeError, decode};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::{Error, PemObject};
 
@@ -12,6 +13,10 @@ use rustls::pki_types::pem::{Error, PemObject};
 pub enum PemError {
     #[error("cannot be read: {0}")]
     Read(#[from] io::Error),
+    #[error("is not text in PEM format: {0}")]
+    NotText(#[from] DecodeError),
+    #[error("was joined from files in UTF-16 and UTF-8; save each as UTF-8, and join them again")]
+    MixedEncodings,
     #[error("contains no {0} in PEM format")]
     Missing(&'static str),
     #[error("is not PEM: {0}")]
@@ -27,6 +32,9 @@ pub enum PemError {
 /// Number of bytes after which a PEM file is cut off. Some certificate revocation lists have 128 MiB.
 const MAX_FILE_BYTES: u64 = 256 << 20;
 
+/// The dashes of a `BEGIN` line in UTF-8, if they are read as UTF-16.
+const MISREAD_DASHES: &str = "\u{2D2D}\u{2D2D}";
+
 /// Reads all PEM sections of type `T` in a file, such as certificates. `kind` is the name of the type for error
 /// messages.
 ///
@@ -40,16 +48,21 @@ pub fn read_sections<T: PemObject>(path: &Path, kind: &'static str) -> Result<Ve
     Ok(found)
 }
 
-/// Parses all PEM sections of type `T` in a text, which may have been joined from files in any encoding.
+/// Parses all PEM sections of type `T` in the content of a file, which may have been joined from several.
 ///
 /// The parser of rustls alone would silently skip each section whose `BEGIN` doesn't start a line.
 ///
 /// # Errors
-/// A section of any type is incomplete or invalid. The message is phrased to follow the file name.
-pub fn parse_sections<T: PemObject>(text: &[u8]) -> Result<Vec<T>, PemError> {
+/// The bytes are not text, or a section of any type is incomplete or invalid. The message is phrased to follow the file
+/// name.
+pub fn parse_sections<T: PemObject>(bytes: &[u8]) -> Result<Vec<T>, PemError> {
+    let text = decode(bytes)?;
+    if text.contains(MISREAD_DASHES) {
+        return Err(PemError::MixedEncodings);
+    }
     let mut found = Vec::new();
     let mut section = String::new();
-    for line in text.split(|byte| matches!(byte, b'\n' | b'\r')) {
+    for line in text.lines() {
         for line in repair_line(line).lines().map(str::trim) {
             let is_begin = line.starts_with("-----BEGIN ");
             let is_end = line.starts_with("-----END ");
@@ -80,12 +93,12 @@ pub fn parse_sections<T: PemObject>(text: &[u8]) -> Result<Vec<T>, PemError> {
 /// The file is unreadable or has no valid private key, or the key is encrypted. The message is phrased to follow the
 /// file name.
 pub fn read_private_key(path: &Path) -> Result<PrivateKeyDer<'static>, PemError> {
-    let text = read(path)?;
+    let bytes = read(path)?;
     // Finds encrypted keys: matches "BEGIN ENCRYPTED PRIVATE KEY" and the older "Proc-Type: 4,ENCRYPTED".
-    if text.windows(9).any(|word| word == b"ENCRYPTED") {
+    if decode(&bytes)?.contains("ENCRYPTED") {
         return Err(PemError::Encrypted(path.into()));
     }
-    let keys: Vec<PrivateKeyDer<'static>> = parse_sections(&text)?;
+    let keys: Vec<PrivateKeyDer<'static>> = parse_sections(&bytes)?;
     keys.into_iter()
         .next()
         .ok_or(PemError::Missing("private key"))
@@ -118,10 +131,9 @@ fn read(path: &Path) -> Result<Vec<u8>, PemError> {
 }
 
 /// Removes what editors add to a line, and splits it where a file without a final line break was joined to the next.
-fn repair_line(line: &[u8]) -> String {
-    // PEM is printable ASCII, so this drops byte order marks and the zero bytes of UTF-16.
-    let printable = line.iter().filter(|byte| (b' '..=b'~').contains(*byte));
-    let line: String = printable.map(|byte| char::from(*byte)).collect();
+fn repair_line(line: &str) -> String {
+    // PEM is printable ASCII, so the other characters belong to no section.
+    let line = line.replace(|character: char| !(' '..='~').contains(&character), "");
     if line.trim_start().starts_with("-----END ") {
         return line.replace("-----BEGIN ", "\n-----BEGIN ");
     }
@@ -160,6 +172,19 @@ mod tests {
             let big_endian = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
             for bytes in [text.into_bytes(), little_endian, big_endian] {
                 assert_eq!(contents(&bytes).unwrap(), [1, 2], "{joint:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn files_joined_from_different_encodings_are_errors() {
+        let marked = format!("\u{FEFF}{FIRST}\n");
+        let utf_16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for end in ["", "\n"] {
+            let utf_8 = format!("{SECOND}{end}").into_bytes();
+            for parts in [[&utf_16[..], &utf_8[..]], [&utf_8[..], &utf_16[..]]] {
+                let error = contents(&parts.concat()).unwrap_err();
+                assert!(error.to_string().contains("as UTF-8"), "{error}");
             }
         }
     }

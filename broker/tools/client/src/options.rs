@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::builder::PossibleValue;
 use clap::{ArgAction, Args, ValueEnum};
 use dunlin_codec::{Qos, Version};
+use dunlin_text::decode::decode;
 
 use crate::property::PropertyArguments;
 
@@ -229,11 +230,8 @@ impl ConnectOptions {
 }
 
 fn first_line(path: &Path) -> Result<Vec<u8>, String> {
-    let bytes = std::fs::read(path);
-    let bytes = bytes.map_err(|error| format!("password file {}: {error}", path.display()))?;
-    let line = bytes
-        .split(|byte| *byte == b'\n')
-        .next()
-        .unwrap_or_default();
-    Ok(line.trim_suffix(b"\r").to_vec())
+    let named = |error: String| format!("password file {}: {error}", path.display());
+    let bytes = std::fs::read(path).map_err(|error| named(error.to_string()))?;
+    let text = decode(&bytes).map_err(|error| named(error.to_string()))?;
+    Ok(text.lines().next().unwrap_or_default().into())
 }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use dunlin_config::plugin_path::BUILTIN_PREFIX;
 use dunlin_config::schema::text_file;
 use dunlin_plugins::{
-    BUILTINS, DiscardingBroker, Grants, Host, HostError, HostSettings, Plugin, PluginClass,
-    PluginSettings, inspect, parse_cases, replay,
+    BUILTINS, DiscardingBroker, Grants, Host, HostError, HostSettings, MAX_CASES_BYTES, Plugin,
+    PluginClass, PluginSettings, inspect, parse_cases, replay,
 };
 use dunlin_process::logging::log_warnings_to_stderr;
 
@@ -100,8 +100,8 @@ pub fn test(
     // A plugin that panics logs the message and the line. Its trap has neither.
     log_warnings_to_stderr();
     let at = |error| PluginError::File(cases.into(), Box::new(error));
-    let text = fs::read_to_string(cases);
-    let text = text.map_err(|error| at(PluginError::Read(error.into())))?;
+    let text = text_file::read_text_up_to(cases, MAX_CASES_BYTES);
+    let text = text.map_err(|error| at(error.into()))?;
     let cases = parse_cases(&text).map_err(|error| at(error.into()))?;
     let is_mapper = cases.iter().any(|case| case.is_for_mapper());
     let plugin = load(file, config, settings, is_mapper)?;

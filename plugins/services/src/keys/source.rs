@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use dunlin_text::decode::decode;
 use parking_lot::Mutex;
 
 use super::fetch::RemoteKeys;
@@ -124,9 +125,11 @@ fn fingerprint(path: &Path) -> io::Result<FileFingerprint> {
 fn read(path: &Path) -> Result<Vec<Key>, String> {
     let named = |error: String| format!("{}: {error}", path.display());
     let bytes = contents(path).map_err(|error| named(error.to_string()))?;
-    let keys = match bytes.trim_ascii_start().first() {
-        Some(b'{') => jwk::parse_set(&bytes),
-        _ => pem::parse(&bytes),
+    let text = decode(&bytes).map_err(|error| named(error.to_string()))?;
+    let keys = if text.trim_start().starts_with('{') {
+        jwk::parse_set(text.as_bytes())
+    } else {
+        pem::parse(text.as_bytes())
     };
     keys.map_err(named)
 }

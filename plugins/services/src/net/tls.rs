@@ -8,6 +8,7 @@ use std::sync::Arc;
 use dunlin_http_client::{Error, Tls};
 use dunlin_net::client::Host;
 use dunlin_net::pem::parse_sections;
+use dunlin_text::decode::decode;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 
@@ -219,7 +220,9 @@ fn parse_file<T>(
         Ok(bytes) if bytes as u64 > MAX_FILE_BYTES => {
             Err(format!("larger than {} MiB", MAX_FILE_BYTES >> 20))
         }
-        Ok(_) => parse(&String::from_utf8_lossy(&pem)),
+        Ok(_) => decode(&pem)
+            .map_err(|error| error.to_string())
+            .and_then(|text| parse(&text)),
     };
     parsed.map_err(|error| SettingsError::File(path.into(), error))
 }

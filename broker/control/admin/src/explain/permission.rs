@@ -1,11 +1,11 @@
 //! Checks the limits, access rules and plugins that apply to a message.
 
-use std::io::{BufRead, BufReader};
 use std::path::Path;
 
 use dunlin_api::explain::{Excerpt, Step};
-use dunlin_auth::{AccessRequest, Action, Decision, Explanation};
+use dunlin_auth::{AccessRequest, AclFile, Action, Decision, Explanation};
 use dunlin_codec::{Publish, Qos};
+use dunlin_config::schema::text_file::read_text_up_to;
 use dunlin_connection::{PermittedPublish, PublishRefusal, check_publish};
 use dunlin_control::message_limits::refusal_on_full_disk;
 use dunlin_router::Router;
@@ -126,15 +126,18 @@ fn describe(reason: &Explanation, allowed: bool) -> String {
 /// that line. The file may differ from the rules in effect until the broker has reloaded it after an edit.
 fn excerpt(file: &Path, line: usize) -> Option<Excerpt> {
     let from = line.saturating_sub(CONTEXT_LINES).max(1);
-    let lines = BufReader::new(std::fs::File::open(file).ok()?).lines();
-    let around = lines.skip(from - 1).take(line - from + 1 + CONTEXT_LINES);
-    let lines: Vec<_> = around.collect::<Result<_, _>>().ok()?;
-    let cut = |line: &String| line[..line.floor_char_boundary(LINE_MAX)].to_owned();
+    let text = read_text_up_to(file, AclFile::MAX_FILE_BYTES).ok()?;
+    let around = text
+        .lines()
+        .skip(from - 1)
+        .take(line - from + 1 + CONTEXT_LINES);
+    let cut = |line: &str| line[..line.floor_char_boundary(LINE_MAX)].to_owned();
+    let lines: Vec<_> = around.map(cut).collect();
     (from + lines.len() > line).then(|| Excerpt {
         file: file.display().to_string(),
         from,
         line,
-        lines: lines.iter().map(cut).collect(),
+        lines,
     })
 }
 

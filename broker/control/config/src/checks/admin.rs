@@ -74,7 +74,8 @@ fn check_oidc(oidc: &OidcConfig, checker: &mut Checker<'_>) {
         checker.report_error("admin.oidc.roles", text);
     }
     for (index, file) in oidc.authorities.iter().enumerate() {
-        checker.check_file(&format!("admin.oidc.authorities[{index}]"), Some(file));
+        // The broker reads these files only when somebody signs in.
+        checker.check_text_file(&format!("admin.oidc.authorities[{index}]"), file);
     }
     for (index, role) in oidc.roles.iter().enumerate() {
         let path = format!("admin.oidc.roles[{index}]");

@@ -123,7 +123,7 @@ pub struct Contents {
     pub lines: Vec<Line>,
     /// Errors about files that cannot be read or included.
     pub errors: Vec<Diagnostic>,
-    /// Warnings about the encoding of files.
+    /// Warnings about invisible characters.
     pub warnings: Vec<Diagnostic>,
     /// Paths of all files and directories that were read.
     pub files: Vec<PathBuf>,
@@ -132,11 +132,11 @@ pub struct Contents {
 impl Contents {
     fn read(&mut self, path: &Path) -> Result<Vec<Line>, String> {
         self.files.push(path.to_owned());
-        let decoded = text_file::read_decoded(path).map_err(|error| error.to_string())?;
+        let text = text_file::read_text(path).map_err(|error| error.to_string())?;
         let file = path.into();
         self.warnings
-            .extend(text_file::encoding_warnings(&file, &decoded));
-        Ok(parse(&file, &decoded.text))
+            .extend(text_file::invisible_character_warning(&file, &text));
+        Ok(parse(&file, &text))
     }
 
     fn add_line(&mut self, line: Line) {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use dunlin_os::directory::check_writable;
 
 use super::diagnostic::Diagnostic;
-use super::text_file::describe_read_error;
+use super::text_file::{describe_read_error, read_text};
 use super::tree::Origin;
 
 /// Whether the files named in a configuration must exist.
@@ -107,6 +107,15 @@ impl<'a> Checker<'a> {
             Err(error) => describe_read_error(&error),
         };
         self.report_error(key, &format!("{}: {text}", path.display()));
+    }
+
+    /// Reports an error unless `path` is a readable file with text.
+    pub fn check_text_file(&mut self, key: &str, path: &Path) {
+        if self.checks_files()
+            && let Err(error) = read_text(path)
+        {
+            self.report_error(key, &format!("{}: {error}", path.display()));
+        }
     }
 
     /// Reports an error unless `path` is a directory or a readable file.

@@ -6,7 +6,8 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dunlin_auth::{DecodedText, describe_invisible, find_invisible};
+use dunlin_auth::{describe_invisible, find_invisible};
+use dunlin_text::decode::{DecodeError, UTF_8, decode, decode_verbatim};
 
 use super::diagnostic::Diagnostic;
 use super::tree::Origin;
@@ -19,8 +20,8 @@ pub const FILE_BYTES_MAX: u64 = 1 << 20;
 pub enum ReadError {
     #[error("{}", describe_read_error(.0))]
     Io(#[from] io::Error),
-    #[error("is not UTF-8 text; is it a configuration file?")]
-    NotText,
+    #[error(transparent)]
+    NotText(#[from] DecodeError),
     #[error("is longer than {0} bytes; is it a configuration file?")]
     TooLong(u64),
 }
@@ -37,17 +38,7 @@ pub enum SecretError {
     Key(String, Box<SecretError>),
 }
 
-/// Reads the text of a configuration file, in any form that [`DecodedText::decode`] accepts.
-///
-/// # Errors
-/// The file cannot be read, is longer than [`FILE_BYTES_MAX`], or is not text. The error has one
-/// line.
-pub fn read_decoded(path: &Path) -> Result<DecodedText, ReadError> {
-    let decoded = DecodedText::decode(&read_bytes(path, FILE_BYTES_MAX)?);
-    decoded.ok_or(ReadError::NotText)
-}
-
-/// Reads a configuration file like [`read_decoded`], but returns only the text.
+/// Reads the text of a configuration file, in any form that [`decode`] accepts.
 ///
 /// # Errors
 /// The file cannot be read, is longer than [`FILE_BYTES_MAX`], or is not text.
@@ -60,25 +51,20 @@ pub fn read_text(path: &Path) -> Result<String, ReadError> {
 /// # Errors
 /// The file cannot be read, is longer than `max_bytes`, or is not text.
 pub fn read_text_up_to(path: &Path, max_bytes: u64) -> Result<String, ReadError> {
-    let decoded = DecodedText::decode(&read_bytes(path, max_bytes)?);
-    Ok(decoded.ok_or(ReadError::NotText)?.text)
+    Ok(decode(&read_bytes(path, max_bytes)?)?)
 }
 
-/// Returns warnings if the encoding of a file had to be guessed, or if it has invisible characters.
-pub(crate) fn encoding_warnings(file: &Arc<Path>, decoded: &DecodedText) -> Vec<Diagnostic> {
-    let latin_1 = decoded
-        .latin_1_line
-        .map(|line| (line, DecodedText::LATIN_1_WARNING.into()));
-    let warnings = latin_1.into_iter().chain(find_invisible(&decoded.text));
-    let warning = |(line, text): (usize, String)| Diagnostic {
+/// Returns a warning about the first invisible character in the text of a file.
+pub(crate) fn invisible_character_warning(file: &Arc<Path>, text: &str) -> Option<Diagnostic> {
+    let (line, text) = find_invisible(text)?;
+    Some(Diagnostic {
         origin: Origin::Line {
             file: file.clone(),
             line: line.try_into().unwrap_or(u32::MAX),
         },
         key: String::new(),
         text,
-    };
-    warnings.map(warning).collect()
+    })
 }
 
 /// Extends each error with the name of an invisible character in its line, if there is one, because the line looks
@@ -133,22 +119,17 @@ pub fn describe_read_error(error: &io::Error) -> String {
             "permission denied; change the owner or mode of the file".into()
         }
         io::ErrorKind::IsADirectory => "is a directory, not a file".into(),
-        io::ErrorKind::InvalidData => ReadError::NotText.to_string(),
         _ => format!("cannot be read: {error}"),
     }
 }
 
-/// Reads a secret from a file, without trailing newlines. The file must be UTF-8, and line breaks
-/// within the secret stay as they are.
+/// Reads a secret from a file, without trailing newlines. Line breaks within the secret stay as they are.
 ///
 /// # Errors
 /// The file cannot be read. The error suggests a fix.
 pub fn read_secret_file(path: &Path) -> Result<String, SecretError> {
-    let invalid = |_| ReadError::NotText;
-    let text = read_bytes(path, FILE_BYTES_MAX)
-        .and_then(|bytes| String::from_utf8(bytes).map_err(invalid));
+    let text =
+        read_bytes(path, FILE_BYTES_MAX).and_then(|bytes| Ok(decode_verbatim(&bytes, UTF_8)?));
     let text = text.map_err(|error| SecretError::File(path.into(), error))?;
-    // Editors on Windows add a byte order mark.
-    let text = text.trim_start_matches('\u{FEFF}');
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }

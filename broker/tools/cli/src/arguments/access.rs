@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use dunlin_auth::{HashFunction, SaltPosition};
+use dunlin_text::decode::Encoding;
 
 use super::api::ApiOptions;
 use super::confirmation::Confirmation;
@@ -126,6 +127,9 @@ pub struct GenerateOptions {
 pub struct UserImportOptions {
     /// CSV or JSON file with the columns name, password or password_hash, and optionally tenant; - for standard input
     pub file: PathBuf,
+    /// Encoding of a file without a byte order mark, such as windows-1252 or shift_jis
+    #[arg(long, value_name = "LABEL", default_value = "utf-8", value_parser = parse_encoding)]
+    pub encoding: &'static Encoding,
     /// Check the file and show what would change, without changing or generating anything
     #[arg(long)]
     pub dry_run: bool,
@@ -189,4 +193,10 @@ pub struct ChangeOptions {
     pub if_version: Option<u64>,
     #[command(flatten)]
     pub api: ApiOptions,
+}
+
+fn parse_encoding(label: &str) -> Result<&'static Encoding, &'static str> {
+    Encoding::for_label_no_replacement(label.as_bytes()).ok_or(
+        "unknown encoding; use a label such as windows-1252, iso-8859-2, shift_jis or utf-16le",
+    )
 }

@@ -9,7 +9,6 @@ use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use dunlin_auth::DecodedText;
 use dunlin_config::load;
 use dunlin_config::mosquitto::stored_state::{BridgeSession, StoredState};
 use dunlin_config::mosquitto::{database, dynamic_security, lines};
@@ -17,6 +16,7 @@ use dunlin_config::print::to_toml_with_addresses;
 use dunlin_config::schema::text_file::describe_read_error;
 use dunlin_config::schema::tree::Origin;
 use dunlin_process::logging::log_warnings_to_stderr;
+use dunlin_text::decode::decode;
 use dunlin_text::printable::printable;
 
 use crate::arguments::ImportOptions;
@@ -60,23 +60,17 @@ fn import_text(file: &Path) -> Result<String> {
         .map_err(|error| describe_read_error(&error))
         .context(file.display())?;
     database::refuse_sqlite(&bytes).map_err(|why| format_err!("{} {why}", file.display()))?;
-    let decoded = DecodedText::decode(&bytes);
-    let decoded = decoded
-        .with_context(|| format!("{}: is not a text file; save it as UTF-8", file.display()))?;
-    if decoded.text.trim().is_empty() {
+    let text = decode(&bytes).context(file.display())?;
+    if text.trim().is_empty() {
         bail!(
             "{}: is empty, so there is nothing to import",
             file.display()
         );
     }
-    if !is_named_json && !looks_like_json(&decoded.text) {
+    if !is_named_json && !looks_like_json(&text) {
         return import_configuration(file.to_owned());
     }
-    if let Some(line) = decoded.latin_1_line {
-        let warning = DecodedText::LATIN_1_WARNING;
-        warn(&format!("{}:{line}: {warning}", file.display()));
-    }
-    import_users(file, &decoded.text)
+    import_users(file, &text)
 }
 
 /// Imports a `mosquitto.db` into a new data directory.

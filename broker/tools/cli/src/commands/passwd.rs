@@ -1,8 +1,9 @@
 //! `dunlin passwd`: manages users in a password file.
 
-use std::io::{BufRead, Read};
+use std::io::{self, BufRead, Read};
 
 use dunlin_auth::{PasswordFileChange, delete_user, set_password};
+use dunlin_text::decode::decode;
 
 use crate::arguments::PasswdOptions;
 use crate::commands::output::print;
@@ -40,20 +41,26 @@ pub fn passwd(options: &PasswdOptions) -> Result<()> {
 
 /// Reads a password from the first line of standard input.
 pub(super) fn read_password() -> Result<String> {
-    let mut line = String::new();
-    std::io::stdin()
-        .lock()
-        .take(PASSWORD_MAX + 2)
-        .read_line(&mut line)
-        .context("standard input")?;
-    let line = line.trim_end_matches(['\r', '\n']);
-    if line.is_empty() {
-        Err(format_err!(
-            "standard input: the password in the first line is empty"
-        ))
-    } else {
-        Ok(line.to_owned())
+    let bytes = read_first_line().context("standard input")?;
+    let text = decode(&bytes).context("standard input")?;
+    let password = text.lines().next().unwrap_or_default();
+    if password.is_empty() {
+        bail!("standard input: the password in the first line is empty");
     }
+    Ok(password.to_owned())
+}
+
+/// Reads at least the first line of standard input, which may stay open after it.
+fn read_first_line() -> io::Result<Vec<u8>> {
+    // UTF-16 takes two bytes for each letter, the byte order mark, and CR and LF.
+    let mut input = io::stdin().lock().take(2 * (PASSWORD_MAX + 3));
+    let mut bytes = Vec::new();
+    input.read_until(b'\n', &mut bytes)?;
+    // In UTF-16, the byte of a line feed is only half of a character.
+    if str::from_utf8(&bytes).is_err() {
+        input.read_to_end(&mut bytes)?;
+    }
+    Ok(bytes)
 }
 
 /// Asks twice for a password on the terminal.

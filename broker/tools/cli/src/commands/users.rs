@@ -106,11 +106,7 @@ fn set_password<R>(
 
 fn credentials(options: &PasswordOptions) -> Result<NewPassword> {
     let (password, password_hash) = if options.hash_stdin {
-        let text = read_password()?;
-        (
-            None,
-            Some(text.trim_start_matches('\u{feff}').trim().into()),
-        )
+        (None, Some(read_password()?.trim().into()))
     } else if options.password_stdin {
         (Some(read_password()?.into()), None)
     } else {

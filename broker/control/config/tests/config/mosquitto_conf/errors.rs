@@ -290,7 +290,8 @@ fn unreadable_included_files_are_reported() {
             load_mosquitto_conf(path.clone()).expect_err("not UTF-8"),
             directory.path()
         ),
-        "m.conf:2: include_dir: conf.d/a.conf: is not UTF-8 text; is it a configuration file?"
+        "m.conf:2: include_dir: conf.d/a.conf: line 1 is not UTF-8; save the file as UTF-8, or convert it from \
+         its encoding, as in `iconv -f WINDOWS-1252 -t UTF-8 FILE > NEW`"
     );
     fs::remove_file(included.join("a.conf")).expect("remove file");
     for n in 0..INCLUDED_FILES_MAX {

@@ -222,7 +222,8 @@ fn non_text_files_are_rejected() {
     for (bytes, output) in [
         (
             &b"# \xFF\0"[..],
-            "is not UTF-8 text; is it a configuration file?",
+            "line 1 is not UTF-8; save the file as UTF-8, or convert it from its encoding, as in \
+             `iconv -f WINDOWS-1252 -t UTF-8 FILE > NEW`",
         ),
         (
             &[b'\n'; 1024 * 1024 + 1],

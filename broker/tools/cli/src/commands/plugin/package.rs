@@ -87,7 +87,7 @@ fn read_cases(options: &Packaging) -> Result<Option<String>> {
         None => &default_file,
     };
     let text = read_text_up_to(file, MAX_CASES_BYTES).context(file.display())?;
-    Ok(Some(text.replace("\r\n", "\n")))
+    Ok(Some(text))
 }
 
 fn repository_of(options: &Packaging) -> Result<String> {

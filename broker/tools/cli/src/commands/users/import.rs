@@ -9,6 +9,7 @@ use dunlin_api::access::{Access, STATUS};
 use dunlin_api::tenants::{LIST, Tenants};
 use dunlin_api::user_transfer::{ImportCounts, ImportPlan};
 use dunlin_auth::PasswordHash;
+use dunlin_text::decode::{Encoding, decode_as};
 use serde_json::json;
 
 use super::batches::{Batches, describe_hashing_time, has_changes};
@@ -19,7 +20,7 @@ use crate::commands::api_client::ApiClient;
 use crate::commands::operator::access::describe_change;
 use crate::commands::output::{cell, count, parse, print};
 use crate::commands::passwd::{prompt_for_password, read_password};
-use crate::error::{Context, Result, bail};
+use crate::error::{Context, Result, bail, format_err};
 
 const MAX_FILE_BYTES: u64 = 1 << 30;
 
@@ -34,9 +35,9 @@ pub fn import(options: &UserImportOptions) -> Result<()> {
     if options.password_stdin && file == Path::new("-") {
         bail!("standard input cannot have both the users and the password; name a file");
     }
-    let bytes = read(file).context(file.display())?;
-    let mut sheet = Sheet::parse(&bytes, algorithm).context(file.display())?;
-    drop(bytes);
+    let text = read(file, options.encoding).context(file.display())?;
+    let mut sheet = Sheet::parse(&text, algorithm).context(file.display())?;
+    drop(text);
     for warning in sheet.notes.iter().chain(&sheet.warnings.messages()) {
         eprintln!("Warning: {}: {warning}", file.display());
     }
@@ -73,7 +74,7 @@ pub fn import(options: &UserImportOptions) -> Result<()> {
     report(&describe_change(change, answer, &done)?)
 }
 
-fn read(path: &Path) -> io::Result<Vec<u8>> {
+fn read(path: &Path, encoding: &'static Encoding) -> Result<String> {
     let input: Box<dyn Read> = if path == Path::new("-") {
         Box::new(io::stdin())
     } else {
@@ -82,11 +83,13 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if input.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_FILE_BYTES {
         let limit = MAX_FILE_BYTES >> 20;
-        return Err(io::Error::other(format!(
-            "is larger than {limit} MiB; delete the columns that the import ignores"
-        )));
+        bail!("is larger than {limit} MiB; delete the columns that the import ignores");
     }
-    Ok(bytes)
+    decode_as(&bytes, encoding).map_err(|error| {
+        format_err!(
+            "{error}\nIn a spreadsheet, save it as \"CSV UTF-8\". Or name its encoding, as in --encoding windows-1252."
+        )
+    })
 }
 
 /// Checks a known password against the file. Only this can show that the options name the right algorithm.

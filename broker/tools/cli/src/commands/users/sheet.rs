@@ -10,8 +10,9 @@ mod tenants;
 
 use std::collections::HashMap;
 
-use dunlin_auth::{DecodedText, is_invisible};
+use dunlin_auth::is_invisible;
 use dunlin_catalog::edit::{MAX_USERS, check_hash, check_user_name};
+use dunlin_text::decode::decode;
 use dunlin_topic::tenant;
 
 pub use self::emqx::Algorithm;
@@ -68,19 +69,14 @@ impl Row {
 }
 
 impl Sheet {
-    /// Parses the content of a file.
+    /// Parses the text of a file, whose line breaks are `\n`.
     ///
     /// # Errors
     /// The file is no table of users, or has too many rows or columns.
-    pub fn parse(bytes: &[u8], algorithm: Option<Algorithm>) -> Result<Sheet> {
-        let decoded = DecodedText::decode(bytes).filter(|it| !it.text.contains('\0'));
-        let decoded = decoded.context(
-            "is not text in UTF-8 or UTF-16; in a spreadsheet, save it as \"CSV UTF-8\"",
-        )?;
+    pub fn parse(text: &str, algorithm: Option<Algorithm>) -> Result<Sheet> {
         // DOS programs end text files with Ctrl-Z (U+001A).
-        let text = decoded.text.trim_end_matches('\u{1A}');
-        let encoding = |line| format!("line {line} {}", DecodedText::LATIN_1_WARNING);
-        let mut notes = Vec::from_iter(decoded.latin_1_line.map(encoding));
+        let text = text.trim_end_matches('\u{1A}');
+        let mut notes = Vec::new();
         if json::is_json(text) {
             let table = json::parse(text)?;
             notes.extend(
@@ -346,7 +342,8 @@ pub fn parse_users(
     bytes: &[u8],
     options: &EmqxHashOptions,
 ) -> Option<Vec<(String, Option<String>)>> {
-    let sheet = Sheet::parse(bytes, Algorithm::from_options(options).ok()?).ok()?;
+    let text = decode(bytes).ok()?;
+    let sheet = Sheet::parse(&text, Algorithm::from_options(options).ok()?).ok()?;
     let users = sheet.rows.into_iter().map(|row| match row.secret {
         Secret::Hash(hash) => (row.name, Some(hash)),
         _ => (row.name, None),

@@ -5,7 +5,7 @@ use crate::commands::users::csv;
 
 /// Returns the users of a valid file as `NAME:PASSWORD`.
 fn users(bytes: &[u8]) -> Vec<String> {
-    let sheet = Sheet::parse(bytes, None).expect("a table");
+    let sheet = Sheet::parse(&decode(bytes).expect("text"), None).expect("a table");
     assert_eq!(sheet.errors.messages(), [""; 0]);
     let describe = |row: Row| match row.secret {
         Secret::Password(password) => format!("{}:{password}", row.name),
@@ -29,11 +29,35 @@ fn reads_what_spreadsheets_save() {
         "{\"name\": \"zoë\", \"password\": \"a,b\"}\r\n{\"name\": \"007\", \"password\": \"=x\"}\r\n",
     ] {
         assert_eq!(users(text.as_bytes()), expected, "{text}");
-        let utf_16 = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+        let marked = format!("\u{FEFF}{}", text.trim_start_matches('\u{FEFF}'));
+        let utf_16 = Vec::from_iter(marked.encode_utf16().flat_map(u16::to_le_bytes));
         assert_eq!(users(&utf_16), expected, "{text}");
     }
-    assert_eq!(users(b"name;pass\nzo\xEB;a,b\n007;=x"), expected);
     assert_eq!(users(b"name,tenant\na,x\na,y\na,"), ["a@x", "a@y", "a"]);
+}
+
+#[test]
+fn separators_line_breaks_and_headings_do_not_matter() {
+    for separator in [",", ";", "\t", "|"] {
+        let declaration = format!("sep={separator}\n");
+        for line_break in ["\n", "\r\n", "\r"] {
+            for text in [
+                "name,password\nzoë,a\n007,b\n",
+                "NAME,PASSWORD\nzoë,a\n007,b",
+                "Password,Name\na,zoë\nb,007\n",
+                "\"name\",\"password\"\n\"zoë\",\"a\"\n\"007\",\"b\"\n",
+                "\nname,password\n\nzoë,a\n,\n007,b\n,\n\n",
+                "Devices,\n,\nname,password\nzoë,a\n007,b\n",
+                "name,password,\nzoë,a,\n007,b,\n\u{1A}",
+            ] {
+                let text = text.replace(',', separator);
+                for start in ["", "\u{FEFF}", declaration.as_str()] {
+                    let text = format!("{start}{text}").replace('\n', line_break);
+                    assert_eq!(users(text.as_bytes()), ["zoë:a", "007:b"], "{text:?}");
+                }
+            }
+        }
+    }
 }
 
 #[test]
@@ -52,7 +76,7 @@ fn reports_all_errors_with_their_place() {
         "line 14, column 1 (name): the row has only one cell",
         "line 15, column 4: the quotes don't match",
     ];
-    let sheet = Sheet::parse(text.as_bytes(), None).expect("a table");
+    let sheet = Sheet::parse(text, None).expect("a table");
     let messages = sheet.errors.messages();
     assert_eq!(messages.len(), expected.len(), "{messages:#?}");
     for (message, start) in messages.iter().zip(expected) {
@@ -64,7 +88,7 @@ fn reports_all_errors_with_their_place() {
 fn errors_in_json_name_the_line_or_else_the_entry() {
     let text = "[\n{\"name\": \"{\\\"\"},\n\n{\"name\": \"b\",\n\"is_superuser\": \"maybe\"}]";
     for (text, place) in [(text, "line 4"), (&text.replace('\n', ""), "entry 2")] {
-        let sheet = Sheet::parse(text.as_bytes(), None).expect("a table");
+        let sheet = Sheet::parse(text, None).expect("a table");
         let expected = format!("{place} (is_superuser): enter true or false");
         assert_eq!(sheet.errors.messages(), [expected]);
     }
@@ -74,7 +98,7 @@ fn errors_in_json_name_the_line_or_else_the_entry() {
 fn a_file_for_emqx_makes_no_more_superusers_than_there() {
     for (heading, expected, warnings) in [("user_id", false, 1), ("username", true, 0)] {
         let text = format!("{heading},is_superuser\na,TRUE\nb,1\n");
-        let sheet = Sheet::parse(text.as_bytes(), None).expect("a table");
+        let sheet = Sheet::parse(&text, None).expect("a table");
         let flags = Vec::from_iter(sheet.rows.iter().map(|row| row.is_superuser));
         assert_eq!(flags, [true, expected]);
         assert_eq!(sheet.warnings.messages().len(), warnings);
@@ -95,9 +119,8 @@ fn refuses_other_files() {
             r#"[{"name": 1.0}]"#,
             "line 1: the field \"name\" is not a text",
         ),
-        ("PK\x03\x04\0", "save it as"),
     ] {
-        let error = Sheet::parse(text.as_bytes(), None).err().expect("an error");
+        let error = Sheet::parse(text, None).err().expect("an error");
         assert!(error.to_string().contains(part), "{error}");
     }
 }
@@ -116,7 +139,8 @@ proptest! {
 
     #[test]
     fn any_text_gives_valid_names_or_errors(rows in "[\",; \n\r\taé\u{FEFF}]{0,30}") {
-        let sheet = Sheet::parse(format!("name,password\n{rows}").as_bytes(), None).expect("a table");
+        let text = decode(format!("name,password\n{rows}").as_bytes()).expect("text");
+        let sheet = Sheet::parse(&text, None).expect("a table");
         prop_assert!(sheet.rows.iter().all(|row| check_user_name(&row.name).is_ok()));
     }
 }
