@@ -3,7 +3,6 @@
 mod emqx;
 mod header;
 mod json;
-mod pruned_json;
 mod rows;
 mod secret;
 mod tenants;

@@ -3,22 +3,25 @@
 use std::collections::BTreeSet;
 
 use dunlin_catalog::edit::MAX_USERS;
-use serde_json::{Map, Value};
+use serde::de::IgnoredAny;
+use serde_json::{Deserializer, Map, Value};
 
 use super::header::{Header, NO_LINE};
-use super::pruned_json::{self, MAX_FIELDS};
 use super::rows::too_many_rows;
 use crate::commands::users::csv::{Cell, Record};
 use crate::commands::users::problems::Places;
-use crate::error::{Result, bail, format_err};
+use crate::error::{Context, Result, bail, format_err};
 
-type Object = Map<String, Value>;
+/// Maximum number of different fields in a file. Each row has a cell for each of them.
+const MAX_FIELDS: usize = 64;
+/// Maximum size of one user. Only one is parsed at a time, because a tree can take a hundred times the size of its text.
+const MAX_USER_BYTES: usize = 1 << 20;
 
 /// Users of a JSON file.
-pub struct Table {
+pub struct Table<'a> {
     pub header: Header,
     /// Rows, which are created one at a time to save memory.
-    pub records: Box<dyn Iterator<Item = Result<Record>>>,
+    pub records: Box<dyn Iterator<Item = Result<Record>> + 'a>,
     /// Meaning of the line numbers in `records`.
     pub places: Places,
 }
@@ -46,14 +49,22 @@ pub fn is_json(text: &str) -> bool {
 ///
 /// # Errors
 /// The text is not JSON, or has other values than users.
-pub fn parse(text: &str) -> Result<Table> {
-    let (users, depth) = users(text)?;
-    if users.len() > MAX_USERS {
-        return Err(too_many_rows());
-    }
+pub fn parse(text: &str) -> Result<Table<'_>> {
+    let users = entries(text)?;
     let mut fields = BTreeSet::<String>::new();
-    for user in &users {
-        let user: Object = serde_json::from_str(user)?;
+    for (number, user) in (1_usize..).zip(&users) {
+        if !user.starts_with('{') {
+            bail!(
+                "entry {number} is not a user; write one array such as [{{\"user_id\": \"ada\", \"password\": \"...\"}}]"
+            );
+        }
+        if user.len() > MAX_USER_BYTES {
+            let limit = MAX_USER_BYTES >> 20;
+            bail!(
+                "entry {number} is larger than {limit} MiB; write one array of users, with only the fields to import"
+            );
+        }
+        let user = parse_user(user).with_context(|| format!("entry {number}"))?;
         for (field, _) in user {
             fields.insert(field);
         }
@@ -67,17 +78,17 @@ pub fn parse(text: &str) -> Result<Table> {
         line: NO_LINE,
         cells: fields.iter().map(|field| cell(field.as_str())).collect(),
     })?;
-    let mut lines = lines_of_objects(text, depth);
+    let mut lines = first_lines(text, &users);
     let mut places = Places::Lines;
-    if lines.len() != users.len() || !lines.is_sorted_by(|line, next| line < next) {
+    if !lines.is_sorted_by(|line, next| line < next) {
         lines = Vec::from_iter(1..=users.len());
         places = Places::Entries;
     }
     let is_used = |index: usize| header.column(index).heading.is_some();
     let used = Vec::from_iter((0..fields.len()).map(is_used));
     let flag_index = header.superuser.map(|column| column.index);
-    let record = move |(line, user): (usize, String)| -> Result<Record> {
-        let user: Object = serde_json::from_str(&user)?;
+    let record = move |(line, user): (usize, &str)| -> Result<Record> {
+        let user = parse_user(user)?;
         let mut cells = Vec::new();
         for (index, field) in fields.iter().enumerate() {
             let is_used = used[index];
@@ -103,55 +114,69 @@ pub fn parse(text: &str) -> Result<Table> {
     })
 }
 
-/// Returns the JSON text of each user, and the number of arrays and objects around each of them.
-fn users(text: &str) -> Result<(Vec<String>, usize)> {
-    let mut values = pruned_json::parse(text, MAX_USERS)?;
-    let mut depth = 0;
-    if let [Value::Object(wrapper)] = &mut values[..]
-        && wrapper.get("users").is_some_and(Value::is_array)
-    {
-        values = Vec::from_iter(wrapper.remove("users"));
-        depth += 1;
-    }
-    if let [Value::Array(entries)] = &mut values[..] {
-        values = std::mem::take(entries);
-        depth += 1;
-    }
-    if depth == 0
-        && let Some(last) = values.last_mut()
-    {
-        pruned_json::pack(last);
-    }
-    let users = (1..).zip(values).map(|(number, value)| match value {
-        Value::String(user) => Ok(user),
-        _ => Err(format_err!(
-            "entry {number} is not a user; write one array such as [{{\"user_id\": \"ada\", \"password\": \"...\"}}]"
-        )),
-    });
-    Ok((users.collect::<Result<_>>()?, depth))
+fn parse_user(text: &str) -> serde_json::Result<Map<String, Value>> {
+    serde_json::from_str(text)
 }
 
-/// Returns the line of each object that is inside `depth` arrays and objects. `text` must be valid JSON.
-fn lines_of_objects(text: &str, depth: usize) -> Vec<usize> {
+/// Checks the syntax of a file, and returns the text of each value that should be a user.
+fn entries(text: &str) -> Result<Vec<&str>> {
+    for value in Deserializer::from_str(text).into_iter::<IgnoredAny>() {
+        value.map_err(|error| {
+            format_err!("is not valid JSON: {error}; correct it, and remove any comments and trailing commas")
+        })?;
+    }
+    let mut entries = Vec::from_iter(values(text).take(MAX_USERS + 1));
+    if let [only] = entries[..]
+        && let Some(array) = user_array(only)
+    {
+        entries = Vec::from_iter(values(array).take(MAX_USERS + 1));
+    }
+    if entries.len() > MAX_USERS {
+        return Err(too_many_rows());
+    }
+    Ok(entries)
+}
+
+/// Returns the text after the opening bracket of an array, which is either `value` or its field `users`.
+fn user_array(value: &str) -> Option<&str> {
+    let Some(object) = value.strip_prefix('{') else {
+        return value.strip_prefix('[');
+    };
+    let mut members = values(object);
+    loop {
+        let name = members.next()?;
+        let value = members.next()?;
+        if name == "\"users\"" {
+            return value.strip_prefix('[');
+        }
+    }
+}
+
+/// Splits valid JSON into the values, or names and values, that come before the next closing bracket.
+fn values(mut text: &str) -> impl Iterator<Item = &str> {
+    std::iter::from_fn(move || {
+        text = text
+            .trim_start()
+            .trim_start_matches([',', ':'])
+            .trim_start();
+        let mut parser = Deserializer::from_str(text).into_iter::<IgnoredAny>();
+        parser.next()?.ok()?;
+        let (value, rest) = text.split_at(parser.byte_offset());
+        text = rest;
+        Some(value)
+    })
+}
+
+/// Returns the line in which each user begins. The users must be parts of `text`, in their order.
+fn first_lines(text: &str, users: &[&str]) -> Vec<usize> {
     let mut lines = Vec::new();
     let mut line = 1;
-    let mut open = 0;
-    let mut is_in_string = false;
-    let mut bytes = text.bytes();
-    while let Some(byte) = bytes.next() {
-        match byte {
-            b'\\' => _ = bytes.next(),
-            b'"' => is_in_string = !is_in_string,
-            _ if is_in_string => {}
-            b'\n' => line += 1,
-            b'{' if open == depth => {
-                lines.push(line);
-                open += 1;
-            }
-            b'{' | b'[' => open += 1,
-            b'}' | b']' => open -= 1,
-            _ => {}
-        }
+    let mut previous = 0;
+    for user in users {
+        let start = user.as_ptr().addr() - text.as_ptr().addr();
+        line += text[previous..start].matches('\n').count();
+        lines.push(line);
+        previous = start;
     }
     lines
 }

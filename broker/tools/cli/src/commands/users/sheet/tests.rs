@@ -25,7 +25,7 @@ fn reads_what_spreadsheets_save() {
         "user_id,password,is_superuser\nzoë,\"a,b\",false\n007,=x,",
         "name, password\nzoë , \"a,b\" \nname, password\n007, =x\n",
         r#"[{"user_id": "zoë", "password": "a,b", "x": []}, {"user_id": "007", "password": "=x", "salt": null}]"#,
-        r#"{"users": [{"name": "zoë", "password": "a,b"}, {"name": "007", "password": "=x"}]}"#,
+        r#"{"note": "users", "users" : [{"name": "zoë", "password": "a,b"}, {"name": "007", "password": "=x"}]}"#,
         "{\"name\": \"zoë\", \"password\": \"a,b\"}\r\n{\"name\": \"007\", \"password\": \"=x\"}\r\n",
     ] {
         assert_eq!(users(text.as_bytes()), expected, "{text}");
@@ -95,6 +95,20 @@ fn errors_in_json_name_the_line_or_else_the_entry() {
 }
 
 #[test]
+fn json_files_have_limits() {
+    let wide: serde_json::Value = (0..1000).map(|number| (number.to_string(), 0)).collect();
+    let large = format!("{{\"list\": [{}0]}}", "0,".repeat(1 << 19));
+    for (text, part) in [
+        (wide.to_string(), "more than 64 different fields"),
+        (format!("[{{}}, {large}]"), "entry 2 is larger than 1 MiB"),
+        (format!("[{}0]", "0,".repeat(MAX_USERS)), "more rows than"),
+    ] {
+        let error = Sheet::parse(&text, None).err().expect("an error");
+        assert!(error.to_string().contains(part), "{error}");
+    }
+}
+
+#[test]
 fn a_file_for_emqx_makes_no_more_superusers_than_there() {
     for (heading, expected, warnings) in [("user_id", false, 1), ("username", true, 0)] {
         let text = format!("{heading},is_superuser\na,TRUE\nb,1\n");
@@ -111,7 +125,7 @@ fn refuses_other_files() {
         ("", "is empty"),
         ("ada,x\n", "line 1: no column has the heading `name`"),
         ("name,pass,secret\n", "columns 2 and 3: both mean"),
-        ("[{\"name\": \"a\"},\n]", "trailing comma at line 2"),
+        ("[{\"name\": \"a\"},\n]", "at line 2 column 1"),
         (r#"[{"name": "a"}, 1]"#, "entry 2 is not a user"),
         ("// Users\n[{}]", "remove any comments"),
         (r#"[{"id": "a"}]"#, "no user has the field"),
