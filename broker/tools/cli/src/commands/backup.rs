@@ -24,7 +24,7 @@ use serde_json::json;
 
 use super::api_client::ApiClient;
 use super::output::{count, node_names, print};
-use super::progress::ProgressBar;
+use super::progress::{progress_bar, set_progress};
 use super::store::expect_store;
 use crate::arguments::{ApiOptions, BackupOptions};
 use crate::error::{Context, Result, bail, format_err};
@@ -74,8 +74,10 @@ pub fn backup(options: &BackupOptions) -> Result<()> {
 
 fn download(api: &ApiOptions, output: &mut dyn Write) -> Result<Manifest> {
     let input = ApiClient::new(api)?.download(BACKUP)?;
-    let mut bar = ProgressBar::new("Saving");
-    match verify(input, output, &mut |done, total| bar.set(done, total)) {
+    let bar = progress_bar("Saving");
+    match verify(input, output, &mut |done, total| {
+        set_progress(&bar, done, total)
+    }) {
         Ok((manifest, _)) => Ok(manifest),
         Err(FileError::Truncated(_)) => Err(format_err!(
             "the broker has closed the connection before the backup was complete; see its log"
@@ -148,7 +150,8 @@ fn save_directory(data: &Path, output: &mut dyn Write) -> Result<Manifest> {
     }
     let (mut encoder, start) = Encoder::start(&manifest);
     output.write_all(&start).map_err(FileError::Write)?;
-    let (mut bar, mut buffer) = (ProgressBar::new("Saving"), vec![0; CHUNK_BYTES]);
+    let bar = progress_bar("Saving");
+    let mut buffer = vec![0; CHUNK_BYTES];
     let (mut done, total) = (0, manifest.bytes());
     for (name, entry) in files.iter().zip(&manifest.entries) {
         let path = data.join(name);
@@ -160,7 +163,7 @@ fn save_directory(data: &Path, output: &mut dyn Write) -> Result<Manifest> {
                 .write_all(&encoder.data(chunk))
                 .map_err(FileError::Write)?;
             done += length as u64;
-            bar.set(done, total);
+            set_progress(&bar, done, total);
         }
     }
     if let Some(access) = access {

@@ -21,7 +21,7 @@ use super::backup::TemporaryBackupFile;
 use super::cluster::config_of_stopped_broker;
 use super::output::{count, node_names, print};
 use super::owner::become_owner;
-use super::progress::ProgressBar;
+use super::progress::{progress_bar, set_progress};
 use crate::arguments::RestoreOptions;
 use crate::error::{Context, Error, Result, bail};
 
@@ -88,8 +88,8 @@ pub fn restore(options: RestoreOptions) -> Result<()> {
 
 /// Verifies the checksums of a backup. A backup from a pipe is buffered in an unlinked file in the directory `spare`.
 fn open(input: File, path: &Path, spare: &Path) -> Result<Archive> {
-    let mut bar = ProgressBar::new("Verifying");
-    let progress = &mut |done, total| bar.set(done, total);
+    let bar = progress_bar("Verifying");
+    let progress = &mut |done, total| set_progress(&bar, done, total);
     if is_regular(&input) {
         return Archive::open(input, progress).context(path.display());
     }
@@ -143,11 +143,11 @@ fn unpack(
         keeps_tombstones: false,
         now_ms: unix_millis(SystemTime::now()),
     };
-    let mut bar = ProgressBar::new("Reading stores");
+    let bar = progress_bar("Reading stores");
     let (mut done, total) = (0, 2 * archive.manifest.bytes());
     let merged = merge.run(disk, &mut |bytes| {
         done += bytes;
-        bar.set(done, total);
+        set_progress(&bar, done, total);
     });
     let merged = merged.context(path.display())?;
     let tenants = record_tenants(&mut catalog, &merged, archive.manifest.began_at);

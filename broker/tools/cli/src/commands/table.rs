@@ -2,6 +2,9 @@
 
 use std::array::from_fn;
 
+use comfy_table::{CellAlignment, Row, Table, presets};
+use dunlin_text::printable::printable;
+
 /// Title of a column, and the function that formats its cell for an item.
 pub type Column<T> = (&'static str, fn(&T) -> String);
 
@@ -65,29 +68,32 @@ pub fn shorten(text: String, maximum: usize) -> String {
     start.chain(ELLIPSIS.chars()).chain(end).collect()
 }
 
-/// Pads each cell to the width of the longest one in its column.
+/// Pads each cell to the width of the widest one in its column. Each row is one line, so that scripts can split it.
 fn align<const N: usize>(lines: &[[&str; N]], is_right_aligned: [bool; N]) -> String {
-    let widths: [usize; N] = from_fn(|column| {
-        let cells = lines.iter().map(|line| line[column].chars().count());
-        cells.max().unwrap_or(0)
-    });
+    // Text in the last column needs no padding. It stays whole, with any spaces at its end, as a client ID may have.
+    let padded_columns = if is_right_aligned[N - 1] { N } else { N - 1 };
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING);
+    for line in lines {
+        let mut row = Row::from(line[..padded_columns].iter().copied().map(printable));
+        row.max_height(1);
+        table.add_row(row);
+    }
+    for (column, is_right_aligned) in table.column_iter_mut().zip(is_right_aligned) {
+        column.set_padding((0, 2));
+        if is_right_aligned {
+            column.set_cell_alignment(CellAlignment::Right);
+        }
+    }
+    let mut padded_lines = table.lines();
     let mut text = String::new();
     for line in lines {
-        let cells: [String; N] = from_fn(|column| {
-            // A width in `format!` is limited to 65,535, which a cell can exceed.
-            let cell = line[column];
-            let padding = " ".repeat(widths[column] - cell.chars().count());
-            if is_right_aligned[column] {
-                padding + cell
-            } else {
-                format!("{cell}{padding}")
-            }
-        });
-        let padded = cells.join("  ");
-        let last = line[N - 1];
-        // Spaces at the end of the last cell belong to its value, such as a client ID.
-        text += padded.trim_end();
-        text += &last[last.trim_end().len()..];
+        // A table without padded columns has no lines.
+        let padded = padded_lines.next().unwrap_or_default();
+        match line[padded_columns..] {
+            [] | [""] => text += padded.trim_end(),
+            _ => text += &(padded + line[N - 1]),
+        }
         text.push('\n');
     }
     text
@@ -117,9 +123,23 @@ mod tests {
 
     #[test]
     fn a_long_cell_widens_its_column_in_all_groups() {
-        let long = "x".repeat(70_000);
-        let text = format_fields(&[&[("a", "1".into())], &[(long.as_str(), "2".into())]]);
-        assert_eq!(text, format!("a{} 1\n\n{long}  2\n", " ".repeat(70_000)));
+        let text = format_fields(&[&[("a", "1".into())], &[("long", "2".into())]]);
+        assert_eq!(text, "a     1\n\nlong  2\n");
+    }
+
+    #[test]
+    fn each_row_is_one_line_whose_last_cell_stays_whole() {
+        let long = format!("{} ", "x".repeat(70_000));
+        let text = format_fields(&[&[("a\n", long.clone())]]);
+        assert_eq!(text, format!("a\\n  {long}\n"));
+        let text = format_fields(&[&[(long, "1".into())]]);
+        assert_eq!(text.lines().count(), 1);
+    }
+
+    #[test]
+    fn wide_characters_count_twice() {
+        let text = format_fields(&[&[("温度", "1".into()), ("a", "2".into())]]);
+        assert_eq!(text, "温度  1\na     2\n");
     }
 
     #[test]

@@ -3,8 +3,6 @@
 //! The image has one layer with the files of the plugin, and no program. Container runtimes refuse images for other
 //! processors, so an index has a manifest with this layer for each architecture.
 
-mod tar;
-
 use std::io::{self, Write};
 
 use dunlin_config::Sha256Digest;
@@ -44,7 +42,7 @@ impl Image {
     pub fn new(component: &[u8], cases: Option<&str>) -> io::Result<Self> {
         let mut files = vec![(COMPONENT_FILE, component)];
         files.extend(cases.map(|text| (CASES_FILE, text.as_bytes())));
-        let layer = tar::archive(&files);
+        let layer = tar_archive(&files)?;
         let rootfs =
             json!({ "diff_ids": [format!("sha256:{}", sha256(&layer))], "type": "layers" });
         // Tools compress an uncompressed layer when they push it, which would change the digest.
@@ -73,7 +71,10 @@ impl Image {
     }
 
     /// Returns the archive, which `ctr images import` stores as [`reference`](Self::reference).
-    pub fn archive(&self, repository: &str) -> Vec<u8> {
+    ///
+    /// # Errors
+    /// A path doesn't fit into the archive.
+    pub fn archive(&self, repository: &str) -> io::Result<Vec<u8>> {
         let mut descriptor = self.descriptor.clone();
         descriptor["annotations"] = json!({
             "io.containerd.image.name": self.reference(repository),
@@ -87,7 +88,7 @@ impl Image {
         for (path, content) in &self.blobs.0 {
             files.push((path.as_str(), content.as_slice()));
         }
-        tar::archive(&files)
+        tar_archive(&files)
     }
 }
 
@@ -123,6 +124,27 @@ fn add_manifest(blobs: &mut Blobs, architecture: &str, rootfs: &Value, layer: &V
     let mut descriptor = blobs.add(MANIFEST_TYPE, manifest.to_string().into_bytes());
     descriptor["platform"] = json!({ "architecture": architecture, "os": "linux" });
     descriptor
+}
+
+/// Returns an archive of files that all users may read. It has no times or owners, so equal files give equal bytes.
+fn tar_archive(files: &[(&str, &[u8])]) -> io::Result<Vec<u8>> {
+    let mut archive = tar::Builder::new(Vec::new());
+    for &(path, content) in files {
+        let mut header = tar::Header::new_ustar();
+        header.set_path(path)?;
+        header.set_entry_type(tar::EntryType::Regular);
+        header.set_size(content.len() as u64);
+        header.set_mode(0o644);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_cksum();
+        // Spells the checksum like GNU tar, with six digits, NUL and a space. The digests of all images depend on it.
+        let checksum = &mut header.as_old_mut().cksum;
+        checksum.rotate_left(1);
+        checksum[7] = b' ';
+        archive.append(&header, content)?;
+    }
+    archive.into_inner()
 }
 
 fn index_of(manifests: &[Value]) -> Vec<u8> {
@@ -175,7 +197,7 @@ mod tests {
         let component = [7; 1024];
         for cases in [Some("{}\n"), None] {
             let image = Image::new(&component, cases).expect("an image");
-            let extracted = extract(&image.archive(REPOSITORY));
+            let extracted = extract(&image.archive(REPOSITORY).expect("an archive"));
             let root = extracted.path();
             let layout = parse(&fs::read(root.join("index.json")).expect("an index"));
             let named = &layout["manifests"][0];

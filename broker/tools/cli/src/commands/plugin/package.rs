@@ -32,7 +32,7 @@ fn write_image(options: &Packaging) -> Result<String> {
     let image = Image::new(&component, cases.as_deref())?;
     let default_output = options.file.with_extension("image.tar");
     let output = options.output.as_ref().unwrap_or(&default_output);
-    let archive = image.archive(&repository);
+    let archive = image.archive(&repository)?;
     fs::write(output, &archive).context(output.display())?;
 
     let output = output.display();
@@ -151,7 +151,8 @@ mod tests {
             let value = format!("my-auth: {}\n", image.reference("localhost/my-auth"));
             assert!(text.contains(&value), "{text}");
             let archive = fs::read(directory.path().join("My_auth.image.tar"));
-            assert_eq!(archive.ok(), Some(image.archive("localhost/my-auth")));
+            let expected = image.archive("localhost/my-auth").expect("an archive");
+            assert_eq!(archive.ok(), Some(expected));
         };
         assert_packaged(&options, None);
         let encodings: [&[u8]; 3] = [b"{}\n", b"\xef\xbb\xbf{}\r\n", b"\xff\xfe{\0}\0\r\0\n\0"];

@@ -10,7 +10,7 @@ use dunlin_managed::documents;
 
 use crate::commands::output::print;
 use crate::commands::owner::become_owner;
-use crate::commands::progress::ProgressBar;
+use crate::commands::progress::{progress_bar, set_progress};
 use crate::error::{Error, Result, bail, format_err};
 
 const CLUSTER_NODE_ADVICE: &str = "This is a node of a cluster, so its store is unchanged. Start the node: it repairs its files from their \
@@ -54,8 +54,10 @@ fn repair_store(directory: &Directory, is_dry_run: bool, is_forced: bool) -> Res
             "{shown}: cannot repair the store: {error}. Remove the cause, and run the command again"
         )
     };
-    let mut bar = ProgressBar::new("Reading");
-    let planned = Repair::plan(directory, &mut |percent| bar.set(percent as u64, 100));
+    let bar = progress_bar("Reading");
+    let planned = Repair::plan(directory, &mut |percent| {
+        set_progress(&bar, percent as u64, 100)
+    });
     drop(bar);
     let Some(repair) = planned.map_err(failed)? else {
         return print(&format!(

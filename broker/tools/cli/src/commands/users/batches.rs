@@ -22,7 +22,7 @@ use crate::arguments::UserImportOptions;
 use crate::commands::api_client::{ApiClient, ChangeError};
 use crate::commands::operator::access::if_version;
 use crate::commands::output::{age, count};
-use crate::commands::progress::ProgressBar;
+use crate::commands::progress::{progress_bar, set_progress};
 use crate::error::{Result, bail, format_err};
 
 /// Number of users in a batch. Logins wait while the broker applies one.
@@ -69,11 +69,11 @@ impl<'a> Batches<'a> {
             check_release(&self.api.call(STATS)?.version)?;
         }
         rows.sort_unstable_by(|row, other| row.name.cmp(&other.name));
-        let mut progress = ProgressBar::new(&format!("Checking {}", count(rows.len(), "user")));
+        let progress = progress_bar(&format!("Checking {}", count(rows.len(), "user")));
         let mut sum = ImportPlan::default();
         self.has_changes.clear();
         for (index, batch) in rows.chunks(BATCH_USERS).enumerate() {
-            progress.set((index * BATCH_USERS) as u64, rows.len() as u64);
+            set_progress(&progress, (index * BATCH_USERS) as u64, rows.len() as u64);
             let plan = self.ask(request.clone(), batch.iter())?;
             self.has_changes.push(has_changes(&plan.counts));
             add_plan(&mut sum, plan);
@@ -102,8 +102,10 @@ impl<'a> Batches<'a> {
             return self.import_batches(rows, output);
         }
         let total = count_passwords(rows);
-        let mut progress = ProgressBar::new(&format!("Hashing {}", count(total, "password")));
-        hash_passwords(rows, |done| progress.set(done as u64, total as u64))?;
+        let progress = progress_bar(&format!("Hashing {}", count(total, "password")));
+        hash_passwords(rows, |done| {
+            set_progress(&progress, done as u64, total as u64)
+        })?;
         drop(progress);
         let (body, generated) = request_body(rows.iter())?;
         let request = self.import_request(true).body(&body);
@@ -117,7 +119,7 @@ impl<'a> Batches<'a> {
     fn import_batches(&self, rows: &mut [Row], output: &SecretOutput<'_>) -> Result<Value> {
         let total = rows.len();
         let advice = advice_after_failure(self.options, rows);
-        let mut progress = ProgressBar::new(&format!("Importing {}", count(total, "user")));
+        let progress = progress_bar(&format!("Importing {}", count(total, "user")));
         let mut sum = UsersImported::default();
         let mut is_first = true;
         let mut has_saved_passwords = false;
@@ -129,16 +131,19 @@ impl<'a> Batches<'a> {
             }
             let size = batch.len();
             let mut send = || -> Result<UsersImported> {
-                progress.set(done as u64, total as u64);
+                set_progress(&progress, done as u64, total as u64);
                 let passwords = count_passwords(batch);
                 hash_passwords(batch, |hashed| {
-                    progress.set((done + size * hashed / passwords) as u64, total as u64);
+                    set_progress(
+                        &progress,
+                        (done + size * hashed / passwords) as u64,
+                        total as u64,
+                    );
                 })?;
                 let (body, generated) = request_body(batch.iter())?;
                 // No user may get a password that was not saved.
                 if let Some(table) = generated {
-                    progress.clear();
-                    output.write(table_piece(&table, !has_saved_passwords))?;
+                    progress.suspend(|| output.write(table_piece(&table, !has_saved_passwords)))?;
                     has_saved_passwords = true;
                 }
                 match self.api.change(self.import_request(is_first).body(&body)) {

@@ -10,7 +10,7 @@ use super::secrets::SecretOutput;
 use crate::arguments::UserExportOptions;
 use crate::commands::api_client::ApiClient;
 use crate::commands::output::{count, parse, print};
-use crate::commands::progress::ProgressBar;
+use crate::commands::progress::{progress_bar, set_progress};
 use crate::error::Result;
 
 /// Runs `dunlin users export`.
@@ -21,7 +21,7 @@ pub fn export(options: &UserExportOptions) -> Result<()> {
     let output = SecretOutput::new(options.file.as_deref())?;
     let api = ApiClient::new(&options.api)?;
     let Access { users: total, .. } = api.call(STATUS)?;
-    let mut progress = ProgressBar::new(&format!("Exporting {}", count(total, "user")));
+    let progress = progress_bar(&format!("Exporting {}", count(total, "user")));
     let exported = for_each_part(
         usize::MAX,
         |after, size| fetch(&api, options, after, size),
@@ -30,10 +30,9 @@ pub fn export(options: &UserExportOptions) -> Result<()> {
             if output.file.is_some() {
                 output.write(&text)?;
             } else {
-                progress.clear();
-                print(&text)?;
+                progress.suspend(|| print(&text))?;
             }
-            progress.set(part.end() as u64, total as u64);
+            set_progress(&progress, part.end() as u64, total as u64);
             Ok(())
         },
     );
