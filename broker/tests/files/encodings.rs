@@ -164,7 +164,7 @@ fn users_import_takes_an_encoding() {
     let directory = tempfile::tempdir().expect("a directory");
     let directory = directory.path();
     // The warning about the last column shows the decoded text, before the command needs a broker.
-    let text = "\nname;password;Büro\nada;secret;1\n";
+    let text = "Users\nname;password;Büro\nada;secret;1\n";
     let import = |options: &[&str]| {
         let command = ["users", "import", "u.csv", "--check-password", "nobody"];
         dunlin(directory, &[&command[..], options].concat()).1

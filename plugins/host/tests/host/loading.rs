@@ -263,6 +263,38 @@ fn plugins_that_fail_their_test_cases_are_not_loaded() {
     assert!(error.contains(r#""fault":"trap""#), "{error}");
 }
 
+#[test]
+fn case_files_are_read_as_editors_save_them() {
+    let test_host = TestHost::new();
+    let mut settings = test_host.settings(&allows_a().component());
+    let path = test_host.directory.path().join("cases.jsonl");
+    settings.cases = Some(path.clone());
+    // Only the last case fails, so its name in the error shows that the whole file was read.
+    let failing = CASES.replace("deny", "allow");
+    for line_break in ["\n", "\r\n", "\r", "\n\n"] {
+        let text = failing.replace('\n', line_break);
+        let marked = format!("\u{FEFF}{text}");
+        let little_endian = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let big_endian = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
+        for bytes in [
+            text.into_bytes(),
+            marked.into_bytes(),
+            little_endian,
+            big_endian,
+        ] {
+            fs::write(&path, bytes).expect("writable");
+            let error = test_host.load_error(&settings).to_string();
+            assert!(error.contains("test case b failed"), "{error}");
+        }
+    }
+    fs::write(&path, b"\n// K\xFCche").expect("writable");
+    let error = test_host.load_error(&settings).to_string();
+    assert!(
+        error.contains("cases.jsonl: line 2 is not UTF-8"),
+        "{error}"
+    );
+}
+
 /// Returns a plugin that sends an HTTP request. It answers `next` if the status is 200, and denies
 /// access otherwise.
 fn asks_http() -> Guest {

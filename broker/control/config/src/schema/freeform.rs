@@ -7,7 +7,7 @@ use serde_json::{Map, Value as Json};
 use super::json::from_literal;
 use super::secrecy::Secrecy;
 use super::setting::{Reader, Setting};
-use super::text_file::{SecretError, read_secret_file};
+use super::text_file::{SecretError, read_secret_file, read_text};
 use super::tree::{MASK, Node, Value, sorted_by_key};
 
 /// Table with arbitrary keys, such as the settings of a plugin.
@@ -136,6 +136,12 @@ fn table(entries: &[(String, Node)], path: &str) -> Result<Json, SecretError> {
         && let Value::Text(source) = &node.value
     {
         let secret = match key.as_str() {
+            // The line breaks of JSON mean nothing. Other files may contain a password, which stays as it is.
+            "from_file" if source.ends_with(".json") => Some(
+                read_text(Path::new(source))
+                    .map(|text| text.trim_end_matches('\n').to_owned())
+                    .map_err(|error| SecretError::File(source.into(), error)),
+            ),
             "from_file" => Some(read_secret_file(Path::new(source))),
             "from_env" => Some(
                 std::env::var(source).map_err(|error| SecretError::Variable(source.clone(), error)),

@@ -97,5 +97,5 @@ pub fn is_hexadecimal(text: &str) -> bool {
 
 /// Returns whether a text looks like a hexadecimal hash. It may also be a random token.
 pub fn is_digest(text: &str) -> bool {
-    DIGEST_LENGTHS.contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+    DIGEST_LENGTHS.contains(&text.len()) && is_hexadecimal(text)
 }

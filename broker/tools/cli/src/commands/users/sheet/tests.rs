@@ -101,7 +101,10 @@ fn json_files_have_limits() {
     for (text, part) in [
         (wide.to_string(), "more than 64 different fields"),
         (format!("[{{}}, {large}]"), "entry 2 is larger than 1 MiB"),
-        (format!("[{}0]", "0,".repeat(MAX_USERS)), "more rows than"),
+        (
+            format!("[{}{{}}]", "{},".repeat(MAX_USERS)),
+            "more rows than",
+        ),
     ] {
         let error = Sheet::parse(&text, None).err().expect("an error");
         assert!(error.to_string().contains(part), "{error}");
