@@ -5,10 +5,10 @@
 //!         -> UnverifiedToken (parse) -> Key (check signature) -> check claims
 //! ```
 //!
-//! `ring` verifies the signatures, because TLS needs it anyway. `token.rs` implements the rest of
-//! the JWT format. The `jsonwebtoken` crate is not used: 9.3, its last version based on `ring`,
-//! ignores an `nbf` claim of the wrong type (CVE-2026-25537). Later versions add a second
-//! implementation of every algorithm or need a process-wide cryptography provider.
+//! `jsonwebtoken` provides the algorithms, the keys and the JWK format, and `ring` verifies the
+//! signatures. `jsonwebtoken::decode` is not used: it refuses the algorithm name `Ed25519`, reads
+//! the system's clock, and reaches `ring` only through a process-wide provider, which would replace
+//! that of a program that embeds the broker.
 
 mod algorithm;
 mod fetch;
@@ -28,11 +28,11 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use dunlin_net::client::OutboundProxy;
+use jsonwebtoken::{Algorithm, AlgorithmFamily};
 
 use crate::error::SettingsError;
 use crate::http::{HttpClient, without_query};
 use crate::net::tls::ClientTls;
-use algorithm::{Algorithm, KeyType};
 use fetch::{FetchTiming, RemoteKeys};
 use key::{Key, KeySnapshot};
 use settings::MAX_TOKEN_BYTES;
@@ -235,14 +235,23 @@ impl KeySet {
 /// Returns the configured signature algorithms, or all algorithms for the key type if none are
 /// configured.
 fn algorithms(names: &[String], secret: bool) -> Result<Vec<Algorithm>, String> {
-    let fits = |algorithm: &Algorithm| (algorithm.key_type() == KeyType::Secret) == secret;
+    let families = if secret {
+        &[AlgorithmFamily::Hmac][..]
+    } else {
+        &[
+            AlgorithmFamily::Rsa,
+            AlgorithmFamily::Ec,
+            AlgorithmFamily::Ed,
+        ]
+    };
     if names.is_empty() {
-        return Ok(Algorithm::ALL.into_iter().filter(fits).collect());
+        let all = families.iter().flat_map(AlgorithmFamily::algorithms);
+        return Ok(all.copied().collect());
     }
     let algorithm = |name: &String| {
         let algorithm =
-            Algorithm::parse(name).ok_or_else(|| format!("unknown algorithm {name:?}"))?;
-        if !fits(&algorithm) {
+            algorithm::parse(name).ok_or_else(|| format!("unknown algorithm {name:?}"))?;
+        if !families.contains(&algorithm.family()) {
             return Err(if secret {
                 format!("algorithm {name} needs a public key, but the key set contains a secret")
             } else {

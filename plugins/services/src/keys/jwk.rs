@@ -1,10 +1,10 @@
 //! Parser for JWK Sets (RFC 7517).
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, KeyOperations, PublicKeyUse};
+use jsonwebtoken::{Algorithm, DecodingKey, DecodingKeyKind};
 use serde::Deserialize;
 
-use super::algorithm::{Algorithm, KeyType};
+use super::algorithm;
 use super::key::Key;
 
 /// Maximum number of keys in a JWK Set.
@@ -20,21 +20,6 @@ const MAX_ID_BYTES: usize = 1024;
 struct JwkSet {
     // Parsed later, because unknown key types must be ignored (RFC 7517, 5).
     keys: Vec<serde_json::Value>,
-}
-
-#[derive(Deserialize)]
-struct Jwk {
-    kty: String,
-    #[serde(rename = "use")]
-    purpose: Option<String>,
-    key_ops: Option<Vec<String>>,
-    alg: Option<String>,
-    kid: Option<String>,
-    crv: Option<String>,
-    n: Option<String>,
-    e: Option<String>,
-    x: Option<String>,
-    y: Option<String>,
 }
 
 /// Returns the keys of a JWK Set that can verify signatures. Fails if there are none.
@@ -53,7 +38,7 @@ pub(super) fn parse_set(text: &[u8]) -> Result<Vec<Key>, String> {
     let mut keys = Vec::new();
     let mut why = None;
     for value in set.keys {
-        match key(value) {
+        match key(&value) {
             Ok(key) => keys.push(key),
             Err(error) => why = Some(error),
         }
@@ -67,52 +52,58 @@ pub(super) fn parse_set(text: &[u8]) -> Result<Vec<Key>, String> {
     }
 }
 
-fn key(value: serde_json::Value) -> Result<Key, String> {
-    let jwk: Jwk = serde_json::from_value(value).map_err(|error| error.to_string())?;
-    if jwk
-        .purpose
-        .as_deref()
-        .is_some_and(|purpose| purpose != "sig")
-    {
+fn key(value: &serde_json::Value) -> Result<Key, String> {
+    let jwk = Jwk::deserialize(value).map_err(|error| error.to_string())?;
+    let key = public_key(&jwk)?;
+    let common = jwk.common;
+    if !matches!(common.public_key_use, None | Some(PublicKeyUse::Signature)) {
         return Err("`use` is not `sig`".to_owned());
     }
-    let verifies = |operations: &Vec<String>| operations.iter().any(|one| one == "verify");
-    if !jwk.key_ops.as_ref().is_none_or(verifies) {
+    if let Some(operations) = &common.key_operations
+        && !operations.contains(&KeyOperations::Verify)
+    {
         return Err("`key_ops` doesn't contain `verify`".to_owned());
     }
-    if jwk.kid.as_ref().is_some_and(|id| id.len() > MAX_ID_BYTES) {
+    if common
+        .key_id
+        .as_ref()
+        .is_some_and(|id| id.len() > MAX_ID_BYTES)
+    {
         return Err("key ID is too long".to_owned());
     }
-    let key = match (jwk.kty.as_str(), jwk.crv.as_deref()) {
-        ("RSA", _) => Key::from_rsa(&decode(&jwk.n)?, &decode(&jwk.e)?)?,
-        ("EC", Some("P-256")) => {
-            Key::from_ec_coordinates(KeyType::P256, &decode(&jwk.x)?, &decode(&jwk.y)?)?
-        }
-        ("EC", Some("P-384")) => {
-            Key::from_ec_coordinates(KeyType::P384, &decode(&jwk.x)?, &decode(&jwk.y)?)?
-        }
-        ("OKP", Some("Ed25519")) => Key::from_point(KeyType::Ed25519, decode(&jwk.x)?)?,
-        (kind, curve) => {
-            let curve = curve.unwrap_or_default();
-            return Err(format!("unsupported key type {kind} {curve}"));
-        }
+    let key = key.with_id(common.key_id);
+    // `Jwk` doesn't keep algorithm names that it doesn't know, such as `Ed25519`.
+    let Some(name) = value["alg"].as_str() else {
+        return Ok(key);
     };
-    let only = match &jwk.alg {
-        None => None,
-        Some(name) => Some(
-            Algorithm::parse(name)
-                .filter(|algorithm| algorithm.key_type() == key.key_type())
-                .ok_or_else(|| format!("algorithm {name} doesn't match the key type"))?,
-        ),
-    };
-    Ok(key.with_id(jwk.kid).with_algorithm(only))
+    algorithm::parse(name)
+        .and_then(|only| key.restricted_to(only))
+        .ok_or_else(|| format!("algorithm {name} doesn't match the key type"))
 }
 
-fn decode(member: &Option<String>) -> Result<Vec<u8>, String> {
-    let text = member.as_deref().ok_or("a required member is missing")?;
-    URL_SAFE_NO_PAD
-        .decode(text)
-        .map_err(|_| "a member is not valid base64url".to_owned())
+fn public_key(jwk: &Jwk) -> Result<Key, String> {
+    let unsupported = "expected a complete RSA, P-256, P-384 or Ed25519 key";
+    let curve = match &jwk.algorithm {
+        AlgorithmParameters::RSA(_) => None,
+        AlgorithmParameters::EllipticCurve(point) if point.x.len() == point.y.len() => {
+            Some(&point.curve)
+        }
+        AlgorithmParameters::OctetKeyPair(point) if point.curve == EllipticCurve::Ed25519 => {
+            Some(&point.curve)
+        }
+        _ => return Err(unsupported.to_owned()),
+    };
+    let decoded = DecodingKey::from_jwk(jwk).map_err(|_| "a member is not valid base64url")?;
+    let point = match decoded.kind() {
+        DecodingKeyKind::RsaModulusExponent { n, e } => return Key::from_rsa(n, e),
+        DecodingKeyKind::SecretOrDer(point) => point,
+    };
+    match curve {
+        Some(EllipticCurve::P256) => Key::from_point(Algorithm::ES256, point),
+        Some(EllipticCurve::P384) => Key::from_point(Algorithm::ES384, point),
+        Some(EllipticCurve::Ed25519) => Key::from_point(Algorithm::EdDSA, point),
+        _ => Err(unsupported.to_owned()),
+    }
 }
 
 #[cfg(test)]
@@ -149,6 +140,8 @@ mod tests {
             ec("\"EC\"", "7"),
             ec("MKB", "MK"),
             ec("MKB", "M=B"),
+            // Coordinates of 31 and 33 bytes.
+            ec("7D4\"", "7A\"").replace("IFyM", "IFyMA"),
             r#"{"kty":"oct","k":"AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"}"#.to_owned(),
             "{}".to_owned(),
             "null".to_owned(),
@@ -163,7 +156,7 @@ mod tests {
             r#""kid":"1""#,
             r#""key_ops":["sign","verify"],"alg":"ES256""#,
         );
-        assert_eq!(set(&[verifying]).unwrap()[0].key_type(), KeyType::P256);
+        assert!(set(&[verifying]).unwrap()[0].supports(Algorithm::ES256));
     }
 
     #[test]

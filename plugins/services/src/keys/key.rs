@@ -1,8 +1,8 @@
 //! Keys for verifying signatures.
 
-use ring::{hmac, signature};
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey};
 
-use super::algorithm::{Algorithm, KeyType};
+use super::algorithm;
 
 /// Minimum length of a shared secret: the output size of HS256 (RFC 7518, 3.2).
 const MIN_SECRET_BYTES: usize = 32;
@@ -13,19 +13,11 @@ const RSA_BYTES: std::ops::RangeInclusive<usize> = 256..=1024;
 /// Key for verifying the signatures of tokens.
 #[derive(Clone)]
 pub(super) struct Key {
-    material: Material,
+    material: DecodingKey,
     /// Key ID. A key without an ID matches any key ID.
     id: Option<String>,
-    /// If set, the key is restricted to this algorithm.
-    only: Option<Algorithm>,
-}
-
-#[derive(Clone)]
-enum Material {
-    Secret(Vec<u8>),
-    Rsa(signature::RsaPublicKeyComponents<Vec<u8>>),
-    /// Encoded point on an elliptic curve, in the format of `ring`.
-    Point(KeyType, Vec<u8>),
+    /// Algorithms whose signatures the key verifies.
+    algorithms: Vec<Algorithm>,
 }
 
 impl Key {
@@ -36,7 +28,8 @@ impl Key {
                 "secret has {length} bytes, at least {MIN_SECRET_BYTES} are required"
             ));
         }
-        Ok(Self::from_material(Material::Secret(secret.to_vec())))
+        let material = DecodingKey::from_secret(secret).map_err(|error| error.to_string())?;
+        Ok(Self::new(material, AlgorithmFamily::Hmac.algorithms()))
     }
 
     /// Creates an RSA key from its big-endian modulus and exponent.
@@ -57,41 +50,28 @@ impl Key {
         if !(1..=4).contains(&e.len()) || e.last().is_none_or(|last| last % 2 == 0) || e == [1] {
             return Err("invalid RSA exponent".to_owned());
         }
-        let components = signature::RsaPublicKeyComponents { n, e };
-        Ok(Self::from_material(Material::Rsa(components)))
+        let material = DecodingKey::from_rsa_raw_components(&n, &e);
+        Ok(Self::new(material, AlgorithmFamily::Rsa.algorithms()))
     }
 
-    /// Creates a P-256 or P-384 key from big-endian coordinates of full length.
-    pub(super) fn from_ec_coordinates(kind: KeyType, x: &[u8], y: &[u8]) -> Result<Self, String> {
-        // Uncompressed point format (SEC 1, 2.3.3).
-        let mut point = vec![4];
-        point.extend_from_slice(x);
-        point.extend_from_slice(y);
-        if x.len() != y.len() {
-            return Err("the coordinates of an EC key must have full length".to_owned());
-        }
-        Self::from_point(kind, point)
-    }
-
-    /// Creates an elliptic curve key from an encoded point.
-    pub(super) fn from_point(kind: KeyType, point: Vec<u8>) -> Result<Self, String> {
-        let fits = match kind {
-            KeyType::P256 => point.len() == 65 && point[0] == 4,
-            KeyType::P384 => point.len() == 97 && point[0] == 4,
-            KeyType::Ed25519 => point.len() == 32,
-            KeyType::Secret | KeyType::Rsa => false,
+    /// Creates the elliptic curve key for an algorithm from an uncompressed point (SEC 1, 2.3.3;
+    /// RFC 8032, 5.1.2).
+    pub(super) fn from_point(algorithm: Algorithm, point: &[u8]) -> Result<Self, String> {
+        let material = match (algorithm, point.len()) {
+            (Algorithm::ES256, 65) | (Algorithm::ES384, 97) if point[0] == 4 => {
+                DecodingKey::from_ec_der(point)
+            }
+            (Algorithm::EdDSA, 32) => DecodingKey::from_ed_der(point),
+            _ => return Err(format!("invalid point for algorithm {algorithm:?}")),
         };
-        if !fits {
-            return Err(format!("invalid point for key type {kind:?}"));
-        }
-        Ok(Self::from_material(Material::Point(kind, point)))
+        Ok(Self::new(material, &[algorithm]))
     }
 
-    fn from_material(material: Material) -> Self {
+    fn new(material: DecodingKey, algorithms: &[Algorithm]) -> Self {
         Self {
             material,
             id: None,
-            only: None,
+            algorithms: algorithms.to_vec(),
         }
     }
 
@@ -100,17 +80,14 @@ impl Key {
         Self { id, ..self }
     }
 
-    /// Restricts the key to an algorithm.
-    pub(super) fn with_algorithm(self, only: Option<Algorithm>) -> Self {
-        Self { only, ..self }
+    /// Restricts the key to an algorithm. Returns `None` if the key doesn't support it.
+    pub(super) fn restricted_to(self, algorithm: Algorithm) -> Option<Self> {
+        let algorithms = self.supports(algorithm).then(|| vec![algorithm])?;
+        Some(Self { algorithms, ..self })
     }
 
-    pub(super) fn key_type(&self) -> KeyType {
-        match &self.material {
-            Material::Secret(_) => KeyType::Secret,
-            Material::Rsa(_) => KeyType::Rsa,
-            Material::Point(kind, _) => *kind,
-        }
+    pub(super) fn supports(&self, algorithm: Algorithm) -> bool {
+        self.algorithms.contains(&algorithm)
     }
 
     /// Returns whether a token with this key ID may be signed by this key.
@@ -126,35 +103,10 @@ impl Key {
         self.id.as_deref() == Some(id)
     }
 
-    /// Returns whether `signature_bytes` is the signature of `message` by this key. Also returns
-    /// `false` if the key doesn't support the algorithm.
-    pub(super) fn verifies(
-        &self,
-        algorithm: Algorithm,
-        message: &[u8],
-        signature_bytes: &[u8],
-    ) -> bool {
-        if algorithm.key_type() != self.key_type()
-            || self.only.is_some_and(|only| only != algorithm)
-        {
-            return false;
-        }
-        match &self.material {
-            Material::Secret(secret) => algorithm.hmac().is_some_and(|algorithm| {
-                let key = hmac::Key::new(algorithm, secret);
-                // `hmac::verify` compares in constant time.
-                hmac::verify(&key, message, signature_bytes).is_ok()
-            }),
-            Material::Rsa(components) => algorithm.rsa().is_some_and(|parameters| {
-                components
-                    .verify(parameters, message, signature_bytes)
-                    .is_ok()
-            }),
-            Material::Point(_, point) => algorithm.curve().is_some_and(|algorithm| {
-                let key = signature::UnparsedPublicKey::new(algorithm, point);
-                key.verify(message, signature_bytes).is_ok()
-            }),
-        }
+    /// Returns whether `signature` is the signature of `message` by this key. Also returns `false`
+    /// if the key doesn't support the algorithm.
+    pub(super) fn verifies(&self, algorithm: Algorithm, message: &[u8], signature: &[u8]) -> bool {
+        self.supports(algorithm) && algorithm::verify(algorithm, &self.material, message, signature)
     }
 }
 
@@ -186,13 +138,13 @@ mod tests {
 
     #[test]
     fn points_have_the_length_of_their_curve() {
-        assert!(Key::from_ec_coordinates(KeyType::P256, &[1; 32], &[1; 32]).is_ok());
-        assert!(Key::from_ec_coordinates(KeyType::P256, &[1; 31], &[1; 33]).is_err());
-        assert!(Key::from_ec_coordinates(KeyType::P384, &[1; 32], &[1; 32]).is_err());
-        assert!(Key::from_ec_coordinates(KeyType::P384, &[1; 48], &[1; 48]).is_ok());
-        assert!(Key::from_point(KeyType::Ed25519, vec![1; 32]).is_ok());
-        assert!(Key::from_point(KeyType::Ed25519, vec![1; 33]).is_err());
-        assert!(Key::from_point(KeyType::P256, vec![2; 33]).is_err());
-        assert!(Key::from_point(KeyType::Rsa, vec![4; 65]).is_err());
+        assert!(Key::from_point(Algorithm::ES256, &[4; 65]).is_ok());
+        assert!(Key::from_point(Algorithm::ES256, &[2; 65]).is_err());
+        assert!(Key::from_point(Algorithm::ES256, &[2; 33]).is_err());
+        assert!(Key::from_point(Algorithm::ES384, &[4; 65]).is_err());
+        assert!(Key::from_point(Algorithm::ES384, &[4; 97]).is_ok());
+        assert!(Key::from_point(Algorithm::EdDSA, &[1; 32]).is_ok());
+        assert!(Key::from_point(Algorithm::EdDSA, &[1; 33]).is_err());
+        assert!(Key::from_point(Algorithm::RS256, &[4; 65]).is_err());
     }
 }

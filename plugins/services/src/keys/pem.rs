@@ -1,16 +1,15 @@
 //! Parser for public keys in PEM format (RFC 7468, 13; RFC 5280, 4.1.2.7; RFC 8017, A.1.1).
 
 use dunlin_net::pem::parse_sections;
-use rustls::pki_types::{SubjectPublicKeyInfoDer, alg_id};
+use jsonwebtoken::Algorithm;
+use rustls::pki_types::{AlgorithmIdentifier, SubjectPublicKeyInfoDer, alg_id};
+use rustls::sign::public_key_to_spki;
+use x509_parser::prelude::FromDer;
+use x509_parser::public_key::PublicKey;
+use x509_parser::x509::SubjectPublicKeyInfo;
 
-use super::algorithm::KeyType;
 use super::jwk::MAX_KEYS;
 use super::key::Key;
-
-/// Tags of DER-encoded values.
-const INTEGER: u8 = 0x02;
-const BIT_STRING: u8 = 0x03;
-const SEQUENCE: u8 = 0x30;
 
 /// Parses one or more `BEGIN PUBLIC KEY` blocks of a PEM text.
 pub(super) fn parse(text: &[u8]) -> Result<Vec<Key>, String> {
@@ -30,54 +29,27 @@ pub(super) fn parse(text: &[u8]) -> Result<Vec<Key>, String> {
 }
 
 /// Converts a DER-encoded SubjectPublicKeyInfo.
-fn public_key(info: &[u8]) -> Result<Key, String> {
-    let damaged = || "invalid public key encoding".to_owned();
-    let (algorithm, key) = split_info(info).ok_or_else(damaged)?;
-    if algorithm == alg_id::RSA_ENCRYPTION.as_ref() {
-        let (n, e) = split_rsa(key).ok_or_else(damaged)?;
-        return Key::from_rsa(n, e);
+fn public_key(der: &[u8]) -> Result<Key, String> {
+    let damaged = "invalid public key encoding";
+    let (_, info) = SubjectPublicKeyInfo::from_der(der).map_err(|_| damaged)?;
+    let key: &[u8] = &info.subject_public_key.data;
+    // Comparing the whole encoding also checks the parameters of the algorithm.
+    let is_for = |id: &AlgorithmIdentifier| *public_key_to_spki(id, key) == *der;
+    if is_for(&alg_id::RSA_ENCRYPTION) {
+        let Ok(PublicKey::RSA(rsa)) = info.parsed() else {
+            return Err(damaged.to_owned());
+        };
+        return Key::from_rsa(rsa.modulus, rsa.exponent);
     }
     let curves = [
-        (alg_id::ECDSA_P256, KeyType::P256),
-        (alg_id::ECDSA_P384, KeyType::P384),
-        (alg_id::ED25519, KeyType::Ed25519),
+        (alg_id::ECDSA_P256, Algorithm::ES256),
+        (alg_id::ECDSA_P384, Algorithm::ES384),
+        (alg_id::ED25519, Algorithm::EdDSA),
     ];
-    match curves.iter().find(|(id, _)| id.as_ref() == algorithm) {
-        Some((_, kind)) => Key::from_point(*kind, key.to_vec()),
+    match curves.iter().find(|(id, _)| is_for(id)) {
+        Some((_, algorithm)) => Key::from_point(*algorithm, key),
         None => Err("the public key must be RSA, P-256, P-384 or Ed25519".to_owned()),
     }
-}
-
-/// Splits a SubjectPublicKeyInfo into the algorithm identifier and the key.
-fn split_info(info: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (info, rest) = split_der_content_and_rest(SEQUENCE, info)?;
-    let (algorithm, after) = split_der_content_and_rest(SEQUENCE, info)?;
-    let (key, end) = split_der_content_and_rest(BIT_STRING, after)?;
-    // The first byte of a bit string is the number of unused bits, which must be 0.
-    let key = key.strip_prefix(&[0])?;
-    (rest.is_empty() && end.is_empty()).then_some((algorithm, key))
-}
-
-/// Splits an RSA public key into modulus and exponent.
-fn split_rsa(key: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (key, rest) = split_der_content_and_rest(SEQUENCE, key)?;
-    let (n, after) = split_der_content_and_rest(INTEGER, key)?;
-    let (e, end) = split_der_content_and_rest(INTEGER, after)?;
-    (rest.is_empty() && end.is_empty()).then_some((n, e))
-}
-
-/// Splits off the first DER value (X.690, 8.1). Returns its content and the remaining bytes.
-fn split_der_content_and_rest(tag: u8, bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (length, content) = match bytes {
-        [first, ..] if *first != tag => return None,
-        [_, length @ 0..=0x7f, content @ ..] => (usize::from(*length), content),
-        [_, 0x81, length, content @ ..] => (usize::from(*length), content),
-        [_, 0x82, high, low, content @ ..] => {
-            (usize::from(u16::from_be_bytes([*high, *low])), content)
-        }
-        _ => return None,
-    };
-    content.split_at_checked(length)
 }
 
 #[cfg(test)]
@@ -95,18 +67,16 @@ mod tests {
 
     #[test]
     fn all_key_types_are_parsed() {
-        for (algorithm, kind) in [
-            (&rcgen::PKCS_ECDSA_P256_SHA256, KeyType::P256),
-            (&rcgen::PKCS_ECDSA_P384_SHA384, KeyType::P384),
-            (&rcgen::PKCS_ED25519, KeyType::Ed25519),
+        for (algorithm, expected) in [
+            (&rcgen::PKCS_ECDSA_P256_SHA256, Algorithm::ES256),
+            (&rcgen::PKCS_ECDSA_P384_SHA384, Algorithm::ES384),
+            (&rcgen::PKCS_ED25519, Algorithm::EdDSA),
         ] {
-            assert_eq!(
-                parse(public_pem(algorithm).as_bytes()).unwrap()[0].key_type(),
-                kind
-            );
+            let keys = parse(public_pem(algorithm).as_bytes()).unwrap();
+            assert!(keys[0].supports(expected));
         }
         let rsa = include_bytes!("../../tests/keys/rsa.pub.pem");
-        assert_eq!(parse(rsa).unwrap()[0].key_type(), KeyType::Rsa);
+        assert!(parse(rsa).unwrap()[0].supports(Algorithm::RS256));
     }
 
     #[test]

@@ -185,7 +185,7 @@ fn examples_from_the_rfcs_are_verified() {
     let ed = "eyJhbGciOiJFZERTQSJ9.RXhhbXBsZSBvZiBFZDI1NTE5IHNpZ25pbmc.hgyY0il_MGCjP0JzlnLWG1PPOt7-09PGcvMg3AIbQR6dWbhijcNR4ki4iylGjg5BhVsPt9g7sVvpAr_MuM0KAg";
     let token = UnverifiedToken::parse(ed).unwrap();
     let point = decode("11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo");
-    let key = Key::from_point(KeyType::Ed25519, point).unwrap();
+    let key = Key::from_point(Algorithm::EdDSA, &point).unwrap();
     assert!(key.verifies(token.algorithm, token.message, &token.signature));
 }
 

@@ -2,9 +2,10 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jsonwebtoken::Algorithm;
 use serde::{Deserialize, Deserializer, de::DeserializeOwned};
 
-use super::algorithm::Algorithm;
+use super::algorithm;
 use super::settings::TokenError;
 
 /// Tolerated difference in seconds between the clocks of token issuer and broker.
@@ -41,7 +42,7 @@ impl<'a> UnverifiedToken<'a> {
             return None;
         }
         Some(Self {
-            algorithm: Algorithm::parse(&header.alg)?,
+            algorithm: algorithm::parse(&header.alg)?,
             key_id: header.kid,
             message: message.as_bytes(),
             signature: URL_SAFE_NO_PAD.decode(signature).ok()?,
@@ -164,7 +165,7 @@ mod tests {
     fn a_valid_token_is_parsed() {
         let text = encoded(r#"{"alg":"ES256","kid":"k","typ":"JWT"}"#, r#"{"a":1}"#);
         let token = UnverifiedToken::parse(&text).unwrap();
-        assert_eq!(token.algorithm, Algorithm::Es256);
+        assert_eq!(token.algorithm, Algorithm::ES256);
         assert_eq!(token.key_id.as_deref(), Some("k"));
         assert_eq!(token.claims, br#"{"a":1}"#);
         assert_eq!(token.signature, b"signature");
