@@ -3,13 +3,13 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use dunlin_sdk::clock;
+use kafka_protocol::protocol::Encodable;
 
 use crate::{
     config::Config,
-    connection::Response,
     pool::Pool,
     protocol::{
-        api::{Api, METADATA},
+        api::{Api, METADATA, Response},
         code::Code,
         metadata::{self, Address, Leader, Topic},
     },
@@ -71,10 +71,8 @@ impl Cluster {
         if missing.is_empty() && !self.brokers.is_empty() {
             return Ok(());
         }
-        let response = self.ask_any(METADATA, |out, version| {
-            metadata::encode(out, version, &missing, create_topics)
-        })?;
-        let metadata = metadata::decode(&mut response.reader(), response.version)?;
+        let response = self.ask_any(METADATA, &metadata::request(&missing, create_topics))?;
+        let metadata = metadata::from_response(response.decode()?)?;
         if metadata.brokers.is_empty() {
             return Err("Kafka reports no available brokers".into());
         }
@@ -118,14 +116,10 @@ impl Cluster {
     }
 
     /// Sends a request to the known brokers and then to the configured ones, until one of them answers.
-    pub fn ask_any(
-        &mut self,
-        api: Api,
-        body: impl Fn(&mut Vec<u8>, i16),
-    ) -> Result<Response, String> {
+    pub fn ask_any(&mut self, api: Api, request: &impl Encodable) -> Result<Response, String> {
         let mut errors = Vec::new();
         for address in self.candidates() {
-            match self.pool.call(&address, api, &body) {
+            match self.pool.call(&address, api, request) {
                 Ok(response) => {
                     self.failures.remove(&address);
                     return Ok(response);

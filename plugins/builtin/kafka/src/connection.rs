@@ -1,13 +1,19 @@
 //! Connection to one broker, with at most one request in progress.
 
-use std::time::Duration;
+use std::{error::Error, time::Duration};
 
+use bytes::Bytes;
 use dunlin_sdk::{clock, metrics, tcp};
+use kafka_protocol::{
+    messages::{ApiVersionsRequest, ApiVersionsResponse, RequestHeader, ResponseHeader},
+    protocol::{Decodable, Encodable, StrBytes},
+};
 
 use crate::protocol::{
-    api::{API_VERSIONS, Api, SASL_HANDSHAKE, Versions},
+    api::{API_VERSIONS, Api, Response, SASL_HANDSHAKE, Versions, text},
+    code::Code,
     metadata::Address,
-    wire::{Malformed, Reader, Writer},
+    wire::{Malformed, Reader},
 };
 
 /// Maximum size of a response.
@@ -37,7 +43,7 @@ impl TimeBudget {
 /// Connection to a broker. After an error, it must be dropped.
 pub struct Connection {
     stream: tcp::Connection,
-    client_id: String,
+    client_id: StrBytes,
     versions: Versions,
     correlation_id: i32,
     /// Type and version of the last request.
@@ -46,18 +52,6 @@ pub struct Connection {
     throttled_until: Duration,
     /// Monotonic time after which the connection must be replaced, because its SASL session ends soon.
     pub expires: Option<Duration>,
-}
-
-/// Response to a request.
-pub struct Response {
-    pub version: i16,
-    body: Vec<u8>,
-}
-
-impl Response {
-    pub fn reader(&self) -> Reader<'_> {
-        Reader(&self.body)
-    }
 }
 
 impl Connection {
@@ -89,23 +83,22 @@ impl Connection {
         }
         let mut connection = Connection {
             stream,
-            client_id: client_id.to_owned(),
+            client_id: text(client_id),
             versions: Versions::before_negotiation(),
             correlation_id: 0,
             request: (API_VERSIONS, 0),
             throttled_until: Duration::ZERO,
             expires: None,
         };
-        let response = connection.call(API_VERSIONS, budget, |_, _| {});
+        let response = connection.call(API_VERSIONS, budget, &ApiVersionsRequest::default());
         let advice = if tls {
             ""
         } else {
             " (if the listener uses TLS, set tls = true)"
         };
-        let response = response.map_err(|error| error + advice)?;
-        let (code, versions) = Versions::decode(&mut response.reader())?;
-        code.check("cannot negotiate versions")?;
-        connection.versions = versions;
+        let response: ApiVersionsResponse = response.map_err(|error| error + advice)?.decode()?;
+        Code(response.error_code).check("cannot negotiate versions")?;
+        connection.versions = Versions::from_response(&response);
         Ok(connection)
     }
 
@@ -133,30 +126,27 @@ impl Connection {
         }
     }
 
-    /// Sends a request. `body` appends its fields for the negotiated version.
+    /// Sends a request in the negotiated version.
     pub fn send(
         &mut self,
         api: Api,
         budget: TimeBudget,
-        body: impl FnOnce(&mut Vec<u8>, i16),
+        request: &impl Encodable,
     ) -> Result<(), String> {
         let version = self.versions.choose(api)?;
         self.request = (api, version);
         self.correlation_id = self.correlation_id.wrapping_add(1);
-        let mut request = vec![0; 4];
-        request.i16(api.key);
-        request.i16(version);
-        request.i32(self.correlation_id);
-        request.string(&self.client_id);
-        if api.is_flexible(version) {
-            request.push(0); // Tagged fields
-        }
-        body(&mut request, version);
-        let length = request.len() as i32 - 4;
-        request[..4].copy_from_slice(&length.to_be_bytes());
+        let header = RequestHeader::default()
+            .with_request_api_key(api.key as i16)
+            .with_request_api_version(version)
+            .with_correlation_id(self.correlation_id)
+            .with_client_id(Some(self.client_id.clone()));
+        let header_version = api.key.request_header_version(version);
+        let frame = encode_frame(&header, header_version, request)
+            .map_err(|error| format!("cannot encode {:?} request: {error}", api.key))?;
         self.stream.set_timeout(budget.next());
-        let written = self.stream.write_all(&request);
-        written.map_err(|error| format!("cannot send {} request: {error}", api.name))
+        let written = self.stream.write_all(&frame);
+        written.map_err(|error| format!("cannot send {:?} request: {error}", api.key))
     }
 
     /// Waits for the response to the last request.
@@ -170,14 +160,8 @@ impl Connection {
         } else {
             ""
         };
-        let mut body =
-            body.map_err(|error| format!("{} request failed: {error}{advice}", api.name))?;
-        if api.is_flexible(version) {
-            let mut reader = Reader(&body);
-            reader.tagged_fields()?;
-            let header_bytes = body.len() - reader.0.len();
-            body.drain(..header_bytes);
-        }
+        let body =
+            body.map_err(|error| format!("{:?} request failed: {error}{advice}", api.key))?;
         let throttle_time = api.throttle_time(version, &body);
         if !throttle_time.is_zero() {
             metrics::add("throttled_ms", throttle_time.as_millis() as u64);
@@ -191,28 +175,43 @@ impl Connection {
         &mut self,
         api: Api,
         budget: TimeBudget,
-        body: impl FnOnce(&mut Vec<u8>, i16),
+        request: &impl Encodable,
     ) -> Result<Response, String> {
-        self.send(api, budget, body)?;
+        self.send(api, budget, request)?;
         self.receive(budget)
     }
 
-    fn read_response(&mut self, budget: TimeBudget) -> Result<Vec<u8>, String> {
+    /// Reads a response, and returns what follows its header.
+    fn read_response(&mut self, budget: TimeBudget) -> Result<Bytes, String> {
         self.stream.set_timeout(budget.next());
-        let header = self.stream.read_exact(8)?;
-        let mut header = Reader(&header);
-        let length = (header.i32()? as u32 as usize)
-            .checked_sub(4)
-            .ok_or(Malformed)?;
-        if header.i32()? != self.correlation_id {
-            return Err(Malformed.into());
-        }
+        let length = Reader(&self.stream.read_exact(4)?).i32()? as u32 as usize;
         if length > MAX_RESPONSE_BYTES {
             return Err(format!(
                 "the response has {length} bytes, and the limit is {MAX_RESPONSE_BYTES}"
             ));
         }
         self.stream.set_timeout(budget.next());
-        Ok(self.stream.read_exact(length)?)
+        let mut response = Bytes::from(self.stream.read_exact(length)?);
+        let (api, version) = self.request;
+        let header_version = api.key.response_header_version(version);
+        match ResponseHeader::decode(&mut response, header_version) {
+            Ok(header) if header.correlation_id == self.correlation_id => Ok(response),
+            _ => Err(Malformed.into()),
+        }
     }
+}
+
+/// Encodes the length, the header and the body of a request.
+fn encode_frame(
+    header: &RequestHeader,
+    header_version: i16,
+    request: &impl Encodable,
+) -> Result<Vec<u8>, Box<dyn Error>> {
+    let version = header.request_api_version;
+    let length = header.compute_size(header_version)? + request.compute_size(version)?;
+    let mut frame: Vec<u8> = Vec::with_capacity(4 + length);
+    frame.extend(i32::try_from(length)?.to_be_bytes());
+    header.encode(&mut frame, header_version)?;
+    request.encode(&mut frame, version)?;
+    Ok(frame)
 }

@@ -3,11 +3,15 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use dunlin_sdk::{clock, metrics};
+use kafka_protocol::protocol::Encodable;
 
 use crate::{
     config::{Config, MAX_CALL_TIME, Sasl},
-    connection::{Connection, Response, TimeBudget},
-    protocol::{api::Api, metadata::Address},
+    connection::{Connection, TimeBudget},
+    protocol::{
+        api::{Api, Response},
+        metadata::Address,
+    },
     sasl,
 };
 
@@ -62,13 +66,13 @@ impl Pool {
         &mut self,
         address: &Address,
         api: Api,
-        body: impl FnOnce(&mut Vec<u8>, i16),
+        request: &impl Encodable,
     ) -> Result<(), String> {
         let budget = self.budget;
         if budget.is_deadline_reached() {
             return Err(broker_error(
                 address,
-                &format!("cannot send {} request: timed out", api.name),
+                &format!("cannot send {:?} request: timed out", api.key),
             ));
         }
         if self.throttle_time(address) > Duration::ZERO {
@@ -80,7 +84,7 @@ impl Pool {
             let reason = format!("a quota is exceeded, waiting for another {throttled_ms} ms");
             return Err(broker_error(address, &reason));
         }
-        self.with_connection(address, |it| it.send(api, budget, body))
+        self.with_connection(address, |it| it.send(api, budget, request))
     }
 
     /// Waits for the response to the request that was sent to an address.
@@ -94,9 +98,9 @@ impl Pool {
         &mut self,
         address: &Address,
         api: Api,
-        body: impl FnOnce(&mut Vec<u8>, i16),
+        request: &impl Encodable,
     ) -> Result<Response, String> {
-        self.send(address, api, body)?;
+        self.send(address, api, request)?;
         self.receive(address)
     }
 

@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use dunlin_sdk::{clock, random};
+use kafka_protocol::messages::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+};
 
 use crate::{
     config::{Mechanism, Sasl},
@@ -10,7 +14,6 @@ use crate::{
     protocol::{
         api::{SASL_AUTHENTICATE, SASL_HANDSHAKE},
         code::Code,
-        wire::{Reader, Writer},
     },
 };
 
@@ -26,11 +29,11 @@ pub fn authenticate(
         Mechanism::ScramSha256 => ("SCRAM-SHA-256", Some(dunlin_scram::Mechanism::Sha256)),
         Mechanism::ScramSha512 => ("SCRAM-SHA-512", Some(dunlin_scram::Mechanism::Sha512)),
     };
-    let response = connection.call(SASL_HANDSHAKE, budget, |out, _| out.string(name))?;
-    let mut reader = response.reader();
-    let code = Code(reader.i16()?);
-    let enabled = reader.array(Reader::string)?.join(", ");
-    code.check(&format!("the broker offers [{enabled}]"))?;
+    let request = SaslHandshakeRequest::default().with_mechanism(name.into());
+    let response = connection.call(SASL_HANDSHAKE, budget, &request)?;
+    let response: SaslHandshakeResponse = response.decode()?;
+    let enabled = Vec::from_iter(response.mechanisms.iter().map(|name| name.as_str())).join(", ");
+    Code(response.error_code).check(&format!("the broker offers [{enabled}]"))?;
 
     let Sasl {
         username, password, ..
@@ -59,18 +62,15 @@ fn exchange(
     budget: TimeBudget,
 ) -> Result<Vec<u8>, String> {
     let start = clock::monotonic();
-    let response = connection.call(SASL_AUTHENTICATE, budget, |out, _| {
-        out.bytes(message.as_bytes())
-    })?;
-    let mut reader = response.reader();
-    Code(reader.i16()?).check(reader.string()?)?;
-    let answer = reader.bytes()?.to_vec();
-    if response.version >= 1
-        && let lifetime_ms @ 1.. = reader.i64()?
-    {
+    let message = Bytes::copy_from_slice(message.as_bytes());
+    let request = SaslAuthenticateRequest::default().with_auth_bytes(message);
+    let response = connection.call(SASL_AUTHENTICATE, budget, &request)?;
+    let response: SaslAuthenticateResponse = response.decode()?;
+    Code(response.error_code).check(&response.error_message.unwrap_or_default())?;
+    if let lifetime_ms @ 1.. = response.session_lifetime_ms {
         // Replaces the connection after 80% of the SASL session's lifetime, because Kafka closes it on the first
         // request after the session has expired (KIP-368).
         connection.expires = start.checked_add(Duration::from_millis(lifetime_ms as u64) / 5 * 4);
     }
-    Ok(answer)
+    Ok(response.auth_bytes.to_vec())
 }

@@ -2,19 +2,21 @@
 
 use std::{cmp::Reverse, collections::BTreeSet, ops::ControlFlow};
 
+use bytes::Bytes;
+use kafka_protocol::messages::fetch_response::AbortedTransaction;
+
 use crate::protocol::{
-    fetch::{Aborted, Fetched},
     offsets::LogPosition,
     records::{Header, Record},
     wire::Reader,
 };
 
 pub struct Buffer {
-    batches: Vec<u8>,
+    batches: Bytes,
     /// Number of bytes in `batches` that have been decoded.
     consumed: usize,
     /// Aborted transactions that start after the decoded batches, sorted by descending first offset.
-    aborted: Vec<Aborted>,
+    aborted: Vec<AbortedTransaction>,
     /// Producers whose current transaction is aborted.
     aborting: BTreeSet<i64>,
     current: Option<CurrentBatch>,
@@ -28,14 +30,12 @@ struct CurrentBatch {
 }
 
 impl Buffer {
-    pub fn new(mut fetched: Fetched) -> Self {
-        fetched
-            .aborted
-            .sort_unstable_by_key(|it| Reverse(it.first_offset));
+    pub fn new(batches: Bytes, mut aborted: Vec<AbortedTransaction>) -> Self {
+        aborted.sort_unstable_by_key(|transaction| Reverse(transaction.first_offset));
         Buffer {
-            batches: fetched.batches.to_vec(),
+            batches,
             consumed: 0,
-            aborted: fetched.aborted,
+            aborted,
             aborting: BTreeSet::new(),
             current: None,
         }
@@ -82,7 +82,7 @@ impl Buffer {
                 .aborted
                 .pop_if(|it| it.first_offset < header.next_offset)
             {
-                self.aborting.insert(aborted.producer_id);
+                self.aborting.insert(aborted.producer_id.0);
             }
             let producer_id = header.sequence.producer_id;
             let is_aborted = header.is_transactional() && self.aborting.contains(&producer_id);

@@ -2,11 +2,15 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use kafka_protocol::{
+    messages::{FindCoordinatorRequest, OffsetCommitResponse, OffsetFetchResponse},
+    protocol::Encodable,
+};
+
 use crate::{
     cluster::Cluster,
-    connection::Response,
     protocol::{
-        api::{Api, FIND_COORDINATOR, OFFSET_COMMIT, OFFSET_FETCH},
+        api::{Api, FIND_COORDINATOR, OFFSET_COMMIT, OFFSET_FETCH, Response, text},
         code::Code,
         metadata::{self, Address},
         offsets::{self, Commit, LogPosition},
@@ -37,18 +41,24 @@ impl Group {
         topic: &str,
         count: i32,
     ) -> Result<BTreeMap<i32, (LogPosition, String)>, String> {
-        let partitions: Vec<_> = (0..count).map(|partition| (topic, partition, ())).collect();
-        let body =
-            |out: &mut Vec<u8>, _, group: &str| offsets::encode_fetch(out, group, &partitions);
-        let result = self.request(cluster, OFFSET_FETCH, body, |response| {
-            let (code, entries) = offsets::decode_fetch(&mut response.reader(), response.version)?;
-            code.check("")?;
-            check_complete(entries.len(), partitions.len())?;
+        let request = offsets::fetch_request(&self.name, topic, count);
+        let result = self.request(cluster, OFFSET_FETCH, &request, |response| {
+            let response: OffsetFetchResponse = response.decode()?;
+            Code(response.error_code).check("")?;
+            let topics = response.topics.into_iter();
+            let partitions = Vec::from_iter(topics.flat_map(|topic| topic.partitions));
+            check_complete(partitions.len(), count as usize)?;
             let mut committed = BTreeMap::new();
-            for (_, partition, (code, (mark, metadata))) in entries {
-                code.check(topic)?;
-                committed
-                    .extend((mark.offset >= 0).then(|| (partition, (mark, metadata.to_owned()))));
+            for partition in partitions {
+                Code(partition.error_code).check(topic)?;
+                let position = LogPosition {
+                    offset: partition.committed_offset,
+                    epoch: partition.committed_leader_epoch,
+                };
+                let metadata = partition.metadata.unwrap_or_default().to_string();
+                if position.offset >= 0 {
+                    committed.insert(partition.partition_index, (position, metadata));
+                }
             }
             Ok(committed)
         });
@@ -61,19 +71,22 @@ impl Group {
         cluster: &mut Cluster,
         offsets: &[(&str, i32, Commit)],
     ) -> Result<Vec<(String, i32)>, String> {
-        let body = |out: &mut Vec<u8>, version, group: &str| {
-            offsets::encode_commit(out, version, group, offsets);
-        };
-        let result = self.request(cluster, OFFSET_COMMIT, body, |response| {
-            let entries = offsets::decode_commit(&mut response.reader())?;
-            check_complete(entries.len(), offsets.len())?;
+        let request = offsets::commit_request(&self.name, offsets);
+        let result = self.request(cluster, OFFSET_COMMIT, &request, |response| {
+            let response: OffsetCommitResponse = response.decode()?;
+            let counts = response.topics.iter().map(|topic| topic.partitions.len());
+            check_complete(counts.sum(), offsets.len())?;
             let mut unknown = Vec::new();
-            for (topic, partition, code) in entries {
-                // A deleted topic must not stop the other topics.
-                if code == Code::UNKNOWN_TOPIC_OR_PARTITION {
-                    unknown.push((topic.to_owned(), partition));
-                } else {
-                    code.check(topic)?;
+            for topic in &response.topics {
+                let name = topic.name.as_str();
+                for partition in &topic.partitions {
+                    match Code(partition.error_code) {
+                        // A deleted topic must not stop the other topics.
+                        Code::UNKNOWN_TOPIC_OR_PARTITION => {
+                            unknown.push((name.to_owned(), partition.partition_index));
+                        }
+                        code => code.check(name)?,
+                    }
                 }
             }
             Ok(unknown)
@@ -86,18 +99,16 @@ impl Group {
         &mut self,
         cluster: &mut Cluster,
         api: Api,
-        body: impl Fn(&mut Vec<u8>, i16, &str),
-        decode: impl Fn(&Response) -> Result<T, String>,
+        request: &impl Encodable,
+        decode: impl Fn(Response) -> Result<T, String>,
     ) -> Result<T, String> {
         let mut attempt = |cluster: &mut Cluster| {
             let address = match self.coordinator.take() {
                 Some(address) => address,
                 None => find_coordinator(cluster, &self.name)?,
             };
-            let response = cluster
-                .pool
-                .call(&address, api, |out, version| body(out, version, &self.name));
-            let result = decode(&response.inspect_err(|_| cluster.note_failure(&address))?)?;
+            let response = cluster.pool.call(&address, api, request);
+            let result = decode(response.inspect_err(|_| cluster.note_failure(&address))?)?;
             self.coordinator = Some(address);
             Ok(result)
         };
@@ -113,10 +124,8 @@ impl Group {
 }
 
 fn find_coordinator(cluster: &mut Cluster, group: &str) -> Result<Address, String> {
-    let response = cluster.ask_any(FIND_COORDINATOR, |out, _| {
-        metadata::encode_find_coordinator(out, group)
-    })?;
-    metadata::decode_find_coordinator(&mut response.reader())?
+    let request = FindCoordinatorRequest::default().with_key(text(group));
+    metadata::coordinator(cluster.ask_any(FIND_COORDINATOR, &request)?.decode()?)
 }
 
 fn check_complete(received: usize, requested: usize) -> Result<(), String> {

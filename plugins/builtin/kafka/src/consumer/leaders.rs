@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use kafka_protocol::messages::{ListOffsetsResponse, OffsetForLeaderEpochResponse};
+
 use crate::{
     cluster::Cluster,
     protocol::{
         api::{LIST_OFFSETS, OFFSET_FOR_LEADER_EPOCH},
+        code::Code,
         metadata::Address,
         offsets::{self, Edge, LogPosition},
     },
@@ -29,14 +32,17 @@ pub fn list_offsets(
             .push((topic, partition, epoch));
     }
     let mut listed = BTreeMap::new();
-    for (address, request) in requests {
-        let body = |out: &mut Vec<u8>, version| offsets::encode_list(out, version, &request, edge);
-        let response = cluster.pool.call(&address, LIST_OFFSETS, body)?;
-        for (_, partition, (code, mark)) in
-            offsets::decode_list(&mut response.reader(), response.version)?
-        {
-            code.check("cannot list offsets")?;
-            listed.extend((mark.offset >= 0).then_some((partition, mark)));
+    for (address, entries) in requests {
+        let request = offsets::list_request(&entries, edge);
+        let response = cluster.pool.call(&address, LIST_OFFSETS, &request)?;
+        let response: ListOffsetsResponse = response.decode()?;
+        for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
+            Code(partition.error_code).check("cannot list offsets")?;
+            let offset = partition.offset;
+            let epoch = partition.leader_epoch;
+            if offset >= 0 {
+                listed.insert(partition.partition_index, LogPosition { offset, epoch });
+            }
         }
     }
     match partitions
@@ -61,15 +67,20 @@ pub fn fetch_leader_epoch_end_offsets(
     if !cluster.pool.supports(address, OFFSET_FOR_LEADER_EPOCH)? {
         return Ok(vec![Ok(None); request.len()]);
     }
-    let body = |out: &mut Vec<u8>, _| offsets::encode_epoch_end(out, request);
-    let response = cluster.pool.call(address, OFFSET_FOR_LEADER_EPOCH, body)?;
-    let results = offsets::decode_epoch_end(&mut response.reader())?.into_iter();
-    let results: BTreeMap<_, _> = results.map(|it| (it.1, it.2)).collect();
+    let message = offsets::epoch_end_request(request);
+    let response = cluster
+        .pool
+        .call(address, OFFSET_FOR_LEADER_EPOCH, &message)?;
+    let response: OffsetForLeaderEpochResponse = response.decode()?;
+    let results = response.topics.iter().flat_map(|topic| &topic.partitions);
+    let results: BTreeMap<_, _> = results.map(|end| (end.partition, end)).collect();
     let end = |partition: i32| -> EpochEnd {
         let missing = "a partition is missing in Kafka's response";
-        let (code, end) = results.get(&partition).ok_or(missing)?;
-        code.check("cannot look up a leader epoch")?;
-        Ok((end.offset >= 0).then_some(*end))
+        let end = results.get(&partition).ok_or(missing)?;
+        Code(end.error_code).check("cannot look up a leader epoch")?;
+        let offset = end.end_offset;
+        let epoch = end.leader_epoch;
+        Ok((offset >= 0).then_some(LogPosition { offset, epoch }))
     };
     Ok(request.iter().map(|it| end(it.1)).collect())
 }

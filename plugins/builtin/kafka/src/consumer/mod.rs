@@ -11,6 +11,7 @@ use dunlin_sdk::{
     connector::{Message, PollLimits},
     log,
 };
+use kafka_protocol::messages::FetchResponse;
 
 mod buffer;
 mod group;
@@ -194,8 +195,8 @@ impl Consumer {
         for (address, mut partitions) in requests {
             let first = self.turn / leaders % partitions.len();
             partitions.rotate_left(first);
-            let body = |out: &mut Vec<u8>, version| fetch::encode(out, version, &partitions, wait);
-            let result = self.cluster.pool.send(&address, FETCH, body);
+            let request = fetch::request(&partitions, wait);
+            let result = self.cluster.pool.send(&address, FETCH, &request);
             sent.push((address, result));
         }
         let first = self.turn % leaders;
@@ -222,27 +223,34 @@ impl Consumer {
         buffered: &mut usize,
         problem: &mut Option<String>,
     ) -> Result<bool, String> {
-        let response = self.cluster.pool.receive(address)?;
-        let (code, partitions) = fetch::decode(&mut response.reader(), response.version)?;
-        code.check("cannot fetch records")?;
+        let response: FetchResponse = self.cluster.pool.receive(address)?.decode()?;
+        Code(response.error_code).check("cannot fetch records")?;
+        let partitions = response.responses.into_iter().flat_map(|topic| {
+            let name = topic.topic.0;
+            let partitions = topic.partitions.into_iter();
+            partitions.map(move |fetched| (name.clone(), fetched))
+        });
         let mut clean = true;
-        for (name, partition, fetched) in partitions {
+        for (name, fetched) in partitions {
+            let partition = fetched.partition_index;
             let topics = &mut self.positions.topics;
             let unrequested = "Kafka's response contains a partition that wasn't requested";
             let topic = topics
                 .iter()
-                .position(|topic| topic.name == name)
+                .position(|topic| topic.name == name.as_str())
                 .ok_or(unrequested)?;
             let position = topics[topic]
                 .partitions
                 .get_mut(partition as usize)
                 .ok_or(unrequested)?;
-            match fetched.code {
-                Code::NONE if fetched.batches.is_empty() || *buffered > MAX_BUFFERED_BYTES => {}
+            let batches = fetched.records.unwrap_or_default();
+            match Code(fetched.error_code) {
+                Code::NONE if batches.is_empty() || *buffered > MAX_BUFFERED_BYTES => {}
                 Code::NONE => {
-                    *buffered += fetched.batches.len();
-                    self.buffers
-                        .push_back((topic, partition as usize, Buffer::new(fetched)));
+                    *buffered += batches.len();
+                    let aborted = fetched.aborted_transactions.unwrap_or_default();
+                    let buffer = Buffer::new(batches, aborted);
+                    self.buffers.push_back((topic, partition as usize, buffer));
                 }
                 Code::OFFSET_OUT_OF_RANGE => {
                     position.out_of_range = true;

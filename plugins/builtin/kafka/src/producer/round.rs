@@ -132,7 +132,7 @@ impl ProduceRequestRound<'_> {
         let records = queue.records.range(..count);
         let records = records.map(|record| (record.timestamp, &bodies[record.body.clone()]));
         let sealed = queue.sealed.insert(EncodedBatch {
-            bytes: records::encode(records, sequence, self.config.compression)?,
+            bytes: records::encode(records, sequence, self.config.compression)?.into(),
             records: count,
             sequence,
             attempts: 0,
@@ -148,19 +148,18 @@ impl ProduceRequestRound<'_> {
                 && partitions.binary_search(partition).is_ok()
             {
                 sealed.attempts = sealed.attempts.saturating_add(1);
-                batches.push((partition.0.as_str(), partition.1, sealed.bytes.as_slice()));
+                batches.push((partition.0.as_str(), partition.1, sealed.bytes.clone()));
             }
         }
         // Kafka's timeout is shorter than that of the connection, so that Kafka's error with the cause arrives in time.
         let timeout = self.config.timeout() / 5 * 4;
-        let body = |out: &mut Vec<u8>, _| produce::encode(out, &batches, timeout);
-        self.cluster.pool.send(address, PRODUCE, body)
+        let request = produce::request(&batches, timeout);
+        self.cluster.pool.send(address, PRODUCE, &request)
     }
 
     fn receive(&mut self, address: &Address, partitions: &[Partition]) -> Result<(), String> {
-        let response = self.cluster.pool.receive(address)?;
-        let results = produce::decode(&mut response.reader(), response.version)?.into_iter();
-        let results: BTreeMap<_, _> = results.map(|it| ((it.0, it.1), it.2)).collect();
+        let response = self.cluster.pool.receive(address)?.decode()?;
+        let results = produce::results(&response);
         for partition in partitions {
             let written = results.get(&(partition.0.as_str(), partition.1));
             self.apply(
@@ -288,7 +287,7 @@ impl ProduceRequestRound<'_> {
         let bodies = &*bodies;
         let stamped = records.range(..sealed.records);
         let stamped = stamped.map(|record| (now, &bodies[record.body.clone()]));
-        sealed.bytes = records::encode(stamped, sealed.sequence, self.config.compression)?;
+        sealed.bytes = records::encode(stamped, sealed.sequence, self.config.compression)?.into();
         Ok(())
     }
 

@@ -31,11 +31,8 @@ impl Sequences {
         if let Some(sequence) = self.next.get(partition).copied().or(self.first) {
             return Ok(sequence);
         }
-        let response = cluster.ask_any(INIT_PRODUCER_ID, |out, _| {
-            produce::encode_init_producer_id(out)
-        })?;
-        let (code, first) = produce::decode_init_producer_id(&mut response.reader())?;
-        code.check("")
+        let response = cluster.ask_any(INIT_PRODUCER_ID, &produce::producer_id_request())?;
+        let first = produce::first_sequence(&response.decode()?)
             .map_err(|error| format!("cannot get a producer ID: {error}"))?;
         self.first = Some(first);
         Ok(first)

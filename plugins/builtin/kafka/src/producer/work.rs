@@ -5,6 +5,7 @@ use std::{
     ops::Range,
 };
 
+use bytes::Bytes;
 use dunlin_sdk::{
     clock,
     connector::{Batch, Message, Outcome},
@@ -68,7 +69,7 @@ pub struct Queue {
 
 /// Encoded record batch.
 pub struct EncodedBatch {
-    pub bytes: Vec<u8>,
+    pub bytes: Bytes,
     pub records: usize,
     pub sequence: Sequence,
     /// Number of times that the record batch has been sent.

@@ -2,11 +2,12 @@
 
 use std::fmt;
 
-use super::{
-    api::METADATA,
-    code::Code,
-    wire::{Malformed, Reader, Writer},
+use kafka_protocol::messages::{
+    FindCoordinatorResponse, MetadataRequest, MetadataResponse, TopicName,
+    metadata_request::MetadataRequestTopic, metadata_response::MetadataResponsePartition,
 };
+
+use super::{api::text, code::Code, wire::Malformed};
 
 /// Address of a broker.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,10 +17,10 @@ pub struct Address {
 }
 
 impl Address {
-    fn decode(reader: &mut Reader, format: Format) -> Result<Self, Malformed> {
+    fn new(host: &str, port: i32) -> Result<Self, Malformed> {
         Ok(Address {
-            host: format.string(reader)?.trim_matches(['[', ']']).to_owned(),
-            port: reader.i32()?.try_into().map_err(|_| Malformed)?,
+            host: host.trim_matches(['[', ']']).to_owned(),
+            port: port.try_into().map_err(|_| Malformed)?,
         })
     }
 }
@@ -57,149 +58,60 @@ pub struct Metadata {
     pub topics: Vec<(String, Result<Topic, Code>)>,
 }
 
-/// Encoding of strings, arrays and structures, which depends on the version.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Format {
-    Fixed,
-    Flexible,
-}
-
-impl Format {
-    fn of(version: i16) -> Self {
-        if METADATA.is_flexible(version) {
-            Format::Flexible
-        } else {
-            Format::Fixed
-        }
-    }
-
-    fn string<'a>(self, reader: &mut Reader<'a>) -> Result<&'a str, Malformed> {
-        match self {
-            Format::Fixed => reader.string(),
-            Format::Flexible => reader.compact_length().and_then(|it| reader.text(it)),
-        }
-    }
-
-    fn array<'a, T>(
-        self,
-        reader: &mut Reader<'a>,
-        element: impl FnMut(&mut Reader<'a>) -> Result<T, Malformed>,
-    ) -> Result<Vec<T>, Malformed> {
-        let count = match self {
-            Format::Fixed => reader.i32()?.into(),
-            Format::Flexible => reader.compact_length()?,
-        };
-        reader.elements(count, element)
-    }
-
-    fn end_structure(self, reader: &mut Reader) -> Result<(), Malformed> {
-        match self {
-            Format::Fixed => Ok(()),
-            Format::Flexible => reader.tagged_fields(),
-        }
-    }
-}
-
 /// Returns whether Kafka allows a topic name.
 pub fn is_topic_name(name: &str) -> bool {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     (1..=249).contains(&name.len()) && name != "." && name != ".." && name.bytes().all(allowed)
 }
 
-pub fn encode(out: &mut Vec<u8>, version: i16, topics: &[&str], create_topics: bool) {
-    let format = Format::of(version);
-    match format {
-        Format::Fixed => {
-            out.i32(topics.len() as i32);
-            topics.iter().for_each(|topic| out.string(topic));
-        }
-        Format::Flexible => {
-            out.unsigned(topics.len() as u64 + 1);
-            for topic in topics {
-                if version >= 10 {
-                    out.extend([0; 16]); // Topic ID
-                }
-                out.unsigned(topic.len() as u64 + 1);
-                out.extend_from_slice(topic.as_bytes());
-                out.push(0); // Tagged fields
-            }
-        }
-    }
-    out.push(create_topics.into());
-    if version >= 8 {
-        out.extend([0; 2]); // Whether to list the permissions for the cluster and the topics
-    }
-    if format == Format::Flexible {
-        out.push(0); // Tagged fields
-    }
+pub fn request(topics: &[&str], create_topics: bool) -> MetadataRequest {
+    let names = topics.iter().map(|name| TopicName(text(name)));
+    let topics = names.map(|name| MetadataRequestTopic::default().with_name(Some(name)));
+    MetadataRequest::default()
+        .with_topics(Some(topics.collect()))
+        .with_allow_auto_topic_creation(create_topics)
 }
 
-pub fn decode(reader: &mut Reader, version: i16) -> Result<Metadata, Malformed> {
-    let format = Format::of(version);
-    reader.skip(4)?; // Throttle time
-    let brokers = format.array(reader, |reader| {
-        let broker = (reader.i32()?, Address::decode(reader, format)?);
-        format.string(reader)?; // Rack
-        format.end_structure(reader)?;
-        Ok(broker)
-    })?;
-    let cluster_id = format.string(reader)?.to_owned();
-    reader.skip(4)?; // Controller
-    let topics = format.array(reader, |reader| {
-        let code = Code(reader.i16()?);
-        let name = format.string(reader)?.to_owned();
-        let id = if version >= 10 { reader.uuid()? } else { 0 };
-        reader.skip(1)?; // Whether the topic is internal
-        let leaders = decode_leaders(reader, version)?;
-        if version >= 8 {
-            reader.skip(4)?; // Permissions
-        }
-        format.end_structure(reader)?;
-        let topic = match code {
+pub fn from_response(response: MetadataResponse) -> Result<Metadata, Malformed> {
+    let mut brokers = Vec::new();
+    for broker in response.brokers {
+        brokers.push((broker.node_id.0, Address::new(&broker.host, broker.port)?));
+    }
+    let mut topics = Vec::new();
+    for topic in response.topics {
+        let id = topic.topic_id.as_u128();
+        let leaders = leaders(topic.partitions)?;
+        let result = match Code(topic.error_code) {
             Code::NONE if leaders.is_empty() => Err(Code::LEADER_NOT_AVAILABLE),
             Code::NONE => Ok(Topic { id, leaders }),
             code => Err(code),
         };
-        Ok((name, topic))
-    })?;
+        topics.push((topic.name.unwrap_or_default().0.to_string(), result));
+    }
     Ok(Metadata {
         brokers,
-        cluster_id,
+        cluster_id: response.cluster_id.unwrap_or_default().to_string(),
         topics,
     })
 }
 
-fn decode_leaders(reader: &mut Reader, version: i16) -> Result<Vec<Leader>, Malformed> {
-    let format = Format::of(version);
-    let mut partitions = format.array(reader, |reader| {
-        // The error code is irrelevant: a partition with a leader works even if a replica is unavailable.
-        reader.skip(2)?;
-        let (index, broker) = (reader.i32()?, reader.i32()?);
-        let epoch = if version >= 7 { reader.i32()? } else { -1 };
-        // Replicas, in-sync replicas and offline replicas.
-        for _ in 0..if version >= 5 { 3 } else { 2 } {
-            format.array(reader, |reader| reader.skip(4))?;
+fn leaders(mut partitions: Vec<MetadataResponsePartition>) -> Result<Vec<Leader>, Malformed> {
+    partitions.sort_unstable_by_key(|partition| partition.partition_index);
+    let mut leaders = Vec::new();
+    for (expected, partition) in (0..).zip(partitions) {
+        if partition.partition_index != expected {
+            return Err(Malformed);
         }
-        format.end_structure(reader)?;
-        Ok((index, Leader { broker, epoch }))
-    })?;
-    partitions.sort_unstable_by_key(|partition| partition.0);
-    (0..)
-        .zip(partitions)
-        .map(|(expected, (index, leader))| (index == expected).then_some(leader).ok_or(Malformed))
-        .collect()
-}
-
-pub fn encode_find_coordinator(out: &mut Vec<u8>, group: &str) {
-    out.string(group);
-    out.push(0); // The key is a consumer group.
-}
-
-pub fn decode_find_coordinator(reader: &mut Reader) -> Result<Result<Address, String>, Malformed> {
-    reader.skip(4)?; // Throttle time
-    if let Err(error) = Code(reader.i16()?).check(reader.string()?) {
-        return Ok(Err(error));
+        // The error code is irrelevant: a partition with a leader works even if a replica is unavailable.
+        leaders.push(Leader {
+            broker: partition.leader_id.0,
+            epoch: partition.leader_epoch,
+        });
     }
-    reader.skip(4)?; // Broker ID
-    Address::decode(reader, Format::Fixed).map(Ok)
+    Ok(leaders)
+}
+
+pub fn coordinator(response: FindCoordinatorResponse) -> Result<Address, String> {
+    Code(response.error_code).check(&response.error_message.unwrap_or_default())?;
+    Ok(Address::new(&response.host, response.port)?)
 }

@@ -1,12 +1,17 @@
 //! Produce and InitProducerId requests.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use super::{
-    code::Code,
-    records::Sequence,
-    wire::{Malformed, Reader, Writer},
+use bytes::Bytes;
+use kafka_protocol::messages::{
+    InitProducerIdRequest, InitProducerIdResponse, ProduceRequest, ProduceResponse,
+    produce_request::{PartitionProduceData, TopicProduceData},
 };
+
+use super::{api::by_topic, code::Code, records::Sequence};
+
+/// Value of `acks` with which a leader waits for all in-sync replicas.
+const ALL_REPLICAS: i16 = -1;
 
 /// Result of writing a record batch to a partition.
 pub struct ProduceResult {
@@ -15,53 +20,54 @@ pub struct ProduceResult {
     pub detail: String,
 }
 
-/// Encodes a request with one record batch per partition. `timeout` limits the broker's wait for the replicas.
-pub fn encode(out: &mut Vec<u8>, batches: &[(&str, i32, &[u8])], timeout: Duration) {
-    out.reserve(
-        batches
-            .iter()
-            .map(|batch| batch.0.len() + batch.2.len() + 32)
-            .sum(),
-    );
-    out.null_string(); // Transactional ID
-    out.i16(-1); // acks=all
-    out.i32(timeout.as_millis() as i32);
-    out.partitions(batches, |out, batch| out.bytes(batch));
+/// Creates a request with one record batch per partition. `timeout` limits the broker's wait for the replicas.
+pub fn request(batches: &[(&str, i32, Bytes)], timeout: Duration) -> ProduceRequest {
+    let topics = by_topic(batches, |index, batch| {
+        PartitionProduceData::default()
+            .with_index(index)
+            .with_records(Some(batch.clone()))
+    });
+    let topics = topics.into_iter().map(|(name, partitions)| {
+        TopicProduceData::default()
+            .with_name(name)
+            .with_partition_data(partitions)
+    });
+    ProduceRequest::default()
+        .with_acks(ALL_REPLICAS)
+        .with_timeout_ms(timeout.as_millis() as i32)
+        .with_topic_data(topics.collect())
 }
 
-pub fn decode<'a>(
-    reader: &mut Reader<'a>,
-    version: i16,
-) -> Result<Vec<(&'a str, i32, ProduceResult)>, Malformed> {
-    reader.partitions(|reader| {
-        let code = Code(reader.i16()?);
-        // Base offset, append time and log start offset.
-        reader.skip(if version >= 5 { 24 } else { 16 })?;
-        let mut detail = "";
-        if version >= 8 {
-            let of_records =
-                reader.array(|reader| reader.skip(4).and_then(|()| reader.string()))?;
-            let of_batch = reader.string()?;
-            detail = of_records.first().copied().unwrap_or(of_batch);
+/// Returns the results by topic and partition.
+pub fn results(response: &ProduceResponse) -> BTreeMap<(&str, i32), ProduceResult> {
+    let mut results = BTreeMap::new();
+    for topic in &response.responses {
+        for partition in &topic.partition_responses {
+            let message = match partition.record_errors.first() {
+                Some(of_record) => &of_record.batch_index_error_message,
+                None => &partition.error_message,
+            };
+            let code = Code(partition.error_code);
+            let detail = message.as_deref().unwrap_or_default().to_owned();
+            let key = (topic.name.as_str(), partition.index);
+            results.insert(key, ProduceResult { code, detail });
         }
-        let detail = detail.to_owned();
-        Ok(ProduceResult { code, detail })
-    })
+    }
+    results
 }
 
-pub fn encode_init_producer_id(out: &mut Vec<u8>) {
-    out.null_string(); // Transactional ID
-    out.i32(i32::MAX); // Transaction timeout
+pub fn producer_id_request() -> InitProducerIdRequest {
+    InitProducerIdRequest::default()
+        .with_transactional_id(None)
+        .with_transaction_timeout_ms(i32::MAX)
 }
 
-/// Returns the error code, and the sequence of the new producer's first batch in each partition.
-pub fn decode_init_producer_id(reader: &mut Reader) -> Result<(Code, Sequence), Malformed> {
-    reader.skip(4)?; // Throttle time
-    let code = Code(reader.i16()?);
-    let sequence = Sequence {
-        producer_id: reader.i64()?,
-        epoch: reader.i16()?,
+/// Returns the sequence of the new producer's first batch in each partition.
+pub fn first_sequence(response: &InitProducerIdResponse) -> Result<Sequence, String> {
+    Code(response.error_code).check("")?;
+    Ok(Sequence {
+        producer_id: response.producer_id.0,
+        epoch: response.producer_epoch,
         number: 0,
-    };
-    Ok((code, sequence))
+    })
 }

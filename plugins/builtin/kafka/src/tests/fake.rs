@@ -9,6 +9,7 @@ use std::{
 
 use dunlin_sdk::{clock, mock, tcp};
 
+use super::wire::ResponseWriter;
 use crate::protocol::{
     code::Code,
     records::Header,

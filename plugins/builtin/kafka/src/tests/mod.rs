@@ -20,6 +20,7 @@ use crate::{
 
 mod fake;
 mod producer;
+mod wire;
 
 const LIMITS: PollLimits = PollLimits {
     max_messages: 10,
