@@ -182,7 +182,8 @@ pub struct Grant {
     pub attributes: Vec<Property>,
     /// Time in seconds until the client must authenticate again. `None` for no limit.
     pub expires_in: Option<u32>,
-    /// Access rules, at most 1,024. If present, the client may only do what they allow.
+    /// Access rules, at most 1,024. If present, the client may only do what they allow. See also
+    /// [`ordered_rules`](crate::ordered_rules).
     pub rules: Option<Vec<Rule>>,
     /// Authentication Data for the CONNACK or final AUTH packet. Empty for none.
     pub data: Vec<u8>,

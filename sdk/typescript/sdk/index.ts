@@ -8,5 +8,6 @@ export * from "./crypto.ts";
 export * from "./http.ts";
 export * from "./log.ts";
 export * from "./metrics.ts";
+export * from "./ordered.ts";
 export * from "./properties.ts";
 export * from "./topic.ts";

@@ -1,6 +1,6 @@
 //! Access rules from the claims of a token.
 
-use dunlin_emqx_logins::{find_placeholder, is_marker};
+use dunlin_emqx_logins::find_placeholder;
 use dunlin_sdk::{Permission, Rule, json, log, topic};
 use serde::Deserialize;
 use serde_json::Value;
@@ -79,9 +79,9 @@ impl Rules {
         let is_denial = |template: &Template| {
             Permission::from_name(&template.permission) == Some(Permission::Deny)
         };
-        if rules.first().is_some_and(is_marker) && self.templates.iter().any(is_denial) {
+        if rules.first().is_some_and(Rule::is_reserved) && self.templates.iter().any(is_denial) {
             let problem = "the token has ordered rules, which would override the denials in `rules.templates`: \
-                           remove its `$ordered/` rules";
+                           send unordered ones";
             return Err(problem.into());
         }
         for template in &self.templates {
@@ -134,7 +134,7 @@ impl Template {
         }
         for filter in filters {
             let rule = Rule { permission, filter };
-            if is_marker(&rule) && rule.filter != self.filter {
+            if rule.is_reserved() && rule.filter != self.filter {
                 return Err(format!(
                     "the claims turn {:?} into `{}`, which Dunlin reserves",
                     self.filter, rule.filter

@@ -20,7 +20,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use acl::{NoMatch, PlaceholderValues};
-pub use markers::{RELATIVE_RULES, SUPERUSER, is_marker};
+pub use markers::{RELATIVE_RULES, SUPERUSER};
 use number::integer;
 
 /// Largest `expire_at` that counts as seconds, in the year 5138. Times in milliseconds exceed it since 1973.

@@ -21,6 +21,7 @@ from .auth import (
     Unavailable,
 )
 from .errors import ConfigError, HashError, HttpError, TokenError
+from .ordered import OrderedRule, ordered_rules
 
 __all__ = [
     "Acl",
@@ -35,10 +36,12 @@ __all__ = [
     "HashError",
     "HttpError",
     "Next",
+    "OrderedRule",
     "Outcome",
     "Question",
     "Request",
     "Rule",
     "TokenError",
     "Unavailable",
+    "ordered_rules",
 ]

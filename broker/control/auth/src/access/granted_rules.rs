@@ -63,7 +63,7 @@ impl AccessPolicy {
 fn advice_for(rules: &GrantedRules, prefix: &str) -> Option<String> {
     if let Some(marker) = rules.ineffective_marker() {
         return Some(format!(
-            "`{marker:.100}` is compared as text: correct the marker, and begin the rules with `$ordered/write` or `$ordered/read`"
+            "`{marker:.100}` is compared as text: create ordered rules with the function of the plugin SDK"
         ));
     }
     let missing_prefix = |filter: &str, denies| {

@@ -24,8 +24,8 @@ const LEVELS: [Qos; 3] = [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce];
 ///
 /// As in an [`AclFile`](crate::AclFile), deny rules are evaluated first, and topics without a matching rule are denied.
 ///
-/// If the first rule denies `$ordered/read` or `$ordered/write`, the rules are ordered: the first match decides, and
-/// further markers can make rules depend on the QoS and the RETAIN flag. `rules/markers.rs` lists them.
+/// Among ordered rules, the first match decides, and rules can depend on the QoS and the RETAIN flag. `rules/markers.rs`
+/// describes their encoding.
 #[derive(Clone, Debug)]
 pub struct GrantedRules(Arc<GrantedRulesInner>);
 
@@ -33,13 +33,22 @@ pub struct GrantedRules(Arc<GrantedRulesInner>);
 struct GrantedRulesInner {
     /// Groups in the order of evaluation. Unordered rules are one group.
     groups: Box<[Group]>,
-    /// Permissions and topic filters from which `groups` was created.
-    originals: Vec<(Permission, Box<str>)>,
+    /// Rules from which `groups` was created.
+    originals: Vec<Original>,
     is_ordered: bool,
     /// Whether a rule for receiving depends on the QoS of the subscription.
     has_read_conditions: bool,
     /// Whether the filters still lack the client's mount point.
     is_relative: bool,
+}
+
+/// Rule as the plugin has sent it.
+#[derive(Debug)]
+struct Original {
+    permission: Permission,
+    filter: Box<str>,
+    /// `None` for a marker.
+    meaning: Option<Meaning>,
 }
 
 /// Consecutive rules with the same condition.
@@ -81,8 +90,13 @@ impl GrantedRules {
         let mut originals = Vec::new();
         let mut has_read_conditions = false;
         for (number, (permission, filter)) in (1..).zip(rules) {
-            originals.push((permission, filter.into()));
-            let Some(Meaning { access, condition }) = reader.read(permission, filter) else {
+            let meaning = reader.read(permission, filter);
+            originals.push(Original {
+                permission,
+                filter: filter.into(),
+                meaning,
+            });
+            let Some(Meaning { access, condition }) = meaning else {
                 continue;
             };
             let rule = Rule::pattern(access, filter)?.with_line(number);
@@ -112,7 +126,7 @@ impl GrantedRules {
     /// Returns the permissions and topic filters from which the rules were created.
     pub fn iter(&self) -> impl Iterator<Item = (Permission, &str)> {
         let originals = self.0.originals.iter();
-        originals.map(|(permission, filter)| (*permission, &**filter))
+        originals.map(|rule| (rule.permission, &*rule.filter))
     }
 
     /// Returns whether the order of the rules matters, because the first is a marker.
@@ -122,10 +136,8 @@ impl GrantedRules {
 
     /// Returns the filter of each rule that is no marker, and whether the rule denies access.
     pub(crate) fn filters(&self) -> impl Iterator<Item = (&str, bool)> {
-        let mut reader = Reader::default();
-        self.iter().filter_map(move |(permission, filter)| {
-            Some((filter, reader.read(permission, filter)?.access.denies()))
-        })
+        let originals = self.0.originals.iter();
+        originals.filter_map(|rule| Some((&*rule.filter, rule.meaning?.access.denies())))
     }
 
     /// Returns the first denial that looks like a marker, but is unknown or not among ordered rules.
@@ -149,11 +161,12 @@ impl GrantedRules {
         prefix: &str,
         client_id: &str,
     ) -> Result<Self, InvalidFilter> {
-        let mut reader = Reader::default();
         let mut rules = Vec::new();
         let first_level = prefix.split('/').next().unwrap_or(prefix);
-        for (permission, filter) in self.iter() {
-            let Some(meaning) = reader.read(permission, filter) else {
+        for original in &self.0.originals {
+            let permission = original.permission;
+            let filter = &*original.filter;
+            let Some(meaning) = original.meaning else {
                 rules.push((permission, filter.to_owned()));
                 continue;
             };

@@ -1,4 +1,4 @@
-//! Markers, which give granted rules an order and conditions.
+//! Markers, the encoding of the order and the conditions of granted rules. The SDKs write them, and `Reader` decodes them.
 //!
 //! | Denied filter | Meaning |
 //! |---|---|
@@ -39,7 +39,7 @@ pub(super) struct Condition {
 }
 
 /// Meaning of a granted rule that is no marker.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Meaning {
     pub(super) access: AccessMode,
     pub(super) condition: Option<Condition>,

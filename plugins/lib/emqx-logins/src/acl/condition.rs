@@ -1,5 +1,6 @@
 //! Conditions of a rule: the fields `qos` and `retain`.
 
+use dunlin_sdk::{OrderedRule, Qos};
 use serde_json::Value;
 
 use crate::number::integer;
@@ -50,13 +51,15 @@ impl Condition {
         has_common_level && flags.is_none_or(|(own, other)| own == other)
     }
 
-    /// Formats the condition as the end of a marker, such as `qos=0,1/retain=false`.
-    pub(super) fn to_levels_of_marker(self) -> String {
-        let levels = (0..3).filter(|level| self.levels[*level]);
-        let list = Vec::from_iter(levels.map(|level| level.to_string())).join(",");
-        match self.retain {
-            Some(retain) => format!("qos={list}/retain={retain}"),
-            None => format!("qos={list}"),
+    /// Creates a rule with this condition.
+    pub(super) fn to_rule(self, allows: bool, filter: String) -> OrderedRule {
+        let mut qos = vec![Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce];
+        qos.retain(|level| self.levels[*level as usize]);
+        OrderedRule {
+            allows,
+            filter,
+            qos,
+            retain: self.retain,
         }
     }
 

@@ -6,51 +6,28 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dunlin_sdk::{Permission, Rule};
+use dunlin_sdk::{OrderedRule, Permission, Rule, ordered_rules};
 
 use super::condition::Condition;
 use super::entry::{Entry, check_size};
 use super::placeholders::{Topic, count_names};
-use crate::markers::{RULE_PREFIX, is_marker};
-
-/// Ordered rules for one direction.
-struct Section {
-    /// Permission that allows the direction.
-    permission: Permission,
-    /// Rules after the marker that starts the section.
-    rules: Vec<Rule>,
-    /// Last marker, which says what the denials after it mean.
-    marker: Rule,
-}
 
 /// Returns rules that allow nothing that the entries deny.
 pub(super) fn to_rules(entries: &[Entry]) -> Result<Vec<Rule>, String> {
     let write = section(entries, Permission::Write)?;
     let read = section(entries, Permission::Read)?;
-    let mut both = write.iter().chain(&read);
-    let rules = if both.any(|rule| rule.permission == Permission::Deny) {
-        let start = |permission| vec![start_of_section(permission)];
-        [
-            start(Permission::Write),
-            write,
-            start(Permission::Read),
-            read,
-        ]
-        .concat()
+    let rules = if write.iter().chain(&read).all(OrderedRule::always_allows) {
+        merge(write, read)
     } else {
-        merge(write.into_iter().chain(read))
+        ordered_rules(&write, &read)?
     };
     check_size(rules.iter().map(|rule| &rule.filter))?;
     Ok(rules)
 }
 
 /// Returns the ordered rules for one direction, which is given by the `permission` that allows it.
-fn section(entries: &[Entry], permission: Permission) -> Result<Vec<Rule>, String> {
-    let mut section = Section {
-        permission,
-        rules: Vec::new(),
-        marker: start_of_section(permission),
-    };
+fn section(entries: &[Entry], permission: Permission) -> Result<Vec<OrderedRule>, String> {
+    let mut rules = Vec::new();
     let mut earlier_denials: Vec<(&Entry, Condition)> = Vec::new();
     let mut added_denials = BTreeSet::new();
     for entry in entries {
@@ -92,41 +69,35 @@ fn section(entries: &[Entry], permission: Permission) -> Result<Vec<Rule>, Strin
             }
             let filter = extend_to_reserved_topics(&denial.topic.filter, &topic.filter);
             if added_denials.insert((filter.clone(), denied_if)) {
-                section.add(denial, denied_if, filter)?;
+                add(&mut rules, denial, denied_if, filter)?;
             }
         }
-        section.add(entry, condition, topic.filter.clone())?;
+        add(&mut rules, entry, condition, topic.filter.clone())?;
     }
-    Ok(section.rules)
+    Ok(rules)
 }
 
-impl Section {
-    /// Adds a rule for an entry, and the marker that it needs.
-    fn add(&mut self, entry: &Entry, condition: Condition, filter: String) -> Result<(), String> {
-        let marker = match (entry.effect.allows, condition == Condition::ALWAYS) {
-            (true, true) => {
-                let permission = self.permission;
-                self.rules.push(Rule { permission, filter });
-                return Ok(());
-            }
-            (false, true) => start_of_section(self.permission),
-            (true, false) => marker(&format!("allow/{}", condition.to_levels_of_marker())),
-            (false, false) => marker(&format!("deny/{}", condition.to_levels_of_marker())),
-        };
-        let rule = deny(filter);
-        if is_marker(&rule) {
-            return Err(format!(
-                "{} results in `{:.100}`, which Dunlin reserves: change the topic or the inserted value",
-                entry.name, rule.filter
-            ));
-        }
-        if marker != self.marker {
-            self.rules.push(marker.clone());
-            self.marker = marker;
-        }
-        self.rules.push(rule);
-        check_size(self.rules.iter().map(|rule| &rule.filter))
+/// Adds a rule for an entry.
+fn add(
+    rules: &mut Vec<OrderedRule>,
+    entry: &Entry,
+    condition: Condition,
+    filter: String,
+) -> Result<(), String> {
+    let rule = condition.to_rule(entry.effect.allows, filter);
+    if rule.is_reserved() {
+        return Err(format!(
+            "{} results in `{:.100}`, which Dunlin reserves: change the topic or the inserted value",
+            entry.name, rule.filter
+        ));
     }
+    let always_allows = rule.always_allows();
+    rules.push(rule);
+    // Allow rules without a condition may still be merged.
+    if always_allows {
+        return Ok(());
+    }
+    check_size(rules.iter().map(|rule| &rule.filter))
 }
 
 fn matches_everything(topic: &Topic) -> bool {
@@ -178,30 +149,17 @@ fn extend_to_reserved_topics(denied: &str, allowed: &str) -> String {
 }
 
 /// Combines allow rules for the same filter.
-fn merge(rules: impl Iterator<Item = Rule>) -> Vec<Rule> {
+fn merge(write: Vec<OrderedRule>, read: Vec<OrderedRule>) -> Vec<Rule> {
     let mut by_filter = BTreeMap::new();
-    for Rule { permission, filter } in rules {
-        let merged = by_filter.entry(filter).or_insert(permission);
-        if *merged != permission {
+    for rule in write {
+        by_filter.insert(rule.filter, Permission::Write);
+    }
+    for rule in read {
+        let merged = by_filter.entry(rule.filter).or_insert(Permission::Read);
+        if *merged == Permission::Write {
             *merged = Permission::ReadWrite;
         }
     }
     let rule = |(filter, permission)| Rule { permission, filter };
     by_filter.into_iter().map(rule).collect()
-}
-
-fn start_of_section(permission: Permission) -> Rule {
-    match permission {
-        Permission::Write => marker("write"),
-        _ => marker("read"),
-    }
-}
-
-fn marker(name: &str) -> Rule {
-    deny(format!("{RULE_PREFIX}{name}"))
-}
-
-fn deny(filter: String) -> Rule {
-    let permission = Permission::Deny;
-    Rule { permission, filter }
 }
