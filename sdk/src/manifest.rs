@@ -75,8 +75,10 @@ impl Manifest {
 
     /// Declares topic filters on which a [`Filter`](crate::Filter) plugin only observes messages,
     /// and neither changes nor drops them. If the plugin fails on such a message, the broker by
-    /// default delivers the message anyway. If `$SYS/#` is declared, the plugin can also be
-    /// configured to receive the connect and disconnect events of clients. Requires Dunlin 0.4.0.
+    /// default delivers the message anyway. With [`derives_messages`](Self::derives_messages), it
+    /// refuses messages with QoS 1 or 2 instead, so that their publishers repeat them. If `$SYS/#`
+    /// is declared, the plugin can also be configured to receive the connect and disconnect events
+    /// of clients.
     #[must_use]
     pub fn observed_topics<T: Into<String>>(
         mut self,

@@ -1852,7 +1852,8 @@ pub mod exports {
                     ///   broker then calls this function again after `configure`, and uses the `topics` of that
                     ///   answer, which may be empty. May be omitted. Requires Dunlin 0.4.0.
                     /// - `observed_topics`: topic filters for the messages that a filter neither changes nor drops.
-                    ///   By default, they pass if the filter fails. With `$SYS/#`, its `topics` can select client
+                    ///   By default, they pass if the filter fails; with `derives_messages`, only wills and
+                    ///   messages with QoS 0 do. With `$SYS/#`, its `topics` can select client
                     ///   events. May be omitted. Requires Dunlin 0.4.0.
                     /// - `limits`: object with the optional numbers `memory_bytes` and `deadline_ms`. They raise the
                     ///   default limits, up to 64 MiB, and up to 10 ms for ACL and filter plugins. Limits in the
