@@ -37,7 +37,7 @@
 //! without a WebAssembly toolchain.
 //!
 //! The WIT interface in `wit/0.1.0` defines the plugin API. This crate adds convenient Rust types and
-//! depends only on serde and flate2, because the generated bindings are part of it.
+//! needs no generator of bindings, because they are part of it.
 
 // Modules with submodules use explicit paths. Otherwise, copying a newer version of this crate over
 // an older one could leave two files for the same module (E0761).

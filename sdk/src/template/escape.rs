@@ -1,11 +1,13 @@
 //! Escaping of values, so that a message can't change the structure of the result.
 
+use percent_encoding::percent_encode;
+
 use super::{
     error::Reason,
     syntax::{Filter, JsonContext, Placeholder, Source},
     value::Value,
 };
-use crate::encoding::{hex_digits, is_unreserved, percent_digits};
+use crate::encoding::PERCENT_ENCODED;
 
 /// Maximum size of a result, unless its kind has a lower limit.
 pub const MAX_OUTPUT_BYTES: usize = 16 << 20;
@@ -149,10 +151,7 @@ impl<'b> Output<'b> {
                 b'\r' => self.push(b"\\r"),
                 b'\t' => self.push(b"\\t"),
                 byte @ (b'"' | b'\\') => self.push(&[b'\\', byte]),
-                byte => {
-                    let [high, low] = hex_digits(byte);
-                    self.push(&[b'\\', b'u', b'0', b'0', high, low])
-                }
+                byte => self.push(format!("\\u{byte:04x}").as_bytes()),
             }?;
             rest = &rest[at + 1..];
         }
@@ -164,14 +163,7 @@ impl<'b> Output<'b> {
             let offset = self.written().len();
             self.unchecked_segment.get_or_insert(offset);
         }
-        for &byte in bytes {
-            if is_unreserved(byte) {
-                self.push(&[byte])?;
-            } else {
-                self.push(&percent_digits(byte))?;
-            }
-        }
-        Ok(())
+        percent_encode(bytes, PERCENT_ENCODED).try_for_each(|part| self.push(part.as_bytes()))
     }
 
     /// Refuses a URL path segment with an inserted value if it is empty, `.` or `..`, because

@@ -1,5 +1,7 @@
 //! Formatting of integers and times.
 
+use time::UtcDateTime;
+
 /// Last millisecond of the year 9999.
 pub const MAX_TIME_MS: u64 = 253_402_300_799_999;
 
@@ -18,17 +20,12 @@ impl ShortText {
 
     /// Formats a time up to [`MAX_TIME_MS`] as `YYYY-MM-DD`.
     pub fn date(ms: u64) -> Self {
-        // Howard Hinnant's `civil_from_days`, in which years start on March 1.
-        let days = ms / 86_400_000 + 719_468;
-        let (era, day) = (days / 146_097, days % 146_097);
-        let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-        let day = day - (365 * year + year / 4 - year / 100);
-        let month = (5 * day + 2) / 153;
-        let day = day - (153 * month + 2) / 5 + 1;
-        let year = era * 400 + year + u64::from(month >= 10);
-        let text = ShortText::default().digits(year, 4).byte(b'-');
-        let text = text.digits((month + 2) % 12 + 1, 2);
-        text.byte(b'-').digits(day, 2)
+        let time = UtcDateTime::from_unix_timestamp((ms / 1_000) as i64);
+        let (year, month, day) = time.expect("the year is at most 9999").to_calendar_date();
+        let text = ShortText::default().digits(year as u64, 4).byte(b'-');
+        text.digits(month as u64, 2)
+            .byte(b'-')
+            .digits(day.into(), 2)
     }
 
     /// Formats a time up to [`MAX_TIME_MS`] as `YYYY-MM-DDThh:mm:ss.sssZ`.

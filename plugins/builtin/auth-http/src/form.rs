@@ -1,5 +1,6 @@
 //! Encoding of HTML forms and queries.
 
+use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value};
 
 /// Content type of a form.
@@ -7,15 +8,7 @@ pub const CONTENT_TYPE: &str = "application/x-www-form-urlencoded";
 
 /// Appends `text` with the percent-encoding of HTML forms.
 pub fn encode(body: &mut String, text: &str) {
-    for byte in text.bytes() {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'*' => {
-                body.push(char::from(byte));
-            }
-            b' ' => body.push('+'),
-            _ => body.push_str(&format!("%{byte:02X}")),
-        }
-    }
+    body.extend(form_urlencoded::byte_serialize(text.as_bytes()));
 }
 
 /// Parses a form into fields with string values.
@@ -38,17 +31,14 @@ pub fn parse(body: &[u8]) -> Result<Map<String, Value>, String> {
 }
 
 fn decode(text: &str) -> Option<String> {
-    let mut decoded = Vec::new();
-    let mut bytes = text.bytes();
-    while let Some(byte) = bytes.next() {
-        let mut digit = || char::from(bytes.next()?).to_digit(16);
-        decoded.push(match byte {
-            b'+' => b' ',
-            b'%' => u8::try_from(digit()? * 16 + digit()?).ok()?,
-            byte => byte,
-        });
+    // The library would keep a `%` without two digits as text.
+    let has_digits = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    if !text.split('%').skip(1).all(has_digits) {
+        return None;
     }
-    String::from_utf8(decoded).ok()
+    let spaced = text.replace('+', " ");
+    let decoded = percent_decode_str(&spaced).decode_utf8().ok()?;
+    Some(decoded.into_owned())
 }
 
 #[cfg(test)]

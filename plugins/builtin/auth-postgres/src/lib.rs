@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use data_encoding::HEXLOWER_PERMISSIVE;
 use dunlin_logins::{Account, Database, Filters, Logins, MAX_ANSWER_BYTES, is_superuser};
 use dunlin_postgres_client::{error::Error, login::Login, session::Session, wire::Request};
 use dunlin_sdk::{Import, Manifest, clock};
@@ -250,8 +251,7 @@ impl Lookup<'_> {
 /// that.
 fn decode_bytea(text: &str) -> Option<Vec<u8>> {
     let digits = text.strip_prefix("\\x")?;
-    let byte = |start: usize| u8::from_str_radix(digits.get(start..start + 2)?, 16).ok();
-    (0..digits.len()).step_by(2).map(byte).collect()
+    HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok()
 }
 
 dunlin_sdk::auth!(Logins<Postgres>);

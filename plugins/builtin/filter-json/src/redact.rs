@@ -1,5 +1,6 @@
 //! Redaction of confidential values.
 
+use data_encoding::HEXLOWER;
 use hmac::{Hmac, KeyInit, Mac};
 use serde::Deserialize;
 use serde_json::Value;
@@ -60,10 +61,7 @@ fn hash(key: &[u8], value: &Value) -> String {
     let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
     mac.update(value.to_string().as_bytes());
     let hash = mac.finalize().into_bytes();
-    hash.iter()
-        .take(HASH_BYTES)
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+    HEXLOWER.encode(&hash[..HASH_BYTES])
 }
 
 #[cfg(test)]

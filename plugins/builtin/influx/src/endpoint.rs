@@ -1,9 +1,10 @@
 //! Write requests.
 
-use std::{fmt::Write, time::Duration};
+use std::time::Duration;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use dunlin_sdk::http::Request;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::{
     config::{Api, Config},
@@ -11,6 +12,13 @@ use crate::{
 };
 
 const DEFAULT_TIMEOUT_MS: u64 = 10_000;
+
+/// Bytes that need percent-encoding: all but the unreserved ones (RFC 3986, section 2.3).
+const PERCENT_ENCODED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
 
 /// Write endpoint of a server.
 pub struct Endpoint {
@@ -119,14 +127,7 @@ fn write_url(base: &str, api: Api, config: &Config) -> Result<String, String> {
         let Some(value) = value else { continue };
         url.push(if url.contains('?') { '&' } else { '?' });
         url.extend([name, "="]);
-        for byte in value.bytes() {
-            if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-                url.push(byte.into());
-            } else {
-                // Writing to a string cannot fail.
-                let _ = write!(url, "%{byte:02X}");
-            }
-        }
+        url.extend(utf8_percent_encode(value, PERCENT_ENCODED));
     }
     Ok(url)
 }

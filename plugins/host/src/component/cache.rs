@@ -14,6 +14,7 @@ use std::{
     time::Duration,
 };
 
+use data_encoding::HEXLOWER;
 use dunlin_os::private::{self, REPAIR_ADVICE};
 use sha2::{Digest, Sha256};
 use tracing::warn;
@@ -135,7 +136,9 @@ impl Entry<'_> {
     pub(crate) fn store(&self, code: &[u8]) -> io::Result<CodeInUse> {
         let mut unique = [0; 8];
         getrandom::fill(&mut unique).map_err(io::Error::other)?;
-        let temporary = self.directory.join(format!("{}.tmp", hex(&unique)));
+        let temporary = self
+            .directory
+            .join(format!("{}.tmp", HEXLOWER.encode(&unique)));
         let written = write(&temporary, code)
             .and_then(|in_use| fs::rename(&temporary, &self.path).map(|()| in_use));
         if written.is_err() {
@@ -214,7 +217,11 @@ fn read_code(file: &mut File, file_bytes: u64) -> io::Result<TrustedCode> {
 fn file_name(engine: &Engine, sha256: &[u8; 32]) -> String {
     let mut hasher = Sha256Hasher(Sha256::new());
     engine.precompile_compatibility_hash().hash(&mut hasher);
-    format!("{}-{}", hex(sha256), hex(&hasher.0.finalize()[..16]))
+    format!(
+        "{}-{}",
+        HEXLOWER.encode(sha256),
+        HEXLOWER.encode(&hasher.0.finalize()[..16])
+    )
 }
 
 /// Hasher whose results don't change between builds, unlike those of the standard library.
@@ -229,16 +236,6 @@ impl Hasher for Sha256Hasher {
         let digest = self.0.clone().finalize();
         u64::from_le_bytes(std::array::from_fn(|at| digest[at]))
     }
-}
-
-/// Formats bytes as lower-case hexadecimal.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    use std::fmt::Write;
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        // Writing to a `String` cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }
 
 #[cfg(test)]

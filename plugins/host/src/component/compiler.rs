@@ -1,10 +1,11 @@
 //! Compiles each component once, however often and by whichever process of a node it is loaded.
 
+use data_encoding::HEXLOWER;
 use parking_lot::Mutex;
 use tracing::{info, warn};
 use wasmtime::{Engine, component::Component};
 
-use crate::component::cache::{CodeCache, CodeInUse, hex};
+use crate::component::cache::{CodeCache, CodeInUse};
 
 /// Size from which the compilation of a component takes long enough to be logged.
 const LARGE_COMPONENT_BYTES: usize = 2 << 20;
@@ -104,7 +105,7 @@ fn reuse_or_compile(
     }
     if bytes.len() >= LARGE_COMPONENT_BYTES {
         info!(
-            sha256 = hex(sha256),
+            sha256 = HEXLOWER.encode(sha256),
             bytes = bytes.len(),
             "compiling a large plugin, which can take a minute"
         );

@@ -5,6 +5,7 @@ use std::sync::{
     atomic::{AtomicU64, AtomicUsize},
 };
 
+use data_encoding::HEXLOWER;
 use dunlin_plugin_services::{ClientTls, HttpClient, KeySets, PluginMetrics, RateLimiter};
 use sha2::{Digest, Sha256};
 use wasmtime::Engine;
@@ -12,9 +13,7 @@ use wasmtime::Engine;
 use crate::{
     AclPlugin, AuthPlugin, BridgePlugin, Broker, ConnectorPlugin, FilterPlugin, GrantName, Grants,
     Limits, Manifest, Plugin, PluginClass, PluginSettings, RequestedLimits, cases,
-    component::{
-        LinkedComponent, cache::hex, compiler::Compiler, link, manifest::required_grants, schema,
-    },
+    component::{LinkedComponent, compiler::Compiler, link, manifest::required_grants, schema},
     fault::{Fault, FaultKind, error_chain},
     instance::{
         InstanceFactory, World, call::Phase, context::PluginContext, effects::DiscardingBroker,
@@ -267,8 +266,8 @@ fn check_hash(bytes: &[u8], pinned: Option<[u8; 32]>) -> Result<(), String> {
         Some(pinned) if pinned != actual => Err(format!(
             "SHA-256 is {}, but the configuration requires {}; if the file is correct, update \
              `sha256`",
-            hex(&actual),
-            hex(&pinned)
+            HEXLOWER.encode(&actual),
+            HEXLOWER.encode(&pinned)
         )),
         _ => Ok(()),
     }

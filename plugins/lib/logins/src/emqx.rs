@@ -3,6 +3,7 @@
 use std::num::NonZeroU32;
 
 use base64::{Engine, prelude::BASE64_STANDARD_NO_PAD};
+use data_encoding::HEXLOWER;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
@@ -73,8 +74,7 @@ impl Algorithm {
         let salt = BASE64_STANDARD_NO_PAD.encode(salt);
         if self.is_plain() {
             // The stored value is the password with its salt. The broker compares digests of both, in constant time.
-            let digest = Sha256::digest(stored);
-            let digest = String::from_iter(digest.iter().map(|byte| format!("{byte:02x}")));
+            let digest = HEXLOWER.encode(&Sha256::digest(stored));
             let position = self.salt_position.as_ref()?;
             return Some(format!("$emqx$sha256${position}${salt}${digest}"));
         }

@@ -10,8 +10,3 @@ pub fn file_digest(path: &Path) -> Option<[u8; 32]> {
     let bytes = fs::read(path).ok()?;
     Some(Sha256::digest(bytes).into())
 }
-
-/// Formats a digest in hexadecimal.
-pub fn hex(digest: &[u8]) -> String {
-    digest.iter().map(|byte| format!("{byte:02x}")).collect()
-}

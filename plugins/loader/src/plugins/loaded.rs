@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use data_encoding::HEXLOWER;
 use dunlin_api::operations::shadows::Shadow as ShadowReport;
 use dunlin_auth::AccessPolicy;
 use dunlin_bridge::{ConnectorPlugin, Mapper};
@@ -21,7 +22,7 @@ use tokio::task::spawn_local;
 
 use super::code_cache;
 use super::connector::PluginConnector;
-use super::digest::{file_digest, hex};
+use super::digest::file_digest;
 use super::error::PluginError;
 use super::mapper::PluginMapper;
 use super::passed_cases::PassedCases;
@@ -287,7 +288,7 @@ impl Plugins {
             plugin = name,
             class = %status.class,
             version = status.version,
-            sha256 = hex(&status.sha256),
+            sha256 = HEXLOWER.encode(&status.sha256),
             compiled = status.was_compiled,
             "plugin loaded"
         );
@@ -500,7 +501,7 @@ fn stats_of(
         class: status.class.as_str(),
         is_shadow: settings.is_shadow,
         version: status.version,
-        sha256: hex(&status.sha256),
+        sha256: HEXLOWER.encode(&status.sha256),
         breaker: match status.breaker_state {
             BreakerState::Closed => "closed",
             BreakerState::Open => "open",

@@ -6,13 +6,14 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use data_encoding::HEXLOWER;
 use dunlin_log::replace_file;
 use dunlin_plugins::{KeySource, PluginSettings};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use super::digest::{file_digest, hex};
+use super::digest::file_digest;
 
 /// Name of the file in the data directory. It has one fingerprint per line, the newest last.
 const FILE: &str = "passed-cases";
@@ -62,7 +63,7 @@ impl PassedCases {
         });
         Some(PassedCases {
             path: data_dir.join(FILE),
-            fingerprint: hex(&Sha256::digest(version.to_string())),
+            fingerprint: HEXLOWER.encode(&Sha256::digest(version.to_string())),
         })
     }
 

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
+use data_encoding::HEXLOWER;
 use dunlin_config::plugin_path::BUILTIN_PREFIX;
 use dunlin_config::schema::text_file;
 use dunlin_plugins::{
@@ -13,7 +14,6 @@ use dunlin_plugins::{
 use dunlin_process::logging::log_warnings_to_stderr;
 
 use super::builtin;
-use super::digest::hex;
 use super::error::PluginError;
 use super::settings::{connector_settings, plugin_settings};
 
@@ -74,7 +74,7 @@ pub fn check(file: &Path, print: &mut dyn FnMut(String)) -> Result<(), PluginErr
         print(format!("deadline asks for {ms} ms"));
     }
     print(format!("size     {} KiB", found.bytes.div_ceil(1024)));
-    print(format!("sha256   {}", hex(&found.sha256)));
+    print(format!("sha256   {}", HEXLOWER.encode(&found.sha256)));
     let undeclared = found
         .required_grants
         .iter()

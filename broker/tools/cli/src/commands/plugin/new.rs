@@ -41,12 +41,15 @@ rust-version = "1.100"
 license = "Apache-2.0"
 
 [dependencies]
+base64 = { version = "0.23", default-features = false, features = ["std"] }
+data-encoding = "2.12"
 flate2 = { version = "1.2", default-features = false, features = ["rust_backend"] }
+percent-encoding = "2.3"
 serde = { version = "1", features = ["derive"] }
 serde_json = { version = "1", default-features = false, features = ["std"] }
+time = { version = "0.3", default-features = false, features = ["parsing"] }
 
 [target.'cfg(not(target_arch = "wasm32"))'.dependencies]
-base64 = { version = "0.23", default-features = false, features = ["std"] }
 hmac = { version = "0.13", default-features = false }
 sha2 = { version = "0.11", default-features = false }
 "#;
