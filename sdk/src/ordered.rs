@@ -178,7 +178,7 @@ mod tests {
     fn rules_that_the_broker_would_misread_are_errors() {
         for rule in [
             OrderedRule::deny("$ordered/allow/qos=0"),
-            OrderedRule::deny("a").qos(Vec::new()),
+            OrderedRule::deny("a").qos(Vec::<Qos>::new()),
             OrderedRule::deny("a").retain(true),
         ] {
             assert!(ordered_rules(&[], &[rule]).is_err());
