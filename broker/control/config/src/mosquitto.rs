@@ -30,7 +30,6 @@ use std::sync::Arc;
 
 use crate::schema::raw_config::RawConfig;
 
-pub use directives::persistence::unused_store;
 pub(crate) use translation::bridge::default_client_id;
 
 /// Whether the text looks like a mosquitto.conf: its first line with content is a directive.

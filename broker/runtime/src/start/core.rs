@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dunlin_admin::{Startup, StartupStage};
 use dunlin_cluster_runtime::{Cluster, MetadataPreload};
-use dunlin_config::{LoadedConfig, mosquitto};
+use dunlin_config::LoadedConfig;
 use dunlin_connection::topic_history::TopicHistory;
 use dunlin_connection::{SessionLocator, Traces};
 use dunlin_control::ClientGate;
@@ -73,7 +73,6 @@ impl Core {
             router,
             duration: recovery_time,
         } = restore(loaded, &metrics, startup.progress(), preload).await?;
-        warn_unused_store(loaded, &router);
         let is_damaged = !storage.damaged_files().is_empty();
         let checks_store =
             is_unchecked || is_damaged && node_identity::is_clustered(&loaded.config);
@@ -137,21 +136,5 @@ impl Core {
     pub fn start_store_threads(&self, loaded: &LoadedConfig) -> Result<StoreThreads, Error> {
         let threads = self.storage.start_threads(&self.router, loaded);
         threads.map_err(Error::StoreThreads)
-    }
-}
-
-/// Warns if the store is empty and an earlier version of Dunlin has left another store next to it.
-fn warn_unused_store(loaded: &LoadedConfig, router: &Router) {
-    let is_empty = router.retained_count_and_bytes().0 == 0 && router.total_sessions() == 0;
-    let data_dir = &loaded.config.data_dir;
-    let origin = loaded.origins.get("data_dir");
-    if let Some(unused) = mosquitto::unused_store(data_dir, origin).filter(|_| is_empty) {
-        tracing::error!(
-            data_dir = %data_dir.display(),
-            unused = %unused.display(),
-            "the store in `data_dir` is empty, but an earlier version of Dunlin left a store in the directory logged \
-             as `unused`; to get its sessions and retained messages back, if they belong to this broker, stop the \
-             broker and replace the whole `data_dir` directory with that one"
-        );
     }
 }

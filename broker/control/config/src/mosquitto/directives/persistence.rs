@@ -1,7 +1,6 @@
 //! Directives for persistence, and the data directory derived from them.
 
 use std::ffi::OsString;
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use Scope::Global;
@@ -12,7 +11,7 @@ use crate::default_data_dir;
 use crate::mosquitto::arguments::{ArgumentKind, MISSING_VALUE, parse_bool};
 use crate::mosquitto::lines::Line;
 use crate::mosquitto::translation::{Scope, Translation};
-use crate::schema::tree::{Origin, Value};
+use crate::schema::tree::Value;
 
 /// Mosquitto's default for `persistence_file`.
 pub const FILE: &str = "mosquitto.db";
@@ -64,39 +63,22 @@ pub fn finish(translation: &mut Translation, path: &Path, lines: &[Line]) {
     let file = translation.persistence_file.take();
     let name = file.as_ref().map_or(FILE, |line| &line.argument);
     let mut own = directory(&location, name);
-    let mut earlier = legacy_data_directory(&own);
     if location.as_os_str().is_empty() {
         own = default_data_dir::locate(&own, path);
-        earlier = default_data_dir::locate(&earlier, path);
     }
-    let is_earlier = !own.exists() && earlier.exists();
-    let data_dir = if is_earlier { &earlier } else { &own };
-    let text = data_dir.to_string_lossy().into();
+    let text = own.to_string_lossy().into();
     translation.replace_value("data_dir", Value::Text(text));
     if translation.get_text("store").as_deref() == Some("memory") {
         return;
     }
-    match (switch, &file) {
-        (_, Some(file)) if is_earlier => {
-            let text = format!(
-                "sessions and retained messages are stored in {}, the directory of earlier \
-                 versions, because {1} does \
-                 not exist; if they belong to another broker, create {1} to start with an empty store",
-                earlier.display(),
-                own.display(),
-            );
-            translation.warn(file, text);
-        }
-        (Some(line), _) => {
-            let text = format!(
-                "sessions and retained messages are stored in {0}; to import those of Mosquitto, \
-                 run `dunlin import-mosquitto {1} --data-dir {0}` before the first start",
-                own.display(),
-                location.join(name).display(),
-            );
-            translation.warn(line, text);
-        }
-        (None, _) => {}
+    if let Some(line) = switch {
+        let text = format!(
+            "sessions and retained messages are stored in {0}; to import those of Mosquitto, \
+             run `dunlin import-mosquitto {1} --data-dir {0}` before the first start",
+            own.display(),
+            location.join(name).display(),
+        );
+        translation.warn(line, text);
     }
 }
 
@@ -108,24 +90,4 @@ fn directory(location: &Path, file: &str) -> PathBuf {
         name.push(file.replace('/', "-"));
     }
     location.join(name)
-}
-
-/// Returns the data directory that early builds of Dunlin 0.1 used in the parent directory of
-/// `own`, regardless of `persistence_file`.
-fn legacy_data_directory(own: &Path) -> PathBuf {
-    own.with_file_name(default_data_dir::NAME)
-}
-
-/// Returns the [data directory of early Dunlin 0.1 builds](legacy_data_directory) if it contains a
-/// store but the broker now uses another directory, `data_dir`. `origin` is the place where that was
-/// configured.
-pub fn unused_store(data_dir: &Path, origin: Option<&Origin>) -> Option<PathBuf> {
-    if !matches!(origin?, Origin::Default | Origin::Directive { .. }) {
-        return None;
-    }
-    let earlier = legacy_data_directory(data_dir);
-    let is_segment = |path: PathBuf| path.extension().is_some_and(|end| end == "log");
-    let mut files = fs::read_dir(&earlier).ok()?.flatten();
-    let is_store = files.any(|file| is_segment(file.path()));
-    (earlier != data_dir && is_store).then_some(earlier)
 }

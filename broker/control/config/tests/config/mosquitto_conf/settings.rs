@@ -128,32 +128,6 @@ fn persistence_sets_store_and_data_dir() {
     );
 }
 
-/// The broker still uses the data directory `dunlin-data` if only that exists, because early builds of version 0.1
-/// always created it, regardless of `persistence_file`.
-#[test]
-fn data_dir_of_earlier_versions_is_used() {
-    let location = tempfile::tempdir().expect("temporary directory");
-    let [earlier, own] = ["dunlin-data", "dunlin-data-m.db"].map(|name| location.path().join(name));
-    let text = format!(
-        "persistence true\npersistence_location {}\npersistence_file m.db\n",
-        location.path().display()
-    );
-    assert_eq!(load_valid(&text).config.data_dir, own);
-    fs::create_dir(&earlier).expect("temporary directory");
-    assert_eq!(load_valid(&text).config.data_dir, earlier);
-    let expected = format!(
-        "m.conf:3: persistence_file: sessions and retained messages are stored in {}, the \
-         directory of earlier versions, because {1} does not exist; if they belong to another \
-         broker, create {1} to start with an empty \
-         store",
-        earlier.display(),
-        own.display(),
-    );
-    assert_eq!(warnings(&text), [expected]);
-    fs::create_dir(&own).expect("temporary directory");
-    assert_eq!(load_valid(&text).config.data_dir, own);
-}
-
 #[test]
 fn queue_limits_and_session_expiry_are_converted() {
     let queue = |text: &str| {
