@@ -13,7 +13,7 @@ use dunlin_admin::{ActiveConfig, Admin, AdminTokens, Startup, StartupStage};
 use dunlin_cluster_runtime::prepare_data_dir;
 use dunlin_config::{Config, ConfigRequest};
 use dunlin_control::sessions::load_before_expiry;
-use dunlin_data_dir::storage::restore::{complete_interrupted_restore, load_remaining_sessions};
+use dunlin_data_dir::storage::restore::{load_remaining_sessions, prepare_files};
 use dunlin_listeners::{InheritedSockets, load_admin_tls};
 use dunlin_process::logging::LogHandle;
 use dunlin_process::supervisor::Supervisor;
@@ -56,7 +56,7 @@ pub async fn start(
     } = initial;
     let config = &loaded.config;
     log_start(config);
-    complete_interrupted_restore(config)?;
+    prepare_files(&loaded)?;
     let startup = Rc::new(Startup::new(config));
     startup.tls().set(load_admin_tls(config)?);
     let address = open_admin(&loaded, startup.clone()).await?;

@@ -36,4 +36,4 @@ pub use locations::Locations;
 pub use merge::{Merge, MergeSummary};
 pub use part::{BackupPart, InvalidPart, PART_FILE};
 pub use source::Source;
-pub use staging::{SESSIONS_FILE, Staging, complete_interrupted_restore};
+pub use staging::{LAYOUT_FILE, SESSIONS_FILE, Staging, complete_interrupted_restore};

@@ -22,6 +22,8 @@ use crate::part::PART_FILE;
 
 /// File in which a broker keeps a copy of the sessions in its log.
 pub const SESSIONS_FILE: &str = "sessions.copy";
+/// File with the number of the data directory's layout.
+pub const LAYOUT_FILE: &str = "layout";
 
 const NEW_DIRECTORY: &str = "restore.new";
 const READY_DIRECTORY: &str = "restore.ready";
@@ -61,7 +63,7 @@ impl Staging {
     /// The directory cannot be read.
     pub fn is_unused(data: &Path) -> io::Result<bool> {
         let is_ignored = |name: &OsString| {
-            [LOCK, NEW_DIRECTORY, "lost+found"]
+            [LOCK, LAYOUT_FILE, NEW_DIRECTORY, "lost+found"]
                 .iter()
                 .any(|it| name == it)
         };
@@ -121,7 +123,9 @@ fn finish_commit(data: &Path) -> io::Result<Option<PathBuf>> {
             let is_of_log = is_log(&name) || name == SESSIONS_FILE;
             let is_of_cluster = CLUSTER_ENTRIES.iter().any(|it| name == *it);
             let is_of_catalog = has_catalog && CATALOG_LOG_FILES.iter().any(|it| name == *it);
-            if is_of_cluster
+            // The layout may be that of a newer release. The next start converts the remaining files, and records it again.
+            if name == LAYOUT_FILE
+                || is_of_cluster
                 || is_of_catalog
                 || has_log && is_of_log
                 || new.contains(&name) && name != LOCK

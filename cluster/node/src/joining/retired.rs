@@ -13,11 +13,12 @@ const REMOVED_DIRECTORY: &str = "removed";
 const REMOVED_FILE: &str = "removed";
 /// Entries of the data directory that are skipped when the data of a removed node is moved away. All of them stay in
 /// place, except `cluster`, which is moved in a separate last step.
-const KEPT_ENTRIES: [&str; 5] = [
+const KEPT_ENTRIES: [&str; 6] = [
     REMOVED_DIRECTORY,
     "cluster",
     "stand-ins",
     "admin-token",
+    "layout",
     "lost+found",
 ];
 /// File in the node's directory with the value that `cluster.instance` had when the node was last a

@@ -41,6 +41,9 @@ pub fn recover(config: &Config, start: &str, recovery: &Recovery) -> Result<Stri
             state = known;
         }
     }
+    for (_, path) in &survivors {
+        dunlin_migrate::files::convert(&Directory::open(*path)?)?;
+    }
     let staging = Staging::begin(data)?;
     let found = remains::find(&survivors, &state)?;
     let is_unknown = |name: &&String| found.iter().skip(1).all(|copy| copy.name != **name);

@@ -1,13 +1,15 @@
 //! Loads the store on a separate thread, so that the broker answers health checks and signals meanwhile.
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use dunlin_config::{Config, LoadedConfig, wiring};
+use dunlin_config::{Config, LoadedConfig, StoreKind, wiring};
 use dunlin_log::Directory;
 use dunlin_metrics::Registry;
+use dunlin_migrate::files;
 use dunlin_router::Router;
 use dunlin_store::Preload;
 use dunlin_time::Clock;
@@ -72,12 +74,22 @@ pub async fn load_remaining_sessions(router: Arc<Router>) {
     tracing::info!(milliseconds, "loaded the remaining offline sessions");
 }
 
-/// Completes a `dunlin restore` or `dunlin cluster recover` that a crash has interrupted while it moved files.
+/// Completes a `dunlin restore` or `dunlin cluster recover` that a crash has interrupted while it moved files, and
+/// converts the files of an earlier release. Call it before anything else reads the data directory.
 ///
 /// # Errors
-/// The command is still running, or the data directory cannot be written.
-pub fn complete_interrupted_restore(config: &Config) -> Result<(), StorageError> {
-    dunlin_backup::complete_interrupted_restore(&config.data_dir).map_err(StorageError::Staging)
+/// The data directory is in use, cannot be written, or is that of a newer release.
+pub fn prepare_files(loaded: &LoadedConfig) -> Result<(), StorageError> {
+    let data = &loaded.config.data_dir;
+    dunlin_backup::complete_interrupted_restore(data).map_err(StorageError::Staging)?;
+    let is_used = loaded.config.store == StoreKind::Disk || data.join("cluster").exists();
+    let refused = |error: io::Error| StorageError::Open(data.clone(), error.to_string());
+    // The directory of a failover instance is part of that of its parent.
+    if !is_used || loaded.is_failover || files::is_converted(data).map_err(refused)? {
+        return Ok(());
+    }
+    let directory = Directory::open(data).map_err(StorageError::Directory)?;
+    files::convert(&directory).map_err(refused)
 }
 
 /// Blocks until a data directory is not in use, or for a few seconds.

@@ -117,8 +117,8 @@ fn read(path: &Path, checks_all: bool) -> Result<(StoreContents, EndState)> {
     Ok((contents, end.state))
 }
 
-/// Checks that the directory contains a store. Opening it would otherwise create the directory and
-/// a lock file.
+/// Checks that the directory contains a store, in no newer layout than that of this release. Opening it would
+/// otherwise create the directory and a lock file.
 pub fn expect_store(path: &Path) -> Result<()> {
     let shown = path.display();
     let entries = fs::read_dir(path).map_err(|error| match error.kind() {
@@ -132,6 +132,7 @@ pub fn expect_store(path: &Path) -> Result<()> {
         ),
         _ => format_err!("{shown}: cannot read the directory: {error}"),
     })?;
+    dunlin_migrate::files::is_converted(path).context(&shown)?;
     let is_ours = |name: &Path| name == "lock" || name.extension().is_some_and(|end| end == "log");
     let mut names = entries.flatten().map(|entry| entry.file_name());
     if names.any(|name| is_ours(Path::new(&name))) {

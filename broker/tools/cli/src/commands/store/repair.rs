@@ -11,7 +11,7 @@ use dunlin_managed::documents;
 use crate::commands::output::print;
 use crate::commands::owner::become_owner;
 use crate::commands::progress::{progress_bar, set_progress};
-use crate::error::{Error, Result, bail, format_err};
+use crate::error::{Context, Error, Result, bail, format_err};
 
 const CLUSTER_NODE_ADVICE: &str = "This is a node of a cluster, so its store is unchanged. Start the node: it repairs its files from their \
                              replicas without a loss, and names this command if that is impossible. If the other nodes are lost, add --force";
@@ -26,6 +26,10 @@ pub fn repair(path: &Path, is_dry_run: bool, is_forced: bool) -> Result<()> {
         complete_interrupted_restore(path)?;
     }
     let directory = Directory::open(path)?;
+    // A replica is converted with the data directory of its node.
+    if !is_dry_run && CopyRole::of(path) != CopyRole::Replica {
+        dunlin_migrate::files::convert(&directory).context(path.display())?;
+    }
     let documents = documents::verify_access_and_ban_files(path, !is_dry_run);
     for file in &documents.repaired {
         print(&format!("damaged   {file}: its intact copy replaces it\n"))?;
