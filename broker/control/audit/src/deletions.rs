@@ -60,14 +60,6 @@ impl Deletions {
         }
     }
 
-    /// Adds the deletion that an entry records, if any. Release 0.4.0 has recorded them only in this way.
-    pub fn add_from_entry(&mut self, entry: &AuditEntry) {
-        let tenant = entry.request.strip_prefix("DELETE tenants/");
-        if let Some(tenant) = tenant.filter(|_| entry.status == 200) {
-            self.add(tenant, entry.at);
-        }
-    }
-
     /// Creates the missing files, and then removes those that they replace.
     pub fn save(&mut self, disk: &dyn Disk) -> io::Result<()> {
         if !self.is_unsaved {

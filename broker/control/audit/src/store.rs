@@ -32,7 +32,7 @@ pub type Progress = BTreeMap<Budget, Sequences>;
 pub struct Batch {
     pub budget: Budget,
     pub entries: Vec<AuditEntry>,
-    /// Times at which tenants of these entries were deleted. Release 0.4.0 ignores them.
+    /// Times at which tenants of these entries were deleted.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     deletions: BTreeMap<String, u64>,
 }
@@ -105,9 +105,6 @@ impl Store {
         entries: &[AuditEntry],
         total_bytes: u64,
     ) -> io::Result<()> {
-        for entry in entries {
-            self.deletions.add_from_entry(entry);
-        }
         self.deletions.save(&*self.disk)?;
         let max_bytes = budget.share(total_bytes);
         let file_bytes = (max_bytes / MIN_FILES).min(segment::MAX_BYTES);
@@ -178,10 +175,7 @@ impl Store {
         segment.bytes = self.disk.open(&segment.name)?.len()?;
         for record in segment.records()? {
             match record {
-                Record::Entry(entry) => {
-                    self.deletions.add_from_entry(&entry);
-                    segment.add(&entry, &mut part.known);
-                }
+                Record::Entry(entry) => segment.add(&entry, &mut part.known),
                 Record::Deleted(origins) => {
                     for (origin, sequence) in &origins {
                         part.known.raise(origin, *sequence);

@@ -10,8 +10,7 @@
 //!
 //! The mark is written after each sync and before the acknowledgement, and is synced for each new segment and at a
 //! clean stop. It names the machine's boot and its own inode. So it is exact after the crash of a process, a lower
-//! limit after a power failure, and recognizable when it is copied. File system snapshots keep the inode. In a cluster,
-//! copies have no mark until the store's owner has been up in cluster version 5 or later.
+//! limit after a power failure, and recognizable when it is copied. File system snapshots keep the inode.
 
 use std::io;
 use std::sync::Arc;

@@ -43,8 +43,8 @@ pub fn scrub_file(store: &DiskStore, segment: u64) -> io::Result<Option<CheckedS
 
 /// Starts a new segment if the end mark is missing or unreadable, because each new segment rewrites the mark.
 fn restore_end_mark(log: &Log) -> io::Result<()> {
-    // The end mark is a file that records where the log ends. A new log, or one written by release 0.3.0, has none
-    // until its first commit, so a missing mark only means damage after a commit.
+    // The end mark is a file that records where the log ends. A new log has none until its first commit, so a
+    // missing mark only means damage after a commit.
     if log.stats().batches > 0 && !LogEnd::has_end_mark_file(&**log.disk())? {
         log.start_segment();
         log.commit_now();

@@ -101,15 +101,10 @@ impl<'a> CopyCheck<'a> {
     }
 
     pub fn step(&self, stage: Stage) -> Step {
-        let mut end = End::from(&self.end);
-        // The releases before 0.4.0 wrote no end marks, so their absence is no sign of a loss.
-        if end == End::Unmarked && self.end.valid.segment > 0 && !self.holders.expects_end_marks() {
-            end = End::Exact;
-        }
         let own = OwnCopy {
             is_current: self.holders.is_own_current,
             is_damaged: !self.damaged.is_empty(),
-            end,
+            end: End::from(&self.end),
         };
         decide(own, stage)
     }

@@ -70,13 +70,6 @@ impl<'a> NodesWithCopy<'a> {
         [&*self.current, &self.outdated].concat()
     }
 
-    /// Returns whether the copies of the store should have end marks. They have none until an owner has been up in cluster
-    /// version 5 or later, where it also announces the wanted number of copies.
-    pub fn expects_end_marks(&self) -> bool {
-        let record = self.view.state.store(self.store);
-        record.is_none_or(|record| record.wanted_copies.is_some())
-    }
-
     /// Returns a record of the failover if another member owns the store.
     pub fn failover_record_if_owned_elsewhere(&self) -> Option<FailoverRecord> {
         let record = self.view.state.store(self.store)?;

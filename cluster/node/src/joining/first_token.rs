@@ -22,8 +22,7 @@ pub(crate) struct FirstToken {
 impl FirstToken {
     pub const FILES: [&str; 2] = [Self::TOKEN_FILE, Self::NODE_COUNT_FILE];
     const TOKEN_FILE: &str = "token";
-    /// File with the number of nodes that the token admits. Missing if version 0.1.0 created the
-    /// token.
+    /// File with the number of nodes that the token admits.
     const NODE_COUNT_FILE: &str = "token-nodes";
 
     /// Reads the cluster's first join token from the directory. Returns `None` if there is none,
@@ -38,10 +37,10 @@ impl FirstToken {
         let Some(token) = read(Self::TOKEN_FILE)? else {
             return Ok(None);
         };
-        let nodes = read(Self::NODE_COUNT_FILE)?.map(|text| text.trim().parse());
+        let nodes = read(Self::NODE_COUNT_FILE)?.ok_or(io::ErrorKind::NotFound)?;
         Ok(Some(FirstToken {
             token: token.parse().map_err(io::Error::other)?,
-            nodes: nodes.transpose().map_err(io::Error::other)?.unwrap_or(1),
+            nodes: nodes.trim().parse().map_err(io::Error::other)?,
         }))
     }
 

@@ -45,8 +45,7 @@ impl RosterFile {
         }
     }
 
-    /// Returns the saved list of members, or `None` if the node has never caught up with its cluster, or last ran
-    /// release 0.3.0.
+    /// Returns the saved list of members, or `None` if the node has never caught up with its cluster.
     pub fn get(&self) -> Option<&Roster> {
         self.roster.as_ref()
     }

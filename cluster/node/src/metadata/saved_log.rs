@@ -37,7 +37,7 @@ impl SavedLog {
         let mark = OutdatedMark(&*disk);
         let end = LogEnd::examine(&*disk)?;
         // The end mark is a file that records where the log ends. Its absence only indicates a loss if the file with
-        // the cluster's members (the roster) exists, because release 0.3.0 writes neither file.
+        // the cluster's members (the roster) exists, because a log has no mark before its first commit.
         let lacks_end_mark = roster.get().is_some() && end.marked.is_none();
         let is_copied = end.is_copied && end.position > 0;
         let is_lost = end.state == EndState::Lost;

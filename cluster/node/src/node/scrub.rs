@@ -65,7 +65,7 @@ impl MetadataScrubber<'_> {
     /// The disk failed.
     pub fn scrub_log(&self, disk: Arc<dyn Disk>) -> io::Result<(MetadataScrub, RepairReply)> {
         // The end mark, a file that records where the log ends, is written with each commit. A ready node has
-        // committed, so a missing mark is damage. Before that, a new log or one of release 0.3.0 has none.
+        // committed, so a missing mark is damage. Before that, a new log has none.
         let needs_end_mark = self.is_ready;
         let mut scrub = MetadataScrub::default();
         for segment in Scrub::new(disk.clone())? {
@@ -94,15 +94,12 @@ impl MetadataScrubber<'_> {
 /// Repairs the small files of a starting node. If the repair fails, for example on a full disk, the node starts anyway.
 pub(super) fn repair_at_start(credentials: &NodeCredentials) {
     match repair_files(credentials) {
-        Ok(mut files) => {
-            // Release 0.3.0 writes no `.copy` files, so creating one is not reported as a repair.
-            files.retain(|name| !name.ends_with(".copy"));
-            if !files.is_empty() {
-                tracing::warn!(
-                    ?files,
-                    "repaired damaged files in the cluster directory (`cluster` in data_dir), which holds this node's identity and membership"
-                );
-            }
+        Ok(files) if files.is_empty() => {}
+        Ok(files) => {
+            tracing::warn!(
+                ?files,
+                "repaired damaged files in the cluster directory (`cluster` in data_dir), which holds this node's identity and membership"
+            );
         }
         Err(error) => {
             tracing::warn!(%error, "cannot repair the `cluster` subdirectory of data_dir, so this node's identity and membership files may lack an intact copy; retrying at the next periodic check of the data directory (scrub)");

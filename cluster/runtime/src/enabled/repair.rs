@@ -58,8 +58,7 @@ pub async fn find_copy(node: &Node, data: &Path, store: StoreId) -> io::Result<O
         return Ok(Some(path));
     }
     // The lookup above relies on a file with the store ID in each failover instance's directory. That file can be
-    // damaged, and release 0.2.0 didn't write it, so fall back to the directory that is named after the store's current
-    // owner.
+    // lost or damaged, so fall back to the directory that is named after the store's current owner.
     let view = node.view().await.ok_or(io::ErrorKind::NotConnected)?;
     let instance = view
         .state

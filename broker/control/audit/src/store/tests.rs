@@ -77,21 +77,6 @@ fn the_tenant_with_the_most_entries_loses_first_also_on_a_node_that_catches_up()
 }
 
 #[test]
-fn the_deletion_of_a_tenant_outlives_its_entry() {
-    let disk = MemoryDisk::default();
-    let mut store = open(disk.clone());
-    let mut changes = entries(1, 1000);
-    changes[0].at = 7;
-    changes[0].request = "DELETE tenants/acme".into();
-    changes[0].status = 200;
-    store.append(Budget::Changes, &changes, SIZE).unwrap();
-    assert!(!content(&store).contains(&changes[0]));
-    let store = open(disk);
-    assert_eq!(store.deletions().visible_since("acme"), Some(7));
-    assert_eq!(store.deletions().visible_since("zenith"), None);
-}
-
-#[test]
 fn a_deletion_without_an_entry_survives_a_power_loss_and_reaches_new_nodes() {
     let disk = FaultyDisk::new(1);
     let mut store = open(disk.clone());

@@ -1,8 +1,6 @@
 //! `bans.json`, with the entries of the ban table that the catalog cannot restore: automatic bans, pending
 //! changes, and the ends of temporary bans by the clock of this node. The file only exists while there are any.
 //!
-//! Release 0.3.0 keeps all bans in a file of the same name and format, so they are imported as pending changes.
-//!
 //! The file and its copy are rewritten in the background, at most once per second, with about 180 bytes for each entry.
 //! A permanent ban that the catalog takes within a second causes no write.
 

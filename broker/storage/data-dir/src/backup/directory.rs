@@ -217,7 +217,7 @@ impl BackupDirectory {
         Ok(last.filter(|last| number_in(&last.file, owner).is_some()))
     }
 
-    /// Notes a backup as the last one, unless there is a note about this directory. Release 0.4.0 has left none.
+    /// Notes a backup as the last one, unless there is a note about this directory.
     fn adopt(&self, owner: u32, backup: &SavedBackup) -> io::Result<()> {
         if self.last_backup(owner)?.is_some() {
             return Ok(());

@@ -19,8 +19,6 @@ use dunlin_process::version;
 use dunlin_router::Ticks;
 use dunlin_store::{DiskStore, SessionCopy};
 
-use super::version::last_writer;
-
 /// Shortest pause between two comparisons of the sessions with the file. It grows by a second for each megabyte.
 const MIN_PAUSE: Duration = Duration::from_millis(250);
 /// Longest pause of an idle process whose log hasn't changed.
@@ -115,13 +113,10 @@ pub fn read(data_dir: &Path) -> io::Result<SessionCopy> {
         bytes => bytes?,
     };
     let mut copy = SessionCopy::default();
-    let mut records = decode(&bytes)?.into_iter();
-    let writer = records.next().flatten();
-    // Ignore the file if another version has used the store since. An older release doesn't remove the file when it starts,
-    // so the file may be outdated.
-    if last_writer(data_dir).is_none_or(|last| Some(last.as_bytes()) == writer.as_deref()) {
-        for record in records.flatten() {
-            copy.read(&record).map_err(io::Error::other)?;
+    // The first record is the version.
+    for record in Records::new(&bytes[..], bytes.len()).skip(1) {
+        if let Some(content) = record?.content {
+            copy.read(&content).map_err(io::Error::other)?;
         }
     }
     Ok(copy)
@@ -153,27 +148,6 @@ fn write(data_dir: &Path, records: impl Iterator<Item = Vec<u8>>) -> io::Result<
     fs::rename(new, data_dir.join(SESSIONS_FILE))
 }
 
-/// Returns the content of each record, or `None` if it is damaged.
-fn decode(bytes: &[u8]) -> io::Result<Vec<Option<Vec<u8>>>> {
-    // Blocks are tried first, because one may contain a client ID that looks like a record. Zeros look like empty blocks.
-    if blocks(bytes).flatten().any(|block| !block.is_empty()) {
-        return Ok(blocks(bytes).map(|block| block.map(Vec::from)).collect());
-    }
-    let records = Records::new(bytes, bytes.len());
-    records.map(|record| Ok(record?.content)).collect()
-}
-
-/// Reads the format of release 0.4.0, in which each record follows its length and its CRC-32, both in little endian.
-fn blocks(mut bytes: &[u8]) -> impl Iterator<Item = Option<&[u8]>> {
-    std::iter::from_fn(move || {
-        let (length, rest) = bytes.split_first_chunk()?;
-        let (checksum, rest) = rest.split_first_chunk()?;
-        let (block, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-        bytes = rest;
-        Some((u32::from_le_bytes(*checksum) == crc32fast::hash(block)).then_some(block))
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -182,15 +156,7 @@ mod tests {
     fn records_have_fixed_bytes_and_their_own_checksums() {
         let directory = tempfile::tempdir().unwrap();
         write(directory.path(), [b"a".to_vec()].into_iter()).unwrap();
-        let mut bytes = fs::read(directory.path().join(SESSIONS_FILE)).unwrap();
+        let bytes = fs::read(directory.path().join(SESSIONS_FILE)).unwrap();
         assert!(bytes.ends_with(b"\n\te8b7be43 a\n"));
-        bytes[10] ^= 1;
-        assert_eq!(decode(&bytes).unwrap(), [None, Some(b"a".to_vec())]);
-    }
-
-    #[test]
-    fn the_blocks_of_release_0_4_are_read() {
-        let bytes = b"\x01\0\0\0\x43\xbe\xb7\xe8b\x01\0\0\0\x43\xbe\xb7\xe8a";
-        assert_eq!(decode(bytes).unwrap(), [None, Some(b"a".to_vec())]);
     }
 }

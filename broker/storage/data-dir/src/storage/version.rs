@@ -47,7 +47,7 @@ pub fn explain(error: &OpenError, data_dir: &Path) -> String {
 }
 
 /// Returns the version that wrote to the store last, if it is known.
-pub(super) fn last_writer(data_dir: &Path) -> Option<String> {
+fn last_writer(data_dir: &Path) -> Option<String> {
     let text = match fs::read_to_string(data_dir.join(VERSION_FILE)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             tracing::debug!(%error, "cannot read which version wrote the store");

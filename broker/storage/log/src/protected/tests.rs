@@ -91,18 +91,14 @@ fn edits_are_told_from_damage() {
 }
 
 #[test]
-fn a_copy_with_the_hash_of_release_0_4_is_read() {
+fn a_lost_file_with_a_damaged_copy_is_reported() {
     let disk = MemoryDisk::default();
-    disk.put("port", b"foo".into());
-    disk.put(
-        "port.copy",
-        b"foobar\xe8\x67\x39\xf7\x71\x41\x94\x85".into(),
+    disk.put("port.copy", b"torn".into());
+    let file = ProtectedFile::on(Arc::new(disk), "port");
+    assert_eq!(
+        file.read_bytes().unwrap_err().kind(),
+        ErrorKind::InvalidData
     );
-    let file = ProtectedFile::on(Arc::new(disk.clone()), "port");
-    assert_eq!(file.read_bytes().unwrap().unwrap(), b"foobar");
-    assert_eq!(file.restore(b"foobar").unwrap(), ["port"]);
-    assert_eq!(disk.read("port").unwrap(), b"foobar");
-    assert!(file.restore(b"foobar").unwrap().is_empty());
 }
 
 #[test]

@@ -34,7 +34,7 @@ pub enum FileState {
     Interrupted,
     /// The file is damaged, outdated or missing. The copy is valid.
     Damaged,
-    /// A person or an older release has rewritten the file, which is valid.
+    /// A person has rewritten the file, which is valid.
     Edited,
     CopyMissing,
     CopyDamaged,
@@ -177,8 +177,7 @@ fn verify_alone(
     let file = match file {
         Found::Read(file) => file,
         Found::Unreadable => return Err(damaged("is unreadable, and has no intact copy")),
-        // Release 0.4.0 leaves a torn copy if it crashes during the first write of a file that isn't editable.
-        Found::Missing if state == FileState::CopyMissing || edits.is_none() => return Ok(None),
+        Found::Missing if state == FileState::CopyMissing => return Ok(None),
         Found::Missing => return Err(damaged("is missing, and its copy is damaged")),
     };
     if let Some(edits) = edits {
@@ -267,19 +266,12 @@ impl CopyFile {
         let end = file.len()?;
         let mut header = Vec::new();
         FileRange::new(file.clone(), 0..HEADER_BYTES).read_to_end(&mut header)?;
-        let content = Content::read(FileRange::new(file.clone(), HEADER_BYTES..end))?;
-        let mut copy = CopyFile {
+        let content = Content::read(FileRange::new(file, HEADER_BYTES..end))?;
+        Ok(CopyFile {
             is_intact: header == content.fingerprint.header().as_bytes(),
             header,
             content,
-        };
-        if !copy.is_intact
-            && let Some(range) = content_before_hash(file, end)?
-        {
-            copy.content = Content::read(range)?;
-            copy.is_intact = true;
-        }
-        Ok(copy)
+        })
     }
 
     /// Returns whether this damaged copy was made of a file with the same length, but confirms its content with neither
@@ -291,22 +283,6 @@ impl CopyFile {
             && file != copied
             && self.header != file.header().as_bytes()
     }
-}
-
-/// Reads a copy in the form that release 0.4.0 uses in the directory `cluster`: the content, and its 64-bit FNV-1a hash
-/// in little endian. Returns `None` if the hash doesn't match.
-fn content_before_hash(file: Arc<dyn DiskFile>, end: u64) -> io::Result<Option<FileRange>> {
-    let Some(length) = end.checked_sub(8) else {
-        return Ok(None);
-    };
-    let mut stored = [0; 8];
-    FileRange::new(file.clone(), length..end).read_exact(&mut stored)?;
-    let content = FileRange::new(file, 0..length);
-    let mut hash = 0xcbf2_9ce4_8422_2325_u64;
-    for byte in content.reader().bytes() {
-        hash = (hash ^ u64::from(byte?)).wrapping_mul(0x0100_0000_01b3);
-    }
-    Ok((hash.to_le_bytes() == stored).then_some(content))
 }
 
 fn damaged(problem: &str) -> io::Error {
