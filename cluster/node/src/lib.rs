@@ -124,4 +124,3 @@ pub use serving::relay::ClusterSessionLocator;
 pub use serving::tasks::serve_peers;
 pub use settings::Settings;
 pub use storage::directories::{FailoverDirectories, replica_directory};
-pub use storage::own_log::{complete_failback, has_log};

@@ -1,4 +1,6 @@
 //! Record that other nodes serve this node's session store, in memory and on disk.
+//!
+//! While the file exists, the node doesn't serve its outdated sessions, and receives the missing end of its log.
 
 use std::io;
 use std::path::Path;
@@ -39,14 +41,10 @@ impl FailoverRecord {
     /// # Errors
     /// Returns an error if the file cannot be read.
     pub fn load(directory: &Path) -> io::Result<Option<Self>> {
-        Self::load_file(directory, FAILOVER_FILE)
-    }
-
-    pub(crate) fn load_file(directory: &Path, file: &str) -> io::Result<Option<Self>> {
-        let Some(bytes) = ProtectedFile::at(directory.join(file)).read_bytes()? else {
+        let path = directory.join(FAILOVER_FILE);
+        let Some(bytes) = ProtectedFile::at(&path).read_bytes()? else {
             return Ok(None);
         };
-        let path = directory.join(file);
         let damaged =
             |_| io::Error::other(format!("{} is damaged: {REJOIN_ADVICE}", path.display()));
         Reader(&bytes).read().map(Some).map_err(damaged)
@@ -60,5 +58,13 @@ impl FailoverRecord {
         let mut bytes = Vec::new();
         self.put(&mut bytes);
         ProtectedFile::at(directory.join(FAILOVER_FILE)).write_bytes(&bytes)
+    }
+
+    /// Removes the failover record from the node's directory, once the node has its session store back.
+    ///
+    /// # Errors
+    /// Returns an error if the directory cannot be written. The call can be repeated.
+    pub fn remove(directory: &Path) -> io::Result<()> {
+        ProtectedFile::at(directory.join(FAILOVER_FILE)).remove()
     }
 }

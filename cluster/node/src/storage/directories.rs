@@ -132,7 +132,7 @@ fn rename(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// Returns the names in a directory, which may be missing.
-pub(super) fn list_entry_names(directory: &Path) -> io::Result<Vec<String>> {
+fn list_entry_names(directory: &Path) -> io::Result<Vec<String>> {
     match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         entries => entries?

@@ -11,7 +11,6 @@ use std::error::Error;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -183,8 +182,7 @@ async fn copy(
     // Another returning node may wait for a file that only this one has.
     Cluster::of(node.clone()).serve_uploads(Uploads::new(&config.data_dir));
     let (checks, readiness) = watch::channel(Readiness::Checking);
-    let own_log = record.log_directory(&config.data_dir)?;
-    accept_replica(&node, config.clone(), own_log, readiness.clone());
+    accept_replica(&node, config.clone(), readiness.clone());
     // Other nodes repeat all other calls when this node is ready.
     node.dispatcher().close_unserved();
     let activity = || match *readiness.borrow() {
@@ -262,16 +260,11 @@ async fn check(
 }
 
 /// Receives replicas, but only if this node could start.
-fn accept_replica(
-    node: &Arc<Node>,
-    config: Config,
-    own_log: PathBuf,
-    readiness: watch::Receiver<Readiness>,
-) {
+fn accept_replica(node: &Arc<Node>, config: Config, readiness: watch::Receiver<Readiness>) {
     let own = node.clone();
     node.dispatcher().replica.serve(async move |call, ()| {
         if Readiness::allows_replica(readiness.clone()).await {
-            receive_replica(&own, call.into_stream(), &config, Some(own_log.clone()))?;
+            receive_replica(&own, call.into_stream(), &config, true)?;
         }
         Ok(())
     });
@@ -324,7 +317,7 @@ async fn wait_for_store(
                 }
                 ReturnStep::Load => {
                     report_loaded(false);
-                    let log = repair::open(record.log_directory(&config.data_dir)?)?;
+                    let log = repair::open(config.data_dir.clone())?;
                     repair_returned_log(node, record.store, &log).await?;
                     send(parent, &CopierReport::Load)?;
                     false

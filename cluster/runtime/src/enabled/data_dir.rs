@@ -7,10 +7,8 @@ use dunlin_data_dir::storage::repair::mark_unrepairable;
 use dunlin_data_dir::storage::version;
 use dunlin_failover::{RemainingDamage, needs_repair, remaining_damage};
 use dunlin_listeners::InheritedSockets;
-use dunlin_log::Directory;
-use dunlin_node::{
-    FailoverRecord, archive_removed_node_data, complete_failback, has_log, is_member,
-};
+use dunlin_log::{Directory, segment_numbers};
+use dunlin_node::{FailoverRecord, archive_removed_node_data, is_member};
 use dunlin_process::node_identity::directory;
 use dunlin_store::Preload;
 use tokio::task::spawn_blocking;
@@ -38,7 +36,6 @@ pub async fn prepare_data_dir(
     let data = &config.data_dir;
     let failed = |error| ClusterError::Failback(data.clone(), error);
     archive_removed_node_data(data).map_err(failed)?;
-    complete_failback(data, false).map_err(failed)?;
     let is_member = is_member(&directory(config)).map_err(ClusterError::Membership)?;
     // The parent of a failover instance has checked its store.
     let has_copies = is_member && config.store == StoreKind::Disk && !loaded.is_failover;
@@ -50,10 +47,10 @@ pub async fn prepare_data_dir(
     };
     let mut repairs = 0;
     let remaining = loop {
-        if let Some(record) = failover()? {
+        if failover()?.is_some() {
             // The copier checks the rest of the configuration. Only this process has the inherited sockets.
             sockets.check_addresses(config)?;
-            let preloaded = take_store_back(loaded, record, requests, &on_wait).await?;
+            let preloaded = take_store_back(loaded, requests, &on_wait).await?;
             prepared.preload = keep_if_usable(loaded, preloaded.store).await?;
             // Without the store, another copier may run for a repair, and replace the metadata log.
             prepared.metadata = preloaded.metadata.filter(|_| prepared.preload.is_some());
@@ -125,5 +122,5 @@ async fn examine_again(
 
 fn is_log_deleted(loaded: &LoadedConfig) -> io::Result<bool> {
     let data = &loaded.config.data_dir;
-    Ok(version::is_recorded(data) && !has_log(data)?)
+    Ok(version::is_recorded(data) && segment_numbers(&Directory::open_unlocked(data)?)?.is_empty())
 }

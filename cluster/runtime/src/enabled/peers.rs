@@ -45,6 +45,6 @@ pub fn serve_replicas(node: &Arc<Node>, config: &Config) {
     let own = node.clone();
     let config = config.clone();
     node.dispatcher().replica.serve(async move |call, ()| {
-        replication::receive_replica(&own, call.into_stream(), &config, None)
+        replication::receive_replica(&own, call.into_stream(), &config, false)
     });
 }

@@ -7,10 +7,7 @@ use std::sync::Arc;
 use dunlin_log::{
     Directory, EndState, LogEnd, Scrub, SegmentImage, damaged_segments, trim_replica,
 };
-use dunlin_node::{
-    ClusterState, FailoverDirectories, FailoverRecord, NodeId, Refusal, StoreId, complete_failback,
-    replica_directory,
-};
+use dunlin_node::{ClusterState, FailoverDirectories, NodeId, Refusal, StoreId, replica_directory};
 
 /// The best copy of a session store in a data directory.
 pub struct StoreCopy {
@@ -162,7 +159,6 @@ fn find_on_node(data: &Path, me: NodeId, state: &ClusterState) -> io::Result<Vec
             is_assigned || store.followers.contains(&me)
         })
     };
-    complete_failback(data, false)?;
     let own = state.member(me).ok().map(|member| member.store);
     let (directories, mut copies) = (FailoverDirectories(data.into()), Vec::new());
     for instance in directories.instances()? {
@@ -182,16 +178,12 @@ fn find_on_node(data: &Path, me: NodeId, state: &ClusterState) -> io::Result<Vec
         }
     }
     let is_own_current = own.is_none_or(is_current);
-    let directory = match FailoverRecord::load(&data.join("cluster"))? {
-        Some(record) if is_own_current => record.log_directory(data)?,
-        _ => data.into(),
-    };
     let own_copy = match copies
         .iter()
         .position(|it| own.is_some() && it.store == own)
     {
         Some(position) => copies.remove(position),
-        None => copy(own, directory, is_own_current),
+        None => copy(own, data.into(), is_own_current),
     };
     copies.insert(0, own_copy);
     Ok(copies)

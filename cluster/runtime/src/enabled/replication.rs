@@ -1,7 +1,7 @@
 //! Replicates the sessions of this node to another one, and stores the replicas of other nodes.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::thread::Builder;
 use std::time::Duration;
@@ -40,8 +40,7 @@ pub fn replicate_store(node: &Arc<Node>, disk: &Arc<DiskStore>, config: &Config)
 }
 
 /// Starts a thread that stores the replica of another node's sessions. The thread stops when `stream` ends, or when the
-/// disk has no room for the replica. `own_log` is the directory in which a returning node receives
-/// its own session store. Without it, that store is refused.
+/// disk has no room for the replica. The node's own session store is refused, unless the node `is_returning`.
 ///
 /// # Errors
 /// The thread cannot be started.
@@ -49,7 +48,7 @@ pub fn receive_replica(
     node: &Arc<Node>,
     stream: Box<dyn ByteStream>,
     config: &Config,
-    own_log: Option<PathBuf>,
+    is_returning: bool,
 ) -> io::Result<()> {
     let (node, data, reserve) = (
         node.clone(),
@@ -58,16 +57,20 @@ pub fn receive_replica(
     );
     let min_copies = config.cluster.min_copies.0.map(usize::from);
     spawn_thread("follower", move || async move {
-        let open = async |store, is_own: bool| match own_log {
-            _ if !is_own => open_replica(&data, store).await,
-            // The parent process holds the lock of the data directory.
-            Some(path) => Directory::open_unlocked(path).map_err(io::Error::other),
+        let open = async |store, is_own: bool| {
+            if !is_own {
+                return open_replica(&data, store).await;
+            }
+            if is_returning {
+                // The parent process holds the lock of the data directory.
+                return Directory::open_unlocked(&data).map_err(io::Error::other);
+            }
             // Another node has taken over this node's store and now sends it back, but this process still has the old
             // state in memory, for example after a network partition. Refuse the data: otherwise, the cluster would
             // hand the store back, and this process would serve its outdated state.
-            None => Err(io::Error::other(
+            Err(io::Error::other(
                 "another node has taken over the sessions of this node, which restarts itself and takes them back once it reaches all nodes that are up",
-            )),
+            ))
         };
         if let Err(error) = node
             .receive_replica(stream, reserve, min_copies, open)

@@ -9,13 +9,12 @@
 
 use std::io;
 use std::os::fd::OwnedFd;
-use std::path::Path;
 use std::process::{Child, Command};
 use std::time::Duration;
 
 use dunlin_config::LoadedConfig;
-use dunlin_log::Directory;
-use dunlin_node::{FailoverRecord, complete_failback};
+use dunlin_log::{Directory, trim_replica};
+use dunlin_node::FailoverRecord;
 use dunlin_process::instance_channel::COPIER_VARIABLE;
 use dunlin_process::node_identity::directory;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -42,16 +41,13 @@ const EXIT_TIMEOUT: Duration = Duration::from_millis(200);
 /// The data directory cannot be used, or the node cannot join its cluster. The error message names the fix.
 pub async fn take_store_back(
     loaded: &LoadedConfig,
-    record: FailoverRecord,
     requests: &CopierRequests,
     on_wait: impl Fn(StartupWaitReason),
 ) -> Result<Preloaded, ClusterError> {
     let data = &loaded.config.data_dir;
-    let failed = |error| ClusterError::Failback(data.clone(), error);
-    let _lock = Directory::open(data)?;
+    let locked = Directory::open(data)?;
     tracing::info!("copying sessions back from the node that took them over");
-    let replica = record.log_directory(data).map_err(failed)?;
-    let copied = copy_back(loaded, &replica, requests, on_wait).await;
+    let copied = copy_back(loaded, requests, on_wait).await;
     let (report, preloaded) = copied.map_err(ClusterError::CopyBack)?;
     match report {
         CopierReport::Failed(error) => return Err(ClusterError::Copier(error)),
@@ -64,7 +60,8 @@ pub async fn take_store_back(
                  failover instance that served them, because no newer copy is available: changes that the instance \
                  has acknowledged may be lost"
             );
-            record.keep_outdated_log(data).map_err(failed)?;
+            let trimmed = trim_replica(&locked).map_err(io::Error::other);
+            trimmed.map_err(|error| ClusterError::Failback(data.clone(), error))?;
         }
         CopierReport::Returned { .. }
         | CopierReport::Checked { .. }
@@ -72,7 +69,7 @@ pub async fn take_store_back(
         | CopierReport::Answer(_)
         | CopierReport::Waiting(_) => {}
     }
-    while let Err(error) = complete_failback(data, true) {
+    while let Err(error) = FailoverRecord::remove(&directory(&loaded.config)) {
         tracing::error!(%error, "cannot write to data_dir, so this node cannot take its sessions back, retrying");
         sleep(RETRY_INTERVAL).await;
     }
@@ -96,7 +93,7 @@ pub async fn repair_store(
     tracing::warn!(
         "the store in data_dir is incomplete or damaged, comparing it with the copies on other nodes"
     );
-    let (report, _) = copy_back(loaded, data, requests, on_wait)
+    let (report, _) = copy_back(loaded, requests, on_wait)
         .await
         .map_err(ClusterError::Repair)?;
     match report {
@@ -107,11 +104,10 @@ pub async fn repair_store(
     }
 }
 
-/// Runs the child process that fetches this node's store from other nodes into the directory `replica`, and loads the
+/// Runs the child process that fetches this node's store from other nodes into the data directory, and loads the
 /// arriving data into memory when the child asks for it. Returns the child's final status message and the loaded data.
 async fn copy_back(
     loaded: &LoadedConfig,
-    replica: &Path,
     requests: &CopierRequests,
     on_wait: impl Fn(StartupWaitReason),
 ) -> io::Result<(CopierReport, Preloaded)> {
@@ -151,7 +147,8 @@ async fn copy_back(
             }
             let node_directory = directory(&loaded.config);
             let socket = near.try_clone()?;
-            loader = Some(Loader::start(replica.to_owned(), node_directory, socket)?);
+            let data = loaded.config.data_dir.clone();
+            loader = Some(Loader::start(data, node_directory, socket)?);
             continue;
         }
         // The copier closes its socket by exiting, after it has written its log.
