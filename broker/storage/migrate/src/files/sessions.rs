@@ -21,8 +21,9 @@ pub fn convert(data: &Path) -> io::Result<()> {
     let mut new = Vec::new();
     write_record(&mut new, writer)?;
     // Release 0.3.0 neither updates nor removes the file, so its session numbers may name other clients by now.
-    let last_writer = content_of(&data.join("version"))?;
-    if last_writer.is_none_or(|last| last.trim_ascii() == writer) {
+    // A power failure can leave the version empty.
+    let last_writer = content_of(&data.join("version"))?.unwrap_or_default();
+    if !last_writer.starts_with(b"0.") || last_writer.trim_ascii() == writer {
         for block in blocks(&old).skip(1).flatten().filter(has_content) {
             write_record(&mut new, block)?;
         }
@@ -47,8 +48,8 @@ mod tests {
 
     use super::*;
 
-    /// The blocks `1`, a damaged one and `a`, followed by zeros.
-    const OLD: &[u8] = b"\x01\0\0\0\xb7\xef\xdc\x831\x01\0\0\0\x43\xbe\xb7\xe8b\x01\0\0\0\x43\xbe\xb7\xe8a\0\0\0\0\0\0\0\0";
+    /// The blocks `0.4.0`, a damaged one and `a`, followed by zeros.
+    const OLD: &[u8] = b"\x05\0\0\0\x5a\xe3\x52\x290.4.0\x01\0\0\0\x43\xbe\xb7\xe8b\x01\0\0\0\x43\xbe\xb7\xe8a\0\0\0\0\0\0\0\0";
 
     /// Converts twice, after an attempt that has left its temporary file.
     fn converted(last_writer: &str) -> Vec<u8> {
@@ -64,11 +65,13 @@ mod tests {
 
     #[test]
     fn intact_blocks_become_records() {
-        assert_eq!(converted("1\n"), b"\t83dcefb7 1\n\te8b7be43 a\n");
+        for last_writer in ["0.4.0\n", ""] {
+            assert_eq!(converted(last_writer), b"\t2952e35a 0.4.0\n\te8b7be43 a\n");
+        }
     }
 
     #[test]
     fn sessions_are_dropped_if_another_release_has_used_the_store_since() {
-        assert_eq!(converted("0.3.0\n"), b"\t83dcefb7 1\n");
+        assert_eq!(converted("0.3.0\n"), b"\t2952e35a 0.4.0\n");
     }
 }
