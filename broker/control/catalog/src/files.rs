@@ -4,7 +4,7 @@
 //! to the log. `access.json` is rewritten once half of the stored bytes are outdated, and when the broker stops. Its
 //! format says whether the log continues it, so that a lost log is noticed.
 //!
-//! While the log continues it, the file has format 3, which release 0.4.0 refuses. The change that outdates the file
+//! While the log continues it, the file has format 3. The change that outdates the file
 //! takes effect before the rewrite, and the next one waits for it. A log that doesn't continue such a file stops the
 //! start, unless replaying it changes nothing, as after a crash during the rewrite.
 

@@ -21,9 +21,9 @@ use crate::tenants::TenantRecord;
 
 /// Version of the file format.
 const FORMAT: u32 = 1;
-/// Format of a file with managed settings or bans. Release 0.3.0 must refuse it, or it would start without them.
+/// Format of a file with managed settings or bans. Its syntax is the same.
 const FORMAT_WITH_SETTINGS_OR_BANS: u32 = 2;
-/// Format of a file that is incomplete without `access.log`. Release 0.4.0 must refuse it, or deleted users would return.
+/// Format of a file that is incomplete without `access.log`.
 const FORMAT_WITH_LOG: u32 = 3;
 const NEEDS_NEWER_VERSION: &str = "needs a newer version of Dunlin";
 

@@ -81,3 +81,14 @@ fn an_interrupted_commit_is_completed() {
         expect_replaced(data);
     }
 }
+
+#[test]
+fn a_restore_removes_the_layout_of_a_newer_release() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let data = directory.path();
+    fs::write(data.join("layout"), "newer").expect("a file");
+    assert!(Staging::is_unused(data).expect("a directory"));
+    let staging = Staging::begin(data).expect("it is not in use");
+    staging.commit().expect("the disk works");
+    assert!(!data.join("layout").exists());
+}
