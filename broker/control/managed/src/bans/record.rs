@@ -28,7 +28,7 @@ pub fn from_record(record: BanRecord) -> Option<(BanTarget, Ban)> {
         operator: record.by,
         tenant: record.tenant,
         updated_at: WallTime(record.since_at),
-        // The first releases wrote no `since_at`, and a ban with version 0 would never be imported.
+        // `since_at` is optional, and a ban with version 0 would never be imported.
         version: record.version.unwrap_or(record.since_at).max(1),
     };
     Some((who, ban))
