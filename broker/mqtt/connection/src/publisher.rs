@@ -441,7 +441,7 @@ fn origin(
     if client.is_node() {
         return Origin::Node {
             packet_id: received,
-            recipients: Recipients::from_identifier(publish.properties.subscription_identifier()),
+            recipients: Recipients::of_received(publish),
         };
     }
     match received.filter(|_| client.session.is_stored()) {

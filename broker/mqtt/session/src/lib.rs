@@ -42,7 +42,6 @@ mod provenance;
 mod send_context;
 mod server;
 mod server_options;
-pub mod timestamp;
 mod will;
 
 pub use broker_properties::{BRIDGE_PROPERTY, PURGE_REASON_STRING};

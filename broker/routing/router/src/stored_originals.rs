@@ -59,7 +59,7 @@ impl SharedMessagesKeptOnDisk {
             "each original has its own entry key"
         );
         let original = Delivery {
-            identifiers: Recipients::GroupMember(group).identifiers(),
+            identifiers: Recipients::GroupMember(group).encode(),
             group: None,
             qos: original.qos().max(Qos::AtLeastOnce),
             retain: original.retain(),

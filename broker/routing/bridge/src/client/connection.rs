@@ -8,7 +8,7 @@ use dunlin_codec::{
 };
 use dunlin_net::client::BufferedStream;
 use dunlin_session::client::{Event, Options};
-use dunlin_session::{Client, Failure, timestamp};
+use dunlin_session::{Client, Failure};
 use dunlin_time::Now;
 
 use super::error::ConnectionError;
@@ -256,21 +256,6 @@ impl Connection {
         retained: RetainHandling,
     ) {
         self.subscribe_with(now, topics, side, retained, &PropertiesBuf::new());
-    }
-
-    /// Subscribes to the topics that are forwarded from the local broker, which adds a [`timestamp`] to each message.
-    pub fn subscribe_with_timestamps(
-        &mut self,
-        now: Now,
-        topics: &Topics,
-        retained: RetainHandling,
-    ) {
-        let mut properties = PropertiesBuf::new();
-        // Can't fail: the property is valid and short.
-        let _ = properties.push(Property::SubscriptionIdentifier(
-            timestamp::SUBSCRIPTION_ID_REQUESTING_TIMESTAMPS.get(),
-        ));
-        self.subscribe_with(now, topics, BrokerSide::Local, retained, &properties);
     }
 
     /// Requests the retained messages of the forwarded topics from the local broker. They arrive with the Subscription

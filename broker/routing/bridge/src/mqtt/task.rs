@@ -84,7 +84,7 @@ impl BridgeTask {
             identity: settings.remote_id(),
             notification_topic: settings.notification_topic(),
             topics: topics.with_filters_already_subscribed_locally(context.broker.subscriptions()),
-            local: LocalSession::new(&context).without_timestamps(),
+            local: LocalSession::new(&context),
             remote: RemoteBroker::new(&context, settings.clone(), dialer),
             egress: Pipe::new(&context, BrokerSide::Local),
             ingress: Pipe::new(&context, BrokerSide::Remote),

@@ -12,12 +12,13 @@
 
 mod added;
 mod mapping;
+mod old_timestamp;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use dunlin_codec::{PropertiesBuf, Publish, ReasonCode};
-use dunlin_session::{Client, IncomingPublish, ProvenanceProperties, ResolvedTopic, timestamp};
+use dunlin_session::{Client, IncomingPublish, ProvenanceProperties, ResolvedTopic};
 use dunlin_time::{Clock, Monotonic, Now};
 use dunlin_topic::{LEVELS_CEILING, TopicName};
 
@@ -189,7 +190,8 @@ impl Intake {
             properties: policy.properties_to_forward(publish),
             expiry: publish.properties.message_expiry_interval(),
             timestamp: self.clock.as_ref().map_or(0, |clock| {
-                let old_form = || timestamp::decode(publish.properties.subscription_identifiers());
+                let old_form =
+                    || old_timestamp::decode(publish.properties.subscription_identifiers());
                 let accepted_ms = provenance.map(|it| it.accepted_ms).or_else(old_form);
                 accepted_ms.unwrap_or_else(|| clock.system_ms())
             }),

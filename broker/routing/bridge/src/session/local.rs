@@ -45,8 +45,6 @@ pub(crate) struct LocalSession {
     qos_0: Qos0Admission,
     /// Whether `LocalBroker::on_subscribed` was called, which happens once all SUBSCRIBE packets are answered.
     is_subscribed: bool,
-    /// Whether the subscriptions request [timestamps](dunlin_session::timestamp), which messages without a provenance need.
-    has_timestamps: bool,
 }
 
 impl LocalSession {
@@ -60,14 +58,7 @@ impl LocalSession {
             link: Link::new(RESTART_DELAY),
             qos_0: Qos0Admission::new(context.broker.clone()),
             is_subscribed: false,
-            has_timestamps: true,
         }
-    }
-
-    /// Returns a session whose messages get no timestamps, which saves space in its queue.
-    pub fn without_timestamps(mut self) -> Self {
-        self.has_timestamps = false;
-        self
     }
 
     /// Sends a PINGREQ if one is due.
@@ -105,11 +96,7 @@ impl LocalSession {
         retained: RetainHandling,
     ) {
         // Subscribe to new topics before unsubscribing from old ones, so that no message is missed.
-        if self.has_timestamps {
-            connection.subscribe_with_timestamps(now, topics, retained);
-        } else {
-            connection.subscribe(now, topics, BrokerSide::Local, retained);
-        }
+        connection.subscribe(now, topics, BrokerSide::Local, retained);
         connection.unsubscribe(now, topics, BrokerSide::Local);
         self.id.log(&LogEvent::LocalConnected { resumed });
         self.status.set_local_connected(true);

@@ -7,6 +7,7 @@ use dunlin_journal::{Change, EntryKey};
 use dunlin_metrics::Counter;
 use dunlin_time::Monotonic;
 
+use crate::ports::recipients::Recipients;
 use crate::publish::dispatch::Dispatch;
 use crate::publish::reassignment::Placement;
 use crate::router::Router;
@@ -51,8 +52,8 @@ impl UnassignedMessages {
             if removal.len() == MAX_REASSIGNED_PER_STEP {
                 return true;
             }
-            let placement = match delivery.identifiers.as_slice().first() {
-                Some(&identifier) => {
+            let placement = match Recipients::of_queued(&delivery.identifiers).group() {
+                Some(identifier) => {
                     let local = groups.find_by_identifier(identifier, delivery.message.topic());
                     fan_out.queue_stored_message_for_any_member(
                         router,

@@ -179,11 +179,7 @@ impl DrainStep {
 
 /// Returns the identifier of the shared subscription for which a message is queued.
 fn group_of(delivery: &Delivery) -> Option<NonZeroU32> {
-    let identifier = delivery.identifiers.as_slice().first()?;
-    match Recipients::from_identifier(Some(identifier.get())) {
-        Recipients::GroupMember(group) => Some(group),
-        _ => None,
-    }
+    Recipients::of_queued(&delivery.identifiers).group()
 }
 
 fn dequeue_change(session: SessionId, delivery: &Delivery) -> Change<'static> {

@@ -2,6 +2,7 @@
 
 use std::num::NonZeroU32;
 
+use dunlin_codec::Publish;
 use dunlin_session::Identifiers;
 
 /// Local sessions that get a message.
@@ -23,11 +24,24 @@ pub enum Recipients {
     GroupMember(NonZeroU32),
 }
 
-/// Encoding of recipients as a Subscription Identifier, for messages that one node has queued for another.
+impl Recipients {
+    /// Returns the identifier of the shared subscription, if the message is for one of its members.
+    pub fn group(self) -> Option<NonZeroU32> {
+        match self {
+            Recipients::GroupMember(group) => Some(group),
+            _ => None,
+        }
+    }
+}
+
+/// The only encoder and decoder of recipients. The queue for another node stores and sends PUBLISH packets, whose
+/// Subscription Identifier names the recipients: none means persistent sessions, 1 means all non-shared subscriptions,
+/// and any other value identifies a shared subscription.
 impl Recipients {
     const UNSHARED: NonZeroU32 = NonZeroU32::MIN;
 
-    pub(crate) fn identifiers(self) -> Identifiers {
+    /// Returns the identifiers of a delivery that enters the queue for another node.
+    pub(crate) fn encode(self) -> Identifiers {
         match self {
             Recipients::Unshared => Identifiers::One(Self::UNSHARED),
             Recipients::GroupMember(group) => Identifiers::One(group),
@@ -38,14 +52,42 @@ impl Recipients {
         }
     }
 
-    /// Returns the recipients of a message that another node had queued for this one. Nodes use the Subscription
-    /// Identifier of the PUBLISH to name them: none means persistent sessions, 1 means all non-shared subscriptions,
-    /// and any other value identifies a shared subscription.
-    pub fn from_identifier(identifier: Option<u32>) -> Self {
-        match identifier.and_then(NonZeroU32::new) {
+    /// Returns the recipients of a delivery in the queue for another node.
+    pub fn of_queued(identifiers: &Identifiers) -> Self {
+        Self::decode(identifiers.as_slice().first().copied())
+    }
+
+    /// Returns the recipients of a message that another node had queued for this one.
+    pub fn of_received(publish: &Publish<'_>) -> Self {
+        let identifier = publish.properties.subscription_identifier();
+        Self::decode(identifier.and_then(NonZeroU32::new))
+    }
+
+    fn decode(identifier: Option<NonZeroU32>) -> Self {
+        match identifier {
             None => Recipients::Persistent,
             Some(Self::UNSHARED) => Recipients::Unshared,
             Some(group) => Recipients::GroupMember(group),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_encoding_never_changes() {
+        let group = NonZeroU32::new(0x0abc_def0).expect("not zero");
+        for (recipients, numbers) in [
+            (Recipients::Persistent, &[][..]),
+            (Recipients::Unshared, &[1_u32][..]),
+            (Recipients::GroupMember(group), &[0x0abc_def0][..]),
+        ] {
+            let encoded = recipients.encode();
+            let written = Vec::from_iter(encoded.as_slice().iter().map(|number| number.get()));
+            assert_eq!(written, numbers);
+            assert_eq!(Recipients::of_queued(&encoded), recipients);
         }
     }
 }

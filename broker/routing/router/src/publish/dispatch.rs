@@ -344,7 +344,6 @@ impl Dispatch {
         let fan_out = &mut self.fan_out;
         let mut turn = ScanTurn {
             wall,
-            capacity: &self.router.queues.capacity,
             scanned: &mut fan_out.scanned,
             plugin_time: &mut fan_out.plugin_time,
             counters: &fan_out.outbox.counters,

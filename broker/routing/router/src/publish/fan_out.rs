@@ -154,7 +154,7 @@ impl FanOut {
         for destination in destinations {
             let delivery = Delivery {
                 message: message.clone(),
-                identifiers: destination.recipients.identifiers(),
+                identifiers: destination.recipients.encode(),
                 group: None,
                 qos: message.qos().min(destination.qos),
                 retain: message.retain(),

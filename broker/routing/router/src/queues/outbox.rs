@@ -6,7 +6,7 @@ use std::sync::Arc;
 use dunlin_codec::Qos;
 use dunlin_journal::QueuedDelivery;
 use dunlin_metrics::WorkerCounters;
-use dunlin_session::{Delivery, Identifiers, Provenance, timestamp};
+use dunlin_session::Delivery;
 
 use super::capacity::Capacity;
 use super::dropped;
@@ -77,7 +77,6 @@ impl Outbox {
             }
             delivery.qos = Qos::AtMostOnce;
         }
-        add_timestamp_if_requested(session, &mut delivery, capacity);
         let is_stored = session.is_stored() && is_stored(capacity, session, &delivery);
         if is_stored || delivery.message.is_held_until_durable() {
             return self.reserve(capacity, session, delivery, is_stored, slow_consumer);
@@ -194,29 +193,4 @@ pub(crate) fn note_outcome(
 fn is_stored(capacity: &Capacity, session: &Session, delivery: &Delivery) -> bool {
     delivery.qos != Qos::AtMostOnce
         || capacity.limits.keep_qos_0 && !session.is_connected() && !capacity.is_store_busy()
-}
-
-/// Attaches the time at which a message was accepted to its delivery, if the subscription of a connector or webhook
-/// requests it. Normally that time is stored in the message's provenance (acceptance time, serial number and
-/// publisher), so this is only needed without a provenance. Call it before the delivery is queued or stored.
-#[inline]
-pub fn add_timestamp_if_requested(session: &Session, delivery: &mut Delivery, capacity: &Capacity) {
-    if delivery.identifiers.as_slice().first()
-        == Some(&timestamp::SUBSCRIPTION_ID_REQUESTING_TIMESTAMPS)
-    {
-        add_timestamp(session, delivery, capacity);
-    }
-}
-
-#[cold]
-fn add_timestamp(session: &Session, delivery: &mut Delivery, capacity: &Capacity) {
-    // Bridges, webhooks and connectors request timestamps by subscribing with the Subscription Identifier
-    // `timestamp::SUBSCRIPTION_ID_REQUESTING_TIMESTAMPS`. For other clients, that value is an ordinary identifier.
-    if session.owner() != QueueOwner::Bridge {
-        return;
-    }
-    delivery.identifiers = match Provenance::decode(delivery.message.provenance()) {
-        Some(_) => Identifiers::None,
-        None => timestamp::encode(capacity.clock.system_ms()),
-    };
 }

@@ -17,9 +17,7 @@ use super::store::Retained;
 use crate::partitions::Partition;
 use crate::ports::{PluginTime, Urgency};
 use crate::queues::backlogs::QueueMemory;
-use crate::queues::capacity::Capacity;
 use crate::queues::limits::QueueLimits;
-use crate::queues::outbox::add_timestamp_if_requested;
 use crate::sessions::access;
 use crate::sessions::session::Session;
 use crate::sessions::subscriptions::RetainedScan;
@@ -54,7 +52,6 @@ pub enum ScanOutcome {
 /// Work counter and plugin time budget of the connection for which retained messages are queued.
 pub(crate) struct ScanTurn<'a> {
     pub wall: WallTime,
-    pub capacity: &'a Capacity,
     /// Counter of the thread's work, which increases with each visited topic.
     pub scanned: &'a mut usize,
     pub plugin_time: &'a mut PluginTime,
@@ -164,7 +161,6 @@ impl Retained {
                     continue;
                 }
             }
-            add_timestamp_if_requested(session, &mut delivery, turn.capacity);
             if !session.is_stored() || delivery.qos == Qos::AtMostOnce {
                 // This returns no error: there is no limit, and only the calling connection can end the session.
                 let _ = session.push(delivery, &UNLIMITED);

@@ -24,7 +24,7 @@ use dunlin_router::{
 };
 use dunlin_session::{
     Delivery, Identifiers, Message, MessageParts, Outbound, Provenance, SessionId, SessionState,
-    Will, timestamp,
+    Will,
 };
 use dunlin_store::DiskStore;
 use dunlin_time::{Clock, WallTime};
@@ -375,7 +375,7 @@ async fn timestamps_of_remote_systems_are_stored() {
                     retain_as_published: false,
                     retain_handling: RetainHandling::SendAtSubscribe,
                 },
-                identifier: Some(timestamp::SUBSCRIPTION_ID_REQUESTING_TIMESTAMPS),
+                identifier: None,
                 unchecked: false,
             };
             let counters = broker.metrics.register_thread();
@@ -395,16 +395,8 @@ async fn timestamps_of_remote_systems_are_stored() {
         let queue = deliveries(&broker.attach(client_id).await.session);
         assert_eq!(queue.len(), count, "{client_id}");
         for delivery in queue {
-            if client_id == "client" {
-                assert_eq!(
-                    delivery.identifiers,
-                    Identifiers::One(timestamp::SUBSCRIPTION_ID_REQUESTING_TIMESTAMPS)
-                );
-            } else {
-                assert_eq!(delivery.identifiers, Identifiers::None);
-                let provenance = Provenance::decode(delivery.message.provenance()).unwrap();
-                assert!((earliest..=latest).contains(&provenance.accepted_ms));
-            }
+            let provenance = Provenance::decode(delivery.message.provenance()).unwrap();
+            assert!((earliest..=latest).contains(&provenance.accepted_ms));
         }
     }
 }

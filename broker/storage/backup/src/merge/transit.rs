@@ -318,15 +318,7 @@ fn unreleased_packets(scans: &[Scan]) -> HashSet<(u16, u16, PacketId)> {
 
 /// Returns the identifier of the shared subscription for which a message was queued.
 fn group_of(transit: &InTransit) -> Option<NonZeroU32> {
-    let identifier = transit.entry.identifiers.as_slice().first();
-    match Recipients::from_identifier(identifier.map(|it| it.get())) {
-        Recipients::GroupMember(group) => Some(group),
-        Recipients::All
-        | Recipients::Persistent
-        | Recipients::Unshared
-        | Recipients::Shared
-        | Recipients::RetainedOnly => None,
-    }
+    Recipients::of_queued(&transit.entry.identifiers).group()
 }
 
 fn global_id(message: &Message) -> Option<GlobalId> {
