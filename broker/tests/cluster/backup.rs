@@ -255,7 +255,7 @@ fn a_backup_needs_every_store_and_includes_those_of_failover_instances() {
     nodes[0]
         .client("publisher")
         .publish("t", b"2", Qos::ExactlyOnce);
-    assert!(output(backup(&nodes[0], "backup")).contains("replica of n2 on"));
+    assert!(output(backup(&nodes[0], "backup")).contains("n2 beside"));
     let restored = Daemon::prepared(restore(&nodes[0], &[]), LISTENER);
     let mut client = resume(&restored, "client").completing_releases();
     client.expect_message("t", b"1");

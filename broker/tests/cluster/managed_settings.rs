@@ -76,7 +76,7 @@ fn a_plugin_is_deployed_under_load_while_a_node_is_down_and_then_rolled_back() {
     under_load(&one, &mut two, || {
         write_login_plugin(&one, 2);
         let output = expect_output(&one, "plugin deploy auth.wasm", "dunlin-2: unreachable");
-        assert!(output.contains("replica of dunlin-2"), "{output}");
+        assert!(output.contains("dunlin-2 beside"), "{output}");
         one.write(
             "cases",
             r#"{"name": "anyone", "authenticate": {"client_id": "a"}, "expect": {"granted": {}}}"#,

@@ -430,9 +430,8 @@ def members(pods, numbers):
     def seen():
         answers = [pods.command(number, "cluster", "status", "--json") for number in numbers]
         views = [json.loads(answer.stdout) if answer.returncode == 0 else {"nodes": []} for answer in answers]
-        ready = [[node["name"] for node in view["nodes"] if node["status"] == "ready"] for view in views]
-        # Failover instances have names such as "dunlin-1 beside dunlin-0".
-        return [sorted(name for name in names if " beside " not in name) for names in ready]
+        ready = [[node for node in view["nodes"] if node["status"] == "ready"] for view in views]
+        return [sorted(node["name"] for node in nodes if not node["failover_instance"]) for nodes in ready]
 
     pods.until(lambda: all(view == names for view in seen()), lambda: f"{seen()}, not {names} everywhere")
 

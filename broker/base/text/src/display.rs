@@ -31,18 +31,9 @@ pub fn format_bytes(bytes: u64) -> String {
     format!("{} {}", size.trim_end_matches(".0"), UNITS[power])
 }
 
-/// Splits the name of a failover instance into the names of the failed node and of the node that runs the instance.
-pub fn split_instance_name(name: &str) -> Option<(&str, &str)> {
-    name.split_once(" beside ")
-}
-
-/// Returns the name of a node for display. An instance that serves the sessions of a failed node is shown as "replica
-/// of FAILED on HOST", because its internal name looks like that of an additional node.
-pub fn node_label(name: &str) -> String {
-    match split_instance_name(name) {
-        Some((failed, parent)) => format!("replica of {failed} on {parent}"),
-        None => name.to_owned(),
-    }
+/// Describes a failover instance by the names of the failed node and of the node that runs it.
+pub fn instance_label(failed: &str, parent: &str) -> String {
+    format!("replica of {failed} on {parent}")
 }
 
 #[cfg(test)]
@@ -53,12 +44,6 @@ mod tests {
     fn a_sentence_begins_with_a_capital_letter() {
         assert_eq!(capitalize("publish denied"), "Publish denied");
         assert_eq!(capitalize(""), "");
-    }
-
-    #[test]
-    fn a_failover_instance_is_shown_as_a_replica() {
-        assert_eq!(node_label("c beside b"), "replica of c on b");
-        assert_eq!(node_label("c"), "c");
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! The cluster and its nodes.
 
+use dunlin_text::display::instance_label;
+
 use crate::operation::{Operation, Role};
 use crate::parameter::{NODE, Parameter, ParameterType};
 use crate::response::Nothing;
@@ -149,6 +151,10 @@ responses! {
         pub unready_reason: Option<Option<String>>,
         /// Whether this is a process that serves the sessions of a failed node.
         pub failover_instance: Option<bool>,
+        /// For a failover instance, the ID of the node that runs it.
+        pub parent_id: Option<String>,
+        /// For a failover instance, the ID of the node whose sessions it serves, unless that node was removed.
+        pub failed_node_id: Option<String>,
     }
 
     /// Round-trip time to another node.
@@ -321,5 +327,43 @@ responses! {
     pub struct Token {
         /// Value for `cluster.token`.
         pub token: String,
+    }
+}
+
+impl Cluster {
+    /// Returns the member with this ID.
+    pub fn member(&self, id: &str) -> Option<&Member> {
+        self.nodes.iter().find(|member| member.id == id)
+    }
+
+    /// Returns the name of a member for display. A failover instance is described, because its name looks like that of
+    /// an additional node.
+    pub fn label(&self, member: &Member) -> String {
+        let find = |id: Option<&str>| self.member(id?);
+        let failed = find(member.failed_node_id.as_deref());
+        let parent = find(member.parent_id.as_deref());
+        match (failed, parent) {
+            (Some(failed), Some(parent)) => instance_label(&failed.name, &parent.name),
+            _ => member.name.clone(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_ids_make_a_member_a_replica() {
+        let status = json!({ "nodes": [
+            { "id": "1", "name": "b" },
+            { "id": "2", "name": "c beside b" },
+            { "id": "3", "name": "x", "failover_instance": true, "failed_node_id": "2", "parent_id": "1" },
+        ] });
+        let cluster: Cluster = serde_json::from_value(status).expect("a status");
+        let labels = Vec::from_iter(cluster.nodes.iter().map(|node| cluster.label(node)));
+        assert_eq!(labels, ["b", "c beside b", "replica of c beside b on b"]);
     }
 }

@@ -43,8 +43,6 @@ withPage(async (page) => {
   await page.open(url + "#cluster");
   await page.shows("2 of 3 nodes running. south is down.");
   await page.shows(/down since [^\n]*\d\d:\d\d:\d\d/);
-  const label = await page.call(async () => (await import("./words.js")).nodeList(["east", "south beside north"]));
-  assert.equal(label, "east and replica of south on north");
   await page.send("Emulation.setFocusEmulationEnabled", { enabled: true });
   await page.tabTo("Copy");
   await page.press("Enter");

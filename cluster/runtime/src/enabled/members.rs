@@ -1,7 +1,7 @@
 //! The other nodes of the cluster.
 
 use dunlin_node::{ClusterState, MemberStatus, Node, NodeId};
-use dunlin_text::display::node_label;
+use dunlin_text::display::instance_label;
 
 /// Another node of the cluster.
 pub struct Member {
@@ -9,6 +9,8 @@ pub struct Member {
     /// Whether this is a process that serves the sessions of a failed node.
     pub is_failover_instance: bool,
     pub(super) id: NodeId,
+    /// Displayed name, if this is a failover instance.
+    label: Option<String>,
     /// Failover instance that is ready with this member's session store.
     failover_instance: Option<NodeId>,
 }
@@ -16,7 +18,7 @@ pub struct Member {
 impl Member {
     /// Whether `text` is the name, the displayed name or the ID of this member.
     pub fn matches(&self, text: &str) -> bool {
-        self.name == text || node_label(&self.name) == text || self.id.to_string() == text
+        self.name == text || self.label.as_deref() == Some(text) || self.id.to_string() == text
     }
 
     /// Whether `other` is a failover instance that serves the sessions of this member.
@@ -36,9 +38,16 @@ pub async fn other_members(node: &Node) -> Vec<Member> {
         name: member.name.clone(),
         is_failover_instance: view.state.failover_parent(member.id).is_some(),
         id: member.id,
+        label: label(&view.state, member.id),
         failover_instance: ready_failover_instance(&view.state, member.id),
     });
     others.collect()
+}
+
+fn label(state: &ClusterState, instance: NodeId) -> Option<String> {
+    let parent = state.member(state.failover_parent(instance)?).ok()?;
+    let failed = state.preferred_owner(state.member(instance).ok()?.store)?;
+    Some(instance_label(&failed.node.name, &parent.node.name))
 }
 
 fn ready_failover_instance(state: &ClusterState, node: NodeId) -> Option<NodeId> {

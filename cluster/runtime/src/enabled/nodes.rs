@@ -29,11 +29,15 @@ pub async fn describe_nodes(node: &Node, router: &Router) -> Option<ClusterNodes
         if health.leader() == Some(id) {
             leader = Some(name.clone());
         }
+        let parent = view.state.failover_parent(id);
+        let failed_node = parent.and(view.state.preferred_owner(member.store));
         let known = api::Node {
             id: Some(id.to_string()),
             status: Some(health.state(member).as_str().into()),
             unready_reason: Some(health.unready_reason(id).map(Into::into)),
-            failover_instance: Some(view.state.failover_parent(id).is_some()),
+            failover_instance: Some(parent.is_some()),
+            parent_id: parent.map(|parent| parent.to_string()),
+            failed_node_id: failed_node.map(|failed| failed.node.id.to_string()),
             zone: Some(member.node.zone.clone()),
             role: role(&id).into(),
             ..api::Node::default()

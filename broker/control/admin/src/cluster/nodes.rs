@@ -109,6 +109,8 @@ pub fn merge_nodes(answers: NodeReplies) -> Answer<Nodes> {
             node.status = known.status.clone();
             node.unready_reason = known.unready_reason.clone();
             node.failover_instance = known.failover_instance;
+            node.parent_id = known.parent_id.clone();
+            node.failed_node_id = known.failed_node_id.clone();
         }
         whole.nodes.push(node);
     }

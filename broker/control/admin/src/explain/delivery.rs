@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dunlin_api::explain::{BridgeDelivery, ClientQueue, Recipients, Step};
 use dunlin_router::admission::Verdict;
 use dunlin_router::{NodeDeliveryState, Router, RoutingPlan, Session, ShareTarget};
-use dunlin_text::display::{format_thousands, node_label};
+use dunlin_text::display::format_thousands;
 use dunlin_topic::TopicName;
 
 use super::recipients::{QUEUE_FULL, QUEUE_LIMITS, reaches_a_group, to_bridge};
@@ -30,12 +30,12 @@ pub fn steps(
     for node in &plan.nodes {
         let name = node_name(node.store_id);
         if node.state == NodeDeliveryState::Refused {
-            refusing.push(node_label(&name));
+            refusing.push(name.clone());
         }
         if node.state == NodeDeliveryState::Dropped {
-            down.push(node_label(&name));
+            down.push(name);
         } else if !nodes.iter().any(|it| it.node.as_ref() == Some(&name)) {
-            unchecked.push(node_label(&name));
+            unchecked.push(name);
         }
     }
     let reaches_unknown = reaches_a_group(plan) || !unchecked.is_empty();
@@ -96,7 +96,7 @@ fn verdict_of(queue: &ClientQueue) -> Option<Verdict> {
 /// Appends "on NODE" to the name of a subscriber if the subscriber is on another node.
 fn name_with_node(recipients: &Recipients, name: &str) -> String {
     match &recipients.node {
-        Some(node) => format!("{name} on {}", node_label(node)),
+        Some(node) => format!("{name} on {node}"),
         None => name.to_owned(),
     }
 }

@@ -1,8 +1,7 @@
 //! Members of the cluster in the overview.
 
-use dunlin_api::cluster::Cluster;
+use dunlin_api::cluster::{Cluster, Member};
 use dunlin_api::overview::MemberStatus;
-use dunlin_text::display::split_instance_name;
 
 /// Returns whether a node with this status is up and linked to this one.
 pub fn is_running(status: &str) -> bool {
@@ -20,15 +19,14 @@ pub fn list(cluster: Cluster) -> Vec<MemberStatus> {
     members
 }
 
-/// Describes in one sentence what happens to the persistent sessions of the failed node with this name.
-pub fn describe_sessions(cluster: &Cluster, name: &str) -> String {
+/// Describes in one sentence what happens to the persistent sessions of a failed node.
+pub fn describe_sessions(cluster: &Cluster, failed: &Member) -> String {
     let nodes = cluster.nodes.iter();
     let parent = nodes
-        .filter(|it| it.failover_instance && it.status == "ready")
-        .filter_map(|it| split_instance_name(&it.name))
-        .find(|(failed, _)| *failed == name);
+        .filter(|node| node.status == "ready" && node.failed_node_id.as_ref() == Some(&failed.id))
+        .find_map(|instance| cluster.member(instance.parent_id.as_deref()?));
     match parent {
-        Some((_, parent)) => format!("The replica on {parent} serves its persistent sessions."),
+        Some(parent) => format!("The replica on {} serves its persistent sessions.", parent.name),
         None => "Other nodes queue messages for its persistent sessions until it returns or a replica takes over.".into(),
     }
 }

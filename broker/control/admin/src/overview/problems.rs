@@ -13,7 +13,7 @@ use dunlin_router::admission::Verdict;
 use dunlin_router::{
     BRIDGE_CLIENT_ID_PREFIX, MemoryPressure, Router, Session, remedy_for_full_queue,
 };
-use dunlin_text::display::{capitalize, format_bytes, format_thousands, node_label};
+use dunlin_text::display::{capitalize, format_bytes, format_thousands};
 
 use super::members::{describe_sessions, is_running};
 use super::{backlogs, bridges, census, feeds, flood, refusals};
@@ -55,7 +55,7 @@ pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
         let is_local =
             |problem: &&mut Problem| problem.kind.as_deref() != Some("tenant_quota_reached");
         for problem in problems.iter_mut().filter(is_local) {
-            problem.title = format!("{} on {}", problem.title, node_label(&admin.name));
+            problem.title = format!("{} on {}", problem.title, admin.name);
         }
         problems.extend(nodes(&status));
     } else if admin.disk.is_stalled() {
@@ -196,7 +196,7 @@ fn nodes(status: &Cluster) -> Vec<Problem> {
     let problem = |node: &Member| {
         let (name, is_instance) = (node.name.as_str(), node.failover_instance);
         let label = if is_instance {
-            capitalize(&node_label(name))
+            capitalize(&status.label(node))
         } else {
             name.to_owned()
         };
@@ -223,7 +223,7 @@ fn nodes(status: &Cluster) -> Vec<Problem> {
             } else {
                 ""
             };
-            let sessions = describe_sessions(status, name);
+            let sessions = describe_sessions(status, node);
             let remedy = if is_instance {
                 "Check the node that runs it.".to_owned()
             } else if reason.is_some() {
@@ -492,19 +492,20 @@ mod tests {
 
     #[test]
     fn a_failed_node_names_the_replica_once_that_serves_its_sessions() {
-        let text = |instance: &str, state: &str| {
+        let text = |failed: &str, state: &str| {
             let status = json!({ "nodes": [
-                { "name": "c", "status": "down" },
-                { "name": instance, "status": state, "failover_instance": true },
+                { "id": "3", "name": "c", "status": "down" },
+                { "id": "2", "name": "b", "status": "ready" },
+                { "id": "5", "status": state, "failover_instance": true, "parent_id": "2", "failed_node_id": failed },
             ] });
             problems(status).remove(0).text
         };
-        let served = text("c beside b", "ready");
+        let served = text("3", "ready");
         assert!(
             served.contains("The replica on b serves") && !served.contains("queue"),
             "{served}"
         );
-        for queued in [text("c beside b", "down"), text("d beside b", "ready")] {
+        for queued in [text("3", "down"), text("4", "ready")] {
             assert!(queued.contains("Other nodes queue messages"), "{queued}");
         }
     }

@@ -6,7 +6,7 @@ import { banCauseButton } from "./ban-dialogs.js";
 import { fill, h } from "./dom.js";
 import { withCode } from "./forms.js";
 import { choice, chosen, heading, icon, search } from "./parts.js";
-import { count, link, moment, nodeList, span } from "./words.js";
+import { count, joinNames, link, moment, span } from "./words.js";
 
 /**
  * @typedef {object} Alarm
@@ -45,7 +45,7 @@ export async function alarms(signal) {
         : `No ${chosen(state).toLowerCase()} alarms.`;
     fill(rows, found.map(row), !found.length && h("tr", h("td.nothing", { colspan: 4 }, none)));
     fill(note, data.total > data.alarms.length && `${count(data.alarms.length)} of ${count(data.total)} alarms loaded. `,
-      data.missing.length > 0 && `No current data from ${nodeList(data.missing)}.`);
+      data.missing.length > 0 && `No current data from ${joinNames(data.missing)}.`);
   }
   await update();
   const head = h("tr", ["Alarm", "State", "Raised", "Duration"].map((name) => h("th", name)));
@@ -57,7 +57,7 @@ export async function alarms(signal) {
 function row({ kind, subject, title, text, page: [page = "overview", ...item], nodes, raised_at: from, cleared_at: until }) {
   return h("tr", { "data-id": [kind, subject, from].join("/") },
     h("td", h("a", { href: link(page, ...item), "data-row": "" }, title), h("p", withCode(text)),
-      h("small", "Reported by " + nodeList(nodes)), banCauseButton(kind, subject)),
+      h("small", "Reported by " + joinNames(nodes)), banCauseButton(kind, subject)),
     h("td", until ? [icon("pass"), "Cleared ", h("time", moment(until))] : [icon("warn"), "Active"]),
     h("td", { "data-label": "Raised" }, moment(from)),
     h("td", { "data-label": "Duration" }, span(((until ?? Date.now()) - from) / 1000)));

@@ -9,7 +9,7 @@ import { field, select, textInput } from "./forms.js";
 import { facts, heading, icon, notify, saveFile } from "./parts.js";
 import { shortened } from "./rates.js";
 import { signedIn } from "./signed-in.js";
-import { count, moment, nodeLabel, nodeList, printableLines } from "./words.js";
+import { count, joinNames, moment, printableLines } from "./words.js";
 
 /**
  * @typedef {{ id: string, at: number, node: string, kind: string, request: string, status: number, count: number }
@@ -98,7 +98,7 @@ function filterForm() {
 function rowsOf({ at, node, kind, caller: name, role, tenant, address, request, status, details, count: times }) {
   const time = new Date(at).toISOString();
   const more = h("tr.more", { hidden: true }, h("td", { colspan: 6 },
-    facts([["Time (UTC)", time.replace("T", " ").slice(0, -1)], ["Role", role], ["Address", address], ["Node", nodeLabel(node)]]),
+    facts([["Time (UTC)", time.replace("T", " ").slice(0, -1)], ["Role", role], ["Address", address], ["Node", node]]),
     h("pre", request, details && new Text("\n" + printableLines(details)))));
   const button = h("button.raw", { "aria-expanded": "false", "data-row": "", onclick: toggle }, "Details");
   function toggle() {
@@ -135,4 +135,4 @@ async function download(filters, signal) {
 }
 
 /** @param {string[]} nodes */
-const notIncluded = (nodes) => `Not included: ${nodeList(nodes)} (no response).`;
+const notIncluded = (nodes) => `Not included: ${joinNames(nodes)} (no response).`;

@@ -6,7 +6,7 @@ import { caller, ownPrefix } from "./caller.js";
 import { fill, h } from "./dom.js";
 import { field, formDialog, select, textInput } from "./forms.js";
 import { shortened } from "./rates.js";
-import { nodeList } from "./words.js";
+import { joinNames } from "./words.js";
 
 /** @typedef {Record<string, string | null | undefined>} Targets Values that could be banned, by their kind. */
 
@@ -93,4 +93,4 @@ function allowedKinds() {
 const button = (label, targets, refresh) => h("button.danger.operates", { onclick: () => ban(targets, refresh) }, label);
 
 /** @param {string[]} missing */
-const pending = (missing) => (missing.length ? ` Not yet in effect on ${nodeList(missing)}.` : "");
+const pending = (missing) => (missing.length ? ` Not yet in effect on ${joinNames(missing)}.` : "");

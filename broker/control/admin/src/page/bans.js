@@ -6,7 +6,7 @@ import { ban, KINDS, unban } from "./ban-dialogs.js";
 import { fill, h } from "./dom.js";
 import { heading, search } from "./parts.js";
 import { shortened } from "./rates.js";
-import { count, moment, nodeList, span } from "./words.js";
+import { count, joinNames, moment, span } from "./words.js";
 
 /**
  * @typedef {{ kind: string, value: string, reason: string, by: string | null, since_at: number, until_at: number | null }} Ban
@@ -33,7 +33,7 @@ export async function bans(signal) {
     const none = text.value ? `No ban matches "${text.value}".` : "No bans.";
     fill(rows, found.slice(0, ROWS).map(row), !found.length && h("tr", h("td.nothing", { colspan: 5 }, none)));
     fill(note, found.length > ROWS && `${ROWS} of ${count(found.length)} shown. Search to find the others. `,
-      data.missing.length > 0 && `No response from ${nodeList(data.missing)}.`);
+      data.missing.length > 0 && `No response from ${joinNames(data.missing)}.`);
   }
   /** @param {Ban} one */
   function row(one) {

@@ -4,7 +4,7 @@ import { poll, post, query } from "./api.js";
 import { fill, h } from "./dom.js";
 import { confirmAction, facts, heading, icon, notify } from "./parts.js";
 import { shadowPlugins } from "./shadows.js";
-import { bytes, count, nodeLabel, nodeList, queueForecast, since, some } from "./words.js";
+import { bytes, count, joinNames, queueForecast, since, some } from "./words.js";
 
 /** Seconds between updates of the page, and the maximum number of message rates in a line chart. */
 const UPDATE_SECONDS = 2, MAX_RATES = 40;
@@ -102,7 +102,7 @@ function plugin(copies, rates, systems) {
   return row({ name }, rates, {
     to: isMixed ? [icon("warn"), "Different versions"] : `${kind} ${version}`,
     states: groups(described, ({ state, note }) => state + note).map((same) =>
-      h("p", icon(same[0].shape), `${same[0].state} on ${nodeList(same.map(({ node }) => node).sort())}`, same[0].note)),
+      h("p", icon(same[0].shape), `${same[0].state} on ${joinNames(same.map(({ node }) => node).sort())}`, same[0].note)),
     verb: "Reload", path: "reload", done: `${name} was reloaded.`, kind: "plugins",
   });
 }
@@ -117,7 +117,7 @@ function row({ name, node }, rates, { to, states, error, figures, more, verb, pa
     await post(`${kind}/${encodeURIComponent(name)}/${path}${query({ node })}`);
     notify(done);
   };
-  return h("li", { "data-id": idOf({ name, node }) }, h("div", h("h3", name), h("p", to), node && h("p", "on " + nodeLabel(node))),
+  return h("li", { "data-id": idOf({ name, node }) }, h("div", h("h3", name), h("p", to), node && h("p", "on " + node)),
     h("div", states, error && h("p.error", error), figures, more),
     h("svg.lately", { viewBox: "0 0 117 20", "aria-hidden": "true" },
       line.length > 0 && h("path", { d: "M" + line.join("L") })),

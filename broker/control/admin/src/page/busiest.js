@@ -5,7 +5,6 @@ import { sortByRate } from "./clients.js";
 import { fill, h } from "./dom.js";
 import { bar } from "./parts.js";
 import { byteRate, clientLink, messageRate } from "./rates.js";
-import { nodeLabel } from "./words.js";
 
 /**
  * @typedef {object} BusyClient
@@ -37,5 +36,5 @@ export function busiest() {
  * @param {number} highest Message rate that fills the bar.
  */
 const row = ({ client_id: id, node, received_per_second: messages, received_bytes_per_second: bytes }, highest) =>
-  h("tr", { "data-id": node + "/" + id }, h("td.name", clientLink(id)), h("td.wide", nodeLabel(node)),
+  h("tr", { "data-id": node + "/" + id }, h("td.name", clientLink(id)), h("td.wide", node),
     h("td.share", bar(messages / highest)), h("td.number", messageRate(messages)), h("td.number", byteRate(bytes)));

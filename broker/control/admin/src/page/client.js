@@ -7,7 +7,7 @@ import { fill, h, throttled } from "./dom.js";
 import { bar, confirmAction, facts, icon, notify, topicText } from "./parts.js";
 import { lastSeen } from "./presence.js";
 import { byteRate, messageRate, shortened } from "./rates.js";
-import { bytes, clock, count, link, nodeLabel, queueForecast, since, some, span, splitTenant, visibleName } from "./words.js";
+import { bytes, clock, count, link, queueForecast, since, some, span, splitTenant, visibleName } from "./words.js";
 
 /** Maximum number of packets shown in the trace of a client. */
 const PACKETS = 12;
@@ -67,7 +67,7 @@ export function client(signal, changed) {
       ? [icon("bad"), h("a", { href: "#bridges" }, "Remote system not connected")]
       : [state, one.since_at > 0 && " for " + since(one.since_at)];
     const [verb, act] = isConnected ? ["Disconnect", disconnect] : ["End session", endSession];
-    fill(node, head(), h("p", status, ", session on " + nodeLabel(one.node)),
+    fill(node, head(), h("p", status, ", session on " + one.node),
       h("div.tools", h("button", { onclick: toggle }, trace ? "Stop the trace" : "Trace"),
         mayOpen("explain") && h("a.button", { href: explainLink(one) }, "Explain"),
         one.when_full && one.queued_messages > 0 && h("button.operates", { onclick: purge }, "Purge queue"),

@@ -8,7 +8,7 @@ import { live } from "./live.js";
 import { choice, chosen, heading, icon, search } from "./parts.js";
 import { byteRate, clientLink, messageRate, shortened } from "./rates.js";
 import { sortableHeaders } from "./sorting.js";
-import { count, nodeLabel, nodeList, since, some } from "./words.js";
+import { count, joinNames, since, some } from "./words.js";
 
 /** Number of clients on a page of the list. */
 const ROWS = 25;
@@ -43,7 +43,7 @@ export async function clients(signal) {
   const text = search("Client ID or user", typed), nodes = caller.tenant ? [] : live.overview.nodes;
   const state = choice("State", "state", Object.keys(STATES), restart);
   const node = h("select", { "aria-label": "Node", hidden: !nodes.length, onchange: restart }, h("option", { value: "" }, "All nodes"),
-    nodes.map(({ name }) => h("option", { value: name }, nodeLabel(name))));
+    nodes.map(({ name }) => h("option", { value: name }, name)));
   const back = h("button", { onclick: () => { cursors.pop(); update(); } }, "Back");
   const next = h("button", { onclick: () => { cursors.push(page.next); update(); } }, "Next");
   /**
@@ -70,7 +70,7 @@ export async function clients(signal) {
     const { clients, total, missing = [] } = page;
     fill(rows, clients.map(row));
     fill(found, total ? some(total, "client") : nothingFound(),
-      missing.length > 0 && [" ", icon("warn"), `Not included: ${nodeList(missing)} (no response).`],
+      missing.length > 0 && [" ", icon("warn"), `Not included: ${joinNames(missing)} (no response).`],
       text.value && [total ? " · " : " ", h("a", { href: refusalsLink(text.value) }, "Search refused clients")]);
     back.disabled = !cursors.length;
     next.disabled = !page.next;
@@ -101,7 +101,7 @@ export async function clients(signal) {
       h("td.number.medium", messageRate(one.sent_per_second)),
       h("td.number.widest", byteRate(one.sent_bytes_per_second)),
       h("td.number", queued ? count(queued) : "–"), h("td.number.wide", at > 0 ? since(at) : "–"),
-      h("td.widest", h("span.user", shortened(one.user ?? "–", USER_LENGTH))), h("td.name.wide", nodeLabel(one.node)),
+      h("td.widest", h("span.user", shortened(one.user ?? "–", USER_LENGTH))), h("td.name.wide", one.node),
       h("td.widest", one.version ?? "–"));
   }
   function select(id) {

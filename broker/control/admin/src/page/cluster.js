@@ -5,7 +5,7 @@ import { fill, h } from "./dom.js";
 import { live } from "./live.js";
 import { map } from "./map.js";
 import { confirmAction, bar, commands, facts, heading, icon, notify, showDialog } from "./parts.js";
-import { bytes, count, isRunning, list, nodeLabel, outageStart, some, span, splitInstanceName, word } from "./words.js";
+import { bytes, count, isRunning, joinNames, outageStart, some, span, word } from "./words.js";
 
 /**
  * Maximum number of cluster changes that a node may have left to apply. With more, it counts as lagging. Smaller
@@ -40,7 +40,7 @@ function summary(nodes, cluster) {
   const running = `${nodes.length - lost.length} of ${some(nodes.length, "node")} running.`;
   const tolerated = Math.floor((cluster.voters - 1) / 2);
   if (!cluster.leader) return `${running} No leader: an election is pending, or a majority of the voters is unreachable.`;
-  if (lost.length) return `${running} ${list(lost.map(({ name, status }) => `${name} is ${status}`))}.`;
+  if (lost.length) return `${running} ${joinNames(lost.map(({ name, status }) => `${name} is ${status}`))}.`;
   if (nodes.length === 1) return "One node. Three nodes tolerate one failure.";
   const differences = live.overview.attention.filter(({ kind }) => kind === "cluster_files");
   if (differences.length) return [running, " ", icon("warn"), h("a", { href: "#overview" }, "Their settings or files differ"), "."];
@@ -76,18 +76,18 @@ async function addNode() {
  * after the user has drained or resumed the node.
  */
 function card(node, { nodes, cluster }, outages, changed) {
-  const index = cluster?.index, [failed, parent] = node.failover_instance ? splitInstanceName(node.name) : [];
+  const index = cluster?.index, failed = nameOf(node.failed_node_id, nodes), parent = nameOf(node.parent_id, nodes);
   const since = isRunning(node) ? "" : outageStart(outages, node.name);
   const reason = isRunning(node) && node.unready_reason ? ` (${node.unready_reason})` : "";
   const about = [node.status + since + reason, node.state === "short" && !reason && "low on disk space or memory",
-    !failed && node.role !== "alone" && node.role, node.zone && "zone " + node.zone,
+    !node.failover_instance && node.role !== "alone" && node.role, node.zone && "zone " + node.zone,
     node.version && "version " + node.version].filter(Boolean).join(", ");
   const wrong = node.error && h("p", icon("bad"), node.error);
   const head = [{ "data-id": node.name }, h("h2", failed ? [`Replica of ${failed} `, h("span", "on " + parent)] : node.name),
     h("p", about), wrong,
     failed && h("p", `${parent} runs this failover instance to serve the persistent sessions of ${failed} until it returns.`)];
   if (node.state === "away") {
-    if (failed) return h("article", head);
+    if (node.failover_instance) return h("article", head);
     return h("article", head, h("p", describeSessions(node, nodes), ` If ${node.name} is lost permanently, remove it:`),
       commands("dunlin cluster remove " + node.name));
   }
@@ -100,21 +100,24 @@ function card(node, { nodes, cluster }, outages, changed) {
     ["Metadata", index && (behind > MAX_LAG ? [icon("warn"), count(behind) + " changes behind"]
       : [icon("pass"), "Up to date"])],
     ["Uptime", span(node.uptime_seconds)],
-    ["Replica", node.role === "alone" ? null : node.copy ? "on " + nodeLabel(node.copy) : [icon("warn"), "none yet"]],
+    ["Replica", node.role === "alone" ? null : node.copy ? "on " + node.copy : [icon("warn"), "none yet"]],
   ]), waiting.map((queue) => h("p", icon("warn"),
-    `${some(queue.messages, "message")} queued for ${nodeLabel(queue.node)}.`)),
+    `${some(queue.messages, "message")} queued for ${queue.node}.`)),
   node.role !== "alone" && h("button", { "data-row": "", onclick: () => act(node, changed) }, verb));
 }
 
+/** @type {(id: string | undefined, nodes: {id: string, name: string}[]) => string | undefined} */
+const nameOf = (id, nodes) => id && nodes.find((node) => node.id === id)?.name;
+
 /** Describes what happens to the persistent sessions of a failed node. */
-function describeSessions({ name }, nodes) {
-  const serving = nodes.filter((node) => node.failover_instance && node.status === "ready");
-  const [, parent] = serving.map((node) => splitInstanceName(node.name)).find(([failed]) => failed === name) ?? [];
+function describeSessions({ id }, nodes) {
+  const instance = nodes.find((node) => node.failed_node_id === id && node.status === "ready");
+  const parent = nameOf(instance?.parent_id, nodes);
   return parent ? `The replica on ${parent} serves its persistent sessions.`
     : "Other nodes queue messages for its persistent sessions until it returns or a replica takes over.";
 }
 
-const drain = ({ name, clients, role }, changed) => confirmAction(`Drain ${nodeLabel(name)}?`, [
+const drain = ({ name, clients, role }, changed) => confirmAction(`Drain ${name}?`, [
   `The node gradually disconnects its ${some(clients, "client")}, which can then connect to other nodes.`,
   "Clients that know only the address of this node stay offline until you resume it.",
   "Sessions stay on this node. The other nodes relay their traffic while it runs.",

@@ -3,7 +3,7 @@
 import { get, query } from "./api.js";
 import { fill, h } from "./dom.js";
 import { heading, icon } from "./parts.js";
-import { link, nodeList, printableLines } from "./words.js";
+import { joinNames, link, printableLines } from "./words.js";
 
 export function explain(signal) {
   const field = (label, placeholder) => h("input", { "aria-label": label, placeholder, autocomplete: "off" });
@@ -24,7 +24,7 @@ export function explain(signal) {
     const explanation = await get("explain" + query({ client: id || userName, user: userName, topic: name, action }), signal);
     const { steps, stops_at: stop, missing = [] } = explanation;
     fill(result, verdict(explanation), h("ol.steps", steps.map((step, i) => h("li", ...describeStep(step, i, stop)))),
-      missing.length > 0 && h("p", icon("warn"), `No response from ${nodeList(missing)}. `, stop === 0
+      missing.length > 0 && h("p", icon("warn"), `No response from ${joinNames(missing)}. `, stop === 0
         ? "The client may have a session there, which this result does not include."
         : "Subscribers, queues and bridges there could not be checked."));
   }

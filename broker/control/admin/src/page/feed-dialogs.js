@@ -5,7 +5,7 @@ import { patch, put, query, remove } from "./api.js";
 import { caller, fullTopic } from "./caller.js";
 import { fill, h } from "./dom.js";
 import { field, formDialog, select, textInput, withCode } from "./forms.js";
-import { link, nodeList, RequestError, some } from "./words.js";
+import { joinNames, link, RequestError, some } from "./words.js";
 
 /** @typedef {{ topics: string[], [key: string]: unknown }} Definition */
 /**
@@ -88,7 +88,7 @@ export function declare({ kind, has, refresh }, feed) {
       await refresh();
       location.hash = link(page, name);
       return `The ${kind.name} ${name} was ${definition ? "changed" : "declared"}.`
-        + (missing.length ? ` Not yet in effect on ${nodeList(missing)}.` : "");
+        + (missing.length ? ` Not yet in effect on ${joinNames(missing)}.` : "");
     },
   });
 }

@@ -9,7 +9,7 @@ import { declare, deleteFeed } from "./feed-dialogs.js";
 import { withCode } from "./forms.js";
 import { bar, commands, facts, heading, icon, topicText } from "./parts.js";
 import { clientLink, shortened } from "./rates.js";
-import { bytes, count, link, nodeLabel, nodeList, since, some } from "./words.js";
+import { bytes, count, joinNames, link, since, some } from "./words.js";
 
 /** @typedef {import("./feed-dialogs.js").Editor} Editor */
 /** @typedef {import("./feed-dialogs.js").Feed} Feed */
@@ -67,7 +67,7 @@ export async function feedPage(kind, signal) {
     table.hidden = !feeds.length;
     fill(notes, !feeds.length && (caller.tenant ? h("p", `No ${page}.`)
       : [h("p", `No ${page}. Add one here, or with:`), commands(kind.example)]),
-      missing.length > 0 && h("p", icon("warn"), `No response from ${nodeList(missing)}.`),
+      missing.length > 0 && h("p", icon("warn"), `No response from ${joinNames(missing)}.`),
       !editor.mayDeclare && h("p", `Adding, editing and deleting ${page} needs the role admin. Your token has the role ${role}.`));
     draw();
   });
@@ -116,7 +116,7 @@ function details(kind, feed, editor, plot) {
   const { definition, source, node } = feed, isAvailable = feed.state !== "unavailable";
   const disabled = !editor.mayDeclare || source === "configuration";
   return [
-    h("div.notes", node && h("p", `Stored on ${node.split(", ").map(nodeLabel).join(", ")}`),
+    h("div.notes", node && h("p", `Stored on ${node}`),
       source === "configuration" && h("p", withCode(`Read-only: declared in \`[[${kind.name}s]]\` of the configuration.`)),
       problems(kind, feed).map(({ shape, title, text }) => h("p", icon(shape), h("b", title + ". "), withCode(text)))),
     h("div.tools", h("button", { disabled, onclick: () => declare(editor, feed) }, definition ? "Edit …" : "Declare …"),
@@ -124,7 +124,7 @@ function details(kind, feed, editor, plot) {
     isAvailable && [figures(kind, feed), h("div.tools", kind.tools(feed, editor)), plot,
       h("h3", kind.consumersTitle), consumers(kind, feed)],
     feed.partitions && [h("h3", "Partitions"), h("ul.plain", feed.partitions.map((partition) => h("li",
-      h("span", `${partition.index}: ${partition.node ? nodeLabel(partition.node) : "unavailable"}`),
+      h("span", `${partition.index}: ${partition.node || "unavailable"}`),
       h("small", partition.node && count(partition.messages)))))],
     definition && [h("h3", "Topic filters"), h("ul.plain", definition.topics.map((topic) => h("li", h("code", topicText(topic))))),
       facts(kind.settings.map(({ key, label, options, initial }) =>

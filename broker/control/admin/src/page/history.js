@@ -5,7 +5,7 @@ import { poll } from "./api.js";
 import { chart } from "./chart.js";
 import { fill, h } from "./dom.js";
 import { choice, chosen, icon } from "./parts.js";
-import { moment, nodeLabel, nodeList } from "./words.js";
+import { joinNames, moment } from "./words.js";
 
 /**
  * @typedef {{ node: string, from_at: number, until_at: number | null }} Outage
@@ -83,7 +83,7 @@ function describe({ outages, missing }) {
   return [
     earlier > 0 && h("li", h("a", { href: "#alarms" }, `${earlier} earlier`)),
     outages.slice(-MAX_LISTED).map(({ node, from_at: from, until_at: until }) => h("li", icon("bad"),
-      `Outage of ${nodeLabel(node)} ` + (until ? `from ${moment(from)} to ${moment(until)}` : `since ${moment(from)}`))),
-    silent.length > 0 && h("li", icon("warn"), `No current data from ${nodeList(silent)}`),
+      `Outage of ${node} ` + (until ? `from ${moment(from)} to ${moment(until)}` : `since ${moment(from)}`))),
+    silent.length > 0 && h("li", icon("warn"), `No current data from ${joinNames(silent)}`),
   ];
 }

@@ -7,7 +7,7 @@ import { fill, h } from "./dom.js";
 import { select } from "./forms.js";
 import { commands, facts, heading, icon, search } from "./parts.js";
 import { clientLink, shortened } from "./rates.js";
-import { moment, nodeLabel, since, some, splitTenant } from "./words.js";
+import { moment, since, some, splitTenant } from "./words.js";
 
 /**
  * Payload of `$SYS/clients/ID/state`.
@@ -71,7 +71,7 @@ export async function lastSeen(id, signal) {
   const state = parseState(response?.retained);
   return state && !state.connected && [h("p", icon("away"), `Offline for ${since(state.ts)}, without a session`), facts([
     ["Last seen", moment(state.ts)], ["Reason", reason(state)], ["User", shortened(state.username ?? "none")],
-    ["Address", state.ipaddress], ["Node", nodeLabel(state.node)]])];
+    ["Address", state.ipaddress], ["Node", state.node]])];
 }
 
 /** @param {AbortSignal} signal */
@@ -90,7 +90,7 @@ function row({ topic, value }) {
   if (!state) return h("tr", { "data-id": topic }, h("td.name.marked", client), h("td.name", "Open the client to see its state"));
   return h("tr", { "data-id": topic }, h("td.name.marked", icon(state.connected ? "on" : "away"), client),
     h("td.name", state.connected ? "Online" : ["Offline ", h("small", reason(state))]), h("td.medium", moment(state.ts)),
-    h("td.wide", shortened(state.username ?? "–", 30)), h("td.wide", state.ipaddress ?? "–"), h("td.name.wide", nodeLabel(state.node)));
+    h("td.wide", shortened(state.username ?? "–", 30)), h("td.wide", state.ipaddress ?? "–"), h("td.name.wide", state.node));
 }
 
 /** Returns null if there is no state, or the API has cut it off. @type {(value: { payload?: string } | null) => State | null} */

@@ -8,7 +8,7 @@ import { fill, h } from "./dom.js";
 import { live } from "./live.js";
 import { heading, search, topicText } from "./parts.js";
 import { shortened } from "./rates.js";
-import { count, link, nodeLabel, nodeList, since, some } from "./words.js";
+import { count, joinNames, link, since, some } from "./words.js";
 
 /**
  * @typedef {{ at: number, client_id: string | null, user: string | null, address: string | null, topic: string | null,
@@ -57,7 +57,7 @@ export function refused(signal) {
     const nodes = caller.tenant ? [] : /** @type {any} */ (live.overview).nodes;
     client.value = given.get("client") ?? text;
     offer(reason, "All reasons", reasons, given.get("reason") ?? wantedReason);
-    offer(node, "All nodes", nodes.map(({ name }) => name), wantedNode, nodeLabel);
+    offer(node, "All nodes", nodes.map(({ name }) => name), wantedNode);
     node.toggleAttribute("hidden", nodes.length < 2 && !wantedNode);
     return update();
   }
@@ -77,7 +77,7 @@ export function refused(signal) {
       : "Nothing has been refused or dropped since the broker started.";
     fill(found, total ? `${count(drops.length)} of ${count(total)} shown.` : nothing,
       omitted > 0 && ` The list is full, and lacks ${some(omitted, "occurrence")}.`,
-      missing.length > 0 && ` No response from ${nodeList(missing)}.`,
+      missing.length > 0 && ` No response from ${joinNames(missing)}.`,
       mayOpen("bridges") && [" Messages that bridges, webhooks and connectors drop are counted under ",
         h("a", { href: "#bridges" }, "Bridges"), "."]);
   }
@@ -90,9 +90,9 @@ export function refused(signal) {
  * Sets the options of a filter. The chosen value is offered even if it is not among the `values`.
  * @param {HTMLSelectElement} select @param {string} all @param {string[]} values @param {string} chosen
  */
-function offer(select, all, values, chosen, label = (/** @type {string} */ value) => value) {
+function offer(select, all, values, chosen) {
   const options = [...new Set([...values, chosen])].filter(Boolean);
-  fill(select, h("option", { value: "" }, all), options.map((value) => h("option", { value }, label(value))));
+  fill(select, h("option", { value: "" }, all), options.map((value) => h("option", { value }, value)));
   select.value = chosen;
 }
 
@@ -118,6 +118,6 @@ function row({ at, client_id: id, user, address, topic, reason, text, count: tim
     h("td.why", h("b", reason), h("p", text)),
     h("td.topic", topic && h("code", { title: topic }, topicText(shortened(topic)))),
     h("td.number", count(times)),
-    h("td.node", nodeLabel(node)),
+    h("td.node", node),
     h("td.action", canExplain && h("a", { href: link("explain", id, ownTopic(id, topic), action), "data-row": "" }, "Explain")));
 }

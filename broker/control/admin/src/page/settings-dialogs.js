@@ -5,7 +5,7 @@ import { post, query } from "./api.js";
 import { fill, h } from "./dom.js";
 import { errorLines, field, formDialog, select, textArea, withCode } from "./forms.js";
 import { icon, showDialog } from "./parts.js";
-import { RequestError, nodeLabel } from "./words.js";
+import { RequestError } from "./words.js";
 
 /** @typedef {{ key: string, managed: boolean, origin: string, ignored: boolean, value: any, toml: string }} SettingsObject */
 /** @typedef {{ version: number, objects: SettingsObject[], read_only: string | null }} Settings */
@@ -53,7 +53,7 @@ export const differences = (changes) => h("ul.differences", changes.map((text) =
 /** @param {NodeResult[]} nodes */
 export const nodeResults = (nodes) => h("ul.results", nodes.map(({ node, state, error, ignored = [], pending_restart: pending = [], notes = [] }) => {
   const [shape, label] = STATES[state] ?? ["warn", state];
-  return h("li", h("div", icon(shape), h("b", nodeLabel(node)), " ", label), error && errorLines(error),
+  return h("li", h("div", icon(shape), h("b", node), " ", label), error && errorLines(error),
     ignored.length > 0 && h("p", icon("warn"), `The node's configuration overrides or disables ${ignored.join(", ")}`),
     notes.length > 0 && differences(notes), pending.length > 0 && [h("p", icon("warn"), "Needs a restart:"), differences(pending)]);
 }));

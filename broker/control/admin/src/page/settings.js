@@ -7,7 +7,7 @@ import { live } from "./live.js";
 import { managedSettings } from "./managed.js";
 import { confirmAction, choice, chosen, heading, icon, search, showDialog } from "./parts.js";
 import { nodeResults } from "./settings-dialogs.js";
-import { link, nodeLabel } from "./words.js";
+import { link } from "./words.js";
 
 const TABS = { "": "In effect", managed: "Managed", history: "History" };
 
@@ -15,7 +15,7 @@ export async function settings(signal) {
   const rows = h("tbody"), changes = h("section.changes"), text = search("Search settings", show);
   const originFilter = choice("Show", "origin", ["All", "Changed"], show), { nodes } = live.overview;
   const node = h("select", { "aria-label": "Node", onchange: () => update() },
-    nodes.map(({ name }) => h("option", { value: name }, nodeLabel(name))));
+    nodes.map(({ name }) => h("option", { value: name }, name)));
   const table = h("table.settings", h("thead", h("tr", h("th", "Key"), h("th", "Value"), h("th", "Origin"))), rows);
   const tabs = h("div.access-tabs"), managed = await managedSettings(signal, text);
   text.addEventListener("input", managed.draw);

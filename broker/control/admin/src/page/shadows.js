@@ -5,7 +5,7 @@ import { poll } from "./api.js";
 import { fill, h } from "./dom.js";
 import { facts, icon, topicText } from "./parts.js";
 import { clientLink, shortened } from "./rates.js";
-import { count, moment, nodeList, since, some } from "./words.js";
+import { count, joinNames, moment, since, some } from "./words.js";
 
 /**
  * @typedef {{ client_id: string, user: string | null, action: string, topic: string | null, active: string, shadow: string,
@@ -18,14 +18,14 @@ import { count, moment, nodeList, since, some } from "./words.js";
 export function shadowPlugins(signal) {
   const node = h("div.view");
   poll(signal, 3, () => "plugins/shadows", (/** @type {{ shadows: Shadow[], missing: string[] }} */ { shadows, missing }) =>
-    fill(node, shadows.map(section), shadows.length > 0 && missing.length > 0 && h("p", icon("warn"), `No results from ${nodeList(missing)}.`)))();
+    fill(node, shadows.map(section), shadows.length > 0 && missing.length > 0 && h("p", icon("warn"), `No results from ${joinNames(missing)}.`)))();
   return node;
 }
 
 /** @param {Shadow} shadow */
 const section = ({ name, shadows, nodes, since: start, compared, different, skipped, omitted, differences }) =>
   h("section.review", { "data-id": name }, h("h2", `Shadow plugin ${name}`),
-    h("p", `Compared with ${shadows}, without deciding, on ${nodeList(nodes)}, since ${moment(start)}`),
+    h("p", `Compared with ${shadows}, without deciding, on ${joinNames(nodes)}, since ${moment(start)}`),
     facts([["Compared", count(compared)], ["Different", [icon(different ? "warn" : "pass"), count(different)]], ["Skipped", count(skipped)]]),
     differences.length > 0 && h("table.access",
       h("thead", h("tr", ["Client", "Request", "Active → shadow", "Occurrences"].map((title) => h("th", title)))), h("tbody", differences.map(row))),

@@ -9,7 +9,7 @@ import { caller } from "./caller.js";
 import { h } from "./dom.js";
 import { withCode } from "./forms.js";
 import { blank } from "./parts.js";
-import { RequestError, nodeList } from "./words.js";
+import { joinNames, RequestError } from "./words.js";
 
 /** Keys in `sessionStorage`: the sign-in in progress, the provider's ID token, and a note for the form after a reload. */
 const PENDING = "sign-in", ID_TOKEN = "id-token", NOTE = "sign-in-note";
@@ -140,7 +140,7 @@ async function signOut() {
 async function endSignIn() {
   try {
     const { url, missing } = await post("sign-out", { redirect_url: redirectUrl(), id_token: take(ID_TOKEN) || undefined });
-    return { url, text: "Signed out." + (missing.length ? ` Not yet in effect on ${nodeList(missing)}.` : "") };
+    return { url, text: "Signed out." + (missing.length ? ` Not yet in effect on ${joinNames(missing)}.` : "") };
   } catch (error) {
     if (!(error instanceof RequestError)) throw error;
     return { url: null, text: error.status === 401 ? "Signed out." : `Signed out in this browser tab only (${error.message}).` };

@@ -5,7 +5,7 @@ import { poll, remove } from "./api.js";
 import { fill, h } from "./dom.js";
 import { confirmAction, notify } from "./parts.js";
 import { shortened } from "./rates.js";
-import { count, moment, nodeList, some } from "./words.js";
+import { count, joinNames, moment, some } from "./words.js";
 
 /** @typedef {{ name: string, role: string | null, tenant: string | null, at: number, expires_at: number }} SignIn */
 
@@ -30,7 +30,7 @@ export function signedIn(signal) {
     "All sign-ins with this name end at once.", "The person can sign in again, unless you remove their access at the identity provider.",
   ], "End sign-ins", async () => {
     const { ended, missing } = await remove("sign-ins/" + encodeURIComponent(name));
-    notify(`${some(ended, "sign-in")} ended.` + (missing.length ? ` Not yet in effect on ${nodeList(missing)}.` : ""));
+    notify(`${some(ended, "sign-in")} ended.` + (missing.length ? ` Not yet in effect on ${joinNames(missing)}.` : ""));
     await update();
   });
   update();

@@ -5,7 +5,7 @@ import { poll, query } from "./api.js";
 import { caller, ownPrefix } from "./caller.js";
 import { fill, h } from "./dom.js";
 import { bar, commands, facts, heading, icon } from "./parts.js";
-import { bytes, count, link, nodeList } from "./words.js";
+import { bytes, count, joinNames, link } from "./words.js";
 
 /**
  * @typedef {{ name: string, configured: boolean }
@@ -38,7 +38,7 @@ export async function tenants(signal) {
     samples.add(tenants);
     table.hidden = !tenants.length;
     fill(notes, !tenants.length && [h("p", "No tenants. Add one to the configuration:"), commands("[[tenants]]", 'name = "acme"')],
-      missing.length > 0 && h("p", icon("warn"), `No response from ${nodeList(missing)}.`));
+      missing.length > 0 && h("p", icon("warn"), `No response from ${joinNames(missing)}.`));
     draw();
   })();
   return {
@@ -56,7 +56,7 @@ export async function tenantOverview(signal) {
   await poll(signal, UPDATE_SECONDS, () => "tenants", (/** @type {Listing} */ { tenants, missing }) => {
     samples.add(tenants);
     const [tenant] = tenants, rates = samples.rates(tenant), problem = problemOf(tenant, rates);
-    fill(state, icon(problem ? "warn" : "on"), problem || "Working", missing.length > 0 && `. No response from ${nodeList(missing)}.`);
+    fill(state, icon(problem ? "warn" : "on"), problem || "Working", missing.length > 0 && `. No response from ${joinNames(missing)}.`);
     fill(figures, h("div.legend", [["Connected", count(tenant.connections)], ["In/s", rate(rates("received"))], ["Out/s", rate(rates("sent"))]]
       .map(([name, value]) => h("div.key", h("b", value), h("p", name)))), details(tenant));
   })();

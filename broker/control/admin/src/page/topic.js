@@ -10,7 +10,7 @@ import { confirmAction, icon, notify } from "./parts.js";
 import { fromApi, numberOf, outline, preview, rawButton } from "./payload.js";
 import { publisher } from "./publisher.js";
 import { storedHistory } from "./stored.js";
-import { bytes, clock, count, link, moment, nodeLabel, nodeList, visibleName } from "./words.js";
+import { bytes, clock, count, joinNames, link, moment, visibleName } from "./words.js";
 
 /** @typedef {import("./payload.js").ApiValue} ApiValue */
 
@@ -122,7 +122,7 @@ function content(name, signal) {
     fill(recent, h("h3", isStored ? "Stored values" : "Recent values"), h("ol", values.slice(0, listed).map(row)),
       Math.min(values.length, MAX_VALUES) > listed && h("button", { type: "button", onclick: more },
         values.length > MAX_VALUES ? `Show the latest ${MAX_VALUES}` : `Show all ${values.length}`),
-      missing.length > 0 && h("p", `No values from ${nodeList(missing)}.`));
+      missing.length > 0 && h("p", `No values from ${joinNames(missing)}.`));
     fill(tools, mayOpen("explain") && h("a.button", { href: link("explain", "", name, "receive") }, "Explain"),
       h("button.danger.operates", { disabled: !retained, onclick: clear }, "Delete retained"));
   }
@@ -139,7 +139,7 @@ function content(name, signal) {
   function row(value) {
     const { at, client_id: client, node } = value, payload = fromApi(value);
     return h("li", h("time", { title: new Date(at ?? 0).toLocaleString("en-GB") }, moment(at)), preview(payload),
-      client ? h("a", { href: link("clients", client), title: node ? `${client} on ${nodeLabel(node)}` : client }, visibleName(client))
+      client ? h("a", { href: link("clients", client), title: node ? `${client} on ${node}` : client }, visibleName(client))
         : h("small", client === null && "admin API"), rawButton(name, () => payload));
   }
   const clear = () => confirmAction("Delete the retained message?", [

@@ -8,7 +8,7 @@ import { fromApi, preview, rawButton } from "./payload.js";
 import { sortableHeaders } from "./sorting.js";
 import { rate, topic } from "./topic.js";
 import { MAX_ROWS, Tree } from "./tree.js";
-import { bytes, count, link, nodeList, RequestError, some, visibleName } from "./words.js";
+import { bytes, count, joinNames, link, RequestError, some, visibleName } from "./words.js";
 
 /** @typedef {import("./tree.js").Entry} Entry */
 /** @typedef {import("./tree.js").Level} Level */
@@ -156,5 +156,5 @@ const remarks = ({ history_enabled: isEnabled, history_full: isFull, total, miss
   !isEnabled && h("p", "Rates and recent values are disabled, because admin.topic_history_bytes is 0."),
   isFull && h("p", "The least recently used topics without a retained message are no longer listed. ",
     "Increase admin.topic_history_bytes to keep more."),
-  missing.length > 0 && h("p", `No rates and recent values from ${nodeList(missing)}.`),
+  missing.length > 0 && h("p", `No rates and recent values from ${joinNames(missing)}.`),
 ];

@@ -7,7 +7,7 @@ import { fill, h } from "./dom.js";
 import { field, formDialog, select, textInput, withCode } from "./forms.js";
 import { commands } from "./parts.js";
 import { generatePassword } from "./user-sheet.js";
-import { nodeList } from "./words.js";
+import { joinNames } from "./words.js";
 
 /**
  * Response to `GET access`.
@@ -119,7 +119,7 @@ function open(editor, { title, fields = [], effects, verb, send, done }) {
     title, verb, content: [fields, consequences], refresh: () => editor.refresh().finally(showEffects),
     async send(values) {
       const { missing, warnings = [] } = await send(values, query({ version: String(version), confirm: "true" }));
-      const pending = missing.length ? [`Not yet in effect on ${nodeList(missing)}.`] : [];
+      const pending = missing.length ? [`Not yet in effect on ${joinNames(missing)}.`] : [];
       return [done, ...warnings, ...pending].join(" ");
     },
   });

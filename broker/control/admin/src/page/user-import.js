@@ -7,7 +7,7 @@ import { fill, h } from "./dom.js";
 import { field, formDialog, select, textArea, withCode } from "./forms.js";
 import { saveFile } from "./parts.js";
 import { TOO_LARGE, credentials, formatPasswords, parseUsers } from "./user-sheet.js";
-import { RequestError, count, nodeList, some } from "./words.js";
+import { count, joinNames, RequestError, some } from "./words.js";
 
 /** @typedef {{ name: string, hash: string, generated?: string }} User */
 
@@ -63,7 +63,7 @@ export function importUsers(editor) {
       throw error;
     });
     save();
-    return `${some(users.length, "user")} imported.` + (missing.length ? ` Not yet in effect on ${nodeList(missing)}.` : "");
+    return `${some(users.length, "user")} imported.` + (missing.length ? ` Not yet in effect on ${joinNames(missing)}.` : "");
   }
   const { form, button } = formDialog({
     title: "Import users", verb: "Review", refresh: editor.refresh,

@@ -7,7 +7,7 @@ import { fill, h } from "./dom.js";
 import { heading, icon, search, topicText } from "./parts.js";
 import { addRule, addUser, changePassword, deleteRule, deleteUser, describeClients } from "./user-dialogs.js";
 import { importUsers } from "./user-import.js";
-import { count, link, list, visibleName } from "./words.js";
+import { count, joinNames, link, visibleName } from "./words.js";
 
 /** @typedef {import("./user-dialogs.js").Access} Access */
 /** @typedef {import("./user-dialogs.js").Editor} Editor */
@@ -57,7 +57,7 @@ export async function users(signal) {
     const onclick = () => (showsRules ? addRule(editor) : addUser(editor));
     fill(tools, !showsRules && h("button", { onclick: () => importUsers(editor), disabled: Boolean(obstacle) }, "Import …"),
       h("button.main", { onclick, disabled: Boolean(obstacle) }, showsRules ? "Add rule …" : "Add user …"));
-    const listeners = list(showsRules ? access.rule_listeners : access.user_listeners);
+    const listeners = joinNames(showsRules ? access.rule_listeners : access.user_listeners);
     const tenantNote = showsRules ? "Rules use topics as your clients see them. The rules of the broker's operator also apply."
       : `User names end in @${caller.tenant}. Users in the files of the broker's operator are not listed.`;
     fill(note, obstacle ? [icon("warn"), `Read-only: ${obstacle}.`] : caller.tenant ? tenantNote : [

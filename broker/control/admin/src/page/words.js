@@ -53,16 +53,8 @@ export const word = (number) =>
   ["No", "One", "Two", "Three", "Four", "Five", "Six", "Seven", "Eight", "Nine"][number] ?? count(number);
 
 /** Joins names to a text, as in "dunlin-0, dunlin-1 and dunlin-2". */
-export const list = (names) => [names.slice(0, -1).join(", "), names.at(-1)].filter(Boolean).join(" and ");
+export const joinNames = (names) => [names.slice(0, -1).join(", "), names.at(-1)].filter(Boolean).join(" and ");
 
-/** Returns the names of the failed node and of the node that runs a failover instance, or nothing for other nodes. */
-export const splitInstanceName = (name) => name.match(/^(.+?) beside (.+)$/)?.slice(1) ?? [];
-/** Formats the name of a node. Failover instances are described, because their names look like further nodes. */
-export function nodeLabel(name) {
-  const [failed, parent] = splitInstanceName(name ?? "");
-  return failed ? `replica of ${failed} on ${parent}` : name;
-}
-export const nodeList = (names) => list(names.map(nodeLabel));
 /** Returns the start of a node's current outage, as in " since 04:12:07". `outages` come from `GET history`. */
 export function outageStart(outages, name) {
   const outage = outages.findLast(({ node, until_at: until }) => node === name && !until);

@@ -3,8 +3,6 @@
 use std::error::Error;
 use std::io;
 
-use dunlin_text::display::node_label;
-
 /// Reason why a broker or cluster cannot be backed up.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
@@ -12,9 +10,9 @@ pub enum BackupError {
     #[error(transparent)]
     Cluster(Box<dyn Error + Send + Sync>),
     /// A node has refused to send its store, for this reason.
-    #[error("{node}: {1}", node = node_label(.0))]
+    #[error("{0}: {1}")]
     Refused(String, String),
-    #[error("cannot get the store of {node}: {1}; see the log of that node, and try again", node = node_label(.0))]
+    #[error("cannot get the store of {0}: {1}; see the log of that node, and try again")]
     Transfer(String, io::Error),
     #[error(
         "a node has restarted, joined or left during the backup, or a store has failed over; try again"

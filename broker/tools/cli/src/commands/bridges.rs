@@ -14,7 +14,7 @@ use crate::commands::api_client::ApiClient;
 use crate::commands::api_client::calls::call_and_show;
 use crate::commands::dead_letters::{self, Selected};
 use crate::commands::operator;
-use crate::commands::output::{age, cell, missing_nodes, node_cell, print};
+use crate::commands::output::{age, cell, missing_nodes, print};
 use crate::commands::table::{Column, format_fields, format_items_or};
 use crate::error::Result;
 
@@ -22,7 +22,7 @@ use crate::error::Result;
 const COLUMNS: [Column<Bridge>; 13] = [
     ("NAME", |it| cell(&it.name)),
     ("KIND", |it| cell(&it.kind)),
-    ("NODE", |it| node_cell(&it.node)),
+    ("NODE", |it| cell(&it.node)),
     ("STATE", |it| cell(&it.state)),
     ("QUEUED", |it| cell(queued_cell(it))),
     ("QUEUE SIZE", |it| cell(size_cell(it))),

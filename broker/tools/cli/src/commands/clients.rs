@@ -8,7 +8,7 @@ use dunlin_text::timestamps::{format_utc, unix_millis};
 use serde_json::Value;
 
 use super::api_client::ApiClient;
-use super::output::{age, cell, name_cell, node_cell, print, rate_cell, topic_cell};
+use super::output::{age, cell, name_cell, print, rate_cell, topic_cell};
 use super::table::{Column, format_fields, format_items, format_table};
 use crate::arguments::{ApiOptions, ClientColumn, ClientFilter};
 use crate::error::Result;
@@ -16,7 +16,7 @@ use crate::error::Result;
 const COLUMNS: [Column<Client>; 11] = [
     ("CLIENT", |it| name_cell(&it.client_id)),
     ("STATE", state_cell),
-    ("NODE", |it| node_cell(&it.node)),
+    ("NODE", |it| cell(&it.node)),
     ("USER", |it| name_cell(&it.user)),
     ("ADDRESS", |it| cell(&it.address)),
     ("FILTERS", |it| cell(it.subscription_count)),
@@ -56,7 +56,7 @@ fn describe_list(answer: Clients) -> String {
             &format!("{shown} of {total} shown; use --limit to show more or --search to filter\n");
     }
     for node in &answer.missing {
-        out += &format!("No response from {}.\n", node_cell(node));
+        out += &format!("No response from {}.\n", cell(node));
     }
     out
 }
@@ -78,7 +78,7 @@ pub fn details(options: &ApiOptions, client_id: &str) -> Result<()> {
         let field = match (name.as_str(), value) {
             // The field `state` contains the same information as `connected`.
             ("connected", _) | (_, Value::Null | Value::Array(_) | Value::Object(_)) => continue,
-            ("node", node) => line("node", node_cell(node)),
+            ("node", node) => line("node", cell(node)),
             ("since_at", at) => line("since", format_time_and_age(at.as_u64(), now)),
             ("queue_dropped_at", at) => {
                 line("queue dropped last", format_time_and_age(at.as_u64(), now))

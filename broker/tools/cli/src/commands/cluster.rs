@@ -11,7 +11,6 @@ use dunlin_api::cluster::{
 };
 use dunlin_cluster_runtime::{Recovery, init, recover};
 use dunlin_config::{Config, ConfigSource};
-use dunlin_text::display::{node_label, split_instance_name};
 use dunlin_text::timestamps::unix_seconds;
 
 use crate::arguments::{ClusterCommand, ServeOptions};
@@ -23,7 +22,7 @@ use crate::commands::table::{Column, format_items};
 use crate::error::{Result, bail};
 
 const COLUMNS: [Column<Member>; 9] = [
-    ("NODE", |it| node_label(&it.name)),
+    ("NODE", |it| it.name.clone()),
     ("STATUS", |it| it.status.clone()),
     ("ROLE", |it| {
         String::from(if it.leader { "leader" } else { &it.role })
@@ -167,9 +166,13 @@ fn describe_tolerance(nodes: usize, disks: usize) -> String {
 fn describe(status: Cluster) -> String {
     let (voters, term) = (status.voters, status.term);
     let plural = if voters == 1 { "" } else { "s" };
+    let rows = Vec::from_iter(status.nodes.iter().map(|node| Member {
+        name: status.label(node),
+        ..node.clone()
+    }));
     let mut output = format!(
         "{}{voters} voter{plural}, term {term}\n",
-        format_items(COLUMNS, &status.nodes)
+        format_items(COLUMNS, &rows)
     );
     if let (Some(nodes), Some(disks)) = (status.spare_nodes, status.spare_disks) {
         output += &describe_tolerance(nodes, disks);
@@ -186,20 +189,17 @@ fn describe(status: Cluster) -> String {
     }
     for node in &status.nodes {
         if let Some(error) = &node.error {
-            output += &format!("No link to {}: {error}\n", node_label(&node.name));
+            output += &format!("No link to {}: {error}\n", status.label(node));
         }
     }
     for node in &status.nodes {
         if let Some(reason) = &node.unready_reason {
-            output += &format!("{} is not ready: {reason}\n", node_label(&node.name));
+            output += &format!("{} is not ready: {reason}\n", status.label(node));
         }
     }
     for node in status.nodes.iter().filter(|node| node.replicas.is_empty()) {
         if let Some(replica) = node.outdated_replicas.first() {
-            let name = match split_instance_name(&node.name) {
-                Some((failed, parent)) => format!("the store of {failed} on {parent}"),
-                None => node.name.clone(),
-            };
+            let name = status.label(node);
             let holder = &replica.node;
             let lacks = promote::describe_changes_replica_may_lack(replica);
             output += &format!(

@@ -5,7 +5,7 @@ use dunlin_text::timestamps::time_of_day;
 
 use crate::arguments::{ApiOptions, DropFilter};
 use crate::commands::api_client::calls::call_and_show;
-use crate::commands::output::{cell, missing_nodes, name_cell, node_cell, topic_cell};
+use crate::commands::output::{cell, missing_nodes, name_cell, topic_cell};
 use crate::commands::table::format_table;
 use crate::error::Result;
 
@@ -33,7 +33,7 @@ fn describe(answer: Drops, filter: &DropFilter) -> String {
             cell(drop.reason),
             name_cell(drop.user),
             cell(drop.address),
-            node_cell(drop.node),
+            cell(drop.node),
             cell(drop.text),
         ]
     });

@@ -8,7 +8,7 @@ use dunlin_text::timestamps::{format_utc, unix_millis};
 use crate::arguments::ApiOptions;
 use crate::commands::api_client::calls::call_and_show;
 use crate::commands::output::{
-    cell, describe_delay_above_measurable_range, missing_nodes, node_cell, node_names,
+    cell, describe_delay_above_measurable_range, missing_nodes, node_names,
 };
 use crate::commands::table::format_table;
 use crate::error::Result;
@@ -93,7 +93,7 @@ fn describe_history(answer: History) -> String {
     let titles = ["TIME (UTC)", "IN/S", "OUT/S", "CLIENTS", "P50 MS", "P99 MS"];
     let mut output = format_table(titles, &rows.collect::<Vec<_>>());
     for outage in answer.outages {
-        let (node, start) = (node_cell(outage.node), format_utc(outage.from_at));
+        let (node, start) = (cell(outage.node), format_utc(outage.from_at));
         output += &match outage.until_at {
             Some(end) => format!("Outage of {node} from {start} to {}.\n", format_utc(end)),
             None => format!("Outage of {node} since {start}.\n"),

@@ -15,7 +15,7 @@ use crate::arguments::{ApiOptions, Confirmation, OperatorCommand};
 use crate::commands::api_client::ApiClient;
 use crate::commands::api_client::calls::call_and_show;
 use crate::commands::clients;
-use crate::commands::output::{cell, count, node_cell, node_state_cell, print, show, topic_cell};
+use crate::commands::output::{cell, count, node_state_cell, print, show, topic_cell};
 use crate::commands::reload::reload;
 use crate::commands::table::{Column, format_items, format_table};
 use crate::error::Result;
@@ -24,7 +24,7 @@ use crate::error::Result;
 const READY_INTERVAL: Duration = Duration::from_millis(500);
 
 const NODE_COLUMNS: [Column<Node>; 9] = [
-    ("NODE", |it| node_cell(&it.name)),
+    ("NODE", |it| cell(&it.name)),
     ("STATE", node_state_cell),
     ("ROLE", |it| cell(&it.role)),
     ("CLIENTS", |it| cell(it.clients)),

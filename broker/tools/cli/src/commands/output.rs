@@ -4,7 +4,6 @@ use std::io::{self, Write};
 
 use dunlin_api::cluster::Node;
 use dunlin_metrics::MAX_QUANTILE_MS;
-use dunlin_text::display::node_label;
 use dunlin_text::printable::printable;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -95,11 +94,6 @@ pub fn cell(value: impl Serialize) -> String {
     }
 }
 
-/// Formats the name of a node, or the names of the nodes that have partitions.
-pub fn node_cell(value: impl Serialize) -> String {
-    Vec::from_iter(cell(value).split(", ").map(node_label)).join(", ")
-}
-
 /// Formats the state of a node with the words of `dunlin cluster status`.
 pub fn node_state_cell(node: &Node) -> String {
     cell(node.status.as_ref().unwrap_or(&node.state))
@@ -138,7 +132,7 @@ pub fn names(list: &[String]) -> String {
 
 /// Formats a list of nodes.
 pub fn node_names(list: &[String]) -> String {
-    Vec::from_iter(list.iter().map(node_cell)).join(", ")
+    Vec::from_iter(list.iter().map(cell)).join(", ")
 }
 
 /// Returns a line that lists the `missing` nodes, which sent no `what` (such as "response"). Empty if no node is
@@ -185,15 +179,6 @@ pub fn count(number: usize, noun: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_missing_failover_instance_is_shown_as_a_replica() {
-        let missing = ["a".into(), "c beside b".into()];
-        assert_eq!(
-            missing_nodes("result", &missing),
-            "No result from a, replica of c on b.\n"
-        );
-    }
 
     #[test]
     fn control_characters_are_escaped() {

@@ -3,7 +3,7 @@
 use dunlin_api::operations::{CHECK_RELOAD, NodeReloaded, RELOAD, Reloaded};
 
 use super::api_client::ApiClient;
-use super::output::{cell, missing_nodes, node_cell};
+use super::output::{cell, missing_nodes};
 use crate::arguments::ApiOptions;
 use crate::error::Result;
 
@@ -24,7 +24,7 @@ pub fn reload(options: &ApiOptions, dry_run: bool) -> Result<()> {
 }
 
 fn describe(node: &NodeReloaded, dry_run: bool) -> String {
-    let name = node_cell(&node.node);
+    let name = cell(&node.node);
     if node.error.is_some() {
         return format!("{name}: refused, keeps its configuration\n");
     }

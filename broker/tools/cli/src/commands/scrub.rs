@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::arguments::ApiOptions;
 use crate::commands::api_client::ApiClient;
-use crate::commands::output::{cell, count, node_cell, node_names, show};
+use crate::commands::output::{cell, count, node_names, show};
 use crate::error::{Result, bail};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -82,11 +82,7 @@ fn wait_for_results(client: &ApiClient, node: Option<&str>, started: &Scrubs) ->
             printed_at = Instant::now();
             for node in &scrubs.nodes {
                 if let Some(pass) = &node.running {
-                    eprintln!(
-                        "{}: {} checked",
-                        node_cell(&node.node),
-                        format_bytes(pass.bytes)
-                    );
+                    eprintln!("{}: {} checked", cell(&node.node), format_bytes(pass.bytes));
                 }
             }
         }
@@ -143,14 +139,14 @@ fn describe_missing(name: &str, members: &[Member]) -> String {
             )
         }
     };
-    format!("No result from {}: {reason}\n", node_cell(name))
+    format!("No result from {}: {reason}\n", cell(name))
 }
 
 fn describe(node: &NodeScrub) -> String {
     let pass = node.last.clone().unwrap_or_default();
     let mut text = format!(
         "{}: checked {} ({}), {} repaired, {} damaged\n",
-        node_cell(&node.node),
+        cell(&node.node),
         count(pass.files as usize, "file"),
         format_bytes(pass.bytes),
         pass.repaired.len(),

@@ -8,7 +8,7 @@ use dunlin_api::overview::{BrokerEvent, BusyClient, EVENTS, Sample, Summary};
 use super::api_client::ApiClient;
 use super::live::follow;
 use super::output::{
-    cell, describe_delay_above_measurable_range, node_cell, node_state_cell, print, rate_cell,
+    cell, describe_delay_above_measurable_range, node_state_cell, print, rate_cell,
 };
 use super::screen::{Screen, wrap};
 use super::table::{format_table, shorten};
@@ -102,7 +102,7 @@ fn node_table(answer: &Nodes) -> String {
     let row = |node: &Node| {
         let (cpu, memory) = (node.cpu_percent, node.memory_bytes);
         [
-            node_cell(&node.name),
+            cell(&node.name),
             node_state_cell(node),
             cell(&node.role),
             cell(cpu.map(|cpu| format!("{cpu:.0} %"))),
@@ -125,7 +125,7 @@ fn busiest_table(overview: &Summary) -> String {
             client_id(client),
             rate_cell(client.received_per_second),
             rate_cell(client.received_bytes_per_second),
-            node_cell(&client.node),
+            cell(&client.node),
         ]
     };
     let rows: Vec<_> = busiest_clients(overview).map(row).collect();

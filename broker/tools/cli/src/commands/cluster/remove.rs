@@ -190,7 +190,7 @@ fn check_removal(status: &Cluster, node: &Member, with_sessions: bool) -> Result
     }
     // After a failover, the node's own sessions are on another node.
     let mut ready = status.nodes.iter().filter(|other| other.status == "ready");
-    let is_failed_over = ready.any(|other| serves_sessions_of(status, other, node));
+    let is_failed_over = ready.any(|other| serves_sessions_of(other, node));
     // The node may also serve the sessions of failed nodes. These are safe if another node has a replica.
     let is_served_here =
         |other: &&Member| other.id == node.id && !is_failed_over || may_run_on(other, node);
@@ -209,32 +209,14 @@ fn check_removal(status: &Cluster, node: &Member, with_sessions: bool) -> Result
 }
 
 /// Returns whether `instance` is certain to be a failover instance with the sessions of `node`.
-fn serves_sessions_of(status: &Cluster, instance: &Member, node: &Member) -> bool {
-    if !instance.failover_instance {
-        return false;
-    }
-    if instance.parent_id.is_some() {
-        return instance.failed_node_id.as_ref() == Some(&node.id);
-    }
-    // Release 0.5.0 only reports the name "FAILED beside PARENT", which must fit no other node.
-    let fits = |other: &&Member| {
-        instance
-            .name
-            .starts_with(&format!("{} beside ", other.name))
-    };
-    let candidates = status.nodes.iter().filter(fits);
-    candidates.map(|other| &other.id).eq([&node.id])
+fn serves_sessions_of(instance: &Member, node: &Member) -> bool {
+    instance.failed_node_id.as_ref() == Some(&node.id)
 }
 
-/// Returns whether `instance` may be a failover instance that `node` runs.
+/// Returns whether `instance` may be a failover instance that `node` runs. Release 0.5.0 doesn't report the parent.
 fn may_run_on(instance: &Member, node: &Member) -> bool {
-    match &instance.parent_id {
-        Some(parent) => *parent == node.id,
-        // Release 0.5.0 only reports the name "FAILED beside PARENT".
-        None => {
-            instance.failover_instance && instance.name.ends_with(&format!(" beside {}", node.name))
-        }
-    }
+    let parent = instance.parent_id.as_ref();
+    instance.failover_instance && parent.is_none_or(|parent| *parent == node.id)
 }
 
 /// Waits until all voters are members of the cluster again, after a voter was removed. Removing
@@ -321,9 +303,7 @@ mod tests {
         ] });
         check_first(&status, false).expect_err("4 is an ordinary node");
         status["nodes"][3]["failover_instance"] = json!(true);
-        assert_eq!(check_first(&status, false), Ok(()));
-        status["nodes"][2]["name"] = json!("a");
-        check_first(&status, false).expect_err("the name fits two nodes");
+        check_first(&status, false).expect_err("a name proves nothing");
         status["nodes"][3]["parent_id"] = json!("2");
         status["nodes"][3]["failed_node_id"] = json!("3");
         check_first(&status, false).expect_err("4 serves another node");

@@ -9,7 +9,7 @@ use super::slow_check::repeat_while_slow;
 use crate::arguments::{ApiOptions, Confirmation, SettingsOptions};
 use crate::commands::api_client::ApiClient;
 use crate::commands::api_client::calls::Answer;
-use crate::commands::output::{cell, node_cell, warning_lines};
+use crate::commands::output::{cell, warning_lines};
 use crate::error::{Result, bail};
 
 /// Edit or rollback, without its query parameters.
@@ -103,11 +103,7 @@ pub fn describe_nodes(nodes: &[NodeSettings]) -> String {
             ),
             _ => String::new(),
         };
-        text += &format!(
-            "{}: {}{details}\n",
-            node_cell(&node.node),
-            cell(&node.state)
-        );
+        text += &format!("{}: {}{details}\n", cell(&node.node), cell(&node.state));
         for change in &node.pending_restart {
             text += &format!("  changes after a restart: {}\n", cell(change));
         }

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::arguments::{Deletion, FeedTarget};
 use crate::commands::api_client::calls::call_and_show;
-use crate::commands::output::{age, cell, count, node_cell};
+use crate::commands::output::{age, cell, count};
 use crate::commands::table::{Column, format_fields, format_items};
 use crate::error::Result;
 
@@ -88,7 +88,7 @@ pub fn details(
         ("name", cell(&summary.name)),
         ("state", cell(&summary.state)),
         ("source", cell(&summary.source)),
-        ("node", node_cell(&summary.node)),
+        ("node", cell(&summary.node)),
         ("messages", cell(summary.messages)),
         ("size", size_cell(summary)),
         ("oldest message", oldest_cell(summary)),
@@ -125,7 +125,7 @@ pub fn describe_share(bytes: u64) -> String {
 fn partition_table(partitions: &[Partition]) -> String {
     const COLUMNS: [Column<Partition>; 6] = [
         ("PARTITION", |partition| partition.index.to_string()),
-        ("NODE", |partition| node_cell(&partition.node)),
+        ("NODE", |partition| cell(&partition.node)),
         ("MESSAGES", |partition| cell(partition.messages)),
         ("SIZE", |partition| format_bytes(partition.bytes)),
         ("FIRST OFFSET", |partition| cell(partition.first_offset)),

@@ -12,7 +12,7 @@ use crate::commands::api_client::ApiClient;
 use crate::commands::api_client::calls::call_and_show;
 use crate::commands::dead_letters::{self, Selected};
 use crate::commands::operator;
-use crate::commands::output::{cell, missing_nodes, name_cell, names, node_cell, topic_cell};
+use crate::commands::output::{cell, missing_nodes, name_cell, names, topic_cell};
 use crate::commands::table::{Column, format_items_or};
 use crate::error::Result;
 
@@ -21,7 +21,7 @@ const KIND: &str = "queue";
 const COLUMNS: [Column<Queue>; 10] = [
     ("NAME", |it| cell(&it.summary.name)),
     ("STATE", state_cell),
-    ("NODE", |it| node_cell(&it.summary.node)),
+    ("NODE", |it| cell(&it.summary.node)),
     ("MESSAGES", |it| cell(it.summary.messages)),
     ("SIZE", |it| size_cell(&it.summary)),
     ("OLDEST", |it| oldest_cell(&it.summary)),

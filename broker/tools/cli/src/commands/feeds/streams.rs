@@ -13,9 +13,7 @@ use super::declare;
 use crate::arguments::{FeedTarget, StreamSettings, StreamsCommand};
 use crate::commands::api_client::ApiClient;
 use crate::commands::api_client::calls::call_and_show;
-use crate::commands::output::{
-    cell, missing_nodes, name_cell, names, node_cell, print, topic_cell,
-};
+use crate::commands::output::{cell, missing_nodes, name_cell, names, print, topic_cell};
 use crate::commands::table::{Column, format_items_or};
 use crate::error::{Result, format_err};
 
@@ -24,7 +22,7 @@ const KIND: &str = "stream";
 const COLUMNS: [Column<Stream>; 8] = [
     ("NAME", |it| cell(&it.summary.name)),
     ("STATE", |it| cell(&it.summary.state)),
-    ("NODE", |it| node_cell(&it.summary.node)),
+    ("NODE", |it| cell(&it.summary.node)),
     ("MESSAGES", |it| cell(it.summary.messages)),
     ("SIZE", |it| size_cell(&it.summary)),
     ("OLDEST", |it| oldest_cell(&it.summary)),
