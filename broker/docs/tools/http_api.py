@@ -25,6 +25,7 @@ curl -H "Authorization: Bearer $TOKEN" http://127.0.0.1:9883/api/v1/clients
 - Bodies are JSON objects unless a request names another type. An optional field may be missing.
 - `clients[].node` is the field `node` of each element of `clients`, and `*` stands for any key of a map.
 - A response has the status 200 unless the request names another. A failed request has the status 400 or higher, and the body {errors}.
+  Programs should read its [code](#error-codes), not its text.
 - A request body may have no more bytes, JSON values and objects than its route needs. The status 413 names the limit that it exceeds.
 
 ## Requests
@@ -195,6 +196,8 @@ def reference(openapi: str) -> Reference:
     rows = [(f"[{title}](#{anchor(title)})", ", ".join(links.values())) for title, links in overview.items()]
     lines += table(["Subject", f"Paths below `{PREFIX}`"], rows)
     lines += ["## Common parameters", "", "Each request lists those that it accepts.", "", *table(["Parameter", "Type", "Meaning"], common)]
+    codes = [(f"`{code['const']}`", str(code["x-status"]), description(code)) for code in schemas.named["ErrorCode"]["oneOf"]]
+    lines += ["## Error codes", "", description(schemas.named["ErrorCode"]), "", *table(["Code", "Status", "Meaning"], codes)]
     # A joint chapter follows the last chapter that uses it.
     order = [*overview, SHARED]
     for joint, members in JOINT_CHAPTERS.items():

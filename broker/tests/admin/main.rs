@@ -194,7 +194,7 @@ fn an_operator_publishes_messages() {
     ] {
         let (status, text) = publish(bad);
         assert_eq!(status, 400, "{bad}: {text}");
-        assert!(text.starts_with("{\"error\":"), "{text}");
+        assert!(text.contains(r#""code":"invalid_request""#), "{text}");
     }
     let huge = format!(
         r#"{{"topic": "a", "payload": "{}"}}"#,

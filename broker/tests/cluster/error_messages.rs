@@ -81,7 +81,7 @@ fn expect_waiting(node: &Daemon, names: &str) {
     assert!(
         node.http("GET", "/api/v1/overview", "")
             .1
-            .starts_with(&expected)
+            .contains(&expected)
     );
     for arguments in [
         &["ready"][..],

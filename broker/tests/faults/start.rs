@@ -36,9 +36,11 @@ fn probes_report_the_progress_of_a_start() {
     let start = Instant::now();
     // The start is blocked until the broker has logged its progress. Meanwhile, it answers that it is starting.
     while start.elapsed() < LOG_INTERVAL {
-        for path in ["/startupz", "/readyz", "/metrics", "/api/v1/stats"] {
+        for path in ["/startupz", "/readyz", "/metrics"] {
             assert_eq!(daemon.http("GET", path, ""), starting, "{path}");
         }
+        let error = r#"{"code":"starting","error":"starting: 0 % of data_dir read"}"#;
+        assert_eq!(daemon.http("GET", "/api/v1/stats", ""), (503, error.into()));
         assert_eq!(daemon.http("GET", "/livez", ""), (200, "ok\n".into()));
     }
     std::fs::remove_file(&sign).expect("it was there");

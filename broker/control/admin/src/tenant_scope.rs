@@ -6,8 +6,8 @@ pub mod shares;
 
 use std::collections::BTreeMap;
 
+use dunlin_api::ErrorCode;
 use dunlin_topic::tenant;
-use hyper::StatusCode;
 
 use crate::call::Call;
 use crate::http::guard::Caller;
@@ -121,5 +121,5 @@ pub fn owns_feed_name(caller: &Caller, name: &str) -> bool {
 /// Returns the response for a request that a tenant's caller may not make.
 pub fn refusal(tenant: &str, why: &str) -> Reply {
     let what = format!("access is limited to the tenant {tenant}: {why}");
-    reply::error(StatusCode::FORBIDDEN, &what)
+    reply::error(ErrorCode::Forbidden, &what)
 }

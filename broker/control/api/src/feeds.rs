@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::clients::Purged;
+use crate::error::ErrorCode;
 use crate::messages::Payload;
 use crate::operation::{Audit, Operation, Role};
 use crate::parameter::{AFTER, FILTER, LIMIT, Parameter, ParameterType};
@@ -401,6 +402,9 @@ responses! {
         pub changes: Vec<ChangedSetting>,
         /// Value of the parameter `confirm` that applies exactly these changes.
         pub confirm: String,
+    } optional {
+        /// Always `confirmation_required`.
+        pub code: Option<ErrorCode>,
     }
 
     /// Result of deleting a queue, a stream or dead letters.

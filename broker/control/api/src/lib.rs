@@ -18,6 +18,7 @@ pub mod bans;
 pub mod bridges;
 pub mod clients;
 pub mod cluster;
+mod error;
 pub mod explain;
 pub mod feeds;
 pub mod history;
@@ -36,5 +37,6 @@ pub mod tenants;
 pub mod topics;
 pub mod user_transfer;
 
+pub use error::{Error, ErrorCode};
 pub use request::ApiRequest;
-pub use response::{Anything, Error, Nothing};
+pub use response::{Anything, Nothing};

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 
+use crate::error::ErrorCode;
 use crate::operation::{Audit, File, Operation, Role};
 use crate::parameter::NODE;
 use crate::response::Anything;
@@ -103,6 +104,8 @@ responses! {
     optional {
         /// Errors of all nodes that have refused their configuration. The status is then 422.
         pub error: Option<String>,
+        /// Code of the first error.
+        pub code: Option<ErrorCode>,
     }
 
     /// Result of reloading the configuration on one node.

@@ -67,13 +67,6 @@ impl<T: DeserializeOwned> Optional for Option<T> {
     }
 }
 
-/// Reason why a request has failed.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub struct Error {
-    /// Human-readable error message.
-    pub error: String,
-}
-
 /// Empty object.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Nothing {}

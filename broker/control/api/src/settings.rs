@@ -66,11 +66,6 @@ const AWAITED_VERSION: Parameter = Parameter::number(
     "Count nodes without this version of the settings as pending",
 );
 
-/// First line of the error for settings that nodes have not accepted. Each further line has the form `NODES: REASON`.
-pub const CHECK_FAILED: &str = "the check has failed, so nothing was changed";
-/// Reason of nodes whose check is still running. The command line recognizes it, so all releases use the same text.
-pub const CHECK_TOO_SLOW: &str = "no result in time; if the node is compiling a large plugin, it keeps the code, so repeat the change later";
-
 /// Change of the managed settings. Its parts apply in the order `unset`, `copy`, `toml`, `set`. Keys name list entries
 /// as in `tenants.acme.max_connections`. The text `(secret)` keeps the stored secret of its key.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use dunlin_api::ErrorCode;
 use dunlin_api::access::{Access, AccessChanged, RuleRecord, STATUS, VERSION};
 use dunlin_audit::notes;
 use dunlin_catalog::edit::{Edit, EditError};
@@ -10,7 +11,6 @@ use dunlin_catalog::rules::describe_rule;
 use dunlin_catalog::{Catalog, CommitError};
 use dunlin_managed::catalog::leftovers;
 use dunlin_queues::FeedId;
-use hyper::StatusCode;
 use serde_json::{Value, json};
 
 use crate::call::Call;
@@ -27,7 +27,7 @@ const USER_NAMES_PER_AUDIT_ENTRY: usize = 25;
 /// An error response, if `obstacle` gives a reason why no change is possible, or the request names another version.
 pub async fn catalog_to_change(call: &Call, obstacle: Option<&str>) -> Result<Catalog, Reply> {
     if let Some(obstacle) = obstacle {
-        return Err(reply::error(StatusCode::FORBIDDEN, obstacle));
+        return Err(reply::error(ErrorCode::Forbidden, obstacle));
     }
     let store = &call.admin.catalog;
     let Some(version) = requested_version(call) else {
@@ -94,13 +94,13 @@ pub async fn wait_for_other_nodes(admin: &Admin, version: u64) -> Vec<String> {
 
 /// Returns the response for a change that could not be committed.
 pub fn commit_failure(error: CommitError) -> Reply {
-    let status = match error {
-        CommitError::Conflict => StatusCode::CONFLICT,
-        CommitError::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
-        CommitError::Storage(_) => StatusCode::INSUFFICIENT_STORAGE,
-        CommitError::Unconfirmed => StatusCode::GATEWAY_TIMEOUT,
+    let code = match error {
+        CommitError::Conflict => ErrorCode::Conflict,
+        CommitError::Unavailable(_) => ErrorCode::Unavailable,
+        CommitError::Storage(_) => ErrorCode::StorageFailed,
+        CommitError::Unconfirmed => ErrorCode::Unconfirmed,
     };
-    reply::error(status, &error.to_string())
+    reply::error(code, &error.to_string())
 }
 
 /// Returns the value of the parameter `version`.

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dunlin_api::ErrorCode;
 use dunlin_api::parameter::AFTER;
 use dunlin_api::user_transfer::{ExportedUsers, LIMIT, UserRecord};
 use dunlin_catalog::Catalog;
 use dunlin_catalog::edit::MAX_USERS_PER_IMPORT;
-use hyper::StatusCode;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
@@ -95,5 +95,5 @@ async fn read_page(source: Arc<Source>, after: String, limit: usize) -> Answer<E
         ExportedUsers { users, next }
     };
     let page = spawn_blocking(read).await;
-    page.map_err(|error| reply::error(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()))
+    page.map_err(|error| reply::error(ErrorCode::Internal, &error.to_string()))
 }

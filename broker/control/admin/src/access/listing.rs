@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use dunlin_api::ErrorCode;
 use dunlin_api::access::AccessPage;
 use dunlin_api::parameter::AFTER;
 use dunlin_auth::AccessPolicy;
 use dunlin_catalog::Catalog;
-use hyper::StatusCode;
 use tokio::task::spawn_blocking;
 
 use crate::call::Call;
@@ -40,7 +40,7 @@ impl Listing {
             limit: call.limit(),
         };
         let page = spawn_blocking(move || list(&listing)).await;
-        page.map_err(|error| reply::error(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()))
+        page.map_err(|error| reply::error(ErrorCode::Internal, &error.to_string()))
     }
 
     /// Returns the access policies of the listeners. A tenant's caller gets none, because their files are the operator's.

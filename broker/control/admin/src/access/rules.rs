@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dunlin_api::ErrorCode;
 use dunlin_api::access::{AccessChanged, CONFIRM, Rule, RuleCreated, RuleRecord, Rules};
 use dunlin_auth::{AccessPolicy, looks_like_all_users, mount_point_advice, placeholder_advice};
 use dunlin_catalog::Catalog;
 use dunlin_catalog::edit::Edit;
 use dunlin_catalog::rules::rule_record;
 use dunlin_listeners::listeners_with_acl_file;
-use hyper::StatusCode;
 
 use super::change;
 use super::listing::Listing;
@@ -159,7 +159,7 @@ fn require_confirmation(call: &Call, effect: Option<String>) -> Answer<()> {
             let what = format!(
                 "{effect} To continue, add --yes on the command line, or confirm=true in an API request."
             );
-            Err(reply::error(StatusCode::PRECONDITION_REQUIRED, &what))
+            Err(reply::error(ErrorCode::ConfirmationRequired, &what))
         }
         None => Ok(()),
     }

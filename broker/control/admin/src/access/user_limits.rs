@@ -1,9 +1,9 @@
 //! Limits for new managed users: their number, the share of a tenant, and the memory of this node.
 
+use dunlin_api::ErrorCode;
 use dunlin_catalog::Catalog;
 use dunlin_catalog::edit::{MAX_USERS, MAX_USERS_PER_IMPORT};
 use dunlin_config::wiring;
-use hyper::StatusCode;
 use tokio::task::spawn_blocking;
 
 use crate::call::Call;
@@ -101,7 +101,7 @@ pub async fn count_own_users(call: &Call, catalog: &Catalog) -> Answer<usize> {
             .count()
     };
     let counted = spawn_blocking(count).await;
-    counted.map_err(|error| reply::error(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()))
+    counted.map_err(|error| reply::error(ErrorCode::Internal, &error.to_string()))
 }
 
 #[cfg(test)]

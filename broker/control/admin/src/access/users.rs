@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dunlin_api::ErrorCode;
 use dunlin_api::access::{
     AccessChanged, AccessPage, NewPassword, NewUser, User, UserCreated, UserDeleted, Users,
 };
@@ -11,7 +12,6 @@ use dunlin_catalog::edit::{Edit, MAX_HASH_BYTES, MAX_PASSWORD_BYTES, check_hash}
 use dunlin_catalog::rules::DEFAULT_DENY_TOPIC;
 use dunlin_managed::catalog::leftovers;
 use dunlin_topic::tenant;
-use hyper::StatusCode;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
@@ -248,7 +248,7 @@ fn refuse_user_from_password_file(scope: &Scope, name: &str) -> Answer<()> {
             let what = format!(
                 "user {name:?} is in {file}, which is read-only here: change it with `dunlin passwd`"
             );
-            Err(reply::error(StatusCode::FORBIDDEN, &what))
+            Err(reply::error(ErrorCode::Forbidden, &what))
         }
         None => Ok(()),
     }
@@ -300,7 +300,7 @@ async fn hash(password: Value) -> Answer<String> {
     };
     let failed = |error: String| {
         let what = format!("cannot hash the password: {error}");
-        reply::error(StatusCode::SERVICE_UNAVAILABLE, &what)
+        reply::error(ErrorCode::Unavailable, &what)
     };
     let _permit = HASHING.acquire().await;
     let hashed = spawn_blocking(move || hash_password(password.as_bytes())).await;

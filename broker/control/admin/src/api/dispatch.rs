@@ -3,12 +3,13 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use dunlin_api::ErrorCode;
 use dunlin_api::operation::AnsweredBy;
 use dunlin_api::parameter::ParameterType;
 use dunlin_audit::notes;
 use hyper::body::{Body as _, Incoming};
 use hyper::http::request::Parts;
-use hyper::{Method, Request, StatusCode};
+use hyper::{Method, Request};
 use tokio::task::spawn_local;
 
 use super::table::ROUTES;
@@ -48,8 +49,7 @@ pub async fn handle(admin: Rc<Admin>, caller: Caller, request: Request<Incoming>
         reply
     };
     let reply = spawn_local(change).await;
-    reply
-        .unwrap_or_else(|error| reply::error(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()))
+    reply.unwrap_or_else(|error| reply::error(ErrorCode::Internal, &error.to_string()))
 }
 
 async fn handle_request(
@@ -132,7 +132,7 @@ pub(crate) fn check_role(caller: &Caller, route: &Route) -> Answer<()> {
     let what = format!(
         "this request needs a token with the role {needed}, but this one has the role {role}"
     );
-    Err(reply::error(StatusCode::FORBIDDEN, &what))
+    Err(reply::error(ErrorCode::Forbidden, &what))
 }
 
 /// Handles a request on this node, on the node named in its `node` parameter, or on all nodes.

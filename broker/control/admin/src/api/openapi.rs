@@ -51,7 +51,7 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
         "parameters": parameters.collect::<Vec<_>>(),
         "responses": {
             status: { "description": route.contract.about },
-            "default": { "description": "Error message", "content": error },
+            "default": { "description": "Error with its code", "content": error },
         },
     });
     if let Some((media_type, describe)) = route.content {
@@ -156,6 +156,17 @@ mod tests {
             let (pointer, _) = rest.split_once('"').expect("a text");
             assert!(document.pointer(pointer).is_some(), "{pointer}");
         }
+    }
+
+    #[test]
+    fn errors_have_a_code_with_a_status_and_a_meaning() {
+        let document = openapi();
+        let schemas = &document["components"]["schemas"];
+        assert_eq!(schemas["Error"]["required"], json!(["error", "code"]));
+        let first = &schemas["ErrorCode"]["oneOf"][0];
+        assert_eq!(first["const"], "invalid_request");
+        assert_eq!(first["x-status"], 400);
+        assert!(first["description"].is_string());
     }
 
     #[test]

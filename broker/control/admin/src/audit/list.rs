@@ -3,9 +3,9 @@
 use std::io;
 use std::time::Duration;
 
+use dunlin_api::ErrorCode;
 use dunlin_api::audit::AuditPage;
 use dunlin_audit::search::{Search, parse_cursor};
-use hyper::StatusCode;
 use tokio::time::timeout;
 
 use crate::call::Call;
@@ -39,7 +39,7 @@ fn parse_search(call: &Call) -> Answer<Search> {
         && call.text("tenant").is_some_and(|tenant| tenant != own)
     {
         let what = format!("this token can only read the entries of the tenant {own}");
-        return Err(reply::error(StatusCode::FORBIDDEN, &what));
+        return Err(reply::error(ErrorCode::Forbidden, &what));
     }
     let unknown = || {
         reply::not_found("no such page: `before` must be the value of `next` on the previous page")

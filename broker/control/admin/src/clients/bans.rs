@@ -7,6 +7,7 @@ use std::collections::HashSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use dunlin_api::ErrorCode;
 use dunlin_api::bans::{ADD, ALL, AUTOMATIC, BanSet, Bans, LIFT, Request, Told};
 use dunlin_catalog::CommitError;
 use dunlin_connection::{Ban, BanTarget};
@@ -222,7 +223,7 @@ async fn check_change(call: &Call, target: &BanTarget) -> Answer<()> {
     // Without the current catalog, this node may not know that the operator has banned the target.
     if call.admin.catalog.check_available().is_err() {
         let what = "bans of tenants need a majority of the cluster; nothing was changed";
-        return Err(reply::error(StatusCode::SERVICE_UNAVAILABLE, what));
+        return Err(reply::error(ErrorCode::Unavailable, what));
     }
     let known = call.admin.admissions.bans().manual(target);
     let now = call.admin.router.now().wall;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dunlin_api::ErrorCode;
 use dunlin_api::clients::Purged;
 use dunlin_config::remote_systems::local_client_id;
 use dunlin_router::NODE_CLIENT_ID_PREFIX;
@@ -45,7 +46,7 @@ pub fn add_up(mut replies: NodeReplies) -> Answer<Purged> {
              reply: try again, on all nodes",
             sum.purged
         );
-        return Err(reply::error(StatusCode::SERVICE_UNAVAILABLE, &what));
+        return Err(reply::error(ErrorCode::Unavailable, &what));
     }
     Ok(sum)
 }
@@ -114,7 +115,7 @@ async fn purge(call: &Call, client_id: &str) -> Answer<Purged> {
         )),
         Err(_) => {
             let what = "timeout while writing to data_dir: the queue is still being purged";
-            Err(reply::error(StatusCode::SERVICE_UNAVAILABLE, what))
+            Err(reply::error(ErrorCode::Unavailable, what))
         }
     }
 }

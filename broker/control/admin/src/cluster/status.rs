@@ -1,9 +1,8 @@
 //! `cluster`: state and membership of the cluster.
 
-use dunlin_api::Nothing;
 use dunlin_api::cluster::{Cluster, Token};
+use dunlin_api::{ErrorCode, Nothing};
 use dunlin_cluster_runtime::{ClusterCommand, CommandError, MAX_TOKEN_NODES};
-use hyper::StatusCode;
 
 use crate::call::Call;
 use crate::http::reply::{self, Answer};
@@ -64,10 +63,9 @@ fn member(call: &Call) -> &str {
 async fn execute(call: &Call, command: ClusterCommand<'_>) -> Answer<Nothing> {
     match call.admin.cluster.command(command).await {
         Ok(()) => Ok(Nothing {}),
-        Err(error @ CommandError::RemovalPending(..)) => Err(reply::error(
-            StatusCode::GATEWAY_TIMEOUT,
-            &error.to_string(),
-        )),
+        Err(error @ CommandError::RemovalPending(..)) => {
+            Err(reply::error(ErrorCode::Unconfirmed, &error.to_string()))
+        }
         Err(error) => Err(reply::conflict(&error.to_string())),
     }
 }

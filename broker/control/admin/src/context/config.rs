@@ -3,9 +3,9 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
+use dunlin_api::ErrorCode;
 use dunlin_config::effective::RunningConfig;
 use dunlin_config::{Config, ConfigRequest, LoadedConfig, wiring};
-use hyper::StatusCode;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 use super::reloaded::Reloaded;
@@ -151,11 +151,11 @@ impl ActiveConfig {
 
 impl From<ReloadError> for Reply {
     fn from(error: ReloadError) -> Reply {
-        let status = match error {
-            ReloadError::Refused(_) => StatusCode::UNPROCESSABLE_ENTITY,
-            ReloadError::Busy => StatusCode::CONFLICT,
-            ReloadError::Stopping => StatusCode::SERVICE_UNAVAILABLE,
+        let code = match error {
+            ReloadError::Refused(_) => ErrorCode::InvalidSettings,
+            ReloadError::Busy => ErrorCode::Conflict,
+            ReloadError::Stopping => ErrorCode::Unavailable,
         };
-        reply::error(status, &error.to_string())
+        reply::error(code, &error.to_string())
     }
 }

@@ -3,11 +3,10 @@
 use std::io;
 use std::time::Duration;
 
-use dunlin_api::Anything;
 use dunlin_api::audit::EXCHANGE;
+use dunlin_api::{Anything, ErrorCode};
 use dunlin_audit::store::{Batch, Progress};
 use dunlin_cluster_runtime::Cluster;
-use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::time::timeout;
@@ -60,13 +59,13 @@ pub async fn catch_up(admin: &Admin) -> Vec<String> {
 /// Returns the response for a trail whose files cannot be read.
 pub fn unreadable(error: io::Error) -> Reply {
     let what = format!("cannot read the audit trail in data_dir: {error}");
-    reply::error(StatusCode::SERVICE_UNAVAILABLE, &what)
+    reply::error(ErrorCode::Unavailable, &what)
 }
 
 pub async fn respond(call: &Call, body: Anything) -> Answer<Anything> {
     if !call.caller.is_node {
         return Err(reply::error(
-            StatusCode::FORBIDDEN,
+            ErrorCode::Forbidden,
             "only nodes use this route; use GET audit",
         ));
     }

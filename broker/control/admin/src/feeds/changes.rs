@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
+use dunlin_api::ErrorCode;
 use dunlin_api::feeds::{CONFIRM, ChangedSetting, Unconfirmed};
 use dunlin_catalog::Catalog;
 use dunlin_catalog::edit::Edit;
 use dunlin_control::partitions;
 use dunlin_queues::{Definition, FeedId, ManageError, Settings};
 use dunlin_router::{Retention, WhenFull};
-use hyper::StatusCode;
 use serde_json::Value;
 
 use super::describe;
@@ -85,12 +85,14 @@ impl Transition {
                 let Some(error) = self.loss(stored) else {
                     return Ok(());
                 };
+                let code = ErrorCode::ConfirmationRequired;
                 let body = Unconfirmed {
+                    code: Some(code),
                     error,
                     changes,
                     confirm,
                 };
-                Err(reply::with_json(StatusCode::PRECONDITION_REQUIRED, &body))
+                Err(reply::with_json(reply::status_of(code), &body))
             }
             Some(given) if given == confirm => Ok(()),
             Some(_) => Err(reply::conflict(&format!(

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dunlin_api::ErrorCode;
 use dunlin_api::feeds::{Declared, Patch, QueueDefinition, REPLACE, StreamDefinition};
 use dunlin_catalog::Catalog;
 use dunlin_catalog::edit::Edit;
@@ -10,7 +11,6 @@ use dunlin_data_dir::storage::Storage;
 use dunlin_managed::catalog::deletions;
 use dunlin_queues::FeedKind::{self, Queue, Stream};
 use dunlin_queues::{FeedId, TOPIC_REMOVAL_DELAY};
-use hyper::StatusCode;
 use schemars::schema_for;
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
@@ -90,7 +90,7 @@ async fn apply(call: &Call, id: &FeedId, edit: &Edit) -> Answer<Declared> {
     let (base, changed) = change::commit(call, edit, check).await?;
     let transition = Transition::new(&base, id, edit)?;
     let waited = wait_until_in_effect(call, &transition, changed.version).await;
-    waited.map_err(|what| reply::error(StatusCode::GATEWAY_TIMEOUT, &what))?;
+    waited.map_err(|what| reply::error(ErrorCode::Unconfirmed, &what))?;
     let was_declared = base.has_feed(id);
     let has_messages = stored != Some(0);
     Ok(Declared {
@@ -134,7 +134,7 @@ pub async fn wait_until_in_effect(
 pub fn expect_declarable(call: &Call, id: &FeedId) -> Answer<()> {
     if matches!(call.admin.storage, Storage::Memory) {
         let what = "queues and streams keep their messages on disk: set `store = \"disk\"`";
-        return Err(reply::error(StatusCode::FORBIDDEN, what));
+        return Err(reply::error(ErrorCode::Forbidden, what));
     }
     ownership::check_name(&call.caller, id.name())?;
     refuse_configured(call, id, "change it there")

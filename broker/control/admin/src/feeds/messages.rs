@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dunlin_api::Error;
 use dunlin_api::feeds::{StreamMessage, StreamMessages};
 use dunlin_api::parameter::{AFTER, FILTER};
+use dunlin_api::{Error, ErrorCode};
 use dunlin_queues::{
     Consumer, Cursor, FeedId, FeedKind, HistoryReader, Item, ManageError, Start, Starts,
 };
@@ -84,7 +84,7 @@ async fn export(
             }
             Err(error) => {
                 let error = format!("{id}: {error}");
-                write_line(&mut lines, &Error { error });
+                write_line(&mut lines, &Error::new(ErrorCode::Unavailable, error));
                 remaining = 0;
             }
         }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use dunlin_api::ErrorCode;
 use dunlin_api::parameter::AFTER;
 use dunlin_queues::{FeedId, FeedKind, ManageError};
-use hyper::StatusCode;
 use tokio::time::{Instant, sleep};
 
 use super::ownership;
@@ -34,15 +34,15 @@ pub fn page_start(call: &Call) -> Option<u64> {
 
 /// Returns the response for a failed command.
 pub fn failure(id: &FeedId, error: ManageError) -> Reply {
-    let status = match error {
+    let code = match error {
         ManageError::NotFound => {
             let (kind, name) = (id.kind().as_str(), id.name());
             return reply::not_found(&format!("no {kind} is called {name}"));
         }
-        ManageError::Declared | ManageError::NoQueue | ManageError::Full(_) => StatusCode::CONFLICT,
-        ManageError::Unavailable | ManageError::Disk => StatusCode::SERVICE_UNAVAILABLE,
+        ManageError::Declared | ManageError::NoQueue | ManageError::Full(_) => ErrorCode::Conflict,
+        ManageError::Unavailable | ManageError::Disk => ErrorCode::Unavailable,
     };
-    reply::error(status, &format!("{id}: {error}"))
+    reply::error(code, &format!("{id}: {error}"))
 }
 
 /// Refuses to change a queue or stream that the configuration declares.

@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dunlin_api::Error;
+use dunlin_api::{Error, ErrorCode};
 use http_body_util::Full;
 use hyper::body::{Body as _, Frame, Incoming, SizeHint};
 use serde_json::json;
@@ -139,9 +139,7 @@ impl EventStream {
     /// Returns the error event or line that ends a stream whose reader has lost its access. Fails for a binary file and
     /// in the middle of an event, where no error can be inserted; this aborts the response.
     fn revoked_token_error_event(&self) -> io::Result<Bytes> {
-        let error = json!(Error {
-            error: REVOKED.into()
-        });
+        let error = json!(Error::new(ErrorCode::TokenRejected, REVOKED));
         match self.source {
             EventSource::Lines(_) => Ok(format!("{error}\n").into()),
             EventSource::Local(_) | EventSource::Remote(_) if !self.is_within_event => {

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use dunlin_api::ErrorCode;
 use dunlin_api::operation::Role;
 use dunlin_config::{AdminRole, Secret};
 use dunlin_net::{is_forwarding_header, is_ip_or_localhost, is_same_origin};
@@ -61,14 +62,19 @@ pub enum Refusal {
 
 impl Refusal {
     pub fn status(&self) -> StatusCode {
+        reply::status_of(self.code())
+    }
+
+    fn code(&self) -> ErrorCode {
         match self {
             Refusal::Credential(CredentialError::Oidc(OidcError::Unavailable(_))) => {
-                StatusCode::SERVICE_UNAVAILABLE
+                ErrorCode::Unavailable
             }
             Refusal::Credential(CredentialError::Oidc(OidcError::NoRole { .. }))
-            | Refusal::Origin => StatusCode::FORBIDDEN,
-            Refusal::Credential(_) | Refusal::Token => StatusCode::UNAUTHORIZED,
-            Refusal::ContentType => StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            | Refusal::Origin => ErrorCode::Forbidden,
+            Refusal::Credential(_) => ErrorCode::TokenRejected,
+            Refusal::Token => ErrorCode::TokenRequired,
+            Refusal::ContentType => ErrorCode::UnsupportedMediaType,
         }
     }
 
@@ -80,7 +86,7 @@ impl Refusal {
                  node; for one that works on all, set the same admin.token on each".into(),
             other => other.to_string(),
         };
-        let mut reply = reply::error(self.status(), &what);
+        let mut reply = reply::error(self.code(), &what);
         if reply.status() == StatusCode::UNAUTHORIZED {
             reply
                 .headers_mut()

@@ -1,7 +1,7 @@
 //! HTTP responses.
 
 use bytes::Bytes;
-use dunlin_api::Error;
+use dunlin_api::{Error, ErrorCode};
 use http_body_util::Full;
 use hyper::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use hyper::{Response, StatusCode};
@@ -64,30 +64,35 @@ pub fn no_content() -> Reply {
     reply
 }
 
-/// Builds an error response: `{"error": "..."}`.
-pub fn error(status: StatusCode, what: &str) -> Reply {
-    with_json(status, &Error { error: what.into() })
+/// Builds an error response: `{"code": "...", "error": "..."}`.
+pub fn error(code: ErrorCode, what: &str) -> Reply {
+    with_json(status_of(code), &Error::new(code, what))
+}
+
+/// Returns the status of a response with this code.
+pub fn status_of(code: ErrorCode) -> StatusCode {
+    StatusCode::from_u16(code.status()).expect("each code has a status of three digits")
 }
 
 /// Builds a 400 response (Bad Request) with an error message.
 pub fn bad_request(what: &str) -> Reply {
-    error(StatusCode::BAD_REQUEST, what)
+    error(ErrorCode::InvalidRequest, what)
 }
 
 /// Builds a 404 response (Not Found) with an error message.
 pub fn not_found(what: &str) -> Reply {
-    error(StatusCode::NOT_FOUND, what)
+    error(ErrorCode::NotFound, what)
 }
 
 /// Builds a 409 response (Conflict) with an error message.
 pub fn conflict(what: &str) -> Reply {
-    error(StatusCode::CONFLICT, what)
+    error(ErrorCode::Conflict, what)
 }
 
 /// Builds a 405 response (Method Not Allowed). `allowed` lists the methods that are allowed, such as `GET, HEAD`.
 pub fn method_not_allowed(allowed: &str) -> Reply {
     let mut reply = error(
-        StatusCode::METHOD_NOT_ALLOWED,
+        ErrorCode::MethodNotAllowed,
         &format!("method not allowed, use {allowed}"),
     );
     if let Ok(allowed) = HeaderValue::from_str(allowed) {

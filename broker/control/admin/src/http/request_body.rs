@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use dunlin_api::ErrorCode;
 use http_body_util::BodyExt;
-use hyper::StatusCode;
 use hyper::body::Incoming;
 use tokio::time::timeout;
 
@@ -60,7 +60,7 @@ impl BodyLimits {
     pub async fn read(self, body: Incoming) -> Answer<Bytes> {
         let Ok(received) = timeout(self.timeout, receive(body, self.bytes)).await else {
             let what = "timeout while reading the request body";
-            return Err(reply::error(StatusCode::REQUEST_TIMEOUT, what));
+            return Err(reply::error(ErrorCode::RequestTimeout, what));
         };
         let received = received?;
         let (values, objects) = count_values_and_objects(&received);
@@ -128,7 +128,7 @@ fn count_values_and_objects(json: &[u8]) -> (usize, usize) {
 
 fn too_large(limit: usize, unit: &str) -> Reply {
     let what = format!("the request body exceeds {limit} {unit}");
-    reply::error(StatusCode::PAYLOAD_TOO_LARGE, &what)
+    reply::error(ErrorCode::TooLarge, &what)
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use dunlin_api::ErrorCode;
 use dunlin_api::messages::{MAX_REPLY_TIMEOUT_MS, Publish, Published};
 use dunlin_codec::{PropertiesBuf, Property, Qos, ReasonCode};
 use dunlin_config::wiring::tenant_quotas;
@@ -12,7 +13,6 @@ use dunlin_control::message_limits::{MessageLimits, refusal_on_full_disk};
 use dunlin_metrics::Counter;
 use dunlin_router::Publication;
 use dunlin_session::MessageParts;
-use hyper::StatusCode;
 
 use super::publisher::publish_as_operator;
 use super::request_reply;
@@ -136,7 +136,7 @@ fn apply_quotas(call: &Call, tenant: &str, message: &Publication<'_>) -> Answer<
     {
         account.throttled.add(1);
         let what = "nothing was published: the tenant has reached its messages_per_second or bytes_per_second";
-        return Err(reply::error(StatusCode::TOO_MANY_REQUESTS, what));
+        return Err(reply::error(ErrorCode::RateLimited, what));
     }
     account.received.add(1);
     account.received_bytes.add(bytes);

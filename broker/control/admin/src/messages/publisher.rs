@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use dunlin_api::ErrorCode;
 use dunlin_connection::{SampleBatch, TopicSample};
 use dunlin_router::{Publication, Published};
-use hyper::StatusCode;
 use tokio::time::timeout;
 
 use crate::context::Admin;
@@ -21,7 +21,7 @@ pub async fn publish_as_operator(
     admin: &Admin,
     message: Publication<'_>,
 ) -> Result<Published, Reply> {
-    let unavailable = |what| Err(reply::error(StatusCode::SERVICE_UNAVAILABLE, what));
+    let unavailable = |what| Err(reply::error(ErrorCode::Unavailable, what));
     let published = {
         let mut dispatch = admin.dispatch.borrow_mut();
         let published = dispatch.publish(message);

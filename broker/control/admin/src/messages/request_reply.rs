@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use dunlin_api::ErrorCode;
 use dunlin_api::messages::{Publish, Published, ReplyMessage};
 use dunlin_auth::generate_password;
 use dunlin_codec::{Properties, ReasonCode};
 use dunlin_topic::tenant;
-use hyper::StatusCode;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -50,7 +50,7 @@ pub async fn publish_and_wait(
         let what = format!(
             "nothing was published: {MAX_WAITING} requests already wait for replies on this node"
         );
-        return Err(reply::error(StatusCode::TOO_MANY_REQUESTS, &what));
+        return Err(reply::error(ErrorCode::RateLimited, &what));
     };
     let topic = full_response_topic(request);
     let subscribed = ReplySubscriber::subscribe(&call.admin.mqtt_endpoint, &topic);
@@ -87,7 +87,7 @@ pub async fn publish_and_wait(
     check_token(call)?;
     published.reply = Some(found.map_err(|error| {
         let what = format!("the message was published, but its reply cannot be received: {error}");
-        reply::error(StatusCode::BAD_GATEWAY, &what)
+        reply::error(ErrorCode::NoAnswer, &what)
     })?);
     Ok(published)
 }
@@ -119,5 +119,5 @@ fn check_token(call: &Call) -> Answer<()> {
 
 fn not_published(cause: &str) -> Reply {
     let what = format!("nothing was published: {cause}");
-    reply::error(StatusCode::SERVICE_UNAVAILABLE, &what)
+    reply::error(ErrorCode::Unavailable, &what)
 }

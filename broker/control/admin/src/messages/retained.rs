@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use dunlin_api::ErrorCode;
 use dunlin_api::messages::{RetainedMessage, RetainedMessages, RetainedSummary};
 use dunlin_codec::Qos;
 use dunlin_router::{Publication, Router};
 use dunlin_session::Message;
 use dunlin_time::WallTime;
 use dunlin_topic::{Cursor, ScanPage, TopicFilter, TopicName};
-use hyper::StatusCode;
 use tokio::task::yield_now;
 use tokio::time::timeout;
 
@@ -31,7 +31,7 @@ pub async fn fetch(router: &Router, filter: &str) -> Answer<()> {
     };
     timeout(FETCH_TIMEOUT, fetch).await.map_err(|_| {
         reply::error(
-            StatusCode::SERVICE_UNAVAILABLE,
+            ErrorCode::Unavailable,
             "this node is still copying retained messages from other nodes: try again",
         )
     })

@@ -1,6 +1,7 @@
 //! `/metrics` in Prometheus' text format. The counters of all workers are summed at each scrape.
 //! `broker/docs/generate` lists all metrics in the manual, with their help texts.
 
+use dunlin_api::ErrorCode;
 use dunlin_process::version;
 use hyper::StatusCode;
 use prometheus::proto::MetricFamily;
@@ -35,7 +36,7 @@ fn encode(mut families: Vec<MetricFamily>) -> Reply {
     let mut text = Vec::new();
     match TextEncoder::new().encode(&families, &mut text) {
         Ok(()) => reply::new(StatusCode::OK, prometheus::TEXT_FORMAT, text),
-        Err(error) => reply::error(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
+        Err(error) => reply::error(ErrorCode::Internal, &error.to_string()),
     }
 }
 

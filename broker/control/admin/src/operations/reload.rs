@@ -54,7 +54,6 @@ pub fn merge(answers: NodeReplies) -> Answer<Reloaded> {
         missing: answers.missing,
         ..Reloaded::default()
     };
-    let mut refusal = None;
     let mut errors = Vec::new();
     for reply in answers.replies {
         if let Some(node) = reply.parse::<NodeReloaded>() {
@@ -68,7 +67,7 @@ pub fn merge(answers: NodeReplies) -> Answer<Reloaded> {
         } else {
             let error = reply.error().unwrap_or_else(|| "refused".into());
             errors.push(format!("{}: {error}", reply.node));
-            refusal.get_or_insert(reply.status);
+            merged.code.get_or_insert(reply.code());
             merged.nodes.push(NodeReloaded {
                 node: reply.node,
                 error: Some(error),
@@ -76,9 +75,9 @@ pub fn merge(answers: NodeReplies) -> Answer<Reloaded> {
             });
         }
     }
-    let Some(status) = refusal else {
+    let Some(code) = merged.code else {
         return Ok(merged);
     };
     merged.error = Some(errors.join("\n"));
-    Err(reply::with_json(status, &merged))
+    Err(reply::with_json(reply::status_of(code), &merged))
 }

@@ -46,7 +46,7 @@ async function request(method, path, { signal, body, base = "api/v1/" } = {}) {
   }
   const text = await response.text();
   let error = text.trim(), details = {};
-  try { ({ error, ...details } = JSON.parse(text)); } catch { /* While the broker starts, error responses are plain text. */ }
+  try { ({ error, ...details } = JSON.parse(text)); } catch { /* A proxy may answer with plain text. */ }
   throw new RequestError(error, response.status, details);
 }
 

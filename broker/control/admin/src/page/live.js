@@ -58,7 +58,7 @@ export async function run(tell) {
       live.nextAttempt = Date.now() + pause;
       if (error.status === 401) setState("login", error.message);
       else if (error.status === 403) setState("forbidden", error.message);
-      else if (error.status === 503 && (!live.lastContact || /^starting: /.test(error.message))) setState("starting", error.message);
+      else if (error.details?.code === "starting" || (error.status === 503 && !live.lastContact)) setState("starting", error.message);
       else setState("lost", error.message);
       await sleep(["login", "forbidden"].includes(live.state) ? 2 ** 31 - 1 : pause);
     }

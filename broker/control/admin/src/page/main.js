@@ -102,7 +102,7 @@ function handleEvent(what, data) {
   if (caller.role) showCaller();
   if (state === "login") login();
   else if (state === "forbidden") showUnavailable("No access", live.problem);
-  else if (state === "starting") showUnavailable("Broker is starting", live.problem.replace(/^starting: (.)/, (_, first) => first.toUpperCase()) + ".");
+  else if (state === "starting") showUnavailable("Broker is starting", live.problem.charAt(0).toUpperCase() + live.problem.slice(1) + ".");
   else if (state === "lost" && !live.lastContact) showUnavailable("Broker unreachable", live.problem);
   else if (state === "live" && !view.name) route();
   else view.state?.();

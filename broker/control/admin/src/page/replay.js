@@ -84,7 +84,7 @@ export async function exportMessages(stream, filter, range = Infinity) {
   notify(`Exporting from the stream ${stream} …`);
   const file = await getFile(`streams/${stream}/messages` + query({ filter, start: startOf(range), format: "jsonl" }));
   // The status is sent before the messages, so the broker reports a later failure in the last line.
-  const [, failure] = (await file.slice(-ERROR_BYTES).text()).match(/(?:^|\n)(\{"error":.*)\n$/) ?? [];
+  const [, failure] = (await file.slice(-ERROR_BYTES).text()).match(/(?:^|\n)(\{"(?:code|error)":.*)\n$/) ?? [];
   if (failure) return notify(`The export failed: ${JSON.parse(failure).error}.`);
   if (!file.size) return notify("No messages to export.");
   saveFile(file, stream + ".jsonl");

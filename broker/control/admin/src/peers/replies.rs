@@ -1,12 +1,11 @@
 //! Replies of several nodes to the same API request, merged into one response.
 
 use bytes::Bytes;
-use dunlin_api::Error;
+use dunlin_api::{Error, ErrorCode};
 use http_body_util::BodyExt;
 use hyper::StatusCode;
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::http::reply::{self, Answer, Reply};
 
@@ -51,14 +50,26 @@ impl NodeReply {
 
     /// Returns the error message of a reply.
     pub fn error(&self) -> Option<String> {
-        Some(Error::deserialize(&self.value).ok()?.error)
+        Error::message_in(&self.value).map(Into::into)
     }
 
-    fn reply(&self) -> Reply {
-        match self.value {
-            Value::Null => reply::new(self.status, "text/plain", Bytes::new()),
-            _ => reply::with_json(self.status, &self.value),
+    /// Returns the code of a reply that is an error.
+    pub fn code(&self) -> ErrorCode {
+        ErrorCode::of_response(self.status.as_u16(), &self.value)
+    }
+
+    /// Converts the reply into a response of this node. An error without a code gets that of its status.
+    pub fn reply(&self) -> Reply {
+        if self.value.is_null() {
+            return reply::new(self.status, "text/plain", Bytes::new());
         }
+        let mut body = self.value.clone();
+        if !self.status.is_success()
+            && let Some(fields) = body.as_object_mut()
+        {
+            fields.entry("code").or_insert_with(|| json!(self.code()));
+        }
+        reply::with_json(self.status, &body)
     }
 }
 
@@ -91,7 +102,7 @@ impl NodeReplies {
             .is_none_or(|own| own.status != StatusCode::OK)
         {
             let what = "this node failed to handle the request";
-            return Err(reply::error(StatusCode::BAD_GATEWAY, what));
+            return Err(reply::error(ErrorCode::NoAnswer, what));
         }
         self.replies.retain(|reply| reply.status.is_success());
         Ok(self.parts_or_missing())
@@ -195,6 +206,30 @@ mod tests {
             Ok((1, vec!["old".to_owned()]))
         );
         assert_eq!(merged(refused, refused), Err(refused));
+    }
+
+    #[tokio::test]
+    async fn a_forwarded_error_keeps_its_code_or_gets_that_of_its_status() {
+        for (value, expected) in [
+            (json!({ "error": "?" }), "invalid_settings"),
+            (
+                json!({ "error": "?", "code": "check_unfinished" }),
+                "check_unfinished",
+            ),
+            (
+                json!({ "error": "?", "code": "of_a_later_release" }),
+                "of_a_later_release",
+            ),
+        ] {
+            let received = NodeReply {
+                node: "other".into(),
+                status: StatusCode::UNPROCESSABLE_ENTITY,
+                value,
+            };
+            let sent = NodeReply::from_reply("own", received.reply()).await;
+            assert_eq!(sent.status, received.status);
+            assert_eq!(sent.value, json!({ "error": "?", "code": expected }));
+        }
     }
 
     #[test]

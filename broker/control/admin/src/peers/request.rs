@@ -4,8 +4,8 @@ use std::error::Error;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dunlin_api::ApiRequest;
 use dunlin_api::parameter::NODE;
+use dunlin_api::{ApiRequest, ErrorCode};
 use dunlin_cluster_runtime::{Cluster, Member};
 use dunlin_text::percent::encode;
 use http_body_util::{BodyExt, Full, Limited};
@@ -127,6 +127,9 @@ impl NodeRequest {
                 return Ok(stream::forward(response.into_body()));
             }
             let status = response.status();
+            if !status.is_success() {
+                return Ok(parse(&member, response).await?.reply());
+            }
             let body = read(response).await?;
             Ok::<_, BoxError>(reply::new(status, "application/json", body))
         };
@@ -178,18 +181,7 @@ impl NodeRequest {
 
     async fn fetch(&self, cluster: &Cluster, member: &Member) -> Result<NodeReply, BoxError> {
         let response = self.send(cluster, member).await?;
-        let status = response.status();
-        let body = read(response).await?;
-        let value = if body.is_empty() {
-            Value::Null
-        } else {
-            serde_json::from_slice(&body)?
-        };
-        Ok(NodeReply {
-            node: member.name.clone(),
-            status,
-            value,
-        })
+        parse(member, response).await
     }
 
     async fn send(
@@ -243,6 +235,21 @@ fn into_replies_and_missing(mut outcomes: Vec<Outcome>) -> (Vec<NodeReply>, Vec<
     (replies, missing)
 }
 
+async fn parse(member: &Member, response: Response<Incoming>) -> Result<NodeReply, BoxError> {
+    let status = response.status();
+    let body = read(response).await?;
+    let value = if body.is_empty() {
+        Value::Null
+    } else {
+        serde_json::from_slice(&body)?
+    };
+    Ok(NodeReply {
+        node: member.name.clone(),
+        status,
+        value,
+    })
+}
+
 async fn find(cluster: &Cluster, node: &str) -> Result<Member, Reply> {
     let mut others = cluster.other_members().await.into_iter();
     let member = others.find(|other| other.matches(node));
@@ -251,7 +258,7 @@ async fn find(cluster: &Cluster, node: &str) -> Result<Member, Reply> {
 
 fn unreachable(node: &str, error: &(dyn Error + Send + Sync)) -> Reply {
     let what = format!("node {node} does not respond: {error}");
-    reply::error(StatusCode::BAD_GATEWAY, &what)
+    reply::error(ErrorCode::NoAnswer, &what)
 }
 
 async fn read(response: Response<Incoming>) -> Result<Bytes, BoxError> {

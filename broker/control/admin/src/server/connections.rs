@@ -8,14 +8,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use dunlin_api::ErrorCode;
 use dunlin_net::{ByteStream, Stream, with_ipv4_fallback};
 use dunlin_process::accept_thread;
 use dunlin_service::ApiCaller;
+use hyper::Request;
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::BufReader;
 use tokio::net::TcpListener;
@@ -170,7 +171,7 @@ fn limit_streams(mut reply: Reply, streams: &Arc<Semaphore>) -> Reply {
             Ok(permit) => events.permit = Some(permit),
             Err(_) => {
                 let what = format!("limit of {MAX_STREAMS} event streams reached: close one first");
-                return refuse_stream(reply::error(StatusCode::SERVICE_UNAVAILABLE, &what));
+                return refuse_stream(reply::error(ErrorCode::Unavailable, &what));
             }
         }
     }
@@ -193,8 +194,8 @@ pub async fn serve_node(stream: Box<dyn ByteStream>, caller: ApiCaller, startup:
             (Ok(caller), Ok(admin)) => {
                 dispatch::handle(admin.clone(), caller.clone(), request).await
             }
-            (Ok(_), Err(starting)) => reply::error(StatusCode::SERVICE_UNAVAILABLE, &starting),
-            (Err(refusal), _) => reply::error(StatusCode::FORBIDDEN, refusal),
+            (Ok(_), Err(starting)) => reply::error(ErrorCode::Unavailable, &starting),
+            (Err(refusal), _) => reply::error(ErrorCode::Forbidden, refusal),
         };
         Ok::<_, Infallible>(reply)
     });

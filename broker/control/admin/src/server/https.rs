@@ -1,8 +1,7 @@
 //! TLS handshakes on the admin address, and the response to clients that omit them.
 
-use dunlin_api::Error;
+use dunlin_api::{Error, ErrorCode};
 use dunlin_net::{ReadinessSource, Stream, Tls, TlsError, accept_tls};
-use hyper::StatusCode;
 use hyper::header::{CONNECTION, HeaderValue};
 use serde_json::json;
 use tokio::net::TcpStream;
@@ -36,11 +35,9 @@ pub async fn negotiate(socket: TcpStream, tls: Option<&Tls>) -> Result<(Stream, 
 pub fn refuse_plain_http() -> BufferedReply {
     let error = "this address serves only HTTPS, because admin.tls is set: use https:// in the URL, or \
                  --admin https://HOST:PORT with commands";
-    let body = json!(Error {
-        error: error.into()
-    })
-    .to_string();
-    let mut reply = reply::with_body(StatusCode::BAD_REQUEST, "application/json", body.into());
+    let code = ErrorCode::InvalidRequest;
+    let body = json!(Error::new(code, error)).to_string();
+    let mut reply = reply::with_body(reply::status_of(code), "application/json", body.into());
     let close = HeaderValue::from_static("close");
     reply.headers_mut().insert(CONNECTION, close);
     reply

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::str::FromStr;
 
+use dunlin_api::ErrorCode;
 use dunlin_net::accept_upgrade;
 use hyper::body::Incoming;
 use hyper::header::{HeaderName, HeaderValue, UPGRADE};
@@ -25,7 +26,7 @@ pub fn handle(admin: &Rc<Admin>, mut request: Request<Incoming>, address: Socket
     let accepted = match accept_upgrade(headers) {
         Ok(accepted) => accepted,
         Err(refusal) => {
-            let mut reply = reply::error(StatusCode::UPGRADE_REQUIRED, refusal.reason());
+            let mut reply = reply::error(ErrorCode::UpgradeRequired, refusal.reason());
             let headers = reply.headers_mut();
             headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
             return reply;

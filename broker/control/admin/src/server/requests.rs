@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+use dunlin_api::ErrorCode;
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HeaderValue};
 use hyper::{Method, Request, StatusCode};
@@ -62,7 +63,10 @@ pub async fn handle(context: &ConnectionContext, request: Request<Incoming>) -> 
             if let Some(reply) = waiting::handle(startup, &request, address).await {
                 return reply;
             }
-            return reply::text(StatusCode::SERVICE_UNAVAILABLE, &starting);
+            if path == "/metrics" {
+                return reply::text(StatusCode::SERVICE_UNAVAILABLE, &starting);
+            }
+            return reply::error(ErrorCode::Starting, &starting);
         }
     };
     if path == mqtt::PATH {

@@ -5,12 +5,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dunlin_api::ErrorCode;
 use dunlin_api::audit::AuditEntry;
 use dunlin_api::cluster::{REMOVE, STATUS};
 use dunlin_audit::entry::{self, CHANGE};
 use dunlin_cluster_runtime::WaitRequest;
 use hyper::body::Incoming;
-use hyper::{Method, Request, StatusCode};
+use hyper::{Method, Request};
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
@@ -64,7 +65,7 @@ pub async fn handle(
             Err(error) => reply::conflict(&error.to_string()),
         },
         Err(_) => reply::error(
-            StatusCode::GATEWAY_TIMEOUT,
+            ErrorCode::Unconfirmed,
             "the cluster has not responded in time, see `dunlin cluster status`",
         ),
     };

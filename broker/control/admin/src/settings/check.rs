@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use dunlin_api::settings::{CHECK, CHECK_FAILED, CHECK_TOO_SLOW, NodeSettings, SettingsCandidate};
+use dunlin_api::settings::{CHECK, NodeSettings, SettingsCandidate};
+use dunlin_api::{Error, ErrorCode};
 use dunlin_cluster_runtime::Member;
 use dunlin_config::PluginSchemas;
 use dunlin_config::managed::ManagedSettings;
 use dunlin_control::files_lack_majority;
-use hyper::StatusCode;
 use tokio::task::spawn_local;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
@@ -22,7 +22,20 @@ use crate::peers::replies::NodeReply;
 use crate::peers::request::{BoxError, CHANGE_TIMEOUT, NodeRequest};
 use crate::route::NoContent;
 
-const NODE_LOST: &str = "the node stopped responding during the check; see its log, and whether it has enough memory to compile the plugins";
+/// Reason why a node has not accepted the settings.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+enum Failure {
+    #[error("{0}")]
+    Refused(String),
+    #[error(
+        "no result in time; if the node is compiling a large plugin, it keeps the code, so repeat the change later"
+    )]
+    TooSlow,
+    #[error(
+        "the node stopped responding during the check; see its log, and whether it has enough memory to compile the plugins"
+    )]
+    NodeLost,
+}
 
 /// Result of a successful check.
 pub struct Checked {
@@ -50,13 +63,13 @@ pub fn reason_settings_are_read_only(admin: &Admin) -> Option<&'static str> {
 
 pub fn expect_writable(admin: &Admin) -> Answer<()> {
     reason_settings_are_read_only(admin).map_or(Ok(()), |reason| {
-        Err(reply::error(StatusCode::FORBIDDEN, reason))
+        Err(reply::error(ErrorCode::Forbidden, reason))
     })
 }
 
 /// Returns the response for invalid settings.
 pub fn refusal(error: impl ToString) -> Reply {
-    reply::error(StatusCode::UNPROCESSABLE_ENTITY, &error.to_string())
+    reply::error(ErrorCode::InvalidSettings, &error.to_string())
 }
 
 /// Has each reachable node fetch the files of `next`, compile its plugins and run their test cases.
@@ -81,7 +94,7 @@ pub async fn check_on_all_nodes(
             "new files need a majority of the nodes, but only these respond: {}",
             reachable.join(", ")
         );
-        return Err(reply::error(StatusCode::SERVICE_UNAVAILABLE, &what));
+        return Err(reply::error(ErrorCode::Unavailable, &what));
     }
     let candidate = SettingsCandidate {
         settings: next.values().clone(),
@@ -91,14 +104,17 @@ pub async fn check_on_all_nodes(
     let own = check_in_task(admin, next.clone(), dry_run);
     let others = request.fetch_from_each(&admin.cluster, reachable_members);
     let (own, others) = tokio::join!(timeout(CHANGE_TIMEOUT, own), others);
-    let own = own.unwrap_or_else(|_| Err(CHECK_TOO_SLOW.into()));
+    let own = own.map_or(Err(Failure::TooSlow), |checked| {
+        checked.map_err(Failure::Refused)
+    });
 
     let mut failures = Vec::from_iter(own.clone().err().map(|error| (admin.name.clone(), error)));
     for (member, reply) in others {
         failures.extend(failure_of(reply).map(|failure| (member.name, failure)));
     }
     let Some((schemas, access_plugins)) = own.ok().filter(|_| failures.is_empty()) else {
-        return Err(refusal(describe_failures(&failures)));
+        let error = describe_failures(&failures);
+        return Err(reply::with_json(reply::status_of(error.code), &error));
     };
     for node in nodes.iter_mut().filter(|node| node.state != UNREACHABLE) {
         node.state = "valid".into();
@@ -138,7 +154,7 @@ async fn nodes_to_check(admin: &Admin) -> (Vec<NodeSettings>, Vec<Member>) {
 pub async fn check_for_node(call: &Call, candidate: SettingsCandidate) -> Answer<NoContent> {
     if !call.caller.is_node {
         return Err(reply::error(
-            StatusCode::FORBIDDEN,
+            ErrorCode::Forbidden,
             "only nodes use this route; send the change to settings?dry_run=true",
         ));
     }
@@ -182,28 +198,40 @@ async fn check_on_this_node(
 }
 
 /// Returns why another node has not accepted the settings.
-fn failure_of(reply: Result<NodeReply, BoxError>) -> Option<String> {
+fn failure_of(reply: Result<NodeReply, BoxError>) -> Option<Failure> {
     match reply {
         Ok(reply) if reply.status.is_success() => None,
-        Ok(reply) => Some(reply.error().unwrap_or_else(|| reply.status.to_string())),
-        Err(error) if error.is::<Elapsed>() => Some(CHECK_TOO_SLOW.into()),
+        Ok(reply) => {
+            let message = reply.error().unwrap_or_else(|| reply.status.to_string());
+            Some(Failure::Refused(message))
+        }
+        Err(error) if error.is::<Elapsed>() => Some(Failure::TooSlow),
         // A repeated change would leave this node out, and commit the plugin that may have ended it.
-        Err(_) => Some(NODE_LOST.into()),
+        Err(_) => Some(Failure::NodeLost),
     }
 }
 
 /// Lists each error once, with the nodes that have reported it.
-fn describe_failures(failures: &[(String, String)]) -> String {
+fn describe_failures(failures: &[(String, Failure)]) -> Error {
     let mut nodes_by_error = BTreeMap::<_, Vec<_>>::new();
     for (node, error) in failures {
         nodes_by_error.entry(error).or_default().push(node.as_str());
     }
-    let mut text = String::from(CHECK_FAILED);
+    let mut text = String::from("the check has failed, so nothing was changed");
     for (error, mut nodes) in nodes_by_error {
         nodes.sort_unstable();
         text += &format!("\n{}: {error}", nodes.join(", "));
     }
-    text
+    if failures
+        .iter()
+        .any(|(_, failure)| *failure != Failure::TooSlow)
+    {
+        return Error::new(ErrorCode::InvalidSettings, text);
+    }
+    Error {
+        checking: failures.iter().map(|(node, _)| node.clone()).collect(),
+        ..Error::new(ErrorCode::CheckUnfinished, text)
+    }
 }
 
 #[cfg(test)]
@@ -214,12 +242,25 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn the_check_is_only_unfinished_if_no_node_has_refused() {
+        let mut failures = vec![("one".to_owned(), Failure::TooSlow)];
+        let slow = describe_failures(&failures);
+        assert_eq!(slow.code, ErrorCode::CheckUnfinished);
+        assert_eq!(slow.checking, ["one"]);
+        failures.push(("two".into(), Failure::Refused("invalid".into())));
+        assert_eq!(
+            describe_failures(&failures).code,
+            ErrorCode::InvalidSettings
+        );
+    }
+
     #[tokio::test]
     async fn only_a_timeout_asks_to_repeat_the_change() {
         let waited = timeout(Duration::ZERO, pending::<()>()).await;
         let elapsed = waited.expect_err("it never ends");
-        assert_eq!(failure_of(Err(elapsed.into())), Some(CHECK_TOO_SLOW.into()));
+        assert_eq!(failure_of(Err(elapsed.into())), Some(Failure::TooSlow));
         let reset = io::Error::from(io::ErrorKind::ConnectionReset);
-        assert_eq!(failure_of(Err(reset.into())), Some(NODE_LOST.into()));
+        assert_eq!(failure_of(Err(reset.into())), Some(Failure::NodeLost));
     }
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use dunlin_api::ErrorCode;
 use dunlin_api::feeds::Unconfirmed;
 use dunlin_api::settings::CONFIRM;
 use dunlin_audit::notes;
@@ -12,7 +13,6 @@ use dunlin_catalog::edit::Edit;
 use dunlin_catalog::plan::{Mode, Plan};
 use dunlin_queues::FeedId;
 use futures_util::future::join_all;
-use hyper::StatusCode;
 
 use super::check::refusal;
 use crate::access::change::audit;
@@ -77,7 +77,9 @@ impl Review {
         } else {
             "--yes"
         };
+        let code = ErrorCode::ConfirmationRequired;
         let body = Unconfirmed {
+            code: Some(code),
             error: format!(
                 "{}\nNothing was changed. To continue, add {flag} on the command line, or confirm={confirm} in an API request.",
                 self.effects.join("\n")
@@ -85,7 +87,7 @@ impl Review {
             changes: Vec::new(),
             confirm: confirm.clone(),
         };
-        Err(reply::with_json(StatusCode::PRECONDITION_REQUIRED, &body))
+        Err(reply::with_json(reply::status_of(code), &body))
     }
 
     /// Waits until the committed queues and streams take their topics. Returns warnings about those that don't.
@@ -143,7 +145,7 @@ impl Review {
         let scope = Scope::for_caller(call);
         if !plan.changes.added_rules.is_empty() {
             if let Some(obstacle) = scope.reason_rules_cannot_be_created() {
-                return Err(reply::error(StatusCode::FORBIDDEN, obstacle));
+                return Err(reply::error(ErrorCode::Forbidden, obstacle));
             }
             self.effects
                 .extend(scope.effect_of_creating_first_rule(base));

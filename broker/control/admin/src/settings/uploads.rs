@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use dunlin_api::ErrorCode;
 use dunlin_api::settings::{Upload, Uploaded};
 use dunlin_config::managed::{ManagedSettings, UPLOAD_PREFIX};
 use dunlin_managed::uploads::MAX_UPLOAD_BYTES;
 use dunlin_os::blocking::in_background;
-use hyper::StatusCode;
 
 use super::check::expect_writable;
 use crate::call::Call;
@@ -41,9 +41,6 @@ pub async fn upload(call: &Call, upload: Upload) -> Answer<Uploaded> {
         Ok(digest) => Ok(Uploaded {
             path: format!("{UPLOAD_PREFIX}{digest}"),
         }),
-        Err(error) => Err(reply::error(
-            StatusCode::INSUFFICIENT_STORAGE,
-            &error.to_string(),
-        )),
+        Err(error) => Err(reply::error(ErrorCode::StorageFailed, &error.to_string())),
     }
 }

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Instant;
 
+use dunlin_api::ErrorCode;
 use dunlin_audit::entry::{self, SIGN_IN};
 use dunlin_catalog::CommitError;
 use dunlin_catalog::sign_ins::SignIn;
@@ -86,12 +87,12 @@ async fn redeem_link(
     const REQUEST: &str = "POST /sign-in/link";
     let Link { secret } = parse(request).await?;
     let Some(token) = admin.tokens.redeem_link(&secret, Instant::now()) else {
-        let status = StatusCode::UNAUTHORIZED;
+        let code = ErrorCode::TokenRejected;
         let what = "the link was already used or has expired";
         admin
             .audit
-            .record_unauthenticated(Some(address), REQUEST, status, what);
-        return Err(reply::error(status, what));
+            .record_unauthenticated(Some(address), REQUEST, reply::status_of(code), what);
+        return Err(reply::error(code, what));
     };
     let caller = entry::Caller {
         name: Some(&token.name),
@@ -222,11 +223,11 @@ async fn parse<B: DeserializeOwned>(request: Request<Incoming>) -> Answer<B> {
 
 fn storage_failure(error: CommitError) -> Reply {
     reply::error(
-        StatusCode::SERVICE_UNAVAILABLE,
+        ErrorCode::Unavailable,
         &format!("cannot store a sign-in now, use an admin token: {error}"),
     )
 }
 
 fn internal_error(error: impl ToString) -> Reply {
-    reply::error(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string())
+    reply::error(ErrorCode::Internal, &error.to_string())
 }

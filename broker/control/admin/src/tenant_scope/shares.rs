@@ -2,7 +2,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use hyper::StatusCode;
+use dunlin_api::ErrorCode;
 
 use crate::http::reply::{self, Answer};
 
@@ -42,7 +42,7 @@ impl Slots {
                 "the tenant {tenant} has {own} {} on this node, and cannot have more now: try again later",
                 self.what
             );
-            return Err(reply::error(StatusCode::TOO_MANY_REQUESTS, &what));
+            return Err(reply::error(ErrorCode::RateLimited, &what));
         }
         holders.push(tenant.into());
         Ok(Some(Slot {

@@ -7,8 +7,9 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_api::ErrorCode;
+use dunlin_http_client::http::StatusCode;
 use dunlin_http_client::http::header::{AUTHORIZATION, CONTENT_TYPE};
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::arguments::ApiOptions;
@@ -102,23 +103,26 @@ impl ApiClient {
     pub fn readiness(&self) -> Result<String> {
         let (status, answer) = self.send_once("GET", "/readyz", None, None)?;
         let text = self.read_body(answer)?;
-        if status.contains(" 200") && text.starts_with("ok") {
+        if status == StatusCode::OK && text.starts_with("ok") {
             Ok(text.trim_end().to_owned())
         } else {
-            Err(self.unexpected_response(&status, &text))
+            Err(self.unexpected_response(status, &text))
         }
     }
 
-    /// Sends a request. Returns the HTTP status line and the parsed JSON response, which may
+    /// Sends a request. Returns the HTTP status and the parsed JSON response, which may
     /// contain an error.
-    fn fetch(&self, method: &str, path: &str, body: Option<&Value>) -> Result<(String, Value)> {
+    fn fetch(&self, method: &str, path: &str, body: Option<&Value>) -> Result<(StatusCode, Value)> {
         let (status, answer) = self.send(method, path, body)?;
         let text = self.read_body(answer)?;
-        if text.is_empty() && status.contains(" 2") {
+        if text.is_empty() && status.is_success() {
             return Ok((status, Value::Null));
         }
         let answer =
-            serde_json::from_str(&text).map_err(|_| self.unexpected_response(&status, &text))?;
+            serde_json::from_str(&text).map_err(|_| self.unexpected_response(status, &text))?;
+        if ErrorCode::of_response(status.as_u16(), &answer) == ErrorCode::Starting {
+            return Err(self.unexpected_response(status, &text));
+        }
         Ok((status, answer))
     }
 
@@ -128,12 +132,11 @@ impl ApiClient {
     /// The broker cannot be reached or returned an error.
     fn stream(&self, method: &str, path: &str) -> Result<BodyReader> {
         let (status, answer) = self.send(method, path, None)?;
-        if !status.contains(" 200") {
+        if status != StatusCode::OK {
             let mut text = String::new();
             // A truncated response is good enough for an error message.
             let _ = answer.take(RESPONSE_BYTES_MAX).read_to_string(&mut text);
-            let error = error_of(&serde_json::from_str(&text).unwrap_or_default());
-            return Err(error.unwrap_or_else(|| self.unexpected_response(&status, &text)));
+            return Err(self.unexpected_response(status, &text));
         }
         Ok(answer)
     }
@@ -170,26 +173,31 @@ impl ApiClient {
     }
 
     /// Sends a request, and retries with the next admin token if the broker rejects the current
-    /// one. Returns the status line and a reader for the body.
-    fn send(&self, method: &str, path: &str, body: Option<&Value>) -> Result<(String, BodyReader)> {
+    /// one. Returns the status and a reader for the body.
+    fn send(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<(StatusCode, BodyReader)> {
         let path = format!("/api/v1/{path}");
         loop {
             let token = self.credentials.token();
             let (status, answer) = self.send_once(method, &path, body, token.as_deref())?;
-            if !status.contains(" 401") {
+            if status != StatusCode::UNAUTHORIZED {
                 return Ok((status, answer));
             }
             // The general answer for an unknown token is written for HTTP clients.
-            let reason = serde_json::from_reader(answer)
-                .ok()
-                .map(|answer: dunlin_api::Error| answer.error);
-            let reason = reason.filter(|reason| !reason.contains("Authorization: Bearer"));
+            let body: Value = serde_json::from_reader(answer).unwrap_or_default();
+            let reason = dunlin_api::Error::read(status.as_u16(), &body)
+                .filter(|error| error.code != ErrorCode::TokenRequired)
+                .map(|error| error.error);
             self.credentials
                 .reject(token, &self.endpoint.address, reason.as_deref())?;
         }
     }
 
-    /// Sends a request for an absolute path, without retries. Returns the status line and a reader
+    /// Sends a request for an absolute path, without retries. Returns the status and a reader
     /// for the body.
     fn send_once(
         &self,
@@ -197,7 +205,7 @@ impl ApiClient {
         path: &str,
         body: Option<&Value>,
         token: Option<&str>,
-    ) -> Result<(String, BodyReader)> {
+    ) -> Result<(StatusCode, BodyReader)> {
         if path.len() > PATH_BYTES_MAX {
             return Err(self.path_too_long());
         }
@@ -214,8 +222,7 @@ impl ApiClient {
         let liveness = Arc::new(Liveness::new(method != "GET", self.has_answered.get()));
         let (head, body) = self.endpoint.send(&request, liveness.clone())?.into_parts();
         self.has_answered.set(true);
-        let status = format!("{:?} {}\r\n", head.version, head.status);
-        Ok((status, BufReader::new(ResponseBody { body, liveness })))
+        Ok((head.status, BufReader::new(ResponseBody { body, liveness })))
     }
 
     fn read_body(&self, answer: impl Read) -> Result<String> {
@@ -224,16 +231,16 @@ impl ApiClient {
     }
 
     /// Creates the error for a response that isn't the JSON expected from the HTTP API.
-    fn unexpected_response(&self, status: &str, text: &str) -> Error {
+    fn unexpected_response(&self, status: StatusCode, text: &str) -> Error {
         let address = &self.endpoint.address;
-        if status.contains(" 414") {
-            self.path_too_long()
-        } else if status.contains(" 503") {
-            format_err!("the broker at {address} is not ready: {}", text.trim_end())
-        } else if let Some(error) = error_of(&serde_json::from_str(text).unwrap_or_default()) {
-            error
-        } else {
-            self.endpoint.not_a_broker(status)
+        let not_ready = |why: &str| format_err!("the broker at {address} is not ready: {why}");
+        let body: Value = serde_json::from_str(text).unwrap_or_default();
+        match dunlin_api::Error::read(status.as_u16(), &body) {
+            _ if status == StatusCode::URI_TOO_LONG => self.path_too_long(),
+            Some(error) if error.code == ErrorCode::Starting => not_ready(&error.error),
+            Some(error) => Error::new(error.error),
+            None if status == StatusCode::SERVICE_UNAVAILABLE => not_ready(text.trim_end()),
+            None => self.endpoint.not_a_broker(&status.to_string()),
         }
     }
 
@@ -249,6 +256,5 @@ impl ApiClient {
 
 /// Returns the error in a response, if there is one.
 fn error_of(answer: &Value) -> Option<Error> {
-    let response = dunlin_api::Error::deserialize(answer).ok()?;
-    Some(Error::new(response.error))
+    dunlin_api::Error::message_in(answer).map(Error::new)
 }

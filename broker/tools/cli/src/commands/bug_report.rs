@@ -111,10 +111,10 @@ impl Report {
     fn get<R>(&mut self, api: &ApiClient, request: ApiRequest<(), R>) -> Result<Option<Value>> {
         let target = request.target().to_owned();
         let (status, answer) = api.attempt(request)?;
-        if status.contains(" 200") {
+        if status.is_success() {
             return Ok(Some(answer.json));
         }
-        self.failed.insert(target, status.trim_end().into());
+        self.failed.insert(target, status.to_string().into());
         Ok(None)
     }
 }

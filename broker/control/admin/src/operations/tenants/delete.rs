@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 
+use dunlin_api::ErrorCode;
 use dunlin_api::tenants::{DELETE, LIST, TenantDeleted, Tenants};
 use dunlin_catalog::edit::Edit;
 use dunlin_managed::catalog::leftovers;
 use dunlin_topic::tenant;
-use hyper::StatusCode;
 
 use super::erase;
 use crate::access::change;
@@ -209,5 +209,5 @@ fn still_configured(name: &str, node: &str) -> Reply {
 }
 
 fn unavailable(what: &str) -> Reply {
-    reply::error(StatusCode::SERVICE_UNAVAILABLE, what)
+    reply::error(ErrorCode::Unavailable, what)
 }

@@ -5,6 +5,7 @@ use std::marker::PhantomData;
 use dunlin_api::ApiRequest;
 use dunlin_api::access::STATUS;
 use dunlin_api::operation::Events;
+use dunlin_http_client::http::StatusCode;
 use dunlin_text::percent::encode;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -50,8 +51,11 @@ impl ApiClient {
         answer.unless_error()
     }
 
-    /// Sends a request. Returns the HTTP status line and the response, which may be an error.
-    pub fn attempt<R>(&self, request: impl Into<ApiRequest<(), R>>) -> Result<(String, Answer<R>)> {
+    /// Sends a request. Returns the HTTP status and the response, which may be an error.
+    pub fn attempt<R>(
+        &self,
+        request: impl Into<ApiRequest<(), R>>,
+    ) -> Result<(StatusCode, Answer<R>)> {
         let request = request.into();
         let method = request.contract.method;
         let (status, json) = self.fetch(method, request.target(), request.json())?;
@@ -102,13 +106,9 @@ impl ApiClient {
     /// Like [`ask`](Self::ask), but the error tells whether the broker may have made the change.
     pub fn change<R>(&self, request: ApiRequest<(), R>) -> Result<Answer<R>, ChangeError> {
         let (status, answer) = self.attempt(request).map_err(ChangeError::Unconfirmed)?;
-        let code = status
-            .split_whitespace()
-            .nth(1)
-            .and_then(|it| it.parse().ok());
-        match (code, error_of(&answer.json)) {
-            (Some(200u16), None) => Ok(answer),
-            (Some(400..500 | 503 | 507), Some(error)) => Err(ChangeError::Refused(error)),
+        match (status.as_u16(), error_of(&answer.json)) {
+            (200, None) => Ok(answer),
+            (400..500 | 503 | 507, Some(error)) => Err(ChangeError::Refused(error)),
             (_, error) => Err(ChangeError::Unconfirmed(
                 error.unwrap_or_else(|| Error::new(status)),
             )),
@@ -119,7 +119,7 @@ impl ApiClient {
     pub fn delete(&self, request: ApiRequest<(), ()>) -> Result<bool> {
         let (status, answer) = self.attempt(request)?;
         match error_of(&answer.json) {
-            Some(_) if status.contains(" 404") => Ok(false),
+            Some(_) if status == StatusCode::NOT_FOUND => Ok(false),
             Some(error) => Err(error),
             None => Ok(true),
         }

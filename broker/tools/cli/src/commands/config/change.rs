@@ -4,6 +4,7 @@ use dunlin_api::ApiRequest;
 use dunlin_api::settings::{
     EDIT, NodeSettings, ROLL_BACK, SettingsChanged, SettingsEdit, SettingsRollback,
 };
+use dunlin_http_client::http::StatusCode;
 
 use super::slow_check::repeat_while_slow;
 use crate::arguments::{ApiOptions, Confirmation, SettingsOptions};
@@ -135,7 +136,12 @@ fn send(
         .with_optional("version", options.if_version)
         .with_flag("dry_run", options.dry_run)
         .with_optional("confirm", confirm);
-    repeat_while_slow(|| client.ask(request.clone()))
+    let attempt = || client.attempt(request.clone());
+    let error = |(status, answer): &(StatusCode, Answer<SettingsChanged>)| {
+        dunlin_api::Error::read(status.as_u16(), &answer.json)
+    };
+    let (_, answer) = repeat_while_slow(attempt, error)?;
+    answer.unless_error()
 }
 
 fn report(options: &SettingsOptions, answer: &Answer<SettingsChanged>) -> Result<()> {

@@ -1,8 +1,8 @@
 //! `add` and `set` of `dunlin queues` and `dunlin streams`. `kind` is `queue` or `stream`.
 
-use dunlin_api::ApiRequest;
 use dunlin_api::feeds::{ChangedSetting, Declared, Patch, Unconfirmed};
 use dunlin_api::operation::Operation;
+use dunlin_api::{ApiRequest, ErrorCode};
 use dunlin_text::display::capitalize;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -96,7 +96,7 @@ fn send(
     let api = ApiClient::new(&target.api)?;
     let ask = confirmation.should_prompt_user().then_some("ask");
     let (status, answer) = api.attempt(request.clone().with_optional("confirm", ask))?;
-    if !status.contains(" 428") {
+    if status.as_u16() != ErrorCode::ConfirmationRequired.status() {
         return answer.unless_error();
     }
     let question: Unconfirmed = parse(&answer.json)?;

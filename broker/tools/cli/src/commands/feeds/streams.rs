@@ -97,11 +97,17 @@ fn export(stream: &FeedTarget, request: ApiRequest<(), StreamMessages>) -> Resul
             Ok(_) => {}
             Err(error) => return Err(incomplete(error.to_string())),
         }
-        if let Ok(dunlin_api::Error { error }) = serde_json::from_str(&line) {
+        if let Ok(ErrorLine { error }) = serde_json::from_str(&line) {
             return Err(incomplete(error));
         }
         print(&line)?;
     }
+}
+
+/// Last line of an export that has failed.
+#[derive(serde::Deserialize)]
+struct ErrorLine {
+    error: String,
 }
 
 fn definition(topics: &[String], settings: &StreamSettings) -> StreamDefinition {
