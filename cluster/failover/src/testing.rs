@@ -39,6 +39,7 @@ pub(crate) fn peer(node: u64) -> PeerStatus {
         links: 0,
         disconnected_for: None,
         last_error: None,
+        refusal: None,
         channels: Default::default(),
         packets_sent: 0,
         packets_lost: 0,

@@ -167,7 +167,7 @@ async fn authenticate(
         .peer(node)
         .ok_or("peer was removed from the cluster")?;
     if let Err(reason) = peer.refuse_replaced_process(&part) {
-        peer.record_failure(reason.clone());
+        peer.record_failure(reason.clone(), None);
         return Err(reason.into());
     }
     if part.hello.connection != number {

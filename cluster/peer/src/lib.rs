@@ -58,7 +58,7 @@ mod resolver;
 mod transport;
 
 pub use dunlin_meta::NodeId;
-pub use endpoints::close_reason::{EXPIRED_MESSAGE, REMOVED_MESSAGE};
+pub use endpoints::close_reason::{PeerRefusal, REMOVED_MESSAGE};
 pub use endpoints::connection::IDLE_TIMEOUT;
 pub use identity::Identity;
 pub use identity::authority::{

@@ -28,7 +28,7 @@ use quinn::{Connection, RecvStream, SendStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 
-use crate::endpoints::close_reason::{CloseReason, REMOVED_MESSAGE};
+use crate::endpoints::close_reason::{CloseReason, PeerRefusal};
 use crate::endpoints::connection::{
     BULK_CONNECTION, CONNECTION_COUNT, CONTROL_CONNECTION, FRAME_CONNECTION_COUNT,
     STREAMS_CONNECTION, channel_of,
@@ -156,6 +156,8 @@ async fn run(
         }
     };
 
+    // Read before this node closes the connections, which replaces their reasons.
+    let refusal = connections.iter().find_map(PeerRefusal::of);
     peer.outboxes.iter().for_each(Outbox::close);
     paths.stop_sending();
     let mut written = writers.count();
@@ -170,7 +172,7 @@ async fn run(
     written.await;
     readers.count().await;
     // A removal is the normal end of a failover instance, so the process logs what it means when it exits.
-    if reason == REMOVED_MESSAGE {
+    if refusal == Some(PeerRefusal::Removed) {
         tracing::debug!(node = %peer.node, "another cluster node has closed its link to this former member");
     } else {
         tracing::info!(
@@ -181,7 +183,7 @@ async fn run(
         );
     }
     peer.paths.end();
-    peer.link_ended(&reason);
+    peer.link_ended(&reason, refusal);
     local.handler.disconnected(peer.node, &reason);
     next
 }

@@ -25,7 +25,7 @@ use crate::transport::{
     BoxFuture, Channel, LinkHandler, LinkStream, MessagePath, PathHandlers, PeerStatus, SendError,
     Transport,
 };
-use crate::{Authority, ClusterClock, Identity, REMOVED_MESSAGE, accept, exit_notice, link};
+use crate::{Authority, ClusterClock, Identity, PeerRefusal, accept, exit_notice, link};
 
 /// Maximum time for sending the last packets during shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(300);
@@ -255,7 +255,7 @@ impl Transport for QuicTransport {
 
     fn is_refused_as_removed(&self) -> bool {
         let mut peers = self.local.peers().into_iter();
-        peers.any(|peer| peer.link_state.lock().last_error.as_deref() == Some(REMOVED_MESSAGE))
+        peers.any(|peer| peer.link_state.lock().refusal == Some(PeerRefusal::Removed))
     }
 
     fn shut_down(&self) -> BoxFuture<()> {

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use dunlin_meta::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::endpoints::close_reason::REMOVED_MESSAGE;
+use crate::endpoints::close_reason::PeerRefusal;
 
 /// Maximum size of a frame: the largest MQTT packet, plus 1 MiB for metadata.
 pub const MAX_FRAME_BYTES: usize = (256 + 1) << 20;
@@ -130,7 +130,7 @@ pub trait Transport: Send + Sync + 'static {
     fn is_refused_as_removed(&self) -> bool {
         self.status()
             .iter()
-            .any(|peer| peer.last_error.as_deref() == Some(REMOVED_MESSAGE))
+            .any(|peer| peer.refusal == Some(PeerRefusal::Removed))
     }
 
     /// Closes all links after the peers have received all frames, or after one second, then stops all threads. The
@@ -215,6 +215,8 @@ pub struct PeerStatus {
     /// Why the last attempt to connect failed or the last link ended, and in some cases what to do about it. Reset to
     /// `None` when a link is established.
     pub last_error: Option<String>,
+    /// Refusal that has caused `last_error`, if this node has to act on it.
+    pub refusal: Option<PeerRefusal>,
     /// Number of frames and bytes sent and received on each channel, in the order of [`Channel::ALL`].
     pub channels: [ChannelCounts; 3],
     /// Number of QUIC packets sent to the peer.

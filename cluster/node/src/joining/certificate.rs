@@ -7,9 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use dunlin_peer::{
-    CERTIFICATE_LIFETIME, EXPIRED_MESSAGE, Identity, QuicTransport, Transport, renew,
-};
+use dunlin_peer::{CERTIFICATE_LIFETIME, Identity, PeerRefusal, QuicTransport, Transport, renew};
 use dunlin_router::Ticks;
 use tokio::time::{sleep, timeout};
 
@@ -153,8 +151,8 @@ impl RefusalBackoff {
 
 /// Returns whether another node refuses the certificate of this node as expired.
 fn is_refused_as_expired(quic: &QuicTransport) -> bool {
-    let mut errors = quic.status().into_iter().filter_map(|peer| peer.last_error);
-    errors.any(|error| error.contains(EXPIRED_MESSAGE))
+    let mut peers = quic.status().into_iter();
+    peers.any(|peer| peer.refusal == Some(PeerRefusal::CertificateExpired))
 }
 
 /// Returns whether this node is the only member. A renewal then needn't wait for other nodes to report their system

@@ -4,9 +4,44 @@ use quinn::{Connection, ConnectionError, TransportErrorCode, VarInt};
 
 use crate::identity::verify::OTHER_AUTHORITY;
 
-/// Shown as the [last error](crate::PeerStatus::last_error) of a peer that refuses connections, because this node was
-/// removed from the cluster.
+/// Message for a node that was removed from the cluster.
 pub const REMOVED_MESSAGE: &str = "this node was removed from the cluster";
+const EXPIRED_MESSAGE: &str = "the certificate of this node has expired; any voter renews it";
+
+/// Refusal by a peer on which this node has to act.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PeerRefusal {
+    /// This node is no longer a member of the cluster.
+    #[error("{}", REMOVED_MESSAGE)]
+    Removed,
+    /// The certificate of this node has expired. The node requests a new one as soon as it reaches a voter.
+    #[error("{}", EXPIRED_MESSAGE)]
+    CertificateExpired,
+}
+
+impl PeerRefusal {
+    /// Returns the refusal with which the peer has closed a connection, if any.
+    pub(crate) fn of(connection: &Connection) -> Option<Self> {
+        match connection.close_reason()? {
+            ConnectionError::ApplicationClosed(close)
+                if close.error_code == CloseReason::Removed.code() =>
+            {
+                Some(Self::Removed)
+            }
+            ConnectionError::ApplicationClosed(close)
+                if close.error_code == CloseReason::CertificateExpired.code() =>
+            {
+                Some(Self::CertificateExpired)
+            }
+            ConnectionError::ConnectionClosed(close)
+                if alert_in(close.error_code) == Some(ALERT_CERTIFICATE_REVOKED) =>
+            {
+                Some(Self::Removed)
+            }
+            _ => None,
+        }
+    }
+}
 
 /// Reason sent to the peer when a connection is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,10 +98,6 @@ impl CloseReason {
     }
 }
 
-/// Error of a link whose peer refuses the expired certificate of this node. The operator needn't act: the node requests
-/// a new certificate by itself as soon as it reaches a voter.
-pub const EXPIRED_MESSAGE: &str = "the certificate of this node has expired; any voter renews it";
-
 /// Error code of a connection that was dropped without a reason.
 const NO_REASON: VarInt = VarInt::from_u32(0);
 
@@ -77,6 +108,9 @@ pub(crate) enum LinkError {
     /// dropped the connection without a reason.
     #[error("{}", CloseReason::Duplicate.message())]
     Duplicate,
+    /// The peer refuses this node.
+    #[error("{0}")]
+    Refused(PeerRefusal),
     /// The attempt failed for another reason, which is for display.
     #[error("{0}")]
     Other(String),
@@ -91,7 +125,10 @@ impl LinkError {
             {
                 Self::Duplicate
             }
-            _ => Self::Other(explain_end(connection)),
+            _ => match PeerRefusal::of(connection) {
+                Some(refusal) => Self::Refused(refusal),
+                None => Self::Other(explain_end(connection)),
+            },
         }
     }
 }
@@ -110,6 +147,11 @@ const ALERT_ACCESS_DENIED: u64 = 49;
 const ALERT_DECRYPT_ERROR: u64 = 51;
 const ALERT_NO_APPLICATION_PROTOCOL: u64 = 120;
 
+/// Returns the TLS alert that a QUIC error code stands for (RFC 9001, 4.8).
+fn alert_in(code: TransportErrorCode) -> Option<u64> {
+    u64::from(code).checked_sub(0x100)
+}
+
 /// Explains why a connection ended, or why a stream on the connection failed.
 pub(crate) fn explain_end(connection: &Connection) -> String {
     match connection.close_reason() {
@@ -121,8 +163,7 @@ pub(crate) fn explain_end(connection: &Connection) -> String {
 /// Explains why a connection ended or could not be established, and in some cases what to do about it.
 pub(crate) fn explain_connection_error(error: &ConnectionError) -> String {
     let explain_alert = |code: TransportErrorCode| {
-        let alert = u64::from(code).checked_sub(0x100)?;
-        Some(match alert {
+        Some(match alert_in(code)? {
             ALERT_CERTIFICATE_REVOKED => REMOVED_MESSAGE,
             ALERT_CERTIFICATE_EXPIRED => {
                 "peer considers the certificate of this node expired: compare the clocks"

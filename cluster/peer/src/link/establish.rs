@@ -65,7 +65,10 @@ pub(crate) async fn establish_link(
             // The peer refused the attempt of this node, normally because the peer's own attempt is kept and about to
             // arrive.
             Err(LinkError::Duplicate) => {}
-            Err(LinkError::Other(reason)) => peer.record_failure(reason),
+            Err(LinkError::Refused(refusal)) => {
+                peer.record_failure(refusal.to_string(), Some(refusal))
+            }
+            Err(LinkError::Other(reason)) => peer.record_failure(reason, None),
         }
         backoff.increase();
     }

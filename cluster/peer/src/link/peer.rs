@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use quinn::Connection;
 use tokio::sync::{Notify, mpsc, watch};
 
-use crate::endpoints::close_reason::{CloseReason, REMOVED_MESSAGE};
+use crate::endpoints::close_reason::{CloseReason, PeerRefusal};
 use crate::endpoints::connection::{
     CONTROL_CONNECTION, FRAME_CONNECTION_COUNT, channel_of, max_buffered_bytes,
 };
@@ -70,6 +70,8 @@ pub(crate) struct LinkState {
     pub attempts: u64,
     pub links: u64,
     pub last_error: Option<String>,
+    /// Refusal that has caused `last_error`.
+    pub refusal: Option<PeerRefusal>,
     /// Latest connection errors logged since the last link was established, which are not logged again. The flag is set
     /// for warnings.
     pub logged_errors: VecDeque<(String, bool)>,
@@ -123,14 +125,14 @@ impl Peer {
 
     /// Stores why connecting to the peer failed, for the status. Logs the error unless it is one of the latest errors
     /// logged since the last link was established.
-    pub fn record_failure(&self, reason: String) {
+    pub fn record_failure(&self, reason: String, refusal: Option<PeerRefusal>) {
         let mut progress = self.link_state.lock();
         let since = progress.disconnected_since;
         let is_warning = since.is_none_or(|since| since.elapsed() >= WARNING_DELAY);
         let entry = (reason.clone(), is_warning);
         // A failover instance has no address until it has started, and normally ends by being removed. Any removed
         // process logs why it exits.
-        let is_expected = progress.addresses.is_empty() || reason == REMOVED_MESSAGE;
+        let is_expected = progress.addresses.is_empty() || refusal == Some(PeerRefusal::Removed);
         if !is_expected && !progress.logged_errors.contains(&entry) {
             let (node, addresses) = (self.node, &progress.addresses);
             if is_warning {
@@ -142,6 +144,7 @@ impl Peer {
             progress.logged_errors.push_front(entry);
         }
         progress.last_error = Some(reason);
+        progress.refusal = refusal;
     }
 
     /// Refuses a connection from a process that was the peer earlier, before another process connected with the same
@@ -180,6 +183,7 @@ impl Peer {
         progress.mtu_search = MtuSearch::default();
         progress.links += 1;
         progress.last_error = None;
+        progress.refusal = None;
         progress.logged_errors.clear();
         progress.disconnected_since = None;
         drop(progress);
@@ -187,11 +191,12 @@ impl Peer {
     }
 
     /// Updates the peer's status after the link has ended.
-    pub fn link_ended(&self, reason: &str) {
+    pub fn link_ended(&self, reason: &str, refusal: Option<PeerRefusal>) {
         let mut progress = self.link_state.lock();
         let connections = progress.connections.take().unwrap_or_default();
         progress.packets.add(&connections);
         progress.last_error = Some(reason.to_owned());
+        progress.refusal = refusal;
         progress.disconnected_since = Some(Instant::now());
     }
 
@@ -227,6 +232,7 @@ impl Peer {
             links: progress.links,
             disconnected_for: progress.disconnected_since.map(|since| since.elapsed()),
             last_error: progress.last_error.clone(),
+            refusal: progress.refusal,
             channels,
             packets_sent: packets.sent + paths.packets_sent,
             packets_lost: packets.lost + paths.packets_lost,

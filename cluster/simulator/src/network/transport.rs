@@ -8,7 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dunlin_meta::NodeId;
 use dunlin_peer::{
-    BoxFuture, Channel, LinkStream, MessagePath, PeerStatus, REMOVED_MESSAGE, SendError, Transport,
+    BoxFuture, Channel, LinkStream, MessagePath, PeerRefusal, PeerStatus, REMOVED_MESSAGE,
+    SendError, Transport,
 };
 use parking_lot::Mutex;
 
@@ -138,6 +139,7 @@ impl Transport for SimulatedTransport {
                 links: peer.links,
                 disconnected_for: (!is_up).then(|| state.now - peer.disconnected_at),
                 last_error: is_refused.then(|| REMOVED_MESSAGE.into()),
+                refusal: is_refused.then_some(PeerRefusal::Removed),
                 channels: Default::default(),
                 packets_sent: 0,
                 packets_lost: 0,
