@@ -105,7 +105,7 @@ pub fn is_recent(drops: &IncidentRecord) -> bool {
 
 /// Returns whether a queue has dropped a message within the last seconds because the disk budget was used up.
 pub fn is_for_disk_budget(drops: &IncidentRecord) -> bool {
-    is_recent(drops) && drops.incident.cause.contains("(limits.disk)")
+    is_recent(drops) && drops.incident.is_for_disk_budget
 }
 
 #[cfg(test)]

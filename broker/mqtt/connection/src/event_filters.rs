@@ -180,6 +180,7 @@ impl ListenerFilters {
             user: client.username().map(Into::into),
             topic: Some(topic.into()),
             cause: refusal.explain(&access, client, topic).to_string(),
+            is_public: refusal.is_public(),
             ..Incident::default()
         };
         counters

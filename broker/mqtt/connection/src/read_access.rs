@@ -283,7 +283,7 @@ impl ReadAccess for ReadPermissions {
                     listener: Some(listener.name.to_string()),
                     topic: Some(topic.into()),
                     cause: cause.unwrap_or_else(|| "the access rules deny it".into()),
-                    is_login_failure: false,
+                    ..Incident::default()
                 }
             });
     }

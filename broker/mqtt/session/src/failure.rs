@@ -11,6 +11,8 @@ pub struct Failure {
     pub reason: ReasonCode,
     /// Description for the log and the Reason String.
     pub message: Cow<'static, str>,
+    /// Whether the message is known to say nothing about the rest of the broker, so that the client's tenant may read it.
+    pub is_public: bool,
 }
 
 impl Failure {
@@ -19,6 +21,7 @@ impl Failure {
         Failure {
             reason,
             message: message.into(),
+            is_public: false,
         }
     }
 

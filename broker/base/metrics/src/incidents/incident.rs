@@ -28,6 +28,10 @@ pub struct Incident {
     pub cause: String,
     /// Whether authentication has refused the client.
     pub is_login_failure: bool,
+    /// Whether `cause` is known to say nothing about the rest of the broker, so that the client's tenant may read it.
+    pub is_public: bool,
+    /// Whether a message was dropped because `limits.disk` is used up.
+    pub is_for_disk_budget: bool,
 }
 
 impl Incident {

@@ -36,11 +36,10 @@ pub fn restrict(call: &Call, records: &mut Vec<IncidentRecord>) {
 /// Returns the cause if it is known to name no files, rules, plugins or other tenants, and otherwise a general text.
 fn public_cause(incident: &Incident) -> &str {
     match incident.event {
-        _ if incident.cause.starts_with("the session belongs to") => &incident.cause,
+        _ if incident.is_public => &incident.cause,
         _ if incident.is_login_failure => {
             "the user name or password is wrong, or the user may not connect here"
         }
-        _ if incident.cause.starts_with("the tenant has reached") => &incident.cause,
         TAKEOVER_EVENT
         | EMQX_TOPIC_EVENT
         | DISCONNECT_EVENT

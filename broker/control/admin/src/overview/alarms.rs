@@ -22,10 +22,7 @@ impl MergedAlarm {
     pub fn summary(&self) -> AlarmSummary {
         let mut value = self.common_fields();
         let title = match &*self.alarm.kind {
-            "queue_nearly_full" if self.alarm.title.ends_with(" is full") => {
-                "The queue of a client is full"
-            }
-            "queue_nearly_full" => "The queue of a client is nearly full",
+            "queue_nearly_full" => "The queue of a client is full or nearly full",
             "tenant_quota_reached" => "A tenant has reached a quota",
             "tenant_not_configured" => "A tenant is not configured",
             "client_flooding" => "A client publishes far more than usual",

@@ -105,10 +105,13 @@ function ownTopic(id, topic) {
   return tenant && ["/", ":"].some((separator) => topic.startsWith(tenant + separator)) ? topic.slice(tenant.length + 1) : topic;
 }
 
+const PUBLISH_REASONS = ["Publish denied", "Publish filtered", "Publish refused"];
+const DROPPED_FOR_NODE = "Message for another node dropped";
+
 /** @param {Entry} entry */
 function row({ at, client_id: id, user, address, topic, reason, text, count: times, node }) {
-  const action = reason.startsWith("Publish") ? "publish" : "receive";
-  const canExplain = mayOpen("explain") && id && topic && !/[+#]/.test(topic) && !reason.includes("another node");
+  const action = PUBLISH_REASONS.includes(reason) ? "publish" : "receive";
+  const canExplain = mayOpen("explain") && id && topic && !/[+#]/.test(topic) && reason !== DROPPED_FOR_NODE;
   const time = new Date(at);
   return h("tr",
     h("td.latest", h("b", since(at) + "\u00a0ago"),

@@ -50,7 +50,10 @@ impl Client {
             (_, Some(_)) => "publish refused",
             (_, None) => "publish denied",
         };
-        let incident = || self.incident(event, topic, refused.describe(access, principal, topic));
+        let incident = || Incident {
+            is_public: refusal.is_public(),
+            ..self.incident(event, topic, refused.describe(access, principal, topic))
+        };
         let (incidents, client_id) = (counters.incidents(), principal.client_id());
         if let PublishRefusal::Filtered(position) | PublishRefusal::InvalidPayload(position) =
             refusal
@@ -102,8 +105,9 @@ impl Client {
         };
         let what = (event, code, self.address().map(|address| address.ip()));
         let incidents = counters.incidents();
-        incidents.record_unlogged(self.permissions.principal.client_id(), what, || {
-            self.incident(event, "", reason.cause().into())
+        incidents.record_unlogged(self.permissions.principal.client_id(), what, || Incident {
+            is_public: matches!(reason, CloseReason::Failed(failure) if failure.is_public),
+            ..self.incident(event, "", reason.cause().into())
         });
     }
 
@@ -302,7 +306,7 @@ impl Client {
             listener: Some(self.listener.name.to_string()),
             topic: (!topic.is_empty()).then(|| topic.into()),
             cause,
-            is_login_failure: false,
+            ..Incident::default()
         }
     }
 }

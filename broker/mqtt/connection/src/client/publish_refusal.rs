@@ -4,7 +4,7 @@ use dunlin_auth::{AccessPolicy, AccessRequest, Action, Explanation, Principal};
 use dunlin_codec::ReasonCode;
 use dunlin_metrics::Counter;
 use dunlin_router::RetainedLimit;
-use dunlin_session::MessageLimit;
+use dunlin_session::{Failure, MessageLimit};
 use dunlin_topic::{TopicError, TopicName};
 
 use crate::control_topic::CONTROL_TOPIC_REFUSAL;
@@ -132,6 +132,19 @@ impl PublishRefusal {
             | PublishRefusal::Denied
             | PublishRefusal::NewTopicDenied(_)
             | PublishRefusal::Filtered(_) => ReasonCode::NotAuthorized,
+        }
+    }
+
+    /// Returns whether the explanation is known to say nothing about the rest of the broker.
+    pub fn is_public(self) -> bool {
+        matches!(self, PublishRefusal::TenantFull)
+    }
+
+    /// Returns the failure that closes the connection because of this refusal, with its [cause](Self::cause).
+    pub fn into_failure(self, cause: &'static str) -> Failure {
+        Failure {
+            is_public: self.is_public(),
+            ..Failure::new(self.reason(), cause)
         }
     }
 

@@ -290,7 +290,7 @@ impl ConnectingClient {
                 }
                 None => "a client without a user name had the same client ID".into(),
             },
-            is_login_failure: false,
+            ..Incident::default()
         });
     }
 
@@ -374,5 +374,8 @@ fn attach_failure(error: &AttachError) -> Failure {
         AttachError::OtherUser => ReasonCode::NotAuthorized,
         AttachError::Store(_) | AttachError::UnconfirmedWill => ReasonCode::ServerUnavailable,
     };
-    Failure::new(reason, error.to_string())
+    Failure {
+        is_public: matches!(error, AttachError::OtherUser),
+        ..Failure::new(reason, error.to_string())
+    }
 }

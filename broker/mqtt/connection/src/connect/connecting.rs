@@ -123,8 +123,9 @@ impl ConnectingClient {
                     } else {
                         "the fixed limit before authentication"
                     };
-                    let Failure { reason, message } =
-                        decode_failure(error, &self.input, maximum, limit);
+                    let Failure {
+                        reason, message, ..
+                    } = decode_failure(error, &self.input, maximum, limit);
                     return Err(Refusal {
                         version,
                         ..Refusal::without_connack(reason, message)
@@ -234,6 +235,8 @@ impl ConnectingClient {
                 None => failure.to_string(),
             },
             is_login_failure: is_login,
+            is_public: failure.is_public,
+            is_for_disk_budget: false,
         })
     }
 }

@@ -125,7 +125,10 @@ pub(super) async fn admit(
         sleep(SLOT_INTERVAL).await;
     }
     account.refused_connections.add(1);
-    Err(Failure::new(ReasonCode::QuotaExceeded, cause))
+    Err(Failure {
+        is_public: true,
+        ..Failure::new(ReasonCode::QuotaExceeded, cause)
+    })
 }
 
 /// Waits briefly until this node knows how many sessions the tenants have on other nodes.

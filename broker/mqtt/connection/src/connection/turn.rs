@@ -271,7 +271,7 @@ impl Connection {
                     reason,
                     message,
                 } if connection == self.number || connection == ANY_CONNECTION => {
-                    return Err(CloseReason::Failed(Failure { reason, message }));
+                    return Err(CloseReason::Failed(Failure::new(reason, message)));
                 }
                 Control::Close { .. } => {}
                 // Sending the reply fails if the requesting task is gone, which doesn't matter.

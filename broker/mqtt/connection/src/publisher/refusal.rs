@@ -46,7 +46,7 @@ pub(super) fn refuse(
         && publish.qos != Qos::AtMostOnce
         && !has_reason_codes
     {
-        let failure = Failure::new(refusal.reason(), message);
+        let failure = refusal.into_failure(message);
         return Err(close_without_ack(client, acknowledgement, failure));
     }
     if let Some(acknowledgement) = acknowledgement {

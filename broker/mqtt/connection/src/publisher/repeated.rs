@@ -4,7 +4,7 @@
 
 use dunlin_codec::{Publish, ReasonCode};
 use dunlin_router::Published;
-use dunlin_session::{Acknowledgement, Failure};
+use dunlin_session::Acknowledgement;
 use dunlin_topic::TopicName;
 
 use super::back_pressure::BackPressure;
@@ -43,7 +43,7 @@ pub(super) fn republish_derived_messages_and_acknowledge(
             if refusal.is_server_fault()
                 && let Some(cause) = refusal.cause() =>
         {
-            return Err(Failure::new(refusal.reason(), cause).into());
+            return Err(refusal.into_failure(cause).into());
         }
         Ok(None) | Err(_) => client
             .mqtt

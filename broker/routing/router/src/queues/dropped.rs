@@ -86,7 +86,15 @@ pub fn report(
         format!("{messages} messages with {bytes} bytes are queued ({keys}): {reason}")
     };
     let cause = (shortage != Shortage::Memory).then_some(cause);
-    record_dropped_message(client_id, Some(client_id), topic, counters, cause);
+    let is_for_disk_budget = shortage == Shortage::DiskBudget;
+    record_dropped_message(
+        client_id,
+        Some(client_id),
+        topic,
+        counters,
+        cause,
+        is_for_disk_budget,
+    );
 }
 
 /// Reports a message that was dropped because no member of a shared subscription accepts it, usually because their
@@ -104,7 +112,7 @@ pub fn report_shared_subscription_drop(
             .into()
     };
     let cause = (!is_short_of_memory).then_some(cause);
-    record_dropped_message(group, None, Some(topic), counters, cause);
+    record_dropped_message(group, None, Some(topic), counters, cause, false);
 }
 
 /// Reports a message that was dropped after all nodes with members of a shared subscription have declined it.
@@ -115,7 +123,7 @@ pub fn report_unaccepted(topic: &str, counters: &WorkerCounters) {
          (limits.queued_messages, limits.queued_bytes)"
             .into()
     };
-    record_dropped_message("", None, Some(topic), counters, Some(cause));
+    record_dropped_message("", None, Some(topic), counters, Some(cause), false);
 }
 
 /// Reports a message that was not queued for a session because memory is short. Only the first such session is logged,
@@ -146,6 +154,7 @@ fn record_dropped_message(
     topic: Option<&str>,
     counters: &WorkerCounters,
     cause: Option<impl FnOnce() -> String>,
+    is_for_disk_budget: bool,
 ) {
     counters.add(Counter::DroppedQueueFull, 1);
     counters
@@ -158,6 +167,7 @@ fn record_dropped_message(
                 || "the process is over limits.memory".into(),
                 |cause| cause(),
             ),
+            is_for_disk_budget,
             ..Incident::default()
         });
 }

@@ -112,16 +112,24 @@ pub fn installed_config() -> Option<PathBuf> {
     (path.exists() && is_trusted()).then_some(path)
 }
 
+/// Returns the first level of the path of a key.
+fn section_of(key: &str) -> &str {
+    key.split(['.', '[']).next().unwrap_or_default()
+}
+
 /// Loads a configuration to find its broker and admin token. Errors in unrelated keys are only printed, because a running
 /// broker keeps its previous configuration.
 fn load_admin_settings(request: &ConfigRequest) -> Result<Config, InvalidConfig> {
     let (config, errors) = dunlin_config::load_leniently(request);
+    let is_known = |section: &str| {
+        let rows = dunlin_config::reference::rows();
+        rows.iter().any(|row| section_of(&row.key) == section)
+    };
     let is_unrelated = |error: &Diagnostic| {
         // Errors without a key concern the whole file, and an unknown section could be a misspelt `admin`. Both may
         // affect the admin settings.
-        let section = error.key.split(['.', '[']).next().unwrap_or_default();
-        let is_unknown_section = section == error.key && error.text.starts_with("unknown key");
-        !["", "admin", "data_dir", "store"].contains(&section) && !is_unknown_section
+        let section = section_of(&error.key);
+        !["", "admin", "data_dir", "store"].contains(&section) && is_known(section)
     };
     if !errors.iter().all(is_unrelated) {
         return Err(InvalidConfig(errors));
