@@ -142,11 +142,7 @@ fn each_folder_lists_its_crates_and_what_they_use() {
 #[test]
 fn large_libraries_stay_in_one_crate() {
     let packages = packages();
-    for (library, folder) in [
-        ("raft", "cluster/node"),
-        ("ureq", "broker/control/http-client"),
-        ("wasmtime", "plugins/host"),
-    ] {
+    for (library, folder) in [("raft", "cluster/node"), ("wasmtime", "plugins/host")] {
         let users = packages
             .iter()
             .filter(|package| package.libraries.contains(library));

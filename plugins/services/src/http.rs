@@ -20,9 +20,8 @@ mod url;
 use std::sync::Arc;
 use std::time::Instant;
 
-use dunlin_http_client::ClientSettings;
-use dunlin_http_client::tcp::NameResolver;
-use dunlin_net::client::OutboundProxy;
+use dunlin_http_client::Cancellation;
+use dunlin_net::client::{NameResolver, OutboundProxy};
 
 use crate::error::SettingsError;
 use crate::net::tls::ClientTls;
@@ -86,11 +85,15 @@ impl HttpClient {
             grants: Arc::new(AllowedOrigins::parse(origins)?),
             is_for_connector: false,
         };
-        let settings = ClientSettings {
+        let cancellation = Cancellation::new();
+        let sender = Sender::new(
+            guard,
+            tls.clone(),
+            proxy,
+            MAX_BODY_BYTES,
             names,
-            ..ClientSettings::default()
-        };
-        let sender = Sender::new(guard, tls.clone(), proxy, MAX_BODY_BYTES, settings);
+            cancellation,
+        );
         Ok(Self { sender })
     }
 

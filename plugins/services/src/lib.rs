@@ -56,7 +56,7 @@
 //! - handle grants or plugin configuration: the host creates these types for each plugin, and loads
 //!   no plugin whose imports are not granted;
 //! - run asynchronously: the host calls blocking functions on separate threads;
-//! - open sockets or speak HTTP itself (see `dunlin-http-client`);
+//! - open connections or speak HTTP itself (see `dunlin-http-client`);
 //! - retry requests, because only the plugin knows whether a request is idempotent;
 //! - decrypt tokens (JWE) or use keys that a token contains or links to (`jwk`, `jku`, `x5u`);
 //! - issue tokens, hash passwords (see `dunlin-auth`) or generate random bytes.

@@ -5,5 +5,4 @@ pub(crate) mod error;
 pub(crate) mod forbidden;
 pub(crate) mod tls;
 mod tls_error;
-pub(crate) mod tunnel;
 mod verifier;

@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use dunlin_http_client::tcp::NameResolver;
+use dunlin_http_client::{Error, Waiter};
 use dunlin_net::client::{Authority, DirectHosts, Host};
 
-use crate::net::tunnel;
 use crate::test_server::{
     ServerAction, TEST_TIMEOUT, TestCa, TestServer, ok_response, redirect_response,
 };
@@ -90,7 +89,8 @@ fn tcp_grants_apply_to_the_target_and_the_proxy_gives_none() {
 #[test]
 fn forbidden_addresses_are_not_sent_to_the_proxy() {
     let proxy = answering(Vec::new());
-    let names = NameResolver::new(Arc::new(|name| panic!("{name} needs no lookup")));
+    let client = tcp(&proxy, &Cancellation::new());
+    let waiter = Waiter::new(Cancellation::new());
     for host in [
         "169.254.0.1",
         "169.254.0.1.",
@@ -98,12 +98,10 @@ fn forbidden_addresses_are_not_sent_to_the_proxy() {
         "64:ff9b::a9fe:1",
         "0.0.0.0",
     ] {
-        // This function only ever connects to the proxy.
-        let target = settings(&proxy)
-            .tunnel(&Host::parse_canonical(host).unwrap(), 80)
-            .unwrap();
-        let result = tunnel::connect(&target, &names, deadline(), &Cancellation::new());
-        assert!(matches!(result, Err(TcpError::NotGranted(_))), "{host}");
+        // This function opens no connection.
+        let target = Host::parse_canonical(host).unwrap();
+        let route = waiter.run(client.route(&target, 80, deadline()));
+        assert!(matches!(route, Err(Error::Denied(_))), "{host}");
     }
     assert_eq!(proxy.connections(), 0);
 }

@@ -8,6 +8,7 @@
 
 mod connection;
 mod patterns;
+mod socket;
 #[cfg(test)]
 mod tests;
 mod usage;
@@ -16,17 +17,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use dunlin_http_client::Cancellation;
-use dunlin_http_client::tcp::{NameResolver, Socket};
-use dunlin_net::client::{Authority, Host, OutboundProxy};
+use dunlin_http_client::{Cancellation, Error, Route, Waiter};
+use dunlin_net::client::{Host, NameResolver, OutboundProxy};
 
 use crate::error::SettingsError;
 use crate::net::error::TcpError;
-use crate::net::forbidden::check_addresses;
+use crate::net::forbidden::{check_addresses, check_proxied_host};
 use crate::net::tls::ClientTls;
-use crate::net::tunnel;
 pub use connection::TcpConnection;
 use patterns::Patterns;
+use socket::Socket;
 use usage::{Lease, Usage};
 
 /// Hosts and ports that the instances of a plugin may connect to.
@@ -108,23 +108,32 @@ impl TcpClient {
             )));
         }
         let lease = Lease::take(&self.usage)?;
-        let names = &self.grants.names;
-        let socket = match self
-            .proxy
-            .as_ref()
-            .and_then(|proxy| proxy.tunnel(&host, port))
-        {
-            Some(tunnel) => tunnel::connect(&tunnel, names, deadline, &self.cancellation)?,
-            None => {
-                let server = Authority {
-                    host: host.clone(),
-                    port,
-                };
-                let addresses = names.addresses(&server, deadline, &self.cancellation)?;
-                check_addresses(&Vec::from_iter(addresses.iter().map(SocketAddr::ip)))?;
-                Socket::connect(&addresses, deadline, &self.cancellation)?
-            }
-        };
+        let stream = Waiter::new(self.cancellation.clone()).run(async {
+            let route = self.route(&host, port, deadline).await?;
+            let time_limit = deadline.saturating_duration_since(Instant::now());
+            Ok(route.connect(time_limit).await?.into_std()?)
+        })?;
+        let socket = Socket::new(stream, &self.cancellation)?;
         Ok(TcpConnection::new(socket, host, self.tls.clone(), lease))
+    }
+
+    /// Returns the way to a host, unless one of its addresses is forbidden.
+    pub(crate) async fn route(
+        &self,
+        host: &Host,
+        port: u16,
+        deadline: Instant,
+    ) -> Result<Route, Error> {
+        if let Some(proxy) = &self.proxy
+            && let Some(tunnel) = proxy.tunnel(host, port)
+        {
+            check_proxied_host(host)?;
+            return Ok(Route::Proxied(tunnel));
+        }
+        let host = host.without_brackets();
+        let time_limit = deadline.saturating_duration_since(Instant::now());
+        let addresses = self.grants.names.addresses(&host, port, time_limit).await?;
+        check_addresses(&Vec::from_iter(addresses.iter().map(SocketAddr::ip)))?;
+        Ok(Route::Direct(host, addresses))
     }
 }

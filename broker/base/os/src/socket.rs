@@ -82,16 +82,6 @@ pub fn set_keepalive(
     socket.set_tcp_keepalive(&keepalive)
 }
 
-/// Whether `connect` on a non-blocking socket has only reported that the connection isn't established yet.
-pub fn is_connecting(error: &io::Error) -> bool {
-    let code = if cfg!(windows) {
-        Errno::WOULDBLOCK
-    } else {
-        Errno::INPROGRESS
-    };
-    Errno::from_io_error(error) == Some(code)
-}
-
 /// Whether binding has failed because the system lacks the address or its whole family, such as IPv6.
 pub fn is_address_missing(error: &io::Error) -> bool {
     matches!(

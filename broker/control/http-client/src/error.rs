@@ -1,9 +1,9 @@
 //! Errors of connections and requests.
 
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
+use std::iter::successors;
 
-use dunlin_net::client::{InvalidProxiedHost, TunnelError};
+use dunlin_net::client::{ConnectError, InvalidProxiedHost, TunnelError};
 
 /// Reason why a connection or a request has failed. A response with an error status is not an error.
 #[derive(Debug, thiserror::Error)]
@@ -18,14 +18,8 @@ pub enum Error {
     TimedOutBeforeSending,
     #[error("the request was cancelled")]
     Cancelled,
-    #[error("too many concurrent DNS lookups")]
-    TooManyLookups,
-    #[error("cannot resolve {0}: {1}")]
-    Resolve(String, io::Error),
-    #[error("the host has no address")]
-    NoAddress,
-    #[error("cannot connect to {0}: {1}")]
-    Connect(SocketAddr, io::Error),
+    #[error(transparent)]
+    Connect(ConnectError),
     #[error(transparent)]
     ProxiedHost(#[from] InvalidProxiedHost),
     #[error(transparent)]
@@ -37,15 +31,18 @@ pub enum Error {
     #[error("{0}")]
     Handshake(io::Error),
     /// The server has closed the connection before the end of the response.
-    #[error("Peer disconnected")]
+    #[error("the server closed the connection before the end of its response")]
     Truncated,
+    /// The response reports a success, but the server cannot have received the whole request.
+    #[error("the server answered {0}, but closed the connection before the end of the request")]
+    Unfinished(u16),
     #[error("response body exceeds {0} bytes")]
     BodyTooLarge(usize),
     /// The request or the response is not valid HTTP, or its header is too large.
     #[error("{0}")]
     Invalid(String),
     #[error("{0}")]
-    Io(io::Error),
+    Io(#[from] io::Error),
 }
 
 /// Reason why the user of a client forbids a connection.
@@ -54,31 +51,38 @@ pub enum Error {
 pub struct Denied(pub String);
 
 impl Error {
-    /// Wraps the error, so that `ureq` returns it unchanged.
-    pub(crate) fn into_ureq(self) -> ureq::Error {
-        ureq::Error::Other(Box::new(self))
-    }
-
-    pub(crate) fn from_ureq(error: ureq::Error) -> Self {
-        match error {
-            ureq::Error::Timeout(_) => Self::TimedOut,
-            // The connection has ended in the line that begins a chunk.
-            ureq::Error::BodyStalled => Self::Truncated,
-            ureq::Error::Io(error) if error.kind() == ErrorKind::UnexpectedEof => Self::Truncated,
-            ureq::Error::Io(error) => error.into(),
-            ureq::Error::Other(error) => match error.downcast() {
-                Ok(own) => *own,
-                Err(other) => Self::Invalid(other.to_string()),
-            },
-            error => Self::Invalid(error.to_string()),
+    /// Converts an error of hyper or of its pool by its causes.
+    pub(crate) fn from_hyper(error: &(dyn std::error::Error + 'static)) -> Self {
+        let mut converted = Self::Invalid(error.to_string());
+        for cause in successors(Some(error), |&cause| cause.source()) {
+            if let Some(cause) = cause.downcast_ref::<io::Error>() {
+                return match cause.kind() {
+                    ErrorKind::UnexpectedEof => Self::Truncated,
+                    kind => Self::Io(io::Error::new(kind, cause.to_string())),
+                };
+            }
+            if let Some(cause) = cause.downcast_ref::<hyper::Error>() {
+                let has_ended =
+                    cause.is_incomplete_message() || cause.is_canceled() || cause.is_closed();
+                converted = if has_ended {
+                    Self::Truncated
+                } else {
+                    Self::Invalid(cause.to_string())
+                };
+            }
         }
+        converted
     }
 }
 
-impl From<io::Error> for Error {
-    /// Unwraps an `Error` that has passed through a reader or writer.
-    fn from(error: io::Error) -> Self {
-        error.downcast().unwrap_or_else(Self::Io)
+impl From<ConnectError> for Error {
+    fn from(error: ConnectError) -> Self {
+        match error {
+            ConnectError::LookupTimedOut(_) | ConnectError::TimedOut(_) => {
+                Self::TimedOutBeforeSending
+            }
+            error => Self::Connect(error),
+        }
     }
 }
 

@@ -1,35 +1,37 @@
-//! Blocking HTTP/1.1 client for plugins, sign-ins, webhooks, telemetry and commands.
+//! HTTP/1.1 client for plugins, sign-ins, webhooks, telemetry and commands.
 //!
 //! ```text
 //!   Client::send -> AddressCheck, if any -> idle connection from the pool, or
-//!                   Socket (direct or through the outbound proxy) and TLS -> Response<Body>
+//!                   Route (direct or through the outbound proxy) and TLS -> Response<Body>
 //! ```
 //!
-//! Every wait ends at the request's deadline or on [`Cancellation`]. This is the only crate that uses `ureq`, which
-//! encodes the messages and keeps the pool.
+//! `hyper-util` encodes the messages and keeps the pool. A request ends at its deadline, or when its future is dropped.
+//! Threads without a runtime wait for it with a [`Waiter`].
 //!
 //! The crate has no policies. Its users decide which origins are allowed, and whether to follow a redirect or to repeat
 //! a request. It ignores proxies in environment variables, and doesn't support HTTP/2, cookies or compressed bodies.
 //!
-//! Start reading at `client.rs`, then `transport.rs`. The TCP client of plugins uses the module [`tcp`] directly.
+//! Start reading at `client.rs`. `upload.rs` explains answers that arrive before the end of a request.
 #![forbid(unsafe_code)]
 
-mod authorization;
 mod body;
+mod cancellation;
 mod client;
+mod connector;
 mod error;
 mod route;
 mod settings;
-pub mod tcp;
-mod tls;
-mod transport;
+mod upload;
+mod waiter;
+mod watchdog;
+mod wire;
 
 pub use body::Body;
+pub use cancellation::Cancellation;
 pub use client::Client;
 pub use error::{Denied, Error};
 pub use http;
-pub use route::AddressCheck;
-pub use settings::ClientSettings;
-pub use tcp::cancellation::Cancellation;
-pub use tcp::stream::Watchdog;
-pub use tls::Tls;
+pub use route::{AddressCheck, Route};
+pub use settings::{ClientSettings, Tls};
+pub use waiter::Waiter;
+pub use watchdog::Watchdog;

@@ -1,14 +1,24 @@
 //! Choice between a direct connection and the outbound proxy, and the check of addresses.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
-use dunlin_net::client::{Authority, Host, OutboundProxy, Tunnel};
+use dunlin_net::client::{Host, Tunnel, connect_addresses, connect_tunnel};
+use dunlin_os::socket::set_keepalive;
 use http::Uri;
 use http::uri::Scheme;
+use socket2::SockRef;
+use tokio::net::TcpStream;
 
 use crate::error::{Denied, Error};
 
-/// Decides where a client may connect. It is asked before each request, even if there is an idle connection.
+/// Silence before keep-alive probes, which keep idle connections open in firewalls and detect lost servers within a minute.
+const KEEPALIVE_SILENCE: Duration = Duration::from_secs(30);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+const KEEPALIVE_PROBES: u32 = 3;
+
+/// Decides where a client may connect. It is asked before each request, even if there is an idle connection, or the host
+/// is an IP address.
 ///
 /// The client connects to exactly the addresses that it has had checked, so a name that resolves differently later (DNS
 /// rebinding) cannot bypass the check. Idle connections keep the address that was checked.
@@ -26,28 +36,38 @@ pub trait AddressCheck: Send + Sync {
     fn check_proxied(&self, url: &Uri, host: &Host) -> Result<(), Denied>;
 }
 
-/// Way to the server of a URL.
-pub(crate) enum Route {
-    Direct(Authority),
+/// Way to a server.
+#[derive(Clone, Debug)]
+pub enum Route {
+    /// To the first of the host's addresses that accepts the connection.
+    Direct(String, Vec<SocketAddr>),
     Proxied(Tunnel),
 }
 
 impl Route {
-    pub(crate) fn to(url: &Uri, proxy: Option<&OutboundProxy>) -> Result<Self, Error> {
-        let is_encrypted = url.scheme() == Some(&Scheme::HTTPS);
-        let default_port = if is_encrypted { 443 } else { 80 };
-        let port = url.port_u16().unwrap_or(default_port);
-        if let Some(proxy) = proxy
-            && let Some(tunnel) =
-                proxy.tunnel_to_configured_host(url.host().unwrap_or_default(), port)?
-        {
-            return Ok(Self::Proxied(tunnel));
-        }
-        let host = host_without_brackets(url);
-        // The system's resolver accepts more forms than `Host::parse`, such as `fe80::1%eth0`.
-        let host = Host::parse(host).unwrap_or_else(|| Host::Name(host.to_owned()));
-        Ok(Self::Direct(Authority { host, port }))
+    /// Opens a TCP connection.
+    ///
+    /// # Errors
+    /// The server or the proxy doesn't accept the connection in time.
+    pub async fn connect(&self, time_limit: Duration) -> Result<TcpStream, Error> {
+        let stream = match self {
+            Self::Direct(host, addresses) => connect_addresses(host, addresses, time_limit).await?,
+            Self::Proxied(tunnel) => connect_tunnel(tunnel, None, time_limit)
+                .await
+                .map_err(|error| Error::Tunnel(Box::new(error)))?,
+        };
+        set_keepalive(
+            &SockRef::from(&stream),
+            KEEPALIVE_SILENCE,
+            KEEPALIVE_INTERVAL,
+            KEEPALIVE_PROBES,
+        )?;
+        Ok(stream)
     }
+}
+
+pub(crate) fn is_encrypted(url: &Uri) -> bool {
+    url.scheme() == Some(&Scheme::HTTPS)
 }
 
 pub(crate) fn host_without_brackets(url: &Uri) -> &str {

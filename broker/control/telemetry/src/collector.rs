@@ -1,17 +1,15 @@
 //! HTTP connection to an OpenTelemetry collector.
 
 use std::io::ErrorKind;
-use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use dunlin_config::{OpenTelemetryConfig, OtlpProtocol};
 use dunlin_http_client::http::header::{CONTENT_TYPE, HOST, RETRY_AFTER};
 use dunlin_http_client::http::{HeaderMap, HeaderName, HeaderValue, Request, Response, Uri};
-use dunlin_http_client::{Cancellation, Client, ClientSettings, Error, Tls};
+use dunlin_http_client::{Client, ClientSettings, Error, Tls};
 use dunlin_net::client::{TlsFailure, TlsSettings, tls_config};
 use serde_json::Value;
-use tokio::sync::oneshot;
 
 use crate::error::TelemetryError;
 use crate::protobuf;
@@ -26,13 +24,12 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
 const JSON: &str = "application/json";
 const PROTOBUF: &str = "application/x-protobuf";
 
-/// Collector that accepts OTLP over HTTP. Dropping it cancels the open request.
+/// Collector that accepts OTLP over HTTP.
 pub struct Collector {
     url: Uri,
     protocol: OtlpProtocol,
     headers: HeaderMap,
     client: Client,
-    cancellation: Cancellation,
 }
 
 /// Reason why a collector has not accepted a batch.
@@ -67,10 +64,9 @@ impl Collector {
             ..TlsSettings::default()
         };
         let tls = (url.scheme_str() == Some("https")).then(|| tls_config(&settings));
-        let cancellation = Cancellation::new();
         let client = Client::new(ClientSettings {
             tls: tls.transpose()?.map(Tls::new),
-            cancellation: cancellation.clone(),
+            accepts_abrupt_end: true,
             adds_default_headers: false,
             // The connection stays open until the collector closes it. A request that fails then is repeated.
             max_idle_age: Duration::MAX,
@@ -81,7 +77,6 @@ impl Collector {
             protocol: config.protocol,
             headers: headers(config)?,
             client,
-            cancellation,
         }))
     }
 
@@ -125,7 +120,6 @@ impl Collector {
         })
     }
 
-    /// Sends the request on its own thread. A runtime that stops would wait for one of its blocking threads.
     async fn post(&self, body: Bytes) -> Result<Response<Bytes>, Error> {
         let content_type = match self.protocol {
             OtlpProtocol::Json => JSON,
@@ -134,37 +128,19 @@ impl Collector {
         let mut request = Request::post(self.url.clone())
             .header(HOST, self.authority())
             .header(CONTENT_TYPE, content_type)
-            .body(())
+            .body(Some(body))
             .map_err(|error| Error::Invalid(error.to_string()))?;
         request.headers_mut().extend(self.headers.clone());
-        let client = self.client.clone();
-        let (sender, result) = oneshot::channel();
-        thread::Builder::new()
-            .name("dunlin-traces".into())
-            .spawn(move || {
-                // The broker may have stopped.
-                let _ = sender.send(exchange(&client, request, &body));
-            })?;
-        result.await.map_err(|_| Error::Cancelled)?
+        let deadline = Instant::now() + REQUEST_TIMEOUT;
+        let response = self.client.send(request, Some(deadline)).await?;
+        let (head, body) = response.into_parts();
+        let body = match body.read_at_most(MAX_BODY_BYTES).await {
+            Err(Error::TimedOut) => return Err(Error::TimedOut),
+            // Without the body, the status alone determines the outcome.
+            body => body.unwrap_or_default(),
+        };
+        Ok(Response::from_parts(head, body.into()))
     }
-}
-
-impl Drop for Collector {
-    fn drop(&mut self) {
-        self.cancellation.cancel();
-    }
-}
-
-fn exchange(client: &Client, head: Request<()>, body: &[u8]) -> Result<Response<Bytes>, Error> {
-    let deadline = Instant::now() + REQUEST_TIMEOUT;
-    let response = client.send(head.map(|()| Some(body)), Some(deadline))?;
-    let (head, body) = response.into_parts();
-    let body = match body.read_at_most(MAX_BODY_BYTES) {
-        Err(Error::TimedOut) => return Err(Error::TimedOut),
-        // Without the body, the status alone determines the outcome.
-        body => body.unwrap_or_default(),
-    };
-    Ok(Response::from_parts(head, body.into()))
 }
 
 fn describe(error: &Error) -> String {

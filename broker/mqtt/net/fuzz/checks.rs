@@ -19,29 +19,13 @@ use tungstenite::{Message, WebSocket};
 
 /// The answer of an outbound proxy may only open a tunnel with a status of 2xx, and must end with an empty line.
 pub fn tunnel_answer(bytes: &[u8]) {
-    struct Proxy<'a>(&'a [u8]);
-
-    impl Read for Proxy<'_> {
-        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-            Read::read(&mut self.0, buffer)
-        }
-    }
-
-    impl Write for Proxy<'_> {
-        fn write(&mut self, request: &[u8]) -> io::Result<usize> {
-            Ok(request.len())
-        }
-
-        fn flush(&mut self) -> io::Result<()> {
-            Ok(())
-        }
-    }
-
     let settings = OutboundProxy::new(Authority::of_proxy("proxy.test:1").expect("an address"));
     let tunnel = settings.tunnel(&Host::Name("far.test".into()), 1);
-    let mut proxy = Proxy(bytes);
-    if tunnel.expect("a tunnel").open_blocking(&mut proxy).is_ok() {
-        let answer = &bytes[..bytes.len() - proxy.0.len()];
+    let tunnel = tunnel.expect("a tunnel");
+    let mut proxy = tokio::io::join(bytes, tokio::io::sink());
+    let runtime = Builder::new_current_thread().build().expect("a runtime");
+    if runtime.block_on(tunnel.open(&mut proxy)).is_ok() {
+        let answer = &bytes[..bytes.len() - proxy.reader().len()];
         assert!(answer.windows(2).any(|pair| pair == b" 2"));
         assert!(answer.ends_with(b"\n\r\n") || answer.ends_with(b"\n\n"));
     }

@@ -10,17 +10,18 @@ mod buffered_stream;
 mod error;
 mod failure;
 mod host;
+mod lookup;
 mod outbound_proxy;
 mod quic;
 mod trust;
 mod tunnel;
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use rustls::pki_types::ServerName;
-use tokio::net::{TcpSocket, TcpStream, lookup_host};
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 
@@ -28,6 +29,7 @@ pub use buffered_stream::{BufferedStream, ReadWrite};
 pub use error::{ConnectError, TlsConfigError};
 pub use failure::TlsFailure;
 pub use host::Host;
+pub use lookup::{Lookup, NameResolver};
 pub use outbound_proxy::{DirectHosts, InvalidProxiedHost, OutboundProxy};
 pub use quic::{DEFAULT_QUIC_PORT, QuicConfig, QuicFailure};
 pub use rustls::ClientConfig;
@@ -36,6 +38,12 @@ pub use tunnel::{Authority, Tunnel, TunnelError, TunnelFailure};
 
 pub use crate::websocket::WebSocketError;
 use crate::websocket::{WebSocket, request_upgrade};
+
+/// Maximum number of addresses to try per connection.
+const MAX_ADDRESSES: usize = 16;
+
+/// Resolver of the hosts that the operator has configured.
+static NAMES: LazyLock<NameResolver> = LazyLock::new(NameResolver::default);
 
 /// Connects to the first address of `host` that accepts the connection. Binds to the local address `local_address` if
 /// it is set. Each address gets an equal share of the time that remains of `time_limit`, so that an address that drops
@@ -53,6 +61,19 @@ pub async fn connect_tcp(
     connect_to_host(host, port, time_limit, connect).await
 }
 
+/// Like [`connect_tcp`], for a host whose addresses are known.
+///
+/// # Errors
+/// The connection failed.
+pub async fn connect_addresses(
+    host: &str,
+    addresses: &[SocketAddr],
+    time_limit: Duration,
+) -> Result<TcpStream, ConnectError> {
+    let connect = |address| connect_tcp_to(address, None);
+    connect_to_first(host, addresses, time_limit, connect).await
+}
+
 /// Connects to the proxy of a tunnel, and has it connect to the tunnel's target. `local_address` works as in
 /// [`connect_tcp`]. `time_limit` covers all steps.
 ///
@@ -64,13 +85,10 @@ pub async fn connect_tunnel(
     time_limit: Duration,
 ) -> Result<TcpStream, TunnelError> {
     let start = Instant::now();
-    let unreachable = |cause: String| tunnel.error(TunnelFailure::Unreachable(cause));
     let host = tunnel.proxy().host.without_brackets();
-    let connecting = connect_tcp(&host, tunnel.proxy().port, local_address, time_limit);
-    let mut stream = timeout(time_limit, connecting)
+    let mut stream = connect_tcp(&host, tunnel.proxy().port, local_address, time_limit)
         .await
-        .map_err(|_| unreachable("timed out".into()))?
-        .map_err(|error| unreachable(error.to_string()))?;
+        .map_err(|error| tunnel.error(TunnelFailure::Unreachable(error.to_string())))?;
     let remaining = time_limit.saturating_sub(start.elapsed());
     timeout(remaining, tunnel.open(&mut stream))
         .await
@@ -105,9 +123,7 @@ async fn connect_to_host<T, F: Future<Output = std::io::Result<T>>>(
     connect: impl Fn(SocketAddr) -> F,
 ) -> Result<T, ConnectError> {
     let start = Instant::now();
-    let found = lookup_host((host, port)).await;
-    let found = found.map_err(|error| ConnectError::Resolve(host.into(), error))?;
-    let addresses: Vec<_> = found.collect();
+    let addresses = NAMES.addresses(host, port, time_limit).await?;
     let remaining = time_limit.saturating_sub(start.elapsed());
     connect_to_first(host, &addresses, remaining, connect).await
 }
@@ -119,17 +135,20 @@ async fn connect_to_first<T, F: Future<Output = std::io::Result<T>>>(
     connect: impl Fn(SocketAddr) -> F,
 ) -> Result<T, ConnectError> {
     let start = Instant::now();
-    let mut failure = ConnectError::NoAddress(host.into());
+    let addresses = &addresses[..addresses.len().min(MAX_ADDRESSES)];
+    let mut first_failure = None;
     for (tried, address) in addresses.iter().enumerate() {
         let untried = u32::try_from(addresses.len() - tried).unwrap_or(u32::MAX);
         let share = time_limit.saturating_sub(start.elapsed()) / untried;
-        failure = match timeout(share, connect(*address)).await {
+        let failure = match timeout(share, connect(*address)).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => ConnectError::Connect(*address, error),
             Err(_) => ConnectError::TimedOut(*address),
         };
+        // The first address is the preferred one, so its error is the most useful.
+        first_failure.get_or_insert(failure);
     }
-    Err(failure)
+    Err(first_failure.unwrap_or_else(|| ConnectError::NoAddress(host.into())))
 }
 
 async fn connect_tcp_to(
@@ -144,6 +163,12 @@ async fn connect_tcp_to(
         socket.bind(SocketAddr::new(local_address, 0))?;
     }
     let stream = socket.connect(address).await?;
+    // While a local server is down, the system may choose its port as the source port. The socket is then connected to
+    // itself, and keeps the server from starting.
+    if stream.local_addr()? == address {
+        socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO))?;
+        return Err(std::io::ErrorKind::ConnectionRefused.into());
+    }
     stream.set_nodelay(true)?;
     Ok(stream)
 }

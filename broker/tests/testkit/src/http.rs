@@ -40,16 +40,27 @@ pub struct HttpServer {
 impl ReceivedRequest {
     /// Reads one request. Without `Content-Length`, its body is empty.
     pub fn read(reader: &mut impl BufRead) -> io::Result<Self> {
+        let mut request = Self::read_head(reader)?;
+        request.body = vec![0; request.content_length()];
+        reader.read_exact(&mut request.body)?;
+        Ok(request)
+    }
+
+    /// Reads one request up to the start of its body.
+    pub fn read_head(reader: &mut impl BufRead) -> io::Result<Self> {
         let mut request = Self::default();
         while !request.head.ends_with("\r\n\r\n") {
             if reader.read_line(&mut request.head)? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
-        let length = request.field("content-length");
-        request.body = vec![0; length.map_or(0, |it| it.parse().expect("a number"))];
-        reader.read_exact(&mut request.body)?;
         Ok(request)
+    }
+
+    /// Returns the announced length of the body.
+    pub fn content_length(&self) -> usize {
+        let length = self.field("content-length");
+        length.map_or(0, |text| text.parse().expect("a number"))
     }
 
     /// Returns the value of the first header field with this name.

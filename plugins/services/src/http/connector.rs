@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use dunlin_http_client::{Cancellation, ClientSettings};
-use dunlin_net::client::OutboundProxy;
+use dunlin_http_client::Cancellation;
+use dunlin_net::client::{NameResolver, OutboundProxy};
 
 use super::allowed_origins::AllowedOrigins;
 use super::guard::AddressGuard;
@@ -36,11 +36,8 @@ impl ConnectorHttpClient {
             grants: Arc::new(AllowedOrigins::parse(origins)?),
             is_for_connector: true,
         };
-        let settings = ClientSettings {
-            cancellation,
-            ..ClientSettings::default()
-        };
-        let sender = Sender::new(guard, tls, proxy, max_body_bytes, settings);
+        let names = NameResolver::default();
+        let sender = Sender::new(guard, tls, proxy, max_body_bytes, names, cancellation);
         Ok(Self(sender))
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use dunlin_http_client::http::header::{
     AUTHORIZATION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_LOCATION, CONTENT_TYPE, COOKIE,
 };
@@ -41,7 +42,7 @@ pub(super) struct PreparedRequest {
     pub method: Method,
     pub url: Url,
     headers: HeaderMap,
-    body: Vec<u8>,
+    body: Bytes,
 }
 
 impl PreparedRequest {
@@ -61,17 +62,17 @@ impl PreparedRequest {
             method,
             url,
             headers: headers(&request.headers).map_err(failed)?,
-            body: request.body.clone(),
+            body: Bytes::copy_from_slice(&request.body),
         })
     }
 
     /// Converts the request to the type of the `http` crate.
-    pub(super) fn to_http(&self) -> Result<http::Request<Option<&[u8]>>, HttpError> {
+    pub(super) fn to_http(&self) -> Result<http::Request<Option<Bytes>>, HttpError> {
         let failed = |error: http::Error| HttpError::Failed(error.to_string());
         let mut request = http::Request::builder()
             .method(self.method.clone())
             .uri(self.url.to_string())
-            .body(self.has_body().then_some(self.body.as_slice()))
+            .body(self.has_body().then(|| self.body.clone()))
             .map_err(failed)?;
         *request.headers_mut() = self.headers.clone();
         Ok(request)

@@ -4,9 +4,8 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Instant;
 
-use dunlin_http_client::http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
-use dunlin_http_client::{Body, Client, ClientSettings, Error, http};
-use dunlin_net::client::OutboundProxy;
+use dunlin_http_client::{Cancellation, Client, ClientSettings, Error, Waiter, http};
+use dunlin_net::client::{NameResolver, OutboundProxy};
 
 use super::allowed_origins::AllowedOrigins;
 use super::guard::AddressGuard;
@@ -18,12 +17,6 @@ use crate::net::tls::ClientTls;
 /// Maximum number of redirects per request.
 pub(super) const MAX_REDIRECTS: usize = 5;
 
-/// Size of the write buffer of a connection.
-const OUTPUT_BYTES: usize = 16 << 10;
-
-/// Maximum number of idle connections of one plugin.
-const MAX_IDLE_CONNECTIONS: usize = 32;
-
 /// Maximum number of idle connections to one origin.
 const MAX_IDLE_PER_ORIGIN: usize = 16;
 
@@ -33,6 +26,7 @@ const UNANNOUNCED_EMPTY_BODY: &str = "the service closed the connection without 
 #[derive(Debug)]
 pub(super) struct Sender {
     client: Client,
+    waiter: Waiter,
     tls: ClientTls,
     grants: Arc<AllowedOrigins>,
     /// Maximum body size of requests and responses.
@@ -51,26 +45,26 @@ pub(super) enum Redirects {
 }
 
 impl Sender {
-    /// Creates a sender. `settings` has what differs between connectors and other plugins.
     pub(super) fn new(
         guard: AddressGuard,
         tls: ClientTls,
         proxy: Option<&OutboundProxy>,
         max_body_bytes: usize,
-        settings: ClientSettings,
+        names: NameResolver,
+        cancellation: Cancellation,
     ) -> Self {
         let grants = Arc::clone(&guard.grants);
         let client = Client::new(ClientSettings {
             tls: tls.for_http(),
             proxy: proxy.cloned(),
             address_check: Some(Arc::new(guard)),
-            write_buffer_bytes: OUTPUT_BYTES,
-            max_idle_connections: MAX_IDLE_CONNECTIONS,
+            names,
             max_idle_per_origin: MAX_IDLE_PER_ORIGIN,
-            ..settings
+            ..ClientSettings::default()
         });
         Self {
             client,
+            waiter: Waiter::new(cancellation),
             tls,
             grants,
             max_body_bytes,
@@ -86,9 +80,7 @@ impl Sender {
         let mut exchange = PreparedRequest::new(request, self.max_body_bytes)?;
         let is_login = redirects == Redirects::OfLogin;
         for _ in 0..=MAX_REDIRECTS {
-            let incoming = self.exchange(&exchange, deadline)?;
-            let is_delimited = is_delimited(&exchange.method, &incoming);
-            let response = self.read(incoming)?;
+            let (response, is_delimited) = self.exchange(&exchange, deadline)?;
             if is_login && !is_delimited && is_empty_success(&response) {
                 return Err(HttpError::Failed(UNANNOUNCED_EMPTY_BODY.into()));
             }
@@ -109,47 +101,32 @@ impl Sender {
         )))
     }
 
-    /// Sends a single request, and waits for the header of its response.
+    /// Sends a single request, and reads its response. Also returns whether the end of the body can be told from a
+    /// lost connection.
     fn exchange(
         &self,
         exchange: &PreparedRequest,
         deadline: Instant,
-    ) -> Result<http::Response<Body>, HttpError> {
+    ) -> Result<(Response, bool), HttpError> {
         let origin = &exchange.url.origin;
         if self.grants.addresses(origin).is_none() {
             return Err(HttpError::NotGranted(format!(
                 "origin {origin} is not allowed"
             )));
         }
-        let response = self.client.send(exchange.to_http()?, Some(deadline));
-        response.map_err(|error| self.convert(error))
-    }
-
-    /// Reads a complete HTTP response, and returns an error if it exceeds a limit.
-    fn read(&self, response: http::Response<Body>) -> Result<Response, HttpError> {
-        let (head, body) = response.into_parts();
-        if head.headers.len() > MAX_HEADER_FIELDS {
-            let count = head.headers.len();
-            return Err(HttpError::Failed(format!(
-                "response has too many header fields ({count})"
-            )));
-        }
-        let mut headers = Vec::with_capacity(head.headers.len());
-        for (name, value) in &head.headers {
-            if name.as_str().len() + value.len() > MAX_HEADER_FIELD_BYTES {
-                return Err(HttpError::Failed(format!(
-                    "response header field {name} is too long"
-                )));
-            }
-            let value = String::from_utf8_lossy(value.as_bytes()).into_owned();
-            headers.push((name.as_str().to_owned(), value));
-        }
-        let body = body.read_at_most(self.max_body_bytes);
-        Ok(Response {
-            status: head.status.as_u16(),
-            headers,
-            body: body.map_err(|error| self.convert(error))?,
-        })
+        let request = exchange.to_http()?;
+        let received = self.waiter.run(async {
+            let response = self.client.send(request, Some(deadline)).await?;
+            let (head, body) = response.into_parts();
+            let is_delimited = body.is_delimited();
+            let response = Response {
+                status: head.status.as_u16(),
+                headers: header_fields(&head.headers)?,
+                body: body.read_at_most(self.max_body_bytes).await?,
+            };
+            Ok((response, is_delimited))
+        });
+        received.map_err(|error| self.convert(error))
     }
 
     fn convert(&self, error: Error) -> HttpError {
@@ -166,14 +143,25 @@ impl Sender {
     }
 }
 
-/// Returns whether the end of a response's body can be told from a lost connection (RFC 9112, 6.3).
-fn is_delimited(method: &http::Method, response: &http::Response<Body>) -> bool {
-    if *method == http::Method::HEAD || response.status() == http::StatusCode::NO_CONTENT {
-        return true;
+/// Converts the header fields of a response, and returns an error if they exceed a limit.
+fn header_fields(headers: &http::HeaderMap) -> Result<Vec<(String, String)>, Error> {
+    let count = headers.len();
+    if count > MAX_HEADER_FIELDS {
+        return Err(Error::Invalid(format!(
+            "response has too many header fields ({count})"
+        )));
     }
-    let headers = response.headers();
-    // The client refuses all other codings than `chunked`.
-    headers.contains_key(TRANSFER_ENCODING) || headers.contains_key(CONTENT_LENGTH)
+    let mut fields = Vec::with_capacity(count);
+    for (name, value) in headers {
+        if name.as_str().len() + value.len() > MAX_HEADER_FIELD_BYTES {
+            return Err(Error::Invalid(format!(
+                "response header field {name} is too long"
+            )));
+        }
+        let value = String::from_utf8_lossy(value.as_bytes()).into_owned();
+        fields.push((name.as_str().to_owned(), value));
+    }
+    Ok(fields)
 }
 
 fn is_empty_success(response: &Response) -> bool {

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, mpsc};
 use std::time::Duration;
 
-use dunlin_http_client::tcp::Lookup;
+use dunlin_net::client::Lookup;
 
 use super::*;
 use crate::test_server::{

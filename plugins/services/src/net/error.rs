@@ -35,7 +35,7 @@ impl From<Error> for TcpError {
     fn from(error: Error) -> Self {
         match error {
             Error::Denied(denied) => denied.into(),
-            Error::TimedOut => Self::TimedOut,
+            Error::TimedOut | Error::TimedOutBeforeSending => Self::TimedOut,
             Error::Cancelled => Self::failed("the connector is stopping"),
             error => Self::failed(error),
         }

@@ -126,7 +126,6 @@ impl ClientTls {
         Some(Tls {
             config: self.config.clone()?,
             server_name: self.server_name.clone(),
-            requires_close_notify: true,
         })
     }
 

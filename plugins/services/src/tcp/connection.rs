@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 use std::io::{self, BufRead, Write};
 use std::time::Instant;
 
-use dunlin_http_client::tcp::{Socket, if_ready};
 use dunlin_net::client::Host;
 use dunlin_os::socket::PollFlags;
 use rustls::ClientConnection;
 
+use super::socket::{Socket, if_ready};
 use super::usage::Lease;
 use crate::net::error::TcpError;
 use crate::net::tls::ClientTls;

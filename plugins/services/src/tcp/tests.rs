@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-use dunlin_http_client::tcp::Lookup;
+use dunlin_net::client::Lookup;
 
 use super::*;
 use crate::net::tls::TlsFiles;

@@ -9,11 +9,13 @@ use rustls::client::VerifierBuilderError;
 
 use crate::pem::PemError;
 
-/// Reason why a host cannot be reached. If the host has several addresses, this is the error of the last one.
+/// Reason why a host cannot be reached. If the host has several addresses, this is the error of the first one.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     #[error("cannot resolve {0}: {1}")]
     Resolve(String, io::Error),
+    #[error("cannot resolve {0}: timed out")]
+    LookupTimedOut(String),
     #[error("{0} has no usable address")]
     NoAddress(String),
     #[error("cannot connect to {0}: {1}")]

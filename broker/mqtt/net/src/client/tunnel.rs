@@ -1,10 +1,10 @@
 //! The CONNECT exchange with an HTTP proxy (RFC 9110, 9.3.6).
 //!
-//! `Answer` is the parser, without I/O. It takes one byte at a time, so that the functions that read for it never take a
-//! byte that the target has sent through the tunnel.
+//! `Answer` is the parser, without I/O. It takes one byte at a time, so that no byte is lost that the target has sent
+//! through the tunnel.
 
 use std::fmt;
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind};
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
@@ -104,7 +104,7 @@ impl Tunnel {
     }
 
     /// Adds the proxy and the target to a failure.
-    pub fn error(&self, failure: TunnelFailure) -> TunnelError {
+    pub(super) fn error(&self, failure: TunnelFailure) -> TunnelError {
         TunnelError {
             proxy: self.proxy.clone(),
             target: self.target.clone(),
@@ -112,26 +112,11 @@ impl Tunnel {
         }
     }
 
-    /// Turns a connection to the proxy into one to the target. The stream must enforce the time limit.
+    /// Turns a connection to the proxy into one to the target, without a time limit.
     ///
     /// # Errors
     /// The stream fails, or the proxy doesn't open the tunnel.
-    pub fn open_blocking(&self, stream: &mut (impl Read + Write)) -> Result<(), TunnelError> {
-        let sent = stream.write_all(self.request.as_bytes());
-        sent.map_err(|error| self.error(no_answer(&error)))?;
-        let mut answer = Answer::default();
-        loop {
-            let mut byte = [0];
-            let received = stream.read_exact(&mut byte);
-            received.map_err(|error| self.error(no_answer(&error)))?;
-            if let Some(result) = answer.push(byte[0]) {
-                return result.map_err(|failure| self.error(failure));
-            }
-        }
-    }
-
-    /// Turns a connection to the proxy into one to the target, without a time limit.
-    pub(super) async fn open(
+    pub async fn open(
         &self,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     ) -> Result<(), TunnelError> {

@@ -2,7 +2,6 @@
 //! were refused.
 
 use std::collections::BTreeMap;
-use std::io::{BufReader, Read};
 
 use serde::Deserialize;
 
@@ -10,7 +9,7 @@ use super::outcome::no_response;
 use crate::batches::protocol::Outcome;
 
 /// Maximum size in bytes of a response, which is enough for an error for each message of the largest batch.
-const MAX_RESPONSE_BYTES: u64 = 32 << 20;
+pub(crate) const MAX_RESPONSE_BYTES: usize = 32 << 20;
 /// Maximum number of characters of an error in the log and in dead letters.
 const MAX_ERROR_CHARS: usize = 300;
 
@@ -33,10 +32,9 @@ struct ItemError {
     reason: Option<String>,
 }
 
-/// Reads the body of a successful response to a request with `count` documents.
-pub(crate) fn interpret(body: impl Read, count: usize) -> Outcome {
-    let body = BufReader::new(body.take(MAX_RESPONSE_BYTES));
-    let response: Response = match serde_json::from_reader(body) {
+/// Interprets the body of a successful response to a request with `count` documents.
+pub(crate) fn interpret(body: &[u8], count: usize) -> Outcome {
+    let response: Response = match serde_json::from_slice(body) {
         Ok(response) => response,
         Err(error) => return no_response(shorten(&format!("invalid bulk response: {error}"))),
     };

@@ -57,12 +57,10 @@ pub(crate) fn failed(error: &Error) -> Outcome {
             let text = error.to_string();
             Outcome::Unreachable(text.replace("(timed out)", &format!("({TIMEOUT})")))
         }
-        Error::NoAddress => Outcome::Unreachable("host not found".into()),
-        Error::Connect(_, error) | Error::Resolve(_, error) | Error::Handshake(error) => {
+        Error::Connect(_) | Error::Handshake(_) | Error::NoTls => {
             Outcome::Unreachable(format!("io: {error}"))
         }
         Error::TimedOutBeforeSending => Outcome::Unreachable(TIMEOUT.into()),
-        Error::NoTls | Error::TooManyLookups => Outcome::Unreachable(format!("io: {error}")),
         Error::Io(error) => {
             let text = format!("io: {error}");
             match error.kind() {
@@ -92,22 +90,23 @@ fn seconds(text: &str) -> Option<Duration> {
 
 #[cfg(test)]
 mod tests {
+    use dunlin_net::client::ConnectError;
+
     use super::*;
 
     #[test]
     fn no_message_is_blamed_before_a_request_was_sent() {
         let cause = || std::io::Error::other("cause");
         for error in [
-            Error::Resolve("server.invalid".into(), cause()),
-            Error::Connect(([127, 0, 0, 1], 1).into(), cause()),
+            ConnectError::Resolve("server.invalid".into(), cause()).into(),
+            ConnectError::Connect(([127, 0, 0, 1], 1).into(), cause()).into(),
             Error::Handshake(cause()),
             Error::TimedOutBeforeSending,
-            Error::TooManyLookups,
             Error::NoTls,
         ] {
             assert!(matches!(failed(&error), Outcome::Unreachable(_)), "{error}");
         }
-        for error in [Error::Io(cause()), Error::TimedOut] {
+        for error in [Error::Io(cause()), Error::TimedOut, Error::Unfinished(200)] {
             assert!(matches!(failed(&error), Outcome::Retry { .. }), "{error}");
         }
     }

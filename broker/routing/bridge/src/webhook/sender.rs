@@ -1,14 +1,11 @@
 //! HTTP client with which a webhook sends batches of messages.
 
-use std::io::{self, Read};
 use std::time::{Duration, Instant};
 
 use dunlin_http_client::http::header::{HeaderValue, RETRY_AFTER};
 use dunlin_http_client::http::{self, Method, Response};
-use dunlin_http_client::tcp::NameResolver;
-use dunlin_http_client::{Body, Cancellation, Client, ClientSettings, Tls};
+use dunlin_http_client::{Body, Client, ClientSettings, Tls};
 use dunlin_net::client::{OutboundProxy, TlsSettings, tls_config};
-use tokio::task::spawn_blocking;
 
 use super::bulk;
 use super::encoder::Encoder;
@@ -21,12 +18,11 @@ use crate::error::SettingsError;
 use crate::system::mapper::TransitMessage;
 
 /// Maximum number of bytes read from a response body. The body must be read before the connection can be reused.
-const MAX_BODY_BYTES: u64 = 64 << 10;
+const MAX_BODY_BYTES: usize = 64 << 10;
 
-/// HTTP client for the URL of a webhook. Dropping it cancels the open requests.
+/// HTTP client for the URL of a webhook.
 pub(crate) struct HttpSender {
     client: Client,
-    cancellation: Cancellation,
     timeout: Duration,
     encoder: Encoder,
     method: Method,
@@ -53,21 +49,15 @@ impl HttpSender {
         if let Some(proxy) = &settings.proxy {
             check_host(proxy, &encoder.base)?;
         }
-        let concurrency = settings.batches.concurrency.into();
-        let cancellation = Cancellation::new();
         let client = Client::new(ClientSettings {
             tls,
             proxy: settings.proxy.clone(),
-            cancellation: cancellation.clone(),
-            names: NameResolver::for_concurrent_requests(concurrency),
-            reset_ends_body: true,
-            max_idle_connections: concurrency,
-            max_idle_per_origin: concurrency,
+            accepts_abrupt_end: true,
+            max_idle_per_origin: settings.batches.concurrency.into(),
             ..ClientSettings::default()
         });
         Ok(HttpSender {
             client,
-            cancellation,
             timeout: settings.timeout,
             encoder,
             method: match settings.method {
@@ -107,44 +97,26 @@ impl BatchProtocol for HttpSender {
         })
     }
 
-    /// Sends the request on a thread for blocking calls.
     fn send(&mut self, request: &Request) -> PendingOutcome {
-        let client = self.client.clone();
-        let method = self.method.clone();
-        let request = request.clone();
-        let timeout = self.timeout;
-        let url_or_headers_depend_on_message = self.encoder.url_or_headers_depend_on_message();
-        let open = spawn_blocking(move || {
-            exchange(
-                &client,
-                method,
-                request,
-                timeout,
-                url_or_headers_depend_on_message,
-            )
-        });
-        Box::pin(async {
-            open.await
-                .unwrap_or_else(|error| no_response(format!("the request was aborted: {error}")))
-        })
+        Box::pin(exchange(
+            self.client.clone(),
+            self.method.clone(),
+            request.clone(),
+            self.timeout,
+            self.encoder.url_or_headers_depend_on_message(),
+        ))
     }
 }
 
-impl Drop for HttpSender {
-    fn drop(&mut self) {
-        self.cancellation.cancel();
-    }
-}
-
-fn exchange(
-    client: &Client,
+async fn exchange(
+    client: Client,
     method: Method,
     contents: Request,
     timeout: Duration,
     url_or_headers_depend_on_message: bool,
 ) -> Outcome {
     let Target { url, headers } = contents.target;
-    let mut request = http::Request::new(Some(&contents.body[..]));
+    let mut request = http::Request::new(Some(contents.body));
     *request.method_mut() = method;
     *request.uri_mut() = url;
     *request.headers_mut() = headers;
@@ -152,24 +124,30 @@ fn exchange(
         Ok(key) => request.headers_mut().insert(IDEMPOTENCY_KEY, key),
         Err(error) => return no_response(error.to_string()),
     };
-    match client.send(request, Some(Instant::now() + timeout)) {
-        Ok(response) => read_response(
-            response,
-            contents.bulk_items,
-            url_or_headers_depend_on_message,
-        ),
+    match client.send(request, Some(Instant::now() + timeout)).await {
+        Ok(response) => {
+            read_response(
+                response,
+                contents.bulk_items,
+                url_or_headers_depend_on_message,
+            )
+            .await
+        }
         Err(error) => failed(&error),
     }
 }
 
-fn read_response(
+async fn read_response(
     response: Response<Body>,
     bulk_items: Option<usize>,
     url_or_headers_depend_on_message: bool,
 ) -> Outcome {
     let (head, body) = response.into_parts();
     if let Some(count) = bulk_items.filter(|_| head.status.is_success()) {
-        return bulk::interpret(body, count);
+        return match body.read_at_most(bulk::MAX_RESPONSE_BYTES).await {
+            Ok(body) => bulk::interpret(&body, count),
+            Err(error) => no_response(format!("invalid bulk response: {error}")),
+        };
     }
     let retry_after = head.headers.get(RETRY_AFTER);
     let retry_after = retry_after.and_then(|value| value.to_str().ok());
@@ -179,8 +157,7 @@ fn read_response(
         url_or_headers_depend_on_message,
     );
     // The status determines the outcome. The body is read only to reuse the connection.
-    let rest = io::copy(&mut body.take(MAX_BODY_BYTES), &mut io::sink());
-    if let Err(error) = rest {
+    if let Err(error) = body.read_at_most(MAX_BODY_BYTES).await {
         tracing::debug!(%error, "cannot read the response body of a webhook request");
     }
     outcome
@@ -206,7 +183,7 @@ mod tests {
     use super::*;
 
     /// Sends a request through a proxy that forwards nothing, and answers with these bytes. Returns the error.
-    fn error_after(answer: Vec<u8>, timeout_ms: u64) -> String {
+    async fn error_after(answer: Vec<u8>, timeout_ms: u64) -> String {
         let server = HttpServer::start(move |_| ServerAction::Stall(answer.clone()));
         let proxy = OutboundProxy::new(Authority::of_proxy(&server.address.to_string()).unwrap());
         let client = Client::new(ClientSettings {
@@ -220,7 +197,8 @@ mod tests {
             body: Vec::new().into(),
         };
         let timeout = Duration::from_millis(timeout_ms);
-        let Outcome::Unreachable(error) = exchange(&client, Method::POST, request, timeout, false)
+        let Outcome::Unreachable(error) =
+            exchange(client, Method::POST, request, timeout, false).await
         else {
             panic!("the server must count as unreachable");
         };
@@ -231,22 +209,22 @@ mod tests {
         error
     }
 
-    #[test]
-    fn no_status_of_a_proxy_rejects_a_message() {
+    #[tokio::test]
+    async fn no_status_of_a_proxy_rejects_a_message() {
         for (status, advice) in [
             ("400", "allows CONNECT"),
             ("403", "port 443"),
             ("407", "password"),
             ("502", "reach"),
         ] {
-            let error = error_after(response(&format!("{status} No"), "", ""), 20_000);
+            let error = error_after(response(&format!("{status} No"), "", ""), 20_000).await;
             assert!(error.contains(status) && error.contains(advice), "{error}");
         }
     }
 
-    #[test]
-    fn the_timeout_covers_the_answer_of_a_proxy() {
-        let error = error_after(b"HTTP/1.1 200 OK\r\n".to_vec(), 500);
+    #[tokio::test]
+    async fn the_timeout_covers_the_answer_of_a_proxy() {
+        let error = error_after(b"HTTP/1.1 200 OK\r\n".to_vec(), 500).await;
         assert!(error.contains("timeout"), "{error}");
     }
 }

@@ -218,11 +218,11 @@ impl ApiClient {
             request = request.header(AUTHORIZATION, format!("Bearer {token}").into_bytes());
         }
         let body = body.map_or(String::new(), Value::to_string);
-        let request = request.body(Some(body.as_bytes()))?;
+        let request = request.body(Some(body.into()))?;
         let liveness = Arc::new(Liveness::new(method != "GET", self.has_answered.get()));
-        let (head, body) = self.endpoint.send(&request, liveness.clone())?.into_parts();
+        let (head, body) = self.endpoint.send(&request, liveness)?.into_parts();
         self.has_answered.set(true);
-        Ok((head.status, BufReader::new(ResponseBody { body, liveness })))
+        Ok((head.status, BufReader::new(body)))
     }
 
     fn read_body(&self, answer: impl Read) -> Result<String> {

@@ -8,15 +8,17 @@ use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use dunlin_config::AdminConfig;
 use dunlin_http_client::http::header::{CONNECTION, HOST};
 use dunlin_http_client::http::uri::Authority;
 use dunlin_http_client::http::{Request, Response, Uri, request};
-use dunlin_http_client::{Body, Client, ClientSettings, Error as HttpError, Tls};
-use dunlin_net::client::{TlsFailure, TlsSettings, pinning_tls_config, tls_config};
+use dunlin_http_client::{Cancellation, Client, ClientSettings, Error as HttpError, Tls, Waiter};
+use dunlin_net::client::{ConnectError, TlsFailure, TlsSettings, pinning_tls_config, tls_config};
 use rustls::pki_types::ServerName;
 
 use super::api_liveness::Liveness;
+use super::response_body::ResponseBody;
 use crate::error::{Error, Result, bail, format_err};
 
 /// Time limit for establishing a connection.
@@ -99,20 +101,24 @@ impl ApiEndpoint {
     /// The broker cannot be reached, is not trusted or doesn't respond.
     pub fn send(
         &self,
-        request: &Request<Option<&[u8]>>,
+        request: &Request<Option<Bytes>>,
         liveness: Arc<Liveness>,
-    ) -> Result<Response<Body>> {
+    ) -> Result<Response<ResponseBody>> {
         let client = Client::new(ClientSettings {
             tls: self.tls.clone(),
-            watchdog: Some(liveness),
+            watchdog: Some(liveness.clone()),
             connect_timeout: Some(CONNECT_TIMEOUT),
             adds_default_headers: false,
             ..ClientSettings::default()
         });
+        let waiter = Waiter::new(Cancellation::new());
         let begin = Instant::now();
         loop {
-            let error = match client.send(request.clone(), None) {
-                Ok(response) => return Ok(response),
+            let sent = waiter.run(client.send(request.clone(), None));
+            let error = match sent {
+                Ok(response) => {
+                    return Ok(response.map(|body| ResponseBody::new(body, waiter, liveness)));
+                }
                 Err(HttpError::Handshake(error)) => error,
                 Err(error) => return Err(self.explain_request_failure(error)),
             };
@@ -148,8 +154,11 @@ impl ApiEndpoint {
 
     fn explain_request_failure(&self, error: HttpError) -> Error {
         match error {
-            HttpError::Resolve(_, error) | HttpError::Connect(_, error) => self.unreachable(error),
-            HttpError::NoAddress => self.unreachable(error),
+            HttpError::Connect(
+                ConnectError::Resolve(_, error) | ConnectError::Connect(_, error),
+            ) => self.unreachable(error),
+            HttpError::Connect(error) => self.unreachable(error),
+            HttpError::TimedOutBeforeSending => self.unreachable("connection timed out"),
             HttpError::Truncated => self.not_a_broker(""),
             HttpError::Invalid(problem) => {
                 let address = &self.address;

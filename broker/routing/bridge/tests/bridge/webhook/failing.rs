@@ -1,9 +1,13 @@
 //! Tests webhooks with invalid settings, and with servers that reject requests, are overloaded, hang or redirect.
 
+use std::io::{BufReader, Read, Write};
+use std::net::TcpListener;
 use std::sync::Arc;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use dunlin_bridge::{IdentityMapper, Qos, SystemSettings, WebhookSettings};
+use dunlin_testkit::http::{ReceivedRequest, response};
 use serde_json::{Value, json};
 
 use super::server::{Reply, Server};
@@ -77,6 +81,51 @@ fn messages_wait_while_the_server_is_down() {
     assert_eq!(requests[0].key(), requests[1].key());
     WAIT.until("it delivers again", connected);
     assert_eq!(running.status().reconnects, 1);
+    assert_eq!(dropped(&running), 0);
+    running.stop().expect("no error");
+}
+
+#[test]
+fn a_batch_that_is_refused_before_its_end_is_sent_in_smaller_parts() {
+    const MAX_BODY_BYTES: usize = 1 << 20;
+    const COUNT: usize = 80;
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = format!("http://{}/", listener.local_addr().expect("an address"));
+    // The server closes each connection after one answer, and doesn't read a body that is too large.
+    let server = thread::spawn(move || {
+        let mut accepted = Vec::new();
+        let mut refusals = 0;
+        while accepted.len() < COUNT {
+            let mut connection = BufReader::new(listener.accept().expect("a connection").0);
+            let head = ReceivedRequest::read_head(&mut connection).expect("a request");
+            let status = if head.content_length() > MAX_BODY_BYTES {
+                refusals += 1;
+                "413 Too Large"
+            } else {
+                let body = connection.by_ref().take(head.content_length() as u64);
+                let batch: Vec<Value> = serde_json::from_reader(body).expect("an array");
+                accepted.extend(batch.iter().map(|message| message["payload"].clone()));
+                "200 OK"
+            };
+            let answer = response(status, "Connection: close\r\n", "");
+            connection.get_mut().write_all(&answer).expect("it reads");
+        }
+        (accepted, refusals)
+    });
+    let near = Dunlin::start();
+    let mut settings = webhook_settings(url, Qos::AtLeastOnce);
+    // A whole batch doesn't fit into the buffers of the sockets.
+    settings.batches.batch_bytes = 16 << 20;
+    settings.batches.batch_delay = Duration::from_millis(500);
+    subscribe(&settings, &near);
+    let padding = "x".repeat(100_000);
+    let payloads = Vec::from_iter((0..COUNT).map(|number| format!("{number}{padding}")));
+    publish(&near, Qos::AtLeastOnce, &payloads);
+    let running = start(&settings, &near);
+    WAIT.until("all messages at the server", || server.is_finished());
+    let (accepted, refusals) = server.join().expect("no panic");
+    assert!(refusals > 0);
+    assert!(accepted == payloads, "the payloads or their order differ");
     assert_eq!(dropped(&running), 0);
     running.stop().expect("no error");
 }

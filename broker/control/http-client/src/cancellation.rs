@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use dunlin_os::socket::{LocalStream, pair};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use crate::error::Error;
 
@@ -15,6 +16,7 @@ pub struct Cancellation(Arc<Signal>);
 #[derive(Debug, Default)]
 struct Signal {
     is_cancelled: AtomicBool,
+    tasks: Notify,
     /// Socket pair that waiting threads poll together with their socket. Closing the writer wakes them.
     /// Created for the first socket.
     pipe: Mutex<Option<(Arc<LocalStream>, LocalStream)>>,
@@ -29,6 +31,7 @@ impl Cancellation {
     /// Cancels all operations, without waiting for them to end.
     pub fn cancel(&self) {
         self.0.is_cancelled.store(true, Ordering::SeqCst);
+        self.0.tasks.notify_waiters();
         *self.0.pipe.lock() = None;
     }
 
@@ -37,8 +40,17 @@ impl Cancellation {
         self.0.is_cancelled.load(Ordering::SeqCst)
     }
 
+    /// Waits for the cancellation.
+    pub(crate) async fn cancelled(&self) {
+        // Created before the check, so that it misses no notification.
+        let notified = self.0.tasks.notified();
+        if !self.is_cancelled() {
+            notified.await;
+        }
+    }
+
     /// Returns an error after cancellation.
-    pub(crate) fn check(&self) -> Result<(), Error> {
+    pub fn check(&self) -> Result<(), Error> {
         if self.is_cancelled() {
             return Err(Error::Cancelled);
         }
@@ -46,7 +58,7 @@ impl Cancellation {
     }
 
     /// Returns a pipe that becomes readable on cancellation.
-    pub(crate) fn pipe(&self) -> Result<Arc<LocalStream>, Error> {
+    pub fn pipe(&self) -> Result<Arc<LocalStream>, Error> {
         let mut pipe = self.0.pipe.lock();
         // Checked under the lock, so that `cancel` closes every pipe that is created.
         self.check()?;
