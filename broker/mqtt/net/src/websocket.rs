@@ -1,8 +1,8 @@
 //! MQTT over WebSocket.
 //!
 //! [`upgrade()`] answers the HTTP request of a client, [`request_upgrade`] sends one to a server. `frames` decodes
-//! frames without I/O, and `stream` combines it with a socket. The crate `tungstenite` provides header format, opcodes,
-//! close codes and accept keys. Its connection type is not used, because it collects complete messages, allocates the
+//! frames without I/O, and `stream` combines it with a socket. The crate `tungstenite` provides the handshake, header format,
+//! opcodes and close codes. Its connection type is not used, because it collects complete messages, allocates the
 //! announced message size, and keeps its buffers while a connection is idle.
 
 mod client_upgrade;

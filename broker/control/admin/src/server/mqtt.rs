@@ -2,12 +2,11 @@
 
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::str::FromStr;
 
 use dunlin_api::ErrorCode;
 use dunlin_net::accept_upgrade;
 use hyper::body::Incoming;
-use hyper::header::{HeaderName, HeaderValue, UPGRADE};
+use hyper::header::{HeaderValue, UPGRADE};
 use hyper::{Method, Request, StatusCode};
 
 use crate::context::Admin;
@@ -21,9 +20,7 @@ pub fn handle(admin: &Rc<Admin>, mut request: Request<Incoming>, address: Socket
     if request.method() != Method::GET {
         return reply::method_not_allowed("GET");
     }
-    let headers = request.headers().iter();
-    let headers = headers.map(|(name, value)| (name.as_str(), value.as_bytes()));
-    let accepted = match accept_upgrade(headers) {
+    let accepted = match accept_upgrade(&request) {
         Ok(accepted) => accepted,
         Err(refusal) => {
             let mut reply = reply::error(ErrorCode::UpgradeRequired, refusal.reason());
@@ -45,12 +42,6 @@ pub fn handle(admin: &Rc<Admin>, mut request: Request<Incoming>, address: Socket
     });
     let mut reply = reply::no_content();
     *reply.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-    let headers = reply.headers_mut();
-    headers.clear();
-    for (name, value) in accepted {
-        if let (Ok(name), Ok(value)) = (HeaderName::from_str(name), HeaderValue::from_str(&value)) {
-            headers.insert(name, value);
-        }
-    }
+    *reply.headers_mut() = accepted;
     reply
 }

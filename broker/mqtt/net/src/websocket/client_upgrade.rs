@@ -1,10 +1,13 @@
 //! Sends the HTTP request that starts a WebSocket connection (RFC 6455, 4.1).
 
 use bytes::BytesMut;
-use httparse::{EMPTY_HEADER, Response, Status};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tungstenite::handshake::client::generate_key;
+use tungstenite::client::IntoClientRequest;
+use tungstenite::handshake::client::{Response, generate_request};
 use tungstenite::handshake::derive_accept_key;
+use tungstenite::handshake::machine::TryParse;
+use tungstenite::http::header::{SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_PROTOCOL};
+use tungstenite::http::{HeaderValue, StatusCode};
 
 /// Reason why a server did not switch to WebSocket.
 #[derive(Debug, thiserror::Error)]
@@ -15,19 +18,19 @@ pub enum WebSocketError {
     Closed,
     #[error("the response to the WebSocket upgrade is too long")]
     TooLong,
-    #[error("the server did not respond with HTTP, which WebSocket requires: {0}")]
-    NotHttp(httparse::Error),
-    /// The server refused the upgrade. Contains the requested path, and the status code and reason phrase of the
-    /// response.
-    #[error("the server refused the WebSocket upgrade at {0}: {1} {2}")]
-    Refused(String, u16, String),
+    #[error("the host or the path is not valid for WebSocket: {0}")]
+    InvalidUrl(tungstenite::Error),
+    #[error("the server did not respond with HTTP/1.1, which WebSocket requires: {0}")]
+    NotHttp(tungstenite::Error),
+    /// The server refused the upgrade. Contains the requested path, and the status of the response.
+    #[error("the server refused the WebSocket upgrade at {0}: {1}")]
+    Refused(String, StatusCode),
     #[error("the server sent an invalid Sec-WebSocket-Accept header")]
     InvalidAccept,
 }
 
 /// Maximum length of the status line and headers in the server's response.
 const MAX_HEAD_BYTES: usize = 16 * 1024;
-const MAX_HEADERS: usize = 64;
 
 /// Requests a WebSocket upgrade for MQTT. Returns data that followed the response.
 ///
@@ -38,12 +41,16 @@ pub(crate) async fn request_upgrade(
     authority: &str,
     path: &str,
 ) -> Result<BytesMut, WebSocketError> {
-    let key = generate_key();
-    let request = format!(
-        "GET {path} HTTP/1.1\r\nHost: {authority}\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
-         Sec-WebSocket-Key: {key}\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Protocol: mqtt\r\n\r\n"
-    );
-    stream.write_all(request.as_bytes()).await?;
+    let url = format!("ws://{authority}{path}");
+    let mut request = url
+        .into_client_request()
+        .map_err(WebSocketError::InvalidUrl)?;
+    let subprotocol = HeaderValue::from_static("mqtt");
+    request
+        .headers_mut()
+        .insert(SEC_WEBSOCKET_PROTOCOL, subprotocol);
+    let (request, key) = generate_request(request).map_err(WebSocketError::InvalidUrl)?;
+    stream.write_all(&request).await?;
     stream.flush().await?;
     let mut received = BytesMut::new();
     loop {
@@ -66,24 +73,16 @@ fn parse_response(
     path: &str,
     accept_key: &str,
 ) -> Result<Option<usize>, WebSocketError> {
-    let mut headers = [EMPTY_HEADER; MAX_HEADERS];
-    let mut response = Response::new(&mut headers);
-    let parsed = response.parse(received);
-    let Status::Complete(length) = parsed.map_err(WebSocketError::NotHttp)? else {
+    let parsed = Response::try_parse(received).map_err(WebSocketError::NotHttp)?;
+    let Some((length, response)) = parsed else {
         return Ok(None);
     };
-    if response.code != Some(101) {
-        let (code, reason) = (response.code.unwrap_or(0), response.reason.unwrap_or(""));
-        return Err(WebSocketError::Refused(path.into(), code, reason.into()));
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        return Err(WebSocketError::Refused(path.into(), response.status()));
     }
-    let accepts = response.headers.iter().any(|header| {
-        header.name.eq_ignore_ascii_case("Sec-WebSocket-Accept")
-            && header.value == accept_key.as_bytes()
-    });
-    if accepts {
-        Ok(Some(length))
-    } else {
-        Err(WebSocketError::InvalidAccept)
+    match response.headers().get(SEC_WEBSOCKET_ACCEPT) {
+        Some(key) if key == accept_key => Ok(Some(length)),
+        _ => Err(WebSocketError::InvalidAccept),
     }
 }
 

@@ -3,10 +3,13 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use bytes::BytesMut;
-use httparse::{EMPTY_HEADER, Header, Request, Status};
+use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tungstenite::handshake::derive_accept_key;
+use tungstenite::error::{Error, ProtocolError};
+use tungstenite::handshake::machine::TryParse;
+use tungstenite::handshake::server::create_response_with_body;
+use tungstenite::http::header::{HOST, ORIGIN, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_PROTOCOL};
+use tungstenite::http::{HeaderMap, HeaderValue, Request};
 
 use crate::forwarded::{self, ForwardedError};
 use crate::settings::WebSocketSettings;
@@ -45,64 +48,62 @@ pub(crate) async fn upgrade(
     peer: Option<IpAddr>,
 ) -> Result<Upgraded, UpgradeError> {
     let mut received = BytesMut::new();
-    let head = read_head(stream, &mut received).await;
-    if head.is_err() && received.is_empty() {
+    let request = read_request(stream, &mut received).await;
+    if request.is_err() && received.is_empty() {
         return Err(UpgradeError::NoData);
     }
-    let answer = match head? {
-        Ok(length) => {
-            let answer = check_request(&received[..length], settings, peer);
-            let _ = received.split_to(length);
-            answer
-        }
-        Err(refusal) => Err(refusal),
+    let accepted = request?.and_then(|request| Ok((check_request(&request, settings)?, request)));
+    let text = match &accepted {
+        Ok((fields, _)) => switching_protocols(fields),
+        Err(refusal) => refusal.response(),
     };
-    let text = answer
-        .as_ref()
-        .map_or_else(|refusal| refusal.response(), GrantedUpgrade::response);
     stream.write_all(text.as_bytes()).await?;
     stream.flush().await?;
-    match answer {
+    let request = match accepted {
+        Ok((_, request)) => request,
         Err(refusal) => {
             stream.shutdown().await?;
-            Err(UpgradeError::Refused(refusal))
+            return Err(UpgradeError::Refused(refusal));
         }
-        Ok(accepted) => Ok(Upgraded {
-            // The remaining data is copied, so that the larger buffer of the request can be released.
-            received: BytesMut::from(&received[..]),
-            client: accepted.client,
-            is_forwarded: accepted.is_forwarded,
-            is_cross_origin: accepted.is_cross_origin,
-        }),
-    }
+    };
+    let headers = request.headers();
+    let mut names = headers.keys().map(|name| name.as_str());
+    let is_forwarded = names.any(forwarded::is_forwarding_header);
+    let client = peer.filter(|_| is_forwarded).map_or(Ok(None), |peer| {
+        let values = headers.get_all("x-forwarded-for").iter();
+        let values = Vec::from_iter(values.map(HeaderValue::as_bytes));
+        forwarded::client_address(peer, &values, &settings.proxies)
+    });
+    Ok(Upgraded {
+        // The remaining data is copied, so that the larger buffer of the request can be released.
+        received: BytesMut::from(&received[..]),
+        client,
+        is_forwarded,
+        is_cross_origin: settings.allowed_origins.is_none() && is_cross_origin(headers),
+    })
 }
 
-/// Accepts an upgrade request that another HTTP server has read. Returns the headers of the response, whose status is
-/// 101.
+/// Accepts an upgrade request. Returns the headers of the response, whose status is 101.
 ///
 /// # Errors
 /// The request is not a WebSocket upgrade for MQTT.
-pub fn accept_upgrade<'h>(
-    headers: impl Iterator<Item = (&'h str, &'h [u8])>,
-) -> Result<Vec<(&'static str, String)>, UpgradeRefusal> {
-    let headers: Vec<_> = headers
-        .map(|(name, value)| Header { name, value })
-        .collect();
-    let headers = Headers(&headers);
-    check_upgrade(&headers)?;
-    Ok(accept(&headers)?.headers())
+pub fn accept_upgrade<T>(request: &Request<T>) -> Result<HeaderMap, UpgradeRefusal> {
+    let (mut response, ()) = create_response_with_body(request, || ())?.into_parts();
+    if let Some(name) = subprotocol(request.headers())? {
+        let name = HeaderValue::from_static(name);
+        response.headers.insert(SEC_WEBSOCKET_PROTOCOL, name);
+    }
+    Ok(response.headers)
 }
 
-/// Reads an HTTP request until the end of its headers, and returns the length up to there. Stops early if the data is
+/// Reads an HTTP request until the end of its headers, and leaves what follows in `received`. Stops early if the data is
 /// not HTTP, such as MQTT without WebSocket.
-async fn read_head(
+async fn read_request(
     stream: &mut (impl AsyncRead + Unpin),
     received: &mut BytesMut,
-) -> io::Result<Result<usize, UpgradeRefusal>> {
-    loop {
-        // The four bytes that end the headers may be split between two reads, so the last three bytes are searched
-        // again.
-        let searched = received.len().saturating_sub(3);
+) -> io::Result<Result<Request<()>, UpgradeRefusal>> {
+    while received.len() <= MAX_HEAD_BYTES {
+        let searched = received.len();
         received.reserve(READ_BYTES);
         if stream.read_buf(received).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
@@ -113,154 +114,77 @@ async fn read_head(
                 advice.map_or(UpgradeRefusal::NotHttp, UpgradeRefusal::WrongProtocol)
             ));
         }
-        let end = received[searched..]
-            .windows(4)
-            .position(|window| window == b"\r\n\r\n");
-        match end.map(|position| searched + position + 4) {
-            Some(length) if length <= MAX_HEAD_BYTES => return Ok(Ok(length)),
-            None if received.len() <= MAX_HEAD_BYTES => {}
-            _ => return Ok(Err(UpgradeRefusal::HeadTooLong)),
+        // Parsing once per line keeps a request cheap that arrives byte by byte.
+        if !received[searched..].contains(&b'\n') {
+            continue;
+        }
+        match Request::<()>::try_parse(received) {
+            Ok(None) => {}
+            Ok(Some((length, _))) if length > MAX_HEAD_BYTES => break,
+            Ok(Some((length, request))) => {
+                received.advance(length);
+                return Ok(Ok(request));
+            }
+            Err(error) => return Ok(Err(error.into())),
         }
     }
+    Ok(Err(UpgradeRefusal::HeadTooLong))
 }
 
-/// An accepted upgrade request, with the data for the response.
-#[derive(Debug)]
-struct GrantedUpgrade {
-    accept_key: String,
-    subprotocol: Option<&'static str>,
-    client: Result<Option<SocketAddr>, ForwardedError>,
-    is_forwarded: bool,
-    is_cross_origin: bool,
-}
-
-impl GrantedUpgrade {
-    fn headers(&self) -> Vec<(&'static str, String)> {
-        let mut headers = vec![
-            ("Upgrade", "websocket".to_owned()),
-            ("Connection", "Upgrade".to_owned()),
-            ("Sec-WebSocket-Accept", self.accept_key.clone()),
-        ];
-        let subprotocol = self.subprotocol.map(str::to_owned);
-        headers.extend(subprotocol.map(|name| ("Sec-WebSocket-Protocol", name)));
-        headers
-    }
-
-    fn response(&self) -> String {
-        let headers = self.headers().into_iter();
-        let lines = headers.map(|(name, value)| format!("{name}: {value}\r\n"));
-        format!(
-            "HTTP/1.1 101 Switching Protocols\r\n{}\r\n",
-            lines.collect::<String>()
-        )
-    }
-}
-
+/// Returns the headers of the response to a request that a listener accepts.
 fn check_request(
-    head: &[u8],
+    request: &Request<()>,
     settings: &WebSocketSettings,
-    peer: Option<IpAddr>,
-) -> Result<GrantedUpgrade, UpgradeRefusal> {
-    let mut headers = [EMPTY_HEADER; MAX_HEADERS];
-    let mut request = Request::new(&mut headers);
-    match request.parse(head) {
-        Ok(Status::Complete(_)) => {}
-        Err(httparse::Error::TooManyHeaders) => return Err(UpgradeRefusal::HeadTooLong),
-        Ok(Status::Partial) | Err(_) => return Err(UpgradeRefusal::NotHttp),
+) -> Result<HeaderMap, UpgradeRefusal> {
+    if request.headers().len() > MAX_HEADERS {
+        return Err(UpgradeRefusal::HeadTooLong);
     }
-    if request.method != Some("GET") {
-        return Err(UpgradeRefusal::Method);
-    }
-    let target = request.path.unwrap_or_default();
-    let path = target.split_once('?').map_or(target, |(path, _query)| path);
-    if !settings
-        .paths
-        .iter()
-        .any(|known| known == path || known == "*")
-    {
+    let path = request.uri().path();
+    let mut paths = settings.paths.iter();
+    if !paths.any(|known| known == path || known == "*") {
         return Err(UpgradeRefusal::Path);
     }
-    let headers = Headers(request.headers);
-    if request.version != Some(1) {
-        return Err(UpgradeRefusal::NotAnUpgrade);
-    }
-    check_upgrade(&headers)?;
-    check_origin(&headers, settings)?;
-    let mut names = headers.0.iter().map(|header| header.name);
-    let is_forwarded = names.any(forwarded::is_forwarding_header);
-    let client = peer.filter(|_| is_forwarded).map_or(Ok(None), |peer| {
-        let values = headers.named("x-forwarded-for").map(|header| header.value);
-        forwarded::client_address(peer, &values.collect::<Vec<_>>(), &settings.proxies)
-    });
-    Ok(GrantedUpgrade {
-        client,
-        is_forwarded,
-        is_cross_origin: settings.allowed_origins.is_none() && is_cross_origin(&headers),
-        ..accept(&headers)?
-    })
-}
-
-fn check_upgrade(headers: &Headers<'_>) -> Result<(), UpgradeRefusal> {
-    let is_upgrade =
-        headers.has_token("upgrade", "websocket") && headers.has_token("connection", "upgrade");
-    if is_upgrade {
-        Ok(())
-    } else {
-        Err(UpgradeRefusal::NotAnUpgrade)
-    }
-}
-
-fn accept(headers: &Headers<'_>) -> Result<GrantedUpgrade, UpgradeRefusal> {
-    if headers.first("sec-websocket-version") != Some("13") {
-        return Err(UpgradeRefusal::Version);
-    }
-    let key = headers
-        .first("sec-websocket-key")
-        .filter(|key| is_valid_key(key))
-        .ok_or(UpgradeRefusal::Key)?;
-    Ok(GrantedUpgrade {
-        accept_key: derive_accept_key(key.as_bytes()),
-        subprotocol: subprotocol(headers)?,
-        client: Ok(None),
-        is_forwarded: false,
-        is_cross_origin: false,
-    })
-}
-
-fn check_origin(headers: &Headers<'_>, settings: &WebSocketSettings) -> Result<(), UpgradeRefusal> {
-    let (Some(allowed), true) = (&settings.allowed_origins, headers.has("origin")) else {
-        return Ok(());
-    };
-    let origin = headers.first("origin").unwrap_or_default();
-    if allowed
-        .iter()
-        .any(|allowed| allowed.eq_ignore_ascii_case(origin))
+    let fields = accept_upgrade(request)?;
+    if let Some(allowed) = &settings.allowed_origins
+        && let Some(origin) = request.headers().get(ORIGIN)
+        && !allowed
+            .iter()
+            .any(|known| known.eq_ignore_ascii_case(text_of(origin)))
     {
-        Ok(())
-    } else {
-        Err(UpgradeRefusal::Origin)
+        return Err(UpgradeRefusal::Origin);
     }
+    Ok(fields)
+}
+
+/// Encodes the response to an accepted request. tungstenite would write the names in lower case, but the firmware of a
+/// device may search for the spelling of the RFC.
+fn switching_protocols(fields: &HeaderMap) -> String {
+    let key = text_of(&fields[SEC_WEBSOCKET_ACCEPT]);
+    let mut text = format!(
+        "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
+         Sec-WebSocket-Accept: {key}\r\n"
+    );
+    if let Some(name) = fields.get(SEC_WEBSOCKET_PROTOCOL) {
+        text += &format!("Sec-WebSocket-Protocol: {}\r\n", text_of(name));
+    }
+    text + "\r\n"
 }
 
 /// Whether the request comes from a web page of another origin. A page of the same origin is only recognized if the
 /// Host header contains an IP address or `localhost`, because other names may belong to an attacker.
-fn is_cross_origin(headers: &Headers<'_>) -> bool {
-    let host = headers.first("host").unwrap_or_default();
-    let origin = headers.first("origin").unwrap_or_default();
-    headers.has("origin") && !(is_ip_or_localhost(host) && is_same_origin(origin, host))
-}
-
-/// Whether the value of `Sec-WebSocket-Key` consists of 16 base64-encoded bytes (RFC 6455, 4.1).
-fn is_valid_key(key: &str) -> bool {
-    let digit = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'+' || byte == b'/';
-    key.strip_suffix("==")
-        .is_some_and(|key| key.len() == 22 && key.bytes().all(digit))
+fn is_cross_origin(headers: &HeaderMap) -> bool {
+    let host = headers.get(HOST).map_or("", text_of);
+    let origin = headers.get(ORIGIN).map(text_of);
+    origin.is_some_and(|origin| !(is_ip_or_localhost(host) && is_same_origin(origin, host)))
 }
 
 /// Selects the first supported subprotocol that the client offers. Returns `None` if the client doesn't offer any
 /// subprotocol.
-fn subprotocol(headers: &Headers<'_>) -> Result<Option<&'static str>, UpgradeRefusal> {
-    let mut offered = headers.tokens("sec-websocket-protocol").peekable();
+fn subprotocol(headers: &HeaderMap) -> Result<Option<&'static str>, UpgradeRefusal> {
+    // The list may be split across several headers (RFC 9110, 5.3).
+    let lists = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter().map(text_of);
+    let names = lists.flat_map(|list| list.split(',')).map(str::trim_ascii);
+    let mut offered = names.filter(|name| !name.is_empty()).peekable();
     if offered.peek().is_none() {
         return Ok(None);
     }
@@ -270,39 +194,9 @@ fn subprotocol(headers: &Headers<'_>) -> Result<Option<&'static str>, UpgradeRef
         .ok_or(UpgradeRefusal::Subprotocol)
 }
 
-struct Headers<'a>(&'a [Header<'a>]);
-
-impl<'a> Headers<'a> {
-    fn named(&self, name: &str) -> impl Iterator<Item = &'a Header<'a>> {
-        self.0
-            .iter()
-            .filter(move |header| header.name.eq_ignore_ascii_case(name))
-    }
-
-    fn has(&self, name: &str) -> bool {
-        self.named(name).next().is_some()
-    }
-
-    /// Returns the value of the first header with this name, if the value is valid UTF-8.
-    fn first(&self, name: &str) -> Option<&'a str> {
-        let header = self.named(name).next()?;
-        std::str::from_utf8(header.value).ok().map(str::trim_ascii)
-    }
-
-    /// Returns the elements of a comma-separated header value. The list may be split across several headers with this
-    /// name (RFC 9110, 5.3).
-    fn tokens(&self, name: &str) -> impl Iterator<Item = &'a str> {
-        self.named(name)
-            .filter_map(|header| std::str::from_utf8(header.value).ok())
-            .flat_map(|value| value.split(','))
-            .map(str::trim_ascii)
-            .filter(|token| !token.is_empty())
-    }
-
-    fn has_token(&self, name: &str, token: &str) -> bool {
-        self.tokens(name)
-            .any(|found| found.eq_ignore_ascii_case(token))
-    }
+/// Returns the value of a header, or an empty text if it is not UTF-8.
+fn text_of(value: &HeaderValue) -> &str {
+    str::from_utf8(value.as_bytes()).unwrap_or_default()
 }
 
 /// Reason for refusing a WebSocket upgrade request. Determines the HTTP status.
@@ -329,6 +223,25 @@ pub enum UpgradeRefusal {
     Key,
     /// The client offers subprotocols, but neither `mqtt` nor `mqttv3.1`.
     Subprotocol,
+}
+
+impl From<Error> for UpgradeRefusal {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Capacity(_) => Self::HeadTooLong,
+            Error::Protocol(ProtocolError::WrongHttpMethod) => Self::Method,
+            Error::Protocol(
+                ProtocolError::WrongHttpVersion
+                | ProtocolError::MissingConnectionUpgradeHeader
+                | ProtocolError::MissingUpgradeWebSocketHeader,
+            ) => Self::NotAnUpgrade,
+            Error::Protocol(ProtocolError::MissingSecWebSocketVersionHeader) => Self::Version,
+            Error::Protocol(
+                ProtocolError::MissingSecWebSocketKey | ProtocolError::InvalidSecWebSocketKey,
+            ) => Self::Key,
+            _ => Self::NotHttp,
+        }
+    }
 }
 
 impl UpgradeRefusal {
