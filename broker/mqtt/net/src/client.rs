@@ -6,6 +6,7 @@
 //!
 //! If [`OutboundProxy::tunnel`] returns a tunnel for the host, [`connect_tunnel`] replaces [`connect_tcp`].
 
+mod address;
 mod buffered_stream;
 mod error;
 mod failure;
@@ -25,6 +26,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 
+pub use address::{InvalidAddress, parse_address};
 pub use buffered_stream::{BufferedStream, ReadWrite};
 pub use error::{ConnectError, TlsConfigError};
 pub use failure::TlsFailure;

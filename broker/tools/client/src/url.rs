@@ -1,5 +1,7 @@
 //! Parser for broker URLs such as `mqtt://user:password@host:port/topic`, used by the option `-L`.
 
+use dunlin_net::client::parse_address;
+
 /// Parsed broker URL. Only its syntax has been checked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Url {
@@ -16,7 +18,8 @@ pub(crate) struct Url {
 
 impl Url {
     pub fn parse(text: &str) -> Result<Url, String> {
-        let error = |why: &str| format!("the URL {text:?} {why}");
+        // Errors don't repeat the URL, which may contain a password.
+        let error = |why: &str| format!("the URL {why}");
         let (scheme, rest) = text.split_once("://").ok_or_else(|| {
             error("has no scheme; use mqtt://, mqtts://, quic://, ws:// or wss://")
         })?;
@@ -31,6 +34,7 @@ impl Url {
                 ));
             }
         };
+        // The path is a topic, in which `#`, `?`, spaces and dots have no special meaning.
         let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         let (user, address) = match authority.rsplit_once('@') {
             Some((user, address)) => (Some(user), address),
@@ -42,22 +46,12 @@ impl Url {
             None => (None, None),
         };
         let decode = |part: Option<&str>| part.map(decode).transpose();
-        let (host, port) = match address.rsplit_once(':') {
-            Some((host, port)) if !address.ends_with(']') => {
-                let port = port.parse().map_err(|_| error("has an invalid port"))?;
-                (host, Some(port))
-            }
-            _ => (address, None),
-        };
-        let host = host.trim_start_matches('[').trim_end_matches(']');
-        if host.is_empty() {
-            return Err(error("has no host"));
-        }
+        let address = parse_address(address).map_err(|why| format!("the URL is invalid: {why}"))?;
         Ok(Url {
             username: decode(username).map_err(error)?,
             password: decode(password).map_err(error)?,
-            host: host.into(),
-            port,
+            host: address.host().trim_matches(['[', ']']).into(),
+            port: address.port_u16(),
             tls,
             websocket,
             quic: scheme == "quic",
@@ -121,8 +115,12 @@ mod tests {
             "mqtt://",
             "mqtt://far:x",
             "mqtt://a%4@far",
+            "mqtt://ada:secret@far:x",
+            "mqtt://ada:secret/1@far",
+            "mqt://ada:secret@far",
         ] {
-            assert!(Url::parse(text).is_err(), "{text}");
+            let error = Url::parse(text).expect_err(text);
+            assert!(!error.contains("secret"), "{error}");
         }
     }
 }

@@ -6,6 +6,7 @@
 use std::fmt;
 use std::io::{self, ErrorKind};
 
+use http::uri;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::host::Host;
@@ -58,15 +59,11 @@ pub enum TunnelFailure {
 impl Authority {
     /// Parses the address of a proxy: `host:port` or `http://host:port`.
     pub fn of_proxy(text: &str) -> Option<Self> {
-        let text = text.trim_prefix("http://");
-        let (host, port) = text.trim_suffix('/').rsplit_once(':')?;
-        // Without brackets, the end of an IPv6 address would be taken for the port.
-        if host.contains(':') && !host.starts_with('[') {
-            return None;
-        }
+        let address = text.trim_prefix("http://").trim_suffix('/');
+        let address: uri::Authority = address.parse().ok().filter(|_| !address.contains('@'))?;
         Some(Authority {
-            host: Host::parse_canonical(host)?,
-            port: port.parse().ok().filter(|port| *port > 0)?,
+            host: Host::parse_canonical(address.host())?,
+            port: address.port_u16().filter(|port| *port > 0)?,
         })
     }
 }

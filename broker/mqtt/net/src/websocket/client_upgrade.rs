@@ -1,13 +1,13 @@
 //! Sends the HTTP request that starts a WebSocket connection (RFC 6455, 4.1).
 
 use bytes::BytesMut;
+use http::header::{SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_PROTOCOL};
+use http::{HeaderValue, StatusCode};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tungstenite::client::IntoClientRequest;
 use tungstenite::handshake::client::{Response, generate_request};
 use tungstenite::handshake::derive_accept_key;
 use tungstenite::handshake::machine::TryParse;
-use tungstenite::http::header::{SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_PROTOCOL};
-use tungstenite::http::{HeaderValue, StatusCode};
 
 /// Reason why a server did not switch to WebSocket.
 #[derive(Debug, thiserror::Error)]

@@ -14,7 +14,9 @@ use dunlin_http_client::http::header::{CONNECTION, HOST};
 use dunlin_http_client::http::uri::Authority;
 use dunlin_http_client::http::{Request, Response, Uri, request};
 use dunlin_http_client::{Cancellation, Client, ClientSettings, Error as HttpError, Tls, Waiter};
-use dunlin_net::client::{ConnectError, TlsFailure, TlsSettings, pinning_tls_config, tls_config};
+use dunlin_net::client::{
+    ConnectError, TlsFailure, TlsSettings, parse_address, pinning_tls_config, tls_config,
+};
 use rustls::pki_types::ServerName;
 
 use super::api_liveness::Liveness;
@@ -45,6 +47,10 @@ impl ApiEndpoint {
         let implied = cafile.map_or("http", |_| "https");
         let (scheme, address) = url.split_once("://").unwrap_or((implied, url));
         let address = address.trim_end_matches('/');
+        // Later errors show the address.
+        if address.contains('@') {
+            bail!("--admin: remove the user name and password; commands log in with a token");
+        }
         match scheme.to_ascii_lowercase().as_str() {
             "https" => Self::encrypted(address, cafile),
             "http" if cafile.is_none() => Ok(Self::plain(address.into())),
@@ -181,22 +187,13 @@ impl ApiEndpoint {
         self.tls.as_ref().map_or("http", |_| "https")
     }
 
-    /// Converts the address to the form that URLs have. Unlike a URL, it must have a port, and no user name.
+    /// Converts the address to the form that URLs have. Unlike a URL, it must have a port.
     fn authority(&self) -> Result<Authority> {
-        let invalid = || self.unreachable("invalid socket address");
-        let (host, port) = self.address.rsplit_once(':').ok_or_else(invalid)?;
-        if port.parse::<u16>().is_err() {
-            return Err(self.unreachable("invalid port value"));
+        let authority = parse_address(&self.address).map_err(|error| self.unreachable(error))?;
+        if authority.port().is_none() {
+            return Err(self.unreachable("the port is missing"));
         }
-        if host.contains('@') {
-            return Err(invalid());
-        }
-        let authority = if host.contains(':') && !host.starts_with('[') {
-            format!("[{host}]:{port}").parse()
-        } else {
-            self.address.parse()
-        };
-        authority.map_err(|_| invalid())
+        Ok(authority)
     }
 
     fn plain(address: String) -> Self {
@@ -208,8 +205,9 @@ impl ApiEndpoint {
     }
 
     fn encrypted(address: &str, cafile: Option<&Path>) -> Result<Self> {
-        let with_port = address.rsplit_once(':').filter(|_| !address.ends_with(']'));
-        let (host, port) = with_port.unwrap_or((address, "443"));
+        let address = parse_address(address).map_err(|error| format_err!("--admin: {error}"))?;
+        let host = address.host();
+        let port = address.port_u16().unwrap_or(443);
         let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())
             .map_err(|_| format_err!("--admin: {host:?} is not a host name or IP address"))?;
         let config = cafile.map_or_else(|| tls_config(&TlsSettings::default()), pinning_tls_config);
