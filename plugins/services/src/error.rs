@@ -28,6 +28,4 @@ pub enum SettingsError {
     IncompleteIdentity,
     #[error("cannot use the client certificate with its key: {0}")]
     Identity(rustls::Error),
-    #[error(transparent)]
-    Tls(#[from] rustls::Error),
 }

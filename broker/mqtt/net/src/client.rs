@@ -35,7 +35,10 @@ pub use lookup::{Lookup, NameResolver};
 pub use outbound_proxy::{DirectHosts, InvalidProxiedHost, OutboundProxy};
 pub use quic::{DEFAULT_QUIC_PORT, QuicConfig, QuicFailure};
 pub use rustls::ClientConfig;
-pub use trust::{TlsSettings, load_ca_certificates, pinning_tls_config, tls_config};
+pub use trust::{
+    Identity, TlsSettings, config_with_verifier, load_ca_certificates, pinning_tls_config,
+    tls_config,
+};
 pub use tunnel::{Authority, Tunnel, TunnelError, TunnelFailure};
 
 pub use crate::websocket::WebSocketError;

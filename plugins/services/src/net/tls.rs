@@ -6,9 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dunlin_http_client::{Error, Tls};
-use dunlin_net::client::Host;
+use dunlin_net::client::{Host, Identity, config_with_verifier};
 use dunlin_net::pem::parse_sections;
 use dunlin_text::decode::decode;
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 
@@ -45,9 +47,6 @@ pub struct ClientTls {
     /// Whether error messages may suggest changing a `tls` setting, which only some clients have.
     has_settings: bool,
 }
-
-/// Certificate chain and private key of a client.
-type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
 impl ClientTls {
     /// Reads the authorities and the client certificate.
@@ -190,21 +189,14 @@ fn client_config(
     }
     let provider = Arc::new(dunlin_net::crypto_provider());
     let algorithms = provider.signature_verification_algorithms;
-    let builder =
-        ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-    let builder = match trust {
-        None => builder.with_root_certificates(roots.0.clone()),
-        Some(trust) => builder
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Verifier { trust, algorithms })),
+    let verifier: Arc<dyn ServerCertVerifier> = match trust {
+        Some(trust) => Arc::new(Verifier { trust, algorithms }),
+        None => WebPkiServerVerifier::builder_with_provider(Arc::new(roots.0.clone()), provider)
+            .build()
+            .map_err(|error| SettingsError::Root(error.to_string()))?,
     };
-    let config = match identity {
-        None => builder.with_no_client_auth(),
-        Some((chain, key)) => builder
-            .with_client_auth_cert(chain, key)
-            .map_err(SettingsError::Identity)?,
-    };
-    Ok(Some(Arc::new(config)))
+    let config = config_with_verifier(verifier, identity, false);
+    Ok(Some(Arc::new(config.map_err(SettingsError::Identity)?)))
 }
 
 fn parse_file<T>(

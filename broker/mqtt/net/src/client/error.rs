@@ -37,8 +37,6 @@ pub enum TlsConfigError {
     Authority(PathBuf, rustls::Error),
     #[error("tls: cannot use the CA certificates: {0}")]
     Verifier(VerifierBuilderError),
-    #[error("tls: cannot select the TLS versions: {0}")]
-    Versions(rustls::Error),
     #[error("tls certificate {0}: {1}")]
     CertificateFile(PathBuf, PemError),
     #[error("tls certificate {0}: {1}")]

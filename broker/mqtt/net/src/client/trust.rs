@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
@@ -32,6 +32,9 @@ pub struct TlsSettings {
     pub only_tls13: bool,
 }
 
+/// Certificate chain and private key of a client.
+pub type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+
 /// Creates the TLS configuration of a client, and reads the certificate and key files in `settings`.
 ///
 /// # Errors
@@ -54,49 +57,65 @@ pub fn pinning_tls_config(file: &Path) -> Result<Arc<ClientConfig>, TlsConfigErr
     config_with_pins(&settings, load_ca_certificates(&settings.authorities)?)
 }
 
-fn config_with_pins(
-    settings: &TlsSettings,
-    pinned: Vec<CertificateDer<'static>>,
-) -> Result<Arc<ClientConfig>, TlsConfigError> {
-    let provider = Arc::new(crypto_provider());
-    let versions: &[_] = if settings.only_tls13 {
+/// Creates the TLS configuration of a client that accepts the servers that `verifier` accepts.
+///
+/// # Errors
+/// The key of `identity` is unsupported, or doesn't belong to its certificate.
+pub fn config_with_verifier(
+    verifier: Arc<dyn ServerCertVerifier>,
+    identity: Option<Identity>,
+    only_tls13: bool,
+) -> Result<ClientConfig, Error> {
+    let versions: &[_] = if only_tls13 {
         &[&rustls::version::TLS13]
     } else {
         &[&rustls::version::TLS13, &rustls::version::TLS12]
     };
+    let builder = ClientConfig::builder_with_provider(Arc::new(crypto_provider()))
+        .with_protocol_versions(versions)
+        .expect("the provider supports both versions")
+        // rustls considers any verifier dangerous that it hasn't chosen itself.
+        .dangerous()
+        .with_custom_certificate_verifier(verifier);
+    match identity {
+        None => Ok(builder.with_no_client_auth()),
+        Some((chain, key)) => builder.with_client_auth_cert(chain, key),
+    }
+}
+
+fn config_with_pins(
+    settings: &TlsSettings,
+    pinned: Vec<CertificateDer<'static>>,
+) -> Result<Arc<ClientConfig>, TlsConfigError> {
     let roots = Arc::new(roots(&settings.authorities)?);
-    let verifier = WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider))
+    let standard = WebPkiServerVerifier::builder_with_provider(roots, Arc::new(crypto_provider()))
         .build()
         .map_err(TlsConfigError::Verifier)?;
     let verifier = Arc::new(Verifier {
-        standard: verifier,
+        standard,
         ignores_name: settings.insecure,
         pinned,
     });
-    let builder = ClientConfig::builder_with_provider(provider)
-        .with_protocol_versions(versions)
-        .map_err(TlsConfigError::Versions)?
-        // rustls considers any custom verifier dangerous. This one checks the chain of each certificate that is not pinned.
-        .dangerous()
-        .with_custom_certificate_verifier(verifier);
-    let mut config = match (&settings.certificate, &settings.key) {
-        (None, None) => builder.with_no_client_auth(),
+    let identity = match (&settings.certificate, &settings.key) {
+        (None, None) => None,
         (Some(certificate), Some(key)) => {
             let chain = certificates(certificate)?;
             let private = pem::read_private_key(key)
                 .map_err(|problem| TlsConfigError::KeyFile(key.clone(), problem))?;
-            builder
-                .with_client_auth_cert(chain, private)
-                .map_err(|error| match error {
-                    Error::InconsistentKeys(_) => TlsConfigError::KeyMismatch {
-                        key: key.clone(),
-                        certificate: certificate.clone(),
-                    },
-                    error => TlsConfigError::Certificate(certificate.clone(), error),
-                })?
+            Some((chain, private))
         }
         _ => return Err(TlsConfigError::IncompleteIdentity),
     };
+    let config = config_with_verifier(verifier, identity, settings.only_tls13);
+    let mut config = config.map_err(|error| {
+        // Only an identity can be refused, so both paths are set.
+        let certificate = settings.certificate.clone().unwrap_or_default();
+        let key = settings.key.clone().unwrap_or_default();
+        match error {
+            Error::InconsistentKeys(_) => TlsConfigError::KeyMismatch { key, certificate },
+            error => TlsConfigError::Certificate(certificate, error),
+        }
+    })?;
     let names = settings.alpn.iter();
     config.alpn_protocols = names.map(|name| name.clone().into_bytes()).collect();
     Ok(Arc::new(config))
