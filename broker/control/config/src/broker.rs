@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::default_data_dir;
 use crate::remote_systems::RemoteSystems;
 use crate::schema::declare::{choices, section};
-use crate::schema::scalar::{Scalar, setting_from_scalar};
+use crate::schema::scalar::Scalar;
 use crate::schema::tree::MASK;
 use crate::schema::tree::Value;
 use crate::sections::access::AccessConfig;
@@ -185,8 +185,6 @@ impl Scalar for WorkerCount {
         }
     }
 }
-
-setting_from_scalar!(WorkerCount);
 
 section! {
     /// Session settings.

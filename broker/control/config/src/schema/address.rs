@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use dunlin_net::AddressRange;
 
-use super::scalar::{Scalar, setting_from_scalar};
+use super::scalar::Scalar;
 use super::tree::Value;
 
 /// Address of a listener: an IP address and port, a host name and port, or a unix socket.
@@ -118,8 +118,6 @@ impl Scalar for ListenAddress {
         Value::Text(self.to_string())
     }
 }
-
-setting_from_scalar!(AddressRange, ListenAddress);
 
 #[cfg(test)]
 mod tests {

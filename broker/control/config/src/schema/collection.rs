@@ -8,6 +8,7 @@ use super::tree::{Node, Value};
 
 impl<T: Setting> Setting for Option<T> {
     const IS_SECRET: bool = T::IS_SECRET;
+    const DEFAULT_BOUNDS: Option<RangeInclusive<u64>> = T::DEFAULT_BOUNDS;
 
     fn expected() -> String {
         let expected = T::expected();
@@ -55,10 +56,6 @@ impl<T: Setting> Setting for Option<T> {
         self.as_ref().and_then(T::number_for_bounds_check)
     }
 
-    fn default_bounds_of_type() -> Option<RangeInclusive<u64>> {
-        T::default_bounds_of_type()
-    }
-
     fn format_magnitude(number_for_bounds_check: u64) -> String {
         T::format_magnitude(number_for_bounds_check)
     }
@@ -68,6 +65,8 @@ impl<T: Setting> Setting for Option<T> {
 /// `$word`.
 macro_rules! value_or_word {
     ($word:ident) => {
+        const DEFAULT_BOUNDS: Option<RangeInclusive<u64>> = T::DEFAULT_BOUNDS;
+
         fn read(node: &Node, reader: &mut Reader) -> Option<Self> {
             match &node.value {
                 Value::Text(text) | Value::Raw(text) if text == $word => Some(Self(None)),
@@ -84,10 +83,6 @@ macro_rules! value_or_word {
 
         fn number_for_bounds_check(&self) -> Option<u64> {
             self.0.as_ref().and_then(T::number_for_bounds_check)
-        }
-
-        fn default_bounds_of_type() -> Option<RangeInclusive<u64>> {
-            T::default_bounds_of_type()
         }
 
         fn format_magnitude(number_for_bounds_check: u64) -> String {

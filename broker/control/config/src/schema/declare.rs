@@ -43,9 +43,8 @@ macro_rules! section {
             // it.
             const IS_SECRET: bool = true;
 
-            fn group_keys() -> Option<&'static [&'static str]> {
-                $crate::schema::declare::group_keys!([$($group)?] $($key)*)
-            }
+            const GROUP_KEYS: Option<&'static [&'static str]> =
+                $crate::schema::declare::group_keys!([$($group)?] $($key)*);
 
             fn expected() -> String {
                 "a table of keys".into()
@@ -57,7 +56,7 @@ macro_rules! section {
             ) -> Option<Self> {
                 // Report unknown keys, except if this section is a group, whose keys are written directly in the parent
                 // table. The parent then checks them together with its own keys.
-                if Self::group_keys().is_none() {
+                if Self::GROUP_KEYS.is_none() {
                     let keys = [$($crate::schema::declare::keys_of::<$type>(&[stringify!($key)])),*];
                     reader.check_table_keys(node, &keys.concat())?;
                 }
@@ -159,8 +158,6 @@ macro_rules! choices {
                 $crate::schema::tree::Value::Text(self.as_str().into())
             }
         }
-
-        $crate::schema::scalar::setting_from_scalar!($name);
     };
 }
 
@@ -169,13 +166,13 @@ pub(crate) use {bounds, choices, group_keys, section};
 /// Returns the TOML keys that a field of type `T` occupies in its section's table. That is normally `own`, the field's
 /// name. If `T` is a group, a struct that is flattened into the table, it is the keys of that struct.
 pub fn keys_of<T: Setting>(own: &'static [&'static str]) -> &'static [&'static str] {
-    T::group_keys().unwrap_or(own)
+    T::GROUP_KEYS.unwrap_or(own)
 }
 
 /// Adds a setting to a table: under its own key, or for a group under the keys of the group.
 pub fn add_entry<T: Setting>(entries: &mut Vec<(String, Node)>, key: &str, setting: &T) {
     match setting.value() {
-        Some(Value::Table(group)) if T::group_keys().is_some() => entries.extend(group),
+        Some(Value::Table(group)) if T::GROUP_KEYS.is_some() => entries.extend(group),
         Some(value) => entries.push((key.to_owned(), Node::from_value(value))),
         None => {}
     }
@@ -200,7 +197,7 @@ impl Key {
         table: &KeyReference,
         rows: &mut Vec<KeyReference>,
     ) {
-        let row = if T::group_keys().is_some() {
+        let row = if T::GROUP_KEYS.is_some() {
             table.clone()
         } else {
             table.child(self.name, self.doc, bounds_of::<T>(self.bounds))

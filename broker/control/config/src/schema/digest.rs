@@ -4,7 +4,7 @@ use std::fmt;
 
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 
-use super::scalar::{Scalar, setting_from_scalar};
+use super::scalar::Scalar;
 use super::tree::Value;
 
 /// SHA-256 digest of a file.
@@ -30,5 +30,3 @@ impl fmt::Display for Sha256Digest {
         HEXLOWER.encode_write(&self.0, out)
     }
 }
-
-setting_from_scalar!(Sha256Digest);

@@ -4,10 +4,8 @@ use std::time::Duration;
 
 use dunlin_text::durations;
 
-use super::scalar::{Scalar, setting_from_scalar};
+use super::scalar::Scalar;
 use super::tree::Value;
-
-setting_from_scalar!(ByteSize, Duration);
 
 /// Number of bytes, written as a number or with a unit, such as `"256 KiB"`.
 ///

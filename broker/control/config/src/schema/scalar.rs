@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
-use super::setting::Reader;
+use super::setting::{Reader, Setting};
 use super::tree::{Node, Secret, Value};
 
 /// Setting that is written as a single word, number or boolean.
@@ -15,6 +15,8 @@ pub trait Scalar: Clone {
     const WORD_FOR_NONE: Option<&'static str> = None;
     /// Whether invalid values may contain secrets, which errors must not show.
     const IS_SECRET: bool = false;
+    /// Bounds of the type, which apply to keys that declare none.
+    const DEFAULT_BOUNDS: Option<RangeInclusive<u64>> = None;
 
     /// Converts a string from the configuration. Returns `None` if it is not a valid value.
     fn from_text(_text: &str) -> Option<Self> {
@@ -40,14 +42,51 @@ pub trait Scalar: Clone {
         None
     }
 
-    /// Returns the bounds of the type, which apply to keys that declare none.
-    fn default_bounds_of_type() -> Option<RangeInclusive<u64>> {
-        None
-    }
-
     /// Formats a bound as written in TOML, such as 1000 milliseconds as `1s`.
     fn format_amount(amount: u64) -> String {
         amount.to_string()
+    }
+}
+
+impl<T: Scalar> Setting for T {
+    const WORD_FOR_NONE: Option<&'static str> = <T as Scalar>::WORD_FOR_NONE;
+    const IS_SECRET: bool = <T as Scalar>::IS_SECRET;
+    const DEFAULT_BOUNDS: Option<RangeInclusive<u64>> = <T as Scalar>::DEFAULT_BOUNDS;
+
+    fn expected() -> String {
+        T::EXPECTED.into()
+    }
+
+    fn read(node: &Node, reader: &mut Reader) -> Option<Self> {
+        let value = match &node.value {
+            Value::Text(text) => T::from_text(text),
+            Value::Raw(text) => from_raw(text),
+            Value::Integer(number) => T::from_integer(*number),
+            Value::Bool(yes) => T::from_bool(*yes),
+            Value::List(_) | Value::Table(_) | Value::Literal(_) | Value::Secret(_) => None,
+        };
+        if value.is_none() {
+            let advice = match &node.value {
+                Value::Text(text) | Value::Raw(text) | Value::Literal(text) => {
+                    advice_for_fraction::<T>(text)
+                }
+                _ => None,
+            };
+            reader.report_invalid_with_advice(node, T::EXPECTED, advice);
+        }
+        value
+    }
+
+    fn value(&self) -> Option<Value> {
+        Some(self.to_value())
+    }
+
+    fn number_for_bounds_check(&self) -> Option<u64> {
+        self.amount()
+    }
+
+    fn format_magnitude(number_for_bounds_check: u64) -> String {
+        T::format_amount(number_for_bounds_check)
     }
 }
 
@@ -57,27 +96,6 @@ fn from_raw<T: Scalar>(text: &str) -> Option<T> {
     let number = text.parse().ok().and_then(T::from_integer);
     let yes = || text.parse().ok().and_then(T::from_bool);
     number.or_else(yes).or_else(|| T::from_text(text))
-}
-
-/// Converts a node of the configuration tree to a scalar. Reports an error if the value is invalid.
-pub fn read<T: Scalar>(node: &Node, reader: &mut Reader) -> Option<T> {
-    let value = match &node.value {
-        Value::Text(text) => T::from_text(text),
-        Value::Raw(text) => from_raw(text),
-        Value::Integer(number) => T::from_integer(*number),
-        Value::Bool(yes) => T::from_bool(*yes),
-        Value::List(_) | Value::Table(_) | Value::Literal(_) | Value::Secret(_) => None,
-    };
-    if value.is_none() {
-        let advice = match &node.value {
-            Value::Text(text) | Value::Raw(text) | Value::Literal(text) => {
-                advice_for_fraction::<T>(text)
-            }
-            _ => None,
-        };
-        reader.report_invalid_with_advice(node, T::EXPECTED, advice);
-    }
-    value
 }
 
 /// Returns advice for a value such as `1.5GiB`, which is invalid only because of its fraction. Fractions can't simply be
@@ -107,44 +125,6 @@ fn advice_for_fraction<T: Scalar>(text: &str) -> Option<String> {
     })
 }
 
-/// Implements [`Setting`] for a type that implements [`Scalar`].
-macro_rules! setting_from_scalar {
-    ($($type:ty),*) => {$(
-        impl $crate::schema::setting::Setting for $type {
-            const WORD_FOR_NONE: Option<&'static str> =
-                <$type as $crate::schema::scalar::Scalar>::WORD_FOR_NONE;
-            const IS_SECRET: bool = <$type as $crate::schema::scalar::Scalar>::IS_SECRET;
-
-            fn expected() -> String {
-                <$type as $crate::schema::scalar::Scalar>::EXPECTED.into()
-            }
-
-            fn read(
-                node: &$crate::schema::tree::Node,
-                reader: &mut $crate::schema::setting::Reader,
-            ) -> Option<Self> {
-                $crate::schema::scalar::read(node, reader)
-            }
-
-            fn value(&self) -> Option<$crate::schema::tree::Value> {
-                Some($crate::schema::scalar::Scalar::to_value(self))
-            }
-
-            fn number_for_bounds_check(&self) -> Option<u64> {
-                $crate::schema::scalar::Scalar::amount(self)
-            }
-
-            fn default_bounds_of_type() -> Option<std::ops::RangeInclusive<u64>> {
-                <$type as $crate::schema::scalar::Scalar>::default_bounds_of_type()
-            }
-
-            fn format_magnitude(number_for_bounds_check: u64) -> String {
-                <$type as $crate::schema::scalar::Scalar>::format_amount(number_for_bounds_check)
-            }
-        }
-    )*};
-}
-
 /// Joins words to a literal such as `"a" or "b" or "c"`.
 macro_rules! one_of {
     ($first:literal $(, $word:literal)*) => {
@@ -152,11 +132,7 @@ macro_rules! one_of {
     };
 }
 
-pub(crate) use {one_of, setting_from_scalar};
-
-setting_from_scalar!(
-    bool, u8, u16, u32, String, Secret, PathBuf, IpAddr, SocketAddr
-);
+pub(crate) use one_of;
 
 impl Scalar for bool {
     const EXPECTED: &'static str = "true or false";
@@ -175,6 +151,7 @@ macro_rules! integers {
         impl Scalar for $type {
             const EXPECTED: &'static str = "a number";
             const WORD_FOR_NONE: Option<&'static str> = Some("unlimited");
+            const DEFAULT_BOUNDS: Option<RangeInclusive<u64>> = Some(0..=<$type>::MAX as u64);
 
             fn from_integer(number: i64) -> Option<Self> {
                 number.try_into().ok()
@@ -186,10 +163,6 @@ macro_rules! integers {
 
             fn amount(&self) -> Option<u64> {
                 Some(u64::from(*self))
-            }
-
-            fn default_bounds_of_type() -> Option<RangeInclusive<u64>> {
-                Some(0..=u64::from(<$type>::MAX))
             }
         }
     )*};

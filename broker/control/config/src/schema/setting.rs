@@ -20,11 +20,12 @@ pub trait Setting: Sized {
     /// Whether invalid values may contain secrets. Errors then mention only the type of the value.
     const IS_SECRET: bool = false;
 
-    /// Returns the keys of a group: a section whose keys belong to the table that contains it,
-    /// instead of a table of their own. `None` for all other types.
-    fn group_keys() -> Option<&'static [&'static str]> {
-        None
-    }
+    /// Bounds of the type, for keys that declare none.
+    const DEFAULT_BOUNDS: Option<RangeInclusive<u64>> = None;
+
+    /// Keys of a group: a section whose keys belong to the table that contains it, instead of a
+    /// table of their own. `None` for all other types.
+    const GROUP_KEYS: Option<&'static [&'static str]> = None;
 
     /// Returns a description of the accepted values, such as "a number".
     fn expected() -> String;
@@ -58,11 +59,6 @@ pub trait Setting: Sized {
         None
     }
 
-    /// Returns the bounds of the type, for keys that declare none.
-    fn default_bounds_of_type() -> Option<RangeInclusive<u64>> {
-        None
-    }
-
     /// Formats a number returned by `number_for_bounds_check` as written in TOML.
     fn format_magnitude(number_for_bounds_check: u64) -> String {
         number_for_bounds_check.to_string()
@@ -93,13 +89,13 @@ impl Reader {
         default: T,
         bounds: Option<RangeInclusive<u64>>,
     ) -> T {
-        if T::group_keys().is_some() {
+        if T::GROUP_KEYS.is_some() {
             return T::read(table, self).unwrap_or(default);
         }
         let Some(node) = table.get(key) else {
             return default;
         };
-        let bounds = bounds.or_else(T::default_bounds_of_type);
+        let bounds = bounds.or(T::DEFAULT_BOUNDS);
         self.with_path_step(key, |reader| {
             let around = mem::replace(
                 &mut reader.bounds,
@@ -242,7 +238,7 @@ pub fn describe_bounds<T: Setting>(bounds: &RangeInclusive<u64>) -> String {
 /// Describes the bounds that a configuration key declares, or else the bounds of its type.
 pub fn bounds_of<T: Setting>(declared: Option<RangeInclusive<u64>>) -> Option<String> {
     declared
-        .or_else(T::default_bounds_of_type)
+        .or(T::DEFAULT_BOUNDS)
         .as_ref()
         .map(describe_bounds::<T>)
 }

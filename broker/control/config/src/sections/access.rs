@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use crate::schema::collection::Override;
 use crate::schema::declare::section;
-use crate::schema::scalar::{Scalar, setting_from_scalar};
+use crate::schema::scalar::Scalar;
 use crate::schema::tree::Value;
 
 section! {
@@ -130,8 +130,6 @@ impl Scalar for AnonymousAccess {
     }
 }
 
-setting_from_scalar!(AnonymousAccess);
-
 /// Name in a client certificate that becomes the user name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CertificateIdentity {
@@ -188,8 +186,6 @@ impl Scalar for CertificateIdentity {
         }
     }
 }
-
-setting_from_scalar!(CertificateIdentity);
 
 #[cfg(test)]
 mod tests {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::schema::collection::{Auto, Override};
 use crate::schema::declare::{choices, section};
 use crate::schema::quantity::ByteSize;
-use crate::schema::scalar::{Scalar, setting_from_scalar};
+use crate::schema::scalar::Scalar;
 use crate::schema::setting::Setting;
 use crate::schema::tree::Value;
 
@@ -323,8 +323,6 @@ impl Scalar for MemoryBudget {
         ByteSize::format_amount(bytes)
     }
 }
-
-setting_from_scalar!(MemoryBudget);
 
 #[cfg(test)]
 mod tests {

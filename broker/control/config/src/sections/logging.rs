@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use crate::schema::declare::{choices, section};
-use crate::schema::scalar::{Scalar, setting_from_scalar};
+use crate::schema::scalar::Scalar;
 use crate::schema::tree::Value;
 
 section! {
@@ -92,5 +92,3 @@ impl Scalar for LogDestination {
         })
     }
 }
-
-setting_from_scalar!(LogDestination);

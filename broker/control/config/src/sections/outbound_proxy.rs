@@ -6,7 +6,7 @@ use dunlin_net::client::{Authority, DirectHosts, OutboundProxy};
 
 use crate::schema::checker::Checker;
 use crate::schema::declare::section;
-use crate::schema::scalar::{Scalar, setting_from_scalar};
+use crate::schema::scalar::Scalar;
 use crate::schema::secret_source::SecretSource;
 use crate::schema::text_file::SecretError;
 use crate::schema::tree::{Secret, Value};
@@ -111,5 +111,3 @@ impl Scalar for DirectHosts {
         Value::Text(self.to_string())
     }
 }
-
-setting_from_scalar!(Authority, DirectHosts);
