@@ -19,49 +19,35 @@ pub fn overlay(root: &mut Node, variables: &[(OsString, OsString)]) -> Vec<Diagn
     let mut settings = Vec::new();
     let mut errors = Vec::new();
     for (name, value) in variables {
-        match parse(name, value) {
-            Some(Ok(setting)) => settings.push(setting),
-            Some(Err(error)) => errors.push(error),
-            None => {}
+        let name = name.to_string_lossy();
+        let Some(keys) = name.strip_prefix(PREFIX).filter(|_| !value.is_empty()) else {
+            continue;
+        };
+        let origin = Origin::Variable(name.to_string());
+        match parse(keys, value) {
+            Ok((path, value)) => settings.push((path, Node { value, origin })),
+            Err(text) => errors.push(Diagnostic::at(origin, text)),
         }
     }
     // Sorts the settings by path, so that list entries are added in order.
-    settings.sort_by(|a, b| a.path.cmp(&b.path));
-    for setting in settings {
-        let Variable { path, name, value } = setting;
-        let origin = Origin::Variable(name.clone());
-        if let Err(error) = root.insert(&path, Node { value, origin }) {
-            errors.push(variable_error(&name, describe(error)));
+    settings.sort_by(|(one, _), (other, _)| one.cmp(other));
+    for (path, node) in settings {
+        let origin = node.origin.clone();
+        if let Err(error) = root.insert(&path, node) {
+            errors.push(Diagnostic::at(origin, describe(error)));
         }
     }
     errors
 }
 
-struct Variable {
-    path: Vec<PathStep>,
-    name: String,
-    value: Value,
-}
-
-fn parse(name: &OsStr, value: &OsStr) -> Option<Result<Variable, Diagnostic>> {
-    let shown = name.to_string_lossy();
-    let keys = shown.strip_prefix(PREFIX).filter(|_| !value.is_empty())?;
-    let Some(value) = value.to_str() else {
-        return Some(Err(variable_error(
-            &shown,
-            "the value is not valid UTF-8".into(),
-        )));
-    };
+/// Parses a variable whose name has `keys` after the prefix.
+fn parse(keys: &str, value: &OsStr) -> Result<(Vec<PathStep>, Value), &'static str> {
+    let value = value.to_str().ok_or("the value is not valid UTF-8")?;
     if keys.split("__").any(str::is_empty) {
-        let text = "contains an empty key; separate keys with two underscores".into();
-        return Some(Err(variable_error(&shown, text)));
+        return Err("contains an empty key; separate keys with two underscores");
     }
     let path = PathStep::parse_path(&keys.to_lowercase().replace("__", "."));
-    Some(Ok(Variable {
-        path,
-        name: shown.into_owned(),
-        value: Value::Raw(value.into()),
-    }))
+    Ok((path, Value::Raw(value.into())))
 }
 
 fn describe(error: InsertError) -> String {
@@ -78,13 +64,5 @@ fn describe(error: InsertError) -> String {
              LISTENERS__0__NAME"
                 .into()
         }
-    }
-}
-
-fn variable_error(name: &str, text: String) -> Diagnostic {
-    Diagnostic {
-        origin: Origin::Variable(name.into()),
-        key: String::new(),
-        text,
     }
 }

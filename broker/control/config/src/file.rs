@@ -18,17 +18,15 @@ use crate::schema::tree::{Node, Origin, Value};
 /// The file cannot be read, is longer than 1 MiB, or is not valid TOML.
 pub fn read(path: &Path, warnings: &mut Vec<Diagnostic>) -> Result<Node, Diagnostic> {
     let file: Arc<Path> = path.into();
-    let text = read_text(path).map_err(|error| file_error(&file, error.to_string()))?;
+    let text = read_text(path).map_err(|error| Diagnostic::about_file(path, error))?;
     warnings.extend(invisible_character_warning(&file, &text));
     parse(&file, &text).map_err(|error| {
         if mosquitto::is_mosquitto_conf(&text) {
-            file_error(
-                &file,
-                format!(
-                    "is a mosquitto.conf; load it with --mosquitto-conf {}",
-                    path.display()
-                ),
-            )
+            let text = format!(
+                "is a mosquitto.conf; load it with --mosquitto-conf {}",
+                path.display()
+            );
+            Diagnostic::about_file(path, text)
         } else {
             error
         }
@@ -62,7 +60,7 @@ pub fn read_plugin<T: Setting>(path: &Path) -> Result<T, Diagnostic> {
     match (plugin, reader.errors.first()) {
         (Some(plugin), None) => Ok(plugin),
         (_, Some(error)) => Err(describe(error.clone())),
-        (None, None) => Err(file_error(&path.into(), "is not a table".into())),
+        (None, None) => Err(Diagnostic::about_file(path, "is not a table")),
     }
 }
 
@@ -72,25 +70,15 @@ pub fn read_plugin<T: Setting>(path: &Path) -> Result<T, Diagnostic> {
 /// The first syntax error, with its line.
 pub fn parse(file: &Arc<Path>, text: &str) -> Result<Node, Diagnostic> {
     let lines = Lines::new(file, text);
-    let table = DeTable::parse(text).map_err(|error| Diagnostic {
-        origin: lines.origin(error.span().map_or(0, |span| span.start)),
-        key: String::new(),
-        text: error.message().replace('\n', "; "),
+    let table = DeTable::parse(text).map_err(|error| {
+        let origin = lines.origin(error.span().map_or(0, |span| span.start));
+        Diagnostic::at(origin, error.message().replace('\n', "; "))
     })?;
     let origin = lines.origin(table.span().start);
     Ok(Node {
         value: lines.table(table.get_ref()),
         origin,
     })
-}
-
-fn file_error(file: &Arc<Path>, text: String) -> Diagnostic {
-    let text = format!("{}: {text}", file.display());
-    Diagnostic {
-        origin: Origin::Default,
-        key: String::new(),
-        text,
-    }
 }
 
 struct Lines<'a> {
@@ -154,15 +142,6 @@ impl<'a> Lines<'a> {
 fn integer(number: &DeInteger<'_>) -> Value {
     match i64::from_str_radix(number.as_str(), number.radix()) {
         Ok(number) => Value::Integer(number),
-        Err(_) => Value::Literal(format!("{}{}", radix_prefix(number), number.as_str())),
-    }
-}
-
-fn radix_prefix(number: &DeInteger<'_>) -> &'static str {
-    match number.radix() {
-        16 => "0x",
-        8 => "0o",
-        2 => "0b",
-        _ => "",
+        Err(_) => Value::Literal(number.to_string()),
     }
 }

@@ -213,11 +213,9 @@ fn apply_overrides_and_parse(
     file_checks: FileChecks,
 ) -> Result<LoadedConfig, InvalidConfig> {
     if !raw.uses_default_listeners && !request.ports.is_empty() {
-        raw.warnings.push(Diagnostic {
-            origin: Origin::Argument("-p"),
-            key: String::new(),
-            text: "is ignored because the configuration file defines listeners".into(),
-        });
+        let text = "is ignored because the configuration file defines listeners";
+        raw.warnings
+            .push(Diagnostic::at(Origin::Argument("-p"), text));
     }
     let file_values = raw.root.clone();
     apply_overrides(&mut raw, request);

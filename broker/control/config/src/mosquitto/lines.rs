@@ -62,11 +62,7 @@ impl Line {
 
     /// Creates an error or warning for this line.
     pub(crate) fn diagnostic(&self, text: impl Into<String>) -> Diagnostic {
-        Diagnostic {
-            origin: self.origin(),
-            key: String::new(),
-            text: text.into(),
-        }
+        Diagnostic::at(self.origin(), text)
     }
 }
 
@@ -104,14 +100,7 @@ pub fn read(path: &Path) -> Contents {
     let mut contents = Contents::default();
     match contents.read(path) {
         Ok(lines) => lines.into_iter().for_each(|line| contents.add_line(line)),
-        Err(text) => {
-            let text = format!("{}: {text}", path.display());
-            contents.errors.push(Diagnostic {
-                origin: Origin::Default,
-                key: String::new(),
-                text,
-            });
-        }
+        Err(text) => contents.errors.push(Diagnostic::about_file(path, text)),
     }
     contents
 }

@@ -1,6 +1,7 @@
 //! Configuration errors and warnings.
 
 use std::fmt;
+use std::path::Path;
 
 use super::tree::Origin;
 
@@ -17,6 +18,20 @@ pub struct Diagnostic {
 }
 
 impl Diagnostic {
+    /// Creates a message that refers to no key.
+    pub(crate) fn at(origin: Origin, text: impl Into<String>) -> Self {
+        Diagnostic {
+            origin,
+            key: String::new(),
+            text: text.into(),
+        }
+    }
+
+    /// Creates a message about a file as a whole.
+    pub(crate) fn about_file(path: &Path, text: impl fmt::Display) -> Self {
+        Diagnostic::at(Origin::Default, format!("{}: {text}", path.display()))
+    }
+
     /// Creates a message about a key of the managed settings.
     pub fn managed(key: impl fmt::Display, text: impl Into<String>) -> Self {
         Diagnostic {
@@ -52,13 +67,8 @@ pub struct InvalidConfig(pub Vec<Diagnostic>);
 impl fmt::Display for InvalidConfig {
     /// Formats one error per line.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, error) in self.0.iter().enumerate() {
-            if index > 0 {
-                out.write_str("\n")?;
-            }
-            write!(out, "{error}")?;
-        }
-        Ok(())
+        let lines: Vec<_> = self.0.iter().map(Diagnostic::to_string).collect();
+        out.write_str(&lines.join("\n"))
     }
 }
 

@@ -57,14 +57,11 @@ pub fn read_text_up_to(path: &Path, max_bytes: u64) -> Result<String, ReadError>
 /// Returns a warning about the first invisible character in the text of a file.
 pub(crate) fn invisible_character_warning(file: &Arc<Path>, text: &str) -> Option<Diagnostic> {
     let (line, text) = find_invisible(text)?;
-    Some(Diagnostic {
-        origin: Origin::Line {
-            file: file.clone(),
-            line: line.try_into().unwrap_or(u32::MAX),
-        },
-        key: String::new(),
-        text,
-    })
+    let origin = Origin::Line {
+        file: file.clone(),
+        line: line.try_into().unwrap_or(u32::MAX),
+    };
+    Some(Diagnostic::at(origin, text))
 }
 
 /// Extends each error with the name of an invisible character in its line, if there is one, because the line looks

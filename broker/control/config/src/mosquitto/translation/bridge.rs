@@ -100,11 +100,7 @@ impl BridgeDraft {
         } else if let Some(tls) = self.node.get("tls") {
             let text = "needs bridge_cafile or bridge_capath, the authorities that sign the remote \
                         broker's certificate; without them the connection would not be encrypted";
-            return Err(Diagnostic {
-                origin: tls.origin.clone(),
-                key: String::new(),
-                text: text.into(),
-            });
+            return Err(Diagnostic::at(tls.origin.clone(), text));
         }
         Ok(self.node)
     }

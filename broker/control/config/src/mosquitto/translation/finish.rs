@@ -109,9 +109,5 @@ fn loopback_listeners(translation: &mut Translation, ports: &[u16]) -> Vec<Liste
 }
 
 fn warn_at(translation: &mut Translation, origin: Origin, text: &str) {
-    translation.warnings.push(Diagnostic {
-        origin,
-        key: String::new(),
-        text: text.into(),
-    });
+    translation.warnings.push(Diagnostic::at(origin, text));
 }
