@@ -212,7 +212,7 @@ fn apply_overrides_and_parse(
     request: &ConfigRequest,
     file_checks: FileChecks,
 ) -> Result<LoadedConfig, InvalidConfig> {
-    if !raw.uses_default_listeners && !request.ports.is_empty() {
+    if raw.defines_listeners && !request.ports.is_empty() {
         let text = "is ignored because the configuration file defines listeners";
         raw.warnings
             .push(Diagnostic::at(Origin::Argument("-p"), text));
@@ -305,11 +305,11 @@ fn read_raw(request: &ConfigRequest) -> RawConfig {
                 Ok(root) => raw.root = root,
                 Err(error) => raw.errors.push(error),
             }
-            raw.uses_default_listeners = raw.root.get("listeners").is_none();
+            raw.defines_listeners = raw.root.get("listeners").is_some();
             raw.files.push(path.clone());
         }
     }
-    if raw.uses_default_listeners {
+    if !raw.defines_listeners {
         for (index, port) in request.ports.iter().enumerate() {
             let address = Value::Text(format!("[::]:{port}"));
             let path = format!("listeners.{index}.address");

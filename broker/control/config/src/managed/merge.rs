@@ -282,7 +282,7 @@ fn insert(root: &mut Node, key: &SettingKey, object: Node) -> String {
         return declared;
     };
     // An empty environment variable is a valid list too.
-    let mut entries = match root.remove(&PathStep::parse_path(list)) {
+    let mut entries = match root.remove(list) {
         Some(Node {
             value: Value::List(entries),
             ..

@@ -11,12 +11,11 @@ use super::translation::finish::finish;
 use super::translation::{Scope, Translation};
 use crate::schema::diagnostic::closest_match;
 use crate::schema::raw_config::RawConfig;
-use crate::schema::tree::PathStep;
 
 /// Converts the lines of the mosquitto.conf at `path`. If they contain no listener, the broker accepts only
 /// local clients, on `ports` or else on port 1883.
 pub fn translate(path: &Path, lines: &[Line], ports: &[u16]) -> RawConfig {
-    let mut translation = Translation::new();
+    let mut translation = Translation::default();
     for line in lines {
         let Some(directive) = directives::find(&line.name) else {
             report_unknown(&mut translation, line);
@@ -65,7 +64,7 @@ fn set_key(
     let table = translation.table(directive.scope, line)?;
     let earlier = table.get_path(key).map(|earlier| earlier.origin.clone());
     if directive.is_default(line) {
-        table.remove(&PathStep::parse_path(key));
+        table.remove(key);
     } else {
         table.set(key, node);
     }

@@ -27,7 +27,7 @@ pub enum Scope {
 }
 
 /// Configuration that is being converted from a mosquitto.conf.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Translation {
     root: Node,
     errors: Vec<Diagnostic>,
@@ -83,31 +83,9 @@ impl BuiltInPlugin {
 }
 
 impl Translation {
-    /// Creates a translation of an empty file.
-    pub fn new() -> Self {
-        Translation {
-            root: Node::empty_table(),
-            errors: Vec::new(),
-            warnings: Vec::new(),
-            default_listener: ListenerDraft::new(1883, "", Origin::Default),
-            listeners: Vec::new(),
-            bridges: Vec::new(),
-            per_listener: false,
-            first_access_line: None,
-            retain_available: None,
-            plugins: Vec::new(),
-            access_files: Vec::new(),
-            plugin_refusal: None,
-            persistence_file: None,
-        }
-    }
-
     /// Returns the text value of a global configuration key, if a previous line has set one.
     pub fn get_text(&self, path: &str) -> Option<String> {
-        match &self.root.get_path(path)?.value {
-            Value::Text(text) => Some(text.clone()),
-            _ => None,
-        }
+        self.root.get_text(path).map(String::from)
     }
 
     /// Sets a global configuration key.

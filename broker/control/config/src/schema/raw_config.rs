@@ -6,7 +6,7 @@ use super::diagnostic::Diagnostic;
 use super::tree::Node;
 
 /// Untyped configuration, as read from a file.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct RawConfig {
     /// Root of the configuration tree. An empty table if there is no configuration file.
     pub root: Node,
@@ -16,22 +16,8 @@ pub struct RawConfig {
     pub warnings: Vec<Diagnostic>,
     /// Configuration files and directories that were read.
     pub files: Vec<PathBuf>,
-    /// Whether the configuration file defines no listeners.
-    pub uses_default_listeners: bool,
+    /// Whether the configuration file defines listeners.
+    pub defines_listeners: bool,
     /// Whether the configuration file is a mosquitto.conf.
     pub is_mosquitto_conf: bool,
-}
-
-impl Default for RawConfig {
-    /// Returns an empty configuration, for a broker without a configuration file.
-    fn default() -> Self {
-        RawConfig {
-            root: Node::empty_table(),
-            errors: Vec::new(),
-            warnings: Vec::new(),
-            files: Vec::new(),
-            uses_default_listeners: true,
-            is_mosquitto_conf: false,
-        }
-    }
 }

@@ -181,6 +181,13 @@ pub enum InsertError {
     NotATable,
 }
 
+impl Default for Node {
+    /// Creates an empty table with the origin [`Origin::Default`].
+    fn default() -> Node {
+        Node::from_value(Value::Table(Vec::new()))
+    }
+}
+
 impl Node {
     /// Creates a node with the origin [`Origin::Default`].
     pub fn from_value(value: Value) -> Node {
@@ -188,11 +195,6 @@ impl Node {
             value,
             origin: Origin::Default,
         }
-    }
-
-    /// Creates an empty table with the origin [`Origin::Default`].
-    pub(crate) fn empty_table() -> Node {
-        Node::from_value(Value::Table(Vec::new()))
     }
 
     /// Returns the value of `key` if this is a table that contains it.
@@ -208,6 +210,14 @@ impl Node {
         dotted.split('.').try_fold(self, |node, key| node.get(key))
     }
 
+    /// Returns the value at a path of keys if it is [`Value::Text`].
+    pub(crate) fn get_text(&self, dotted: &str) -> Option<&str> {
+        match &self.get_path(dotted)?.value {
+            Value::Text(text) => Some(text),
+            _ => None,
+        }
+    }
+
     /// Whether this is an empty table.
     pub(crate) fn is_empty_table(&self) -> bool {
         matches!(&self.value, Value::Table(entries) if entries.is_empty())
@@ -215,12 +225,11 @@ impl Node {
 
     /// Removes the value at a path of keys and returns it. Also removes tables on the path that
     /// become empty.
-    pub fn remove(&mut self, path: &[PathStep]) -> Option<Node> {
-        let (Some((PathStep::Key(key), rest)), Value::Table(entries)) =
-            (path.split_first(), &mut self.value)
-        else {
+    pub fn remove(&mut self, dotted: &str) -> Option<Node> {
+        let Value::Table(entries) = &mut self.value else {
             return None;
         };
+        let (key, rest) = dotted.split_once('.').unwrap_or((dotted, ""));
         let at = entries.iter().position(|(name, _)| name == key)?;
         if rest.is_empty() {
             return Some(entries.remove(at).1);
@@ -324,7 +333,7 @@ mod tests {
 
     #[test]
     fn insert_creates_missing_tables_and_lists() {
-        let mut root = Node::empty_table();
+        let mut root = Node::default();
         root.insert(&PathStep::parse_path("listeners.0.address"), text("a"))
             .expect("empty tree");
         root.insert(&PathStep::parse_path("listeners.1.address"), text("b"))
@@ -340,12 +349,12 @@ mod tests {
 
     #[test]
     fn remove_deletes_empty_tables() {
-        let mut root = Node::empty_table();
+        let mut root = Node::default();
         for path in ["tls.key", "tls.crl", "name"] {
             root.insert(&PathStep::parse_path(path), text(path))
                 .expect("empty tree");
         }
-        let mut remove = |path| root.remove(&PathStep::parse_path(path));
+        let mut remove = |path| root.remove(path);
         assert_eq!(remove("tls.key"), Some(text("tls.key")));
         assert_eq!(remove("tls.key"), None);
         assert_eq!(remove("name.first"), None);
@@ -358,7 +367,7 @@ mod tests {
 
     #[test]
     fn invalid_paths_are_rejected() {
-        let mut root = Node::empty_table();
+        let mut root = Node::default();
         root.insert(&PathStep::parse_path("listeners.0.name"), text("a"))
             .expect("empty tree");
         let put = |root: &mut Node, path| root.insert(&PathStep::parse_path(path), text("x"));

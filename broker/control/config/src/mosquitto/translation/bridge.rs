@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::mosquitto::lines::Line;
 use crate::schema::diagnostic::Diagnostic;
-use crate::schema::tree::{Node, Origin, Value};
+use crate::schema::tree::{Node, Value};
 
 /// Bridge that is being read from a mosquitto.conf. Further lines can add settings.
 #[derive(Clone, Debug)]
@@ -16,7 +16,6 @@ pub struct BridgeDraft {
     original_name: String,
     /// Configuration file that contains the `connection` line of the bridge.
     pub file: Arc<Path>,
-    origin: Origin,
     /// Addresses of the remote broker.
     pub addresses: Vec<Node>,
     /// Topics to forward.
@@ -36,16 +35,15 @@ impl BridgeDraft {
             node: line.node(Value::Table(Vec::new())),
             original_name: original_name.into(),
             file: line.file.clone(),
-            origin: line.origin(),
             addresses: Vec::new(),
             topics: Vec::new(),
             authorities: Vec::new(),
             system_authorities: false,
             clean: None,
         };
-        draft.set("name", draft.text_node(&valid_name(original_name)));
+        draft.set_value("name", Value::Text(valid_name(original_name)));
         // Mosquitto's bridges use MQTT 3.1.1 by default.
-        draft.set("protocol_version", draft.text_node("3.1.1"));
+        draft.set_value("protocol_version", Value::Text("3.1.1".into()));
         draft
     }
 
@@ -54,15 +52,10 @@ impl BridgeDraft {
         self.node.set(key, node);
     }
 
-    fn text_node(&self, text: &str) -> Node {
-        self.config_node_at_bridge_origin(Value::Text(text.into()))
-    }
-
-    fn config_node_at_bridge_origin(&self, value: Value) -> Node {
-        Node {
-            value,
-            origin: self.origin.clone(),
-        }
+    /// Sets a key of the bridge, with the `connection` line as its origin.
+    fn set_value(&mut self, key: &str, value: Value) {
+        let origin = self.node.origin.clone();
+        self.set(key, Node { value, origin });
     }
 
     /// Returns the table with all settings of the bridge.
@@ -76,7 +69,7 @@ impl BridgeDraft {
             ("topics", std::mem::take(&mut self.topics)),
         ] {
             if !nodes.is_empty() {
-                self.set(key, self.config_node_at_bridge_origin(Value::List(nodes)));
+                self.set_value(key, Value::List(nodes));
             }
         }
         if let Some(clean) = self.clean.take() {
@@ -88,15 +81,12 @@ impl BridgeDraft {
         if self.node.get("remote_clientid").is_none() {
             // Uses the same client ID as Mosquitto. With a new one, the old session would remain on
             // the remote broker and queue messages that no client ever receives.
-            let name = self.text_node(&self.original_name);
-            self.set("mosquitto_name", name);
+            let name = Value::Text(self.original_name.clone());
+            self.set_value("mosquitto_name", name);
         }
         if self.system_authorities || !self.authorities.is_empty() {
             let authorities = std::mem::take(&mut self.authorities);
-            self.set(
-                "tls.authorities",
-                self.config_node_at_bridge_origin(Value::List(authorities)),
-            );
+            self.set_value("tls.authorities", Value::List(authorities));
         } else if let Some(tls) = self.node.get("tls") {
             let text = "needs bridge_cafile or bridge_capath, the authorities that sign the remote \
                         broker's certificate; without them the connection would not be encrypted";

@@ -75,7 +75,7 @@ pub fn finish(mut translation: Translation, ports: &[u16]) -> RawConfig {
         errors: translation.errors,
         warnings: translation.warnings,
         files: Vec::new(),
-        uses_default_listeners: implicit,
+        defines_listeners: !implicit,
         is_mosquitto_conf: true,
     }
 }
@@ -85,9 +85,13 @@ fn take_listeners_to_open(translation: &mut Translation, ports: &[u16]) -> Vec<L
     let mut listeners = std::mem::take(&mut translation.listeners);
     let default = &translation.default_listener;
     if listeners.is_empty() && !default.is_opened {
-        return loopback_listeners(translation, ports);
-    }
-    if default.is_configured() {
+        listeners = default.on_loopback(ports);
+        if default.is_configured() {
+            let text = "only clients on this machine can connect because no listener is configured; to \
+                        accept others, add \"listener 1883\" above";
+            warn_at(translation, default.first_origin(), text);
+        }
+    } else if default.is_configured() {
         listeners.push(default.clone());
     } else if !default.node.is_empty_table() {
         let text =
@@ -95,17 +99,6 @@ fn take_listeners_to_open(translation: &mut Translation, ports: &[u16]) -> Vec<L
         warn_at(translation, default.first_origin(), text);
     }
     listeners
-}
-
-fn loopback_listeners(translation: &mut Translation, ports: &[u16]) -> Vec<ListenerDraft> {
-    let default = &translation.default_listener;
-    let local = default.on_loopback(ports);
-    if default.is_configured() {
-        let text = "only clients on this machine can connect because no listener is configured; to \
-                    accept others, add \"listener 1883\" above";
-        warn_at(translation, default.first_origin(), text);
-    }
-    local
 }
 
 fn warn_at(translation: &mut Translation, origin: Origin, text: &str) {

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv6Addr};
 
 use crate::mosquitto::lines::Line;
-use crate::schema::tree::{Node, Origin, PathStep, Value};
+use crate::schema::tree::{Node, Origin, Value};
 
 /// Listener that is being read from a mosquitto.conf. Further lines can add settings.
 #[derive(Clone, Debug)]
@@ -36,6 +36,13 @@ const KEYS_NOT_OPENING_DEFAULT_LISTENER: &[&str] = &[
     "websocket",
 ];
 
+impl Default for ListenerDraft {
+    /// Creates Mosquitto's default listener.
+    fn default() -> Self {
+        ListenerDraft::new(1883, "", Origin::Default)
+    }
+}
+
 impl ListenerDraft {
     /// Creates a listener with default settings.
     pub fn new(port: u16, host: &str, origin: Origin) -> ListenerDraft {
@@ -61,7 +68,7 @@ impl ListenerDraft {
     pub fn is_configured(&self) -> bool {
         let mut settings = self.node.clone();
         for key in KEYS_NOT_OPENING_DEFAULT_LISTENER {
-            settings.remove(&PathStep::parse_path(key));
+            settings.remove(key);
         }
         self.is_opened || !settings.is_empty_table() || !self.authorities.is_empty()
     }
@@ -121,21 +128,13 @@ impl ListenerDraft {
             value,
             origin: origin.clone(),
         };
-        let domain = match self.node.remove(&PathStep::parse_path(SOCKET_DOMAIN)) {
-            Some(Node {
-                value: Value::Text(domain),
-                ..
-            }) => domain,
-            _ => String::new(),
-        };
+        let domain = self.node.get_text(SOCKET_DOMAIN).unwrap_or("").to_owned();
+        self.node.remove(SOCKET_DOMAIN);
         self.set("address", node(Value::Text(self.address(&domain))));
         if self.is_ipv6_only(&domain) {
             self.set("ipv6_only", node(Value::Bool(true)));
         }
-        let websockets = self.node.get("protocol").is_some_and(
-            |node| matches!(&node.value, Value::Text(protocol) if protocol == "websockets"),
-        );
-        if websockets {
+        if self.node.get_text("protocol") == Some("websockets") {
             self.set(
                 "websocket.paths",
                 node(Value::List(vec![node(Value::Text("*".into()))])),
@@ -148,8 +147,7 @@ impl ListenerDraft {
         {
             // In Mosquitto, `use_identity_as_username` takes precedence over
             // `use_subject_as_username`.
-            self.node
-                .remove(&PathStep::parse_path("access.use_subject_as_username"));
+            self.node.remove("access.use_subject_as_username");
         }
         if self.node.get("proxy_protocol").is_some() {
             self.convert_require_certificate_to_proxy_tls();
@@ -157,7 +155,7 @@ impl ListenerDraft {
         let has = |key| self.node.get_path(&format!("tls.{key}")).is_some();
         let required = has("require_client_certificate");
         if !has("certificate") && !has("key") && !required {
-            let tls = self.node.remove(&PathStep::parse_path("tls"));
+            let tls = self.node.remove("tls");
             return (self.node, tls.or_else(|| self.authorities.pop()));
         }
         if !self.authorities.is_empty() {
@@ -171,7 +169,7 @@ impl ListenerDraft {
             }
         }
         if !required {
-            self.node.remove(&PathStep::parse_path("tls.crl"));
+            self.node.remove("tls.crl");
         }
         (self.node, None)
     }
@@ -179,9 +177,8 @@ impl ListenerDraft {
     /// Moves `require_certificate` to `proxy_tls` if the listener has no server certificate:
     /// clients then send their certificates to the proxy.
     fn convert_require_certificate_to_proxy_tls(&mut self) {
-        let key = PathStep::parse_path("tls.require_client_certificate");
         if self.node.get_path("tls.certificate").is_none()
-            && let Some(required) = self.node.remove(&key)
+            && let Some(required) = self.node.remove("tls.require_client_certificate")
         {
             let value = Value::Text("certificate".into());
             self.set("proxy_tls", Node { value, ..required });
