@@ -224,12 +224,8 @@ pub(super) fn check_tls(tls: &TlsConfig, path: &str, checker: &mut Checker<'_>) 
             checker.check_file(&key, Some(file));
         }
     }
-    for (index, authority) in tls.intermediates.iter().enumerate() {
-        checker.check_file_or_directory(&format!("{path}.intermediates[{index}]"), authority);
-    }
-    for (index, authority) in tls.client_ca.iter().enumerate() {
-        checker.check_file_or_directory(&format!("{path}.client_ca[{index}]"), authority);
-    }
+    checker.check_files_or_directories(&format!("{path}.intermediates"), &tls.intermediates);
+    checker.check_files_or_directories(&format!("{path}.client_ca"), &tls.client_ca);
     checker.check_file(&format!("{path}.crl"), tls.crl.as_deref());
     if tls.client_ca.is_empty() {
         let wants = [

@@ -71,9 +71,7 @@ impl SystemConfig for WebhookConfig {
             let text = "is missing; without topics nothing is sent";
             checker.report_error(&format!("{path}.topics"), text);
         }
-        for (at, authority) in self.authorities.iter().enumerate() {
-            checker.check_file_or_directory(&format!("{path}.authorities[{at}]"), authority);
-        }
+        checker.check_files_or_directories(&format!("{path}.authorities"), &self.authorities);
         for (key, template) in [
             ("path_template", &self.path_template),
             ("body_template", &self.body_template),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use dunlin_os::directory::check_writable;
@@ -118,10 +118,12 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// Reports an error unless `path` is a directory or a readable file.
-    pub fn check_file_or_directory(&mut self, key: &str, path: &Path) {
-        if self.files == FileChecks::Skipped || !path.is_dir() {
-            self.check_file(key, Some(path));
+    /// Reports an error for each entry of the list `key` that is neither a directory nor a readable file.
+    pub fn check_files_or_directories(&mut self, key: &str, paths: &[PathBuf]) {
+        for (index, path) in paths.iter().enumerate() {
+            if self.checks_files() && !path.is_dir() {
+                self.check_file(&format!("{key}[{index}]"), Some(path));
+            }
         }
     }
 

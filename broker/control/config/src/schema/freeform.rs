@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value as Json};
 
-use super::json::from_literal;
+use super::json::from_value_with;
 use super::secrecy::Secrecy;
 use super::setting::{Reader, Setting};
 use super::text_file::{SecretError, read_secret_file, read_text};
-use super::tree::{MASK, Node, Value, sorted_by_key};
+use super::tree::{MASK, Node, Secret, Value, sorted_by_key};
 
 /// Table with arbitrary keys, such as the settings of a plugin.
 #[derive(Clone, Debug, Default)]
@@ -163,17 +163,13 @@ fn table(entries: &[(String, Node)], path: &str) -> Result<Json, SecretError> {
 
 fn json(value: &Value, path: &str) -> Result<Json, SecretError> {
     Ok(match value {
-        Value::Text(text) => Json::String(text.clone()),
         Value::Raw(text) => serde_json::from_str(text).unwrap_or(Json::String(text.clone())),
-        Value::Integer(number) => Json::Number((*number).into()),
-        Value::Bool(yes) => Json::Bool(*yes),
-        Value::Secret(secret) => Json::String(secret.reveal().to_owned()),
-        Value::Literal(text) => from_literal(text),
         Value::List(nodes) => {
             let nodes = nodes.iter().enumerate();
             let nodes = nodes.map(|(at, node)| json(&node.value, &format!("{path}[{at}]")));
             Json::Array(nodes.collect::<Result<_, _>>()?)
         }
         Value::Table(entries) => table(entries, path)?,
+        scalar => from_value_with(scalar, Secret::reveal),
     })
 }

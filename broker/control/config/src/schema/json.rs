@@ -53,7 +53,7 @@ pub fn from_value_with(value: &Value, show: fn(&Secret) -> &str) -> Json {
 }
 
 /// Converts a float to a number. Dates have no JSON type and become strings.
-pub fn from_literal(text: &str) -> Json {
+fn from_literal(text: &str) -> Json {
     let number = text.parse().ok().and_then(Number::from_f64);
     number.map_or_else(|| text.into(), Json::Number)
 }

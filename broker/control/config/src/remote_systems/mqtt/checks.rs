@@ -56,9 +56,7 @@ fn check_notification_topic(bridge: &BridgeConfig, path: &str, checker: &mut Che
 }
 
 fn check_tls(tls: &BridgeTls, path: &str, checker: &mut Checker<'_>) {
-    for (index, authority) in tls.authorities.iter().enumerate() {
-        checker.check_file_or_directory(&format!("{path}.authorities[{index}]"), authority);
-    }
+    checker.check_files_or_directories(&format!("{path}.authorities"), &tls.authorities);
     let pair = [("certificate", &tls.certificate), ("key", &tls.key)];
     for (name, file) in pair {
         checker.check_file(&format!("{path}.{name}"), file.as_deref());
