@@ -13,7 +13,7 @@ use dunlin_topic::TopicFilter;
 use sha2::{Digest, Sha256};
 
 use self::line::{Directive, parse_line};
-pub use self::rule::{AclRule, RuleAccess, RuleClients};
+pub use self::rule::{AclRule, RuleClients};
 use self::subscriptions::{SubscribeRule, SubscribeRules};
 pub(crate) use self::table::{RuleTable, RuleTableBuilder};
 use self::warnings::LineWarnings;

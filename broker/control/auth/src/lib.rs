@@ -59,7 +59,7 @@ mod tenancy;
 pub use access::authentication::{AuthExchange, AuthOutcome};
 pub use access::granted_rules::MountError;
 pub use access::{AccessPolicy, AllowAnonymous, CertificateUsername};
-pub use acl::{AclFile, AclRule, RuleAccess, RuleClients};
+pub use acl::{AclFile, AclRule, RuleClients};
 pub use advice::{looks_like_all_users, mount_point_advice, placeholder_advice};
 pub use authenticate::{
     Authenticator, AuthenticatorOutcome, BoxFuture, Denial, Grant, ServiceFailure,
@@ -85,5 +85,5 @@ pub use recheck::{InvalidRecheckInterval, Recheck};
 pub use request::{
     AccessRequest, AccessResponse, Action, Coverage, Decision, RequestedSubscription, Validity,
 };
-pub use rules::{GrantedRules, InvalidFilter, Permission, RELATIVE_RULES_ATTRIBUTE};
+pub use rules::{GrantedRules, InvalidFilter, Permission, RELATIVE_RULES_ATTRIBUTE, RuleAccess};
 pub use tenancy::{RecordedTenants, TENANT_ATTRIBUTE, Tenancy, TenantError};

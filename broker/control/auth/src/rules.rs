@@ -12,6 +12,6 @@ mod trie;
 pub use granted::{GrantedRules, RELATIVE_RULES_ATTRIBUTE};
 pub(crate) use kind::RuleKind;
 pub use markers::Permission;
-pub use rule::InvalidFilter;
-pub(crate) use rule::{AccessMode, Rule};
+pub(crate) use rule::Rule;
+pub use rule::{InvalidFilter, RuleAccess};
 pub(crate) use rule_set::{RuleSet, decision, matching_rule, read_access_coverage_of_filter};

@@ -1,7 +1,7 @@
 //! Parser for single lines of an ACL file.
 
 use crate::file::quote;
-use crate::rules::AccessMode;
+use crate::rules::RuleAccess;
 
 /// Parsed line of an ACL file.
 #[derive(Debug, PartialEq, Eq)]
@@ -9,15 +9,15 @@ pub(super) enum Directive<'a> {
     /// `user` line, which starts the section of a user. The following `topic` lines apply to this user.
     User(&'a str),
     /// `topic` line: a rule for the user of the current section.
-    Topic(AccessMode, &'a str),
+    Topic(RuleAccess, &'a str),
     /// `pattern` line: a rule for all clients, with `%c` and `%u` as placeholders.
-    Pattern(AccessMode, &'a str),
+    Pattern(RuleAccess, &'a str),
     /// `topic-pattern` line: a rule for the user of the current section, with `%c` and `%u` as placeholders.
-    TopicPattern(AccessMode, &'a str),
+    TopicPattern(RuleAccess, &'a str),
     /// `subscribe` line for the user of the current section: its first word and the rest, for `SubscribeRule::parse`.
     Subscribe(&'a str, &'a str),
     /// `all` line: like `pattern`, but also for clients with `+` or `#` in a name.
-    All(AccessMode, &'a str),
+    All(RuleAccess, &'a str),
     /// `all subscribe` line: like `subscribe`, but for all clients.
     AllSubscribe(&'a str, &'a str),
 }
@@ -33,18 +33,9 @@ pub(super) fn parse_line(line: &str) -> Result<Directive<'_>, String> {
                 .into(),
         ),
         "user" => Ok(Directive::User(rest)),
-        "topic" => {
-            let (access, topic) = parse_rule(rest)?;
-            Ok(Directive::Topic(access, topic))
-        }
-        "pattern" => {
-            let (access, topic) = parse_rule(rest)?;
-            Ok(Directive::Pattern(access, topic))
-        }
-        "topic-pattern" => {
-            let (access, topic) = parse_rule(rest)?;
-            Ok(Directive::TopicPattern(access, topic))
-        }
+        "topic" => parse_rule(rest, Directive::Topic),
+        "pattern" => parse_rule(rest, Directive::Pattern),
+        "topic-pattern" => parse_rule(rest, Directive::TopicPattern),
         "subscribe" => {
             let (word, filter) = split_word(rest);
             Ok(Directive::Subscribe(word, filter))
@@ -54,10 +45,7 @@ pub(super) fn parse_line(line: &str) -> Result<Directive<'_>, String> {
                 let (word, filter) = split_word(rest);
                 Ok(Directive::AllSubscribe(word, filter))
             }
-            _ => {
-                let (access, topic) = parse_rule(rest)?;
-                Ok(Directive::All(access, topic))
-            }
+            _ => parse_rule(rest, Directive::All),
         },
         _ if line.starts_with(['{', '%']) => Err(
             "this is the format of EMQX's acl.conf; translate the rules as the manual's page \"Migrate from EMQX\" shows"
@@ -71,16 +59,19 @@ pub(super) fn parse_line(line: &str) -> Result<Directive<'_>, String> {
 }
 
 /// Parses `[read|write|readwrite|deny|deny-read|deny-write] <topic>`. The topic may contain spaces if the access type is given.
-fn parse_rule(rest: &str) -> Result<(AccessMode, &str), String> {
+fn parse_rule<'a>(
+    rest: &'a str,
+    directive: fn(RuleAccess, &'a str) -> Directive<'a>,
+) -> Result<Directive<'a>, String> {
     let (word, topic) = split_word(rest);
     match (parse_access_mode(word), topic) {
         (_, "") if word.is_empty() => Err("the topic is missing".into()),
-        (None, "") => Ok((AccessMode::READ_WRITE, word)),
+        (None, "") => Ok(directive(RuleAccess::ReadWrite, word)),
         // Mosquitto interprets `topic deny` as access to a topic named "deny". Dunlin reports an error instead.
         (Some(_), "") => Err(format!(
             "the topic is missing after `{word}`; for a topic named `{word}`, write `readwrite {word}`"
         )),
-        (Some(access), topic) => Ok((access, topic)),
+        (Some(access), topic) => Ok(directive(access, topic)),
         (None, _) => Err(format!(
             "{} is not an access type; put read, write, readwrite or deny before the topic \
              (required if the topic contains spaces)",
@@ -89,14 +80,14 @@ fn parse_rule(rest: &str) -> Result<(AccessMode, &str), String> {
     }
 }
 
-fn parse_access_mode(word: &str) -> Option<AccessMode> {
+fn parse_access_mode(word: &str) -> Option<RuleAccess> {
     match word {
-        "read" => Some(AccessMode::READ),
-        "write" => Some(AccessMode::WRITE),
-        "readwrite" => Some(AccessMode::READ_WRITE),
-        "deny" => Some(AccessMode::DENY),
-        "deny-read" => Some(AccessMode::DENY_READ),
-        "deny-write" => Some(AccessMode::DENY_WRITE),
+        "read" => Some(RuleAccess::Read),
+        "write" => Some(RuleAccess::Write),
+        "readwrite" => Some(RuleAccess::ReadWrite),
+        "deny" => Some(RuleAccess::Deny),
+        "deny-read" => Some(RuleAccess::DenyRead),
+        "deny-write" => Some(RuleAccess::DenyWrite),
         _ => None,
     }
 }
@@ -119,18 +110,15 @@ mod tests {
         for (line, expected) in [
             ("user bob", User("bob")),
             ("user bob of the shed", User("bob of the shed")),
-            ("topic a/b", Topic(AccessMode::READ_WRITE, "a/b")),
-            ("topic read a/b", Topic(AccessMode::READ, "a/b")),
-            ("topic\tread\ta/b", Topic(AccessMode::READ, "a/b")),
-            ("topic write   a b/ c", Topic(AccessMode::WRITE, "a b/ c")),
-            (
-                "topic readwrite deny",
-                Topic(AccessMode::READ_WRITE, "deny"),
-            ),
-            ("topic deny #", Topic(AccessMode::DENY, "#")),
-            ("pattern %u/#", Pattern(AccessMode::READ_WRITE, "%u/#")),
-            ("pattern deny x/%c", Pattern(AccessMode::DENY, "x/%c")),
-            ("all write /will", All(AccessMode::WRITE, "/will")),
+            ("topic a/b", Topic(RuleAccess::ReadWrite, "a/b")),
+            ("topic read a/b", Topic(RuleAccess::Read, "a/b")),
+            ("topic\tread\ta/b", Topic(RuleAccess::Read, "a/b")),
+            ("topic write   a b/ c", Topic(RuleAccess::Write, "a b/ c")),
+            ("topic readwrite deny", Topic(RuleAccess::ReadWrite, "deny")),
+            ("topic deny #", Topic(RuleAccess::Deny, "#")),
+            ("pattern %u/#", Pattern(RuleAccess::ReadWrite, "%u/#")),
+            ("pattern deny x/%c", Pattern(RuleAccess::Deny, "x/%c")),
+            ("all write /will", All(RuleAccess::Write, "/will")),
             (
                 "all subscribe deny-exact #",
                 AllSubscribe("deny-exact", "#"),

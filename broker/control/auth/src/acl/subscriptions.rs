@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use dunlin_topic::TopicFilter;
 
 use crate::file::quote;
-use crate::rules::{AccessMode, InvalidFilter, Rule};
+use crate::rules::{InvalidFilter, Rule, RuleAccess};
 use crate::{Coverage, Principal, RequestedSubscription};
 
 /// `subscribe` lines of each user and of all clients, in the order in which they were written.
@@ -46,13 +46,13 @@ impl SubscribeRule {
                 return Err(format!("the topic filter is missing after `{word}`"));
             }
             ("allow", _) => {
-                Subscriptions::Within(Rule::pattern(AccessMode::READ, filter).map_err(invalid)?)
+                Subscriptions::Within(Rule::pattern(RuleAccess::Read, filter).map_err(invalid)?)
             }
             ("deny", _) => {
-                Subscriptions::Within(Rule::pattern(AccessMode::DENY, filter).map_err(invalid)?)
+                Subscriptions::Within(Rule::pattern(RuleAccess::Deny, filter).map_err(invalid)?)
             }
             ("allow-exact" | "deny-exact", _) => {
-                Rule::topic(AccessMode::READ, filter).map_err(invalid)?;
+                Rule::topic(RuleAccess::Read, filter).map_err(invalid)?;
                 Subscriptions::Exact(filter.into())
             }
             _ => {

@@ -11,7 +11,7 @@
 
 use dunlin_codec::Qos;
 
-use super::rule::AccessMode;
+use super::rule::RuleAccess;
 
 /// Start of all markers.
 pub(super) const PREFIX: &str = "$ordered/";
@@ -41,7 +41,7 @@ pub(super) struct Condition {
 /// Meaning of a granted rule that is no marker.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Meaning {
-    pub(super) access: AccessMode,
+    pub(super) access: RuleAccess,
     pub(super) condition: Option<Condition>,
 }
 
@@ -81,12 +81,12 @@ impl Reader {
         }
         let access = match (permission, self.section) {
             (Permission::Deny, _) if self.conditional.is_some() => return self.conditional,
-            (Permission::Deny, None) => AccessMode::DENY,
-            (Permission::Deny, Some(Section::Read)) => AccessMode::DENY_READ,
-            (Permission::Deny, Some(Section::Write)) => AccessMode::DENY_WRITE,
-            (Permission::Read, _) => AccessMode::READ,
-            (Permission::Write, _) => AccessMode::WRITE,
-            (Permission::ReadWrite, _) => AccessMode::READ_WRITE,
+            (Permission::Deny, None) => RuleAccess::Deny,
+            (Permission::Deny, Some(Section::Read)) => RuleAccess::DenyRead,
+            (Permission::Deny, Some(Section::Write)) => RuleAccess::DenyWrite,
+            (Permission::Read, _) => RuleAccess::Read,
+            (Permission::Write, _) => RuleAccess::Write,
+            (Permission::ReadWrite, _) => RuleAccess::ReadWrite,
         };
         Some(Meaning {
             access,
@@ -120,10 +120,10 @@ impl Reader {
 fn parse_condition(name: &str, section: Section) -> Option<Meaning> {
     let (effect, rest) = name.split_once("/qos=")?;
     let access = match (effect, section) {
-        ("allow", Section::Read) => AccessMode::READ,
-        ("allow", Section::Write) => AccessMode::WRITE,
-        ("deny", Section::Read) => AccessMode::DENY_READ,
-        ("deny", Section::Write) => AccessMode::DENY_WRITE,
+        ("allow", Section::Read) => RuleAccess::Read,
+        ("allow", Section::Write) => RuleAccess::Write,
+        ("deny", Section::Read) => RuleAccess::DenyRead,
+        ("deny", Section::Write) => RuleAccess::DenyWrite,
         _ => return None,
     };
     let (list, retain) = match rest.split_once("/retain=") {

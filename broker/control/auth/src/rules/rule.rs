@@ -17,46 +17,51 @@ pub struct InvalidFilter {
     error: TopicError,
 }
 
-/// Access that a rule gives to matching topics, or denies.
+/// Access that a rule gives to matching topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct AccessMode {
-    read: bool,
-    write: bool,
-    denies: bool,
+pub enum RuleAccess {
+    /// Clients may receive messages.
+    Read,
+    /// Clients may publish messages.
+    Write,
+    /// Clients may receive and publish messages.
+    ReadWrite,
+    /// Clients may neither receive nor publish messages.
+    Deny,
+    /// Clients may not receive messages. Only in ACL files.
+    DenyRead,
+    /// Clients may not publish messages. Only in ACL files.
+    DenyWrite,
 }
 
-impl AccessMode {
-    pub(crate) const READ: Self = Self::allow(true, false);
-    pub(crate) const WRITE: Self = Self::allow(false, true);
-    pub(crate) const READ_WRITE: Self = Self::allow(true, true);
-    pub(crate) const DENY: Self = Self::READ_WRITE.into_deny_rule_access();
-    pub(crate) const DENY_READ: Self = Self::READ.into_deny_rule_access();
-    pub(crate) const DENY_WRITE: Self = Self::WRITE.into_deny_rule_access();
+impl RuleAccess {
+    /// Parses the access type of a rule that is managed through the admin API, such as `read` or `deny`.
+    pub fn from_word(word: &str) -> Option<Self> {
+        let all = [Self::Read, Self::Write, Self::ReadWrite, Self::Deny];
+        all.into_iter().find(|access| access.as_str() == word)
+    }
+
+    /// Returns the keyword for this access type in ACL files, such as `readwrite`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Read => "read",
+            Self::Write => "write",
+            Self::ReadWrite => "readwrite",
+            Self::Deny => "deny",
+            Self::DenyRead => "deny-read",
+            Self::DenyWrite => "deny-write",
+        }
+    }
 
     pub(crate) fn denies(self) -> bool {
-        self.denies
-    }
-
-    const fn allow(read: bool, write: bool) -> Self {
-        Self {
-            read,
-            write,
-            denies: false,
-        }
-    }
-
-    const fn into_deny_rule_access(self) -> Self {
-        Self {
-            denies: true,
-            ..self
-        }
+        matches!(self, Self::Deny | Self::DenyRead | Self::DenyWrite)
     }
 }
 
 /// Topic filter with optional placeholders `%c` and `%u`, and the access that it gives.
 #[derive(Clone, Debug)]
 pub(crate) struct Rule {
-    access: AccessMode,
+    access: RuleAccess,
     /// Whether an operator has created the rule through the API.
     is_managed: bool,
     /// Line number in the ACL file, ID of a managed rule, or position among the rules granted to a client. Starts at 1.
@@ -90,12 +95,12 @@ enum ResolvedPart<'a> {
 
 impl Rule {
     /// Creates a rule from a `topic` line, in which `%c` and `%u` are literal text.
-    pub(crate) fn topic(access: AccessMode, filter: &str) -> Result<Self, InvalidFilter> {
+    pub(crate) fn topic(access: RuleAccess, filter: &str) -> Result<Self, InvalidFilter> {
         Self::new(access, filter, |level| Part::Text(level.into()))
     }
 
     /// Creates a rule from a `pattern` or `topic-pattern` line, in which `%c` and `%u` are placeholders.
-    pub(crate) fn pattern(access: AccessMode, filter: &str) -> Result<Self, InvalidFilter> {
+    pub(crate) fn pattern(access: RuleAccess, filter: &str) -> Result<Self, InvalidFilter> {
         Self::new(access, filter, |level| match level {
             "%c" => Part::ClientId,
             "%u" => Part::Username,
@@ -105,7 +110,7 @@ impl Rule {
     }
 
     fn new(
-        access: AccessMode,
+        access: RuleAccess,
         filter: &str,
         part: impl Fn(&str) -> Part,
     ) -> Result<Self, InvalidFilter> {
@@ -169,17 +174,21 @@ impl Rule {
         levels.collect::<Vec<_>>().join("/")
     }
 
+    pub(crate) fn access(&self) -> RuleAccess {
+        self.access
+    }
+
     pub(crate) fn denies(&self) -> bool {
-        self.access.denies
+        self.access.denies()
     }
 
     #[inline]
     pub(crate) fn is(&self, kind: RuleKind) -> bool {
         match kind {
-            RuleKind::DenyRead => self.denies() && self.access.read,
-            RuleKind::DenyWrite => self.denies() && self.access.write,
-            RuleKind::Read => !self.denies() && self.access.read,
-            RuleKind::Write => !self.denies() && self.access.write,
+            RuleKind::DenyRead => matches!(self.access, RuleAccess::DenyRead | RuleAccess::Deny),
+            RuleKind::DenyWrite => matches!(self.access, RuleAccess::DenyWrite | RuleAccess::Deny),
+            RuleKind::Read => matches!(self.access, RuleAccess::Read | RuleAccess::ReadWrite),
+            RuleKind::Write => matches!(self.access, RuleAccess::Write | RuleAccess::ReadWrite),
         }
     }
 

@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::*;
-use crate::rules::AccessMode;
+use crate::rules::RuleAccess;
 
 const RULE_LEVELS: &[&str] = &[
     "", "a", "a", "b", "ab", "ä", "$s", "+", "+", "%c", "%u", "a%c", "%cb", "%u%c", "$%u", "%",
@@ -26,15 +26,14 @@ fn any_text(levels: &'static [&'static str], may_end_open: bool) -> impl Strateg
 }
 
 fn any_rule() -> impl Strategy<Value = Rule> {
-    use AccessMode as Mode;
     let access = select(
         &[
-            Mode::DENY,
-            Mode::DENY_READ,
-            Mode::DENY_WRITE,
-            Mode::READ,
-            Mode::WRITE,
-            Mode::READ_WRITE,
+            RuleAccess::Deny,
+            RuleAccess::DenyRead,
+            RuleAccess::DenyWrite,
+            RuleAccess::Read,
+            RuleAccess::Write,
+            RuleAccess::ReadWrite,
         ][..],
     );
     (access, any_text(RULE_LEVELS, true), 0..5).prop_map(|(access, filter, kind)| {
@@ -123,7 +122,7 @@ proptest! {
 fn a_lookup_visits_few_nodes_among_many_rules() {
     let shapes = ["plant/N/#", "+/N/%u", "dev-N-%c/x", "%c-N/+", "same/%c"];
     let rules = (0..2_000).flat_map(|number: u32| {
-        let access = [AccessMode::DENY, AccessMode::READ][number as usize % 2];
+        let access = [RuleAccess::Deny, RuleAccess::Read][number as usize % 2];
         shapes.map(|shape| Rule::pattern(access, &shape.replace('N', &number.to_string())))
     });
     let rules: Vec<_> = rules.collect::<Result<_, _>>().expect("valid filters");
@@ -148,7 +147,7 @@ fn a_lookup_visits_few_nodes_among_many_rules() {
 
 #[test]
 fn a_name_that_makes_a_filter_too_deep_is_explained() {
-    let rules = [Rule::pattern(AccessMode::READ, "a/%c").expect("a valid filter")];
+    let rules = [Rule::pattern(RuleAccess::Read, "a/%c").expect("a valid filter")];
     let client = ClientNames::new("/".repeat(MAX_LEVELS).into(), None);
     let topic = TopicName::new("b").expect("a valid name");
     let excluded = RuleIndex::new(&rules).first_rule_matching_with_raw_client_name(
