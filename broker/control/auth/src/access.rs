@@ -24,7 +24,7 @@ use crate::{
     PasswordAuthenticator, Principal, PublishFilter, RequestedSubscription,
 };
 pub use certificate_username::CertificateUsername;
-use combination::{combine, precedence};
+use combination::combine;
 
 /// Decides who may connect through a listener, and what each client may publish and receive.
 ///
@@ -43,7 +43,7 @@ use combination::{combine, precedence};
 /// **Tenants:** a client without a tenant may use topics below `$tenant/` only if a rule names this prefix.
 ///
 /// **Filtering:** messages that a client may publish pass through the publish filters in order.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct AccessPolicy {
     anonymous: AllowAnonymous,
     certificate_username: Option<CertificateUsername>,
@@ -51,7 +51,7 @@ pub struct AccessPolicy {
     authorizers: Vec<Arc<dyn Authorizer>>,
     filters: Vec<Arc<dyn PublishFilter>>,
     needs_principal_details: bool,
-    checks_publisher_of_retained_messages: bool,
+    skips_retained_publisher_check: bool,
     generation: u32,
     sources: Sources,
     tenancy: Arc<Tenancy>,
@@ -103,17 +103,7 @@ impl AccessPolicy {
     pub fn new(anonymous: AllowAnonymous) -> Self {
         Self {
             anonymous,
-            certificate_username: None,
-            authenticators: Vec::new(),
-            authorizers: Vec::new(),
-            filters: Vec::new(),
-            needs_principal_details: false,
-            checks_publisher_of_retained_messages: true,
-            generation: 0,
-            sources: Sources::default(),
-            tenancy: Arc::default(),
-            guards_tenants: false,
-            has_warned_of_granted_rule: Arc::default(),
+            ..Self::default()
         }
     }
 
@@ -169,7 +159,7 @@ impl AccessPolicy {
     /// messages are then also delivered if their publisher has lost the permission to publish to the topic.
     #[must_use]
     pub fn without_retained_publisher_check(mut self) -> Self {
-        self.checks_publisher_of_retained_messages = false;
+        self.skips_retained_publisher_check = true;
         self
     }
 
@@ -295,7 +285,7 @@ impl AccessPolicy {
                 rules.plugin_name(),
             )
         });
-        match decisions.max_by_key(|(decision, _)| precedence(*decision)) {
+        match decisions.max_by_key(|(decision, _)| *decision) {
             // Without authorizers, accept the subscription. Granted rules are applied to each message at delivery.
             None => (Decision::Allow, None),
             Some((Decision::Next, _)) if granted.is_none() => (Decision::Deny, None),
@@ -308,7 +298,7 @@ impl AccessPolicy {
     /// topic. The publisher may be offline, so only authorizers that need nothing but client ID and user name are
     /// asked.
     pub fn checks_publisher_of_retained_messages(&self) -> bool {
-        self.checks_publisher_of_retained_messages
+        !self.skips_retained_publisher_check
             && self
                 .authorizers
                 .iter()
@@ -319,7 +309,7 @@ impl AccessPolicy {
     /// delivery. Also `true` if there are no rules yet, but rules can be added through the admin API.
     pub fn stores_publisher_of_retained_messages(&self) -> bool {
         self.checks_publisher_of_retained_messages()
-            || self.checks_publisher_of_retained_messages && self.sources.uses_managed_rules
+            || !self.skips_retained_publisher_check && self.sources.uses_managed_rules
     }
 
     /// Returns whether the publisher of a retained message may still publish to its topic, judging by client ID and

@@ -55,17 +55,18 @@ pub enum Action {
     Receive,
 }
 
-/// Decision about the request of a client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Decision about the request of a client. Ordered by precedence: if several authorizers decide, the greatest decision
+/// applies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Decision {
-    /// The action is allowed, unless another authorizer denies it.
-    Allow,
-    /// The action is denied.
-    Deny,
     /// The authorizer abstains. If all authorizers abstain, the action is denied.
     Next,
+    /// The action is allowed, unless another authorizer denies it.
+    Allow,
     /// The authorizer could not decide, through no fault of the client. The action is denied.
     Unavailable,
+    /// The action is denied.
+    Deny,
 }
 
 /// Whether a client may receive all, some or none of the topics that match a topic filter.

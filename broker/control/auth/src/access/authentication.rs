@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::{AccessPolicy, AllowAnonymous, CertificateUsername};
 use crate::{
     Authenticator, AuthenticatorOutcome, Certificate, ConnectRequest, Denial, Grant, Login,
-    PeerIdentity, ServiceFailure,
+    ServiceFailure,
 };
 
 /// Maximum length of a refused client's user name that may be logged if an authenticator accepts tokens as user names.
@@ -120,7 +120,7 @@ impl AccessPolicy {
         if request.username.is_some() && !self.authenticators.is_empty() {
             return Err(Denial::BadCredentials);
         }
-        if self.anonymous.admits(&request.peer) {
+        if self.admits_unverified(request.username.as_deref(), request.peer.is_local) {
             return Ok(Grant {
                 login: Login::Anonymous,
                 ..Grant::for_user(request.username.clone())
@@ -134,16 +134,6 @@ impl AccessPolicy {
         } else {
             Denial::AnonymousDenied
         })
-    }
-}
-
-impl AllowAnonymous {
-    fn admits(self, peer: &PeerIdentity) -> bool {
-        match self {
-            Self::Yes => true,
-            Self::No => false,
-            Self::LoopbackOnly => peer.is_local,
-        }
     }
 }
 

@@ -1,17 +1,6 @@
 //! Combination of the responses of several authorizers.
 
-use crate::{AccessResponse, Decision, Validity};
-
-/// Returns the precedence of a decision. If several authorizers decide, the decision with the highest precedence
-/// applies.
-pub(super) fn precedence(decision: Decision) -> u8 {
-    match decision {
-        Decision::Next => 0,
-        Decision::Allow => 1,
-        Decision::Unavailable => 2,
-        Decision::Deny => 3,
-    }
-}
+use crate::{AccessResponse, Validity};
 
 /// Combines the responses of two authorizers. The result is valid for the shorter of their durations, and only for the
 /// requested topic, because the topic filter for which one response is valid says nothing about the other response.
@@ -34,10 +23,6 @@ pub(super) fn combine(one: AccessResponse, other: AccessResponse) -> AccessRespo
             scope: None,
         },
     };
-    let decision = if precedence(other.decision) > precedence(one.decision) {
-        other.decision
-    } else {
-        one.decision
-    };
+    let decision = one.decision.max(other.decision);
     AccessResponse { decision, validity }
 }

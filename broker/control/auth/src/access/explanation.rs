@@ -2,7 +2,6 @@
 
 use dunlin_topic::TopicFilter;
 
-use super::combination::precedence;
 use super::{AccessPolicy, tenant_boundary, tenant_view};
 use crate::{AccessRequest, Decision, Explanation, Principal, RequestedSubscription};
 
@@ -40,9 +39,7 @@ impl AccessPolicy {
             responses.map(|rules| (rules, rules.authorize(principal, request).decision));
         // `max_by_key` returns the last maximum, so `rev` selects the first authorizer whose decision has the highest
         // precedence.
-        let deciding = responses
-            .rev()
-            .max_by_key(|(_, decision)| precedence(*decision));
+        let deciding = responses.rev().max_by_key(|(_, decision)| *decision);
         match (deciding, conditions) {
             (Some((_, Decision::Next)), _) if granted.is_none() => {
                 self.no_decision_reason().as_str().into()

@@ -149,7 +149,7 @@ impl AccessPolicy {
         self.sources.managed_users.as_ref().map(|it| it.file())
     }
 
-    fn admits_unverified(&self, username: Option<&str>, is_local: bool) -> bool {
+    pub(super) fn admits_unverified(&self, username: Option<&str>, is_local: bool) -> bool {
         match self.anonymous {
             _ if username.is_some() && !self.authenticators.is_empty() => false,
             AllowAnonymous::Yes => true,
