@@ -90,7 +90,8 @@ impl EmqxScheme {
     /// Parses the two fields after the prefix.
     pub(super) fn parse(algorithm: &str, parameter: &str) -> Result<Self, InvalidHash> {
         let function = |name| {
-            HashFunction::from_name(name).ok_or(InvalidHash::Format("the hash function is unknown"))
+            HashFunction::from_name(name)
+                .ok_or_else(|| InvalidHash::new("the hash function is unknown"))
         };
         if let Some(name) = algorithm.strip_prefix("pbkdf2-") {
             return Ok(Self::Pbkdf2 {
@@ -98,9 +99,9 @@ impl EmqxScheme {
                 rounds: parse_bounded("PBKDF2 rounds", parameter, MAX_PBKDF2_ROUNDS)?,
             });
         }
-        let position = SaltPosition::from_name(parameter).ok_or(InvalidHash::Format(
-            "the position of the salt is not prefix, suffix or disable",
-        ))?;
+        let position = SaltPosition::from_name(parameter).ok_or_else(|| {
+            InvalidHash::new("the position of the salt is not prefix, suffix or disable")
+        })?;
         Ok(Self::Digest(function(algorithm)?, position))
     }
 
@@ -111,7 +112,7 @@ impl EmqxScheme {
             Ok(_) => format!("the salt has more than {MAX_SALT_BYTES} bytes"),
             Err(_) => "the salt is not base64".into(),
         };
-        Err(InvalidHash::Encoding(problem))
+        Err(InvalidHash::new(problem))
     }
 
     /// Decodes the digest of a hash, and checks its length and the cost that follows from it.
@@ -119,18 +120,16 @@ impl EmqxScheme {
         let digest = HEXLOWER_PERMISSIVE
             .decode(text.as_bytes())
             .map(Vec::into_boxed_slice)
-            .map_err(|_| InvalidHash::Encoding("the digest is not hexadecimal".into()))?;
+            .map_err(|_| InvalidHash::new("the digest is not hexadecimal"))?;
         let fits = match self {
             Self::Digest(function, _) => digest.len() == function.output_bytes(),
             Self::Pbkdf2 { .. } => KEY_BYTES.contains(&digest.len()),
         };
         if !fits {
-            return Err(InvalidHash::Encoding(
-                "the digest is too short or too long".into(),
-            ));
+            return Err(InvalidHash::new("the digest is too short or too long"));
         }
         if self.total_rounds(digest.len()) > MAX_PBKDF2_ROUNDS {
-            return Err(InvalidHash::Cost(format!(
+            return Err(InvalidHash::new(format!(
                 "PBKDF2 rounds times the blocks of the key is greater than {MAX_PBKDF2_ROUNDS}"
             )));
         }

@@ -20,25 +20,17 @@ const RESET_HINT: &str = "set a new password with `dunlin passwd`";
 
 /// Reason why a text is not a usable password hash. Contains no part of the text, which may be a password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum InvalidHash {
-    /// The text has none of the supported formats.
-    #[error("{0}; {RESET_HINT}")]
-    Format(&'static str),
-    /// A cost parameter is malformed or out of range.
-    #[error("{0}; {RESET_HINT}")]
-    Cost(String),
-    /// The salt or the digest is malformed.
-    #[error("{0}; {RESET_HINT}")]
-    Encoding(String),
-}
+#[error("{0}; {RESET_HINT}")]
+pub struct InvalidHash(String);
 
 impl InvalidHash {
+    pub(super) fn new(problem: impl Into<String>) -> Self {
+        InvalidHash(problem.into())
+    }
+
     /// Returns the problem without the advice, which is for password files.
     pub fn problem(&self) -> &str {
-        match self {
-            InvalidHash::Format(problem) => problem,
-            InvalidHash::Cost(problem) | InvalidHash::Encoding(problem) => problem,
-        }
+        &self.0
     }
 }
 
@@ -49,5 +41,5 @@ pub(super) fn parse_bounded(what: &str, digits: &str, max: u32) -> Result<u32, I
         .then(|| digits.parse().ok())
         .flatten()
         .filter(|number| (1..=max).contains(number))
-        .ok_or_else(|| InvalidHash::Cost(format!("{what} is not a number from 1 to {max}")))
+        .ok_or_else(|| InvalidHash::new(format!("{what} is not a number from 1 to {max}")))
 }

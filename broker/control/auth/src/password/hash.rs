@@ -166,9 +166,7 @@ impl PasswordHash {
             .filter(|hash| {
                 (hash.salt.len(), hash.digest.len()) == (BCRYPT_SALT_BYTES, BCRYPT_DIGEST_BYTES)
             })
-            .ok_or_else(|| {
-                InvalidHash::Encoding("the text after the cost is not a bcrypt hash".into())
-            })
+            .ok_or_else(|| InvalidHash::new("the text after the cost is not a bcrypt hash"))
     }
 
     /// Creates a hash that no known password matches, with the parameters of new hashes.
@@ -245,9 +243,7 @@ impl PasswordHash {
             Scheme::Bcrypt { .. } | Scheme::Emqx(_) => true,
         };
         if !SALT_BYTES.contains(&self.salt.len()) || !digest_fits {
-            return Err(InvalidHash::Encoding(
-                "salt or digest is too short or too long".into(),
-            ));
+            return Err(InvalidHash::new("salt or digest is too short or too long"));
         }
         Ok(())
     }
@@ -258,13 +254,13 @@ impl Argon2Cost {
     fn parse(text: &str) -> Result<Self, InvalidHash> {
         let fields: Vec<&str> = text.splitn(4, ',').collect();
         let [memory, passes, lanes] = *fields else {
-            return Err(InvalidHash::Cost(
-                "argon2id parameters are not m=..,t=..,p=..".into(),
+            return Err(InvalidHash::new(
+                "argon2id parameters are not m=..,t=..,p=..",
             ));
         };
         let number = |name: &str, field: &str, max| match field.strip_prefix(name) {
             Some(digits) => parse_bounded(&format!("argon2id {name}"), digits, max),
-            None => Err(InvalidHash::Cost(format!(
+            None => Err(InvalidHash::new(format!(
                 "argon2id parameter {name} is missing"
             ))),
         };
@@ -274,14 +270,12 @@ impl Argon2Cost {
             lanes: number("p=", lanes, MAX_ARGON2_LANES)?,
         };
         if u64::from(cost.memory_kib) * u64::from(cost.passes) > MAX_ARGON2_WORK_KIB {
-            return Err(InvalidHash::Cost(format!(
+            return Err(InvalidHash::new(format!(
                 "argon2id m times t is greater than {MAX_ARGON2_WORK_KIB}"
             )));
         }
         if cost.memory_kib < 8 * cost.lanes {
-            return Err(InvalidHash::Cost(
-                "argon2id m is less than 8 times p".into(),
-            ));
+            return Err(InvalidHash::new("argon2id m is less than 8 times p"));
         }
         Ok(cost)
     }
@@ -304,7 +298,7 @@ pub(super) fn salted_sha512(password: &[u8], salt: &[u8]) -> [u8; SHA512_BYTES] 
 }
 
 fn unknown_format(fields: &[&str]) -> InvalidHash {
-    InvalidHash::Format(match *fields {
+    InvalidHash::new(match *fields {
         [""] => "the hash is missing",
         ["", "argon2i" | "argon2d", ..] => "argon2i and argon2d are not supported, only argon2id",
         ["", "argon2id", version, ..] if version != "v=19" => {
@@ -321,11 +315,11 @@ fn unknown_format(fields: &[&str]) -> InvalidHash {
 fn decode(what: &str, text: &str) -> Result<Box<[u8]>, InvalidHash> {
     const MAX_ENCODED_BYTES: usize = 128;
     if text.len() > MAX_ENCODED_BYTES {
-        return Err(InvalidHash::Encoding(format!("the {what} is too long")));
+        return Err(InvalidHash::new(format!("the {what} is too long")));
     }
     match BASE64.decode(text) {
         Ok(bytes) => Ok(bytes.into()),
-        Err(_) => Err(InvalidHash::Encoding(format!("the {what} is not base64"))),
+        Err(_) => Err(InvalidHash::new(format!("the {what} is not base64"))),
     }
 }
 
