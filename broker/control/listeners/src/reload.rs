@@ -13,7 +13,7 @@ use dunlin_connection::{
     ConnectEventNodeAndPort, ConnectionLimits, EventFilters, ListenerContext, WillRules,
 };
 use dunlin_control::SessionTerms;
-use dunlin_net::{ListenAddress, ListenerSettings, RevocationLists};
+use dunlin_net::{ListenAddress, RevocationLists};
 use dunlin_plugin_loader::plugins::Plugins;
 use dunlin_process::node_identity::node_name;
 use dunlin_router::Presence;
@@ -309,43 +309,30 @@ impl Listeners {
         files: &AccessFiles,
         listener: &ListenerConfig,
     ) -> Result<Vec<SocketPlan>, ListenerError> {
-        let plan = |settings: ListenerSettings| {
-            let context =
-                self.build_listener_context(config, plugins, files, listener, &settings)?;
-            Ok((settings, context))
-        };
-        let sockets = socket_settings(config, listener)?;
-        sockets.into_iter().map(plan).collect()
-    }
-
-    fn build_listener_context(
-        &self,
-        config: &Config,
-        plugins: &Plugins,
-        files: &AccessFiles,
-        listener: &ListenerConfig,
-        settings: &ListenerSettings,
-    ) -> Result<Arc<ListenerContext>, ListenerError> {
-        let transport = load_transport(listener, settings)?;
-        let (logins, generation) = (&self.logins, self.generation + 1);
-        let access = load_access_policy(config, listener, plugins, files, logins, generation)?;
-        let access = access.with_managed(&self.managed.managed);
-        let context = Arc::new(ListenerContext {
-            name: listener.label().into(),
-            key: listener_key(config, listener),
-            transport,
-            options: ArcSwap::from_pointee(wiring::server_options(config, listener)),
-            access: ArcSwap::from_pointee(access),
-            limits: ArcSwap::from_pointee(ConnectionLimits {
-                presence: config.presence.enabled.then(|| ConnectEventNodeAndPort {
-                    node: node_name(config),
-                    port: listener.address.port(),
+        let mut plans = Vec::new();
+        for settings in socket_settings(config, listener)? {
+            let transport = load_transport(listener, &settings)?;
+            let (logins, generation) = (&self.logins, self.generation + 1);
+            let access = load_access_policy(config, listener, plugins, files, logins, generation)?;
+            let access = access.with_managed(&self.managed.managed);
+            let context = Arc::new(ListenerContext {
+                name: listener.label().into(),
+                key: listener_key(config, listener),
+                transport,
+                options: ArcSwap::from_pointee(wiring::server_options(config, listener)),
+                access: ArcSwap::from_pointee(access),
+                limits: ArcSwap::from_pointee(ConnectionLimits {
+                    presence: config.presence.enabled.then(|| ConnectEventNodeAndPort {
+                        node: node_name(config),
+                        port: listener.address.port(),
+                    }),
+                    ..wiring::connection_limits(config, listener)
                 }),
-                ..wiring::connection_limits(config, listener)
-            }),
-        });
-        self.managed.register(&context);
-        Ok(context)
+            });
+            self.managed.register(&context);
+            plans.push((settings, context));
+        }
+        Ok(plans)
     }
 }
 
