@@ -48,10 +48,6 @@ impl Catalog {
 }
 
 impl SignIns {
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     /// Adds a sign-in, and removes the expired ones. If a limit is reached, also removes and returns the oldest one of the
     /// same person, or else of the largest group with equal claims, so that one tenant cannot sign out the others.
     pub fn add(&mut self, digest: String, added: SignIn) -> Option<SignIn> {

@@ -22,10 +22,6 @@ pub struct TenantRecord {
 }
 
 impl TenantRecord {
-    pub fn is_empty(&self) -> bool {
-        self.names.is_empty()
-    }
-
     fn truncated_to_limit(mut self) -> Self {
         if self.names.len() + self.users.len() > MAX_ENTRIES {
             tracing::warn!(
@@ -165,7 +161,7 @@ mod tests {
         assert_eq!(full.listed_tenant("bob"), Some("zenith"));
 
         let mut later = change(&Catalog::default(), &Tenancy::default(), &users, &[]);
-        assert!(later.tenants().is_empty());
+        assert!(later.tenants().names.is_empty());
         later.record_all_tenants(&configured);
         assert_eq!(later, full);
 
@@ -178,6 +174,7 @@ mod tests {
         assert!(
             change(&later, &lost, &[], &["eve@acme"])
                 .tenants()
+                .names
                 .is_empty()
         );
     }

@@ -17,6 +17,7 @@ use super::system_config::{
     system_partitioning,
 };
 use crate::schema::checker::Checker;
+use crate::schema::tree::MASK;
 use crate::sections::feeds::InvalidFeed;
 use crate::sections::limits::WhenFull;
 
@@ -83,8 +84,14 @@ impl SystemConfig for WebhookConfig {
         foreign_placeholders::check_table(&self.header_templates, &key, checker);
     }
 
+    /// Masks the URL and the headers, including their templates.
     fn mask(&mut self) {
-        self.mask_secrets();
+        self.headers = self.headers.masked();
+        self.header_templates = self.header_templates.masked();
+        self.url = self.masked_url();
+        if let Some(path) = &mut self.path_template {
+            *path = MASK.into();
+        }
     }
 
     #[cfg(feature = "webhooks")]

@@ -7,7 +7,6 @@ use crate::schema::collection::{Auto, Override};
 use crate::schema::declare::{choices, section};
 use crate::schema::freeform::FreeformTable;
 use crate::schema::quantity::ByteSize;
-use crate::schema::tree::MASK;
 use crate::sections::limits::WhenFull;
 
 choices! {
@@ -124,16 +123,6 @@ section! {
 }
 
 impl WebhookConfig {
-    /// Masks the URL and the headers, including their templates.
-    pub(crate) fn mask_secrets(&mut self) {
-        self.headers = self.headers.masked();
-        self.header_templates = self.header_templates.masked();
-        self.url = self.masked_url();
-        if let Some(path) = &mut self.path_template {
-            *path = MASK.into();
-        }
-    }
-
     /// Returns the URL for display. The path and query are masked, because many services use URLs
     /// that contain secrets.
     pub(crate) fn masked_url(&self) -> String {
