@@ -26,7 +26,7 @@ use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 
 use super::mqtt_login::{TenantLogins, TokenAuthenticator, revoked_users};
-use crate::http::client_stream::ClientStream;
+use crate::http::client_stream::{self, ClientStream};
 use crate::http::credentials::Credentials;
 
 /// Maximum number of MQTT connections through the admin address.
@@ -128,7 +128,7 @@ impl MqttEndpoint {
         let parts = upgraded.downcast::<TokioIo<ClientStream>>();
         // This never fails, because all connections to the admin address have this type.
         let parts = parts.map_err(|_| "not a connection to the admin address")?;
-        let stream = parts.io.into_inner().into_inner();
+        let stream = client_stream::into_inner(parts.io.into_inner());
         let received = [&parts.read_buf[..], stream.buffer()].concat();
         let accepted = AcceptedConnection::from_websocket(stream.into_inner(), address, &received);
         let admission = self.connections.admit(Some(address.ip()));

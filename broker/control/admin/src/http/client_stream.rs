@@ -1,35 +1,38 @@
 //! Connection of an HTTP client, as the main thread serves it.
 
-use std::io::{self, IoSlice};
+use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use dunlin_net::Stream;
-use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
+use tokio::io::{AsyncRead, BufReader, Join, ReadBuf, ReadHalf, WriteHalf, join, split};
 
-/// Stream that reports the end of its input one poll late.
+pub type ClientStream = Join<Input, WriteHalf<BufReader<Stream>>>;
+
+/// Input that reports its end one poll late.
 ///
 /// A client such as `nc` closes its side right after the request. If hyper reads both at once, it drops the request without
 /// starting its handler. Its option `half_close` would prevent that, but keep the event streams of lost readers open.
-pub struct ClientStream {
-    inner: BufReader<Stream>,
+pub struct Input {
+    inner: ReadHalf<BufReader<Stream>>,
     has_ended: bool,
 }
 
-impl ClientStream {
-    pub fn new(inner: BufReader<Stream>) -> Self {
-        ClientStream {
-            inner,
-            has_ended: false,
-        }
-    }
-
-    pub fn into_inner(self) -> BufReader<Stream> {
-        self.inner
-    }
+pub fn wrap(stream: BufReader<Stream>) -> ClientStream {
+    let (inner, output) = split(stream);
+    let input = Input {
+        inner,
+        has_ended: false,
+    };
+    join(input, output)
 }
 
-impl AsyncRead for ClientStream {
+pub fn into_inner(stream: ClientStream) -> BufReader<Stream> {
+    let (input, output) = stream.into_inner();
+    input.inner.unsplit(output)
+}
+
+impl AsyncRead for Input {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -44,35 +47,5 @@ impl AsyncRead for ClientStream {
             return Poll::Pending;
         }
         Poll::Ready(result)
-    }
-}
-
-impl AsyncWrite for ClientStream {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        data: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write(context, data)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        data: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write_vectored(context, data)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.inner.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_shutdown(context)
     }
 }

@@ -30,7 +30,7 @@ use super::requests::{ConnectionContext, handle};
 use super::startup::Startup;
 use crate::api::dispatch;
 use crate::http::body::Body;
-use crate::http::client_stream::ClientStream;
+use crate::http::client_stream;
 use crate::http::reply::{self, Reply};
 use crate::peers::identity;
 use crate::tenant_scope::shares::Slots;
@@ -147,7 +147,7 @@ async fn serve(
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)
-        .serve_connection(TokioIo::new(ClientStream::new(stream)), answer)
+        .serve_connection(TokioIo::new(client_stream::wrap(stream)), answer)
         .with_upgrades();
     let mut connection = std::pin::pin!(connection);
     let outcome = tokio::select! {
