@@ -3,7 +3,7 @@
 use dunlin_queues::{FeedId, FeedStatus, QueueSettings};
 use dunlin_router::admission::Shortage;
 use dunlin_text::display::format_bytes;
-use tokio::task::JoinSet;
+use futures_util::future::join_all;
 
 use crate::context::Admin;
 use crate::forecast::seconds_since;
@@ -14,12 +14,10 @@ pub async fn statuses_on_this_node(
     admin: &Admin,
     is_wanted: impl Fn(&FeedId) -> bool,
 ) -> Vec<FeedStatus> {
-    let (feeds, mut requests) = (&admin.feeds.feeds, JoinSet::new());
-    for id in feeds.hosted().into_iter().filter(is_wanted) {
-        let feeds = feeds.clone();
-        requests.spawn_local(async move { feeds.status(&id).await });
-    }
-    let mut all = Vec::from_iter(requests.join_all().await.into_iter().flatten());
+    let feeds = &admin.feeds.feeds;
+    let ids = Vec::from_iter(feeds.hosted().into_iter().filter(is_wanted));
+    let statuses = join_all(ids.iter().map(|id| feeds.status(id))).await;
+    let mut all = Vec::from_iter(statuses.into_iter().flatten());
     all.sort_unstable_by(|one, other| one.id.cmp(&other.id));
     all
 }

@@ -3,17 +3,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dunlin_api::ErrorCode;
 use dunlin_api::parameter::AFTER;
 use dunlin_api::user_transfer::{ExportedUsers, LIMIT, UserRecord};
 use dunlin_catalog::Catalog;
 use dunlin_catalog::edit::MAX_USERS_PER_IMPORT;
+use dunlin_os::blocking::in_background;
 use tokio::sync::mpsc;
-use tokio::task::spawn_blocking;
 
 use super::user_limits::count_own_users;
 use crate::call::Call;
-use crate::http::reply::{self, Answer};
+use crate::http::reply::Answer;
 use crate::http::stream::Json;
 use crate::tenant_scope::OwnUsers;
 
@@ -33,12 +32,12 @@ pub async fn export(call: &Call) -> Answer<Json<ExportedUsers>> {
     });
     let limit = call.count(LIMIT.name);
     let after = call.text(AFTER.name).unwrap_or_default().to_owned();
-    let page = read_page(source.clone(), after, limit.unwrap_or(MAX_USERS_PER_IMPORT)).await?;
+    let page = read_page(source.clone(), after, limit.unwrap_or(MAX_USERS_PER_IMPORT)).await;
     let is_complete = limit.is_some() || page.next.is_none();
     let users = if is_complete {
         page.users.len()
     } else {
-        count_own_users(call, &source.catalog).await?
+        count_own_users(call, &source.catalog).await
     };
     tracing::info!(
         target: "audit",
@@ -55,7 +54,7 @@ pub async fn export(call: &Call) -> Answer<Json<ExportedUsers>> {
     Ok(Json::streamed(move |output| send_all(source, page, output)))
 }
 
-/// Sends `page` and all later users as one JSON object. After a failure the object has no end, so no parser accepts it.
+/// Sends `page` and all later users as one JSON object. If it is cut off, it has no end, so no parser accepts it.
 async fn send_all(source: Arc<Source>, mut page: ExportedUsers, output: mpsc::Sender<Bytes>) {
     let mut separator = r#"{"users":["#;
     loop {
@@ -72,15 +71,12 @@ async fn send_all(source: Arc<Source>, mut page: ExportedUsers, output: mpsc::Se
         let Some(after) = page.next.filter(|_| is_sent) else {
             return;
         };
-        let Ok(next) = read_page(source.clone(), after, USERS_PER_PIECE).await else {
-            return;
-        };
-        page = next;
+        page = read_page(source.clone(), after, USERS_PER_PIECE).await;
     }
 }
 
 /// Reads a page on another thread, because the users of a tenant can be far apart.
-async fn read_page(source: Arc<Source>, after: String, limit: usize) -> Answer<ExportedUsers> {
+async fn read_page(source: Arc<Source>, after: String, limit: usize) -> ExportedUsers {
     let read = move || {
         let later = source.catalog.users_from(&after);
         let mut later = later.filter(|(name, _)| *name != after && source.own.contains(name));
@@ -94,6 +90,5 @@ async fn read_page(source: Arc<Source>, after: String, limit: usize) -> Answer<E
         let next = last.map(|user| user.name.clone());
         ExportedUsers { users, next }
     };
-    let page = spawn_blocking(read).await;
-    page.map_err(|error| reply::error(ErrorCode::Internal, &error.to_string()))
+    in_background(read).await
 }

@@ -2,16 +2,15 @@
 
 use std::sync::Arc;
 
-use dunlin_api::ErrorCode;
 use dunlin_api::access::AccessPage;
 use dunlin_api::parameter::AFTER;
 use dunlin_auth::AccessPolicy;
 use dunlin_catalog::Catalog;
-use tokio::task::spawn_blocking;
+use dunlin_os::blocking::in_background;
 
 use crate::call::Call;
 use crate::http::guard::Caller;
-use crate::http::reply::{self, Answer};
+use crate::http::reply::Answer;
 use crate::peers::replies::sort_and_take_page;
 use crate::tenant_scope::OwnUsers;
 
@@ -39,8 +38,7 @@ impl Listing {
             after: call.text(AFTER.name).unwrap_or_default().to_owned(),
             limit: call.limit(),
         };
-        let page = spawn_blocking(move || list(&listing)).await;
-        page.map_err(|error| reply::error(ErrorCode::Internal, &error.to_string()))
+        Ok(in_background(move || list(&listing)).await)
     }
 
     /// Returns the access policies of the listeners. A tenant's caller gets none, because their files are the operator's.

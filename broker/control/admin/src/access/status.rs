@@ -30,7 +30,7 @@ pub async fn status(call: &Call) -> Answer<Access> {
     let catalog = admin.catalog.current();
     let scope = Scope::for_caller(call);
     if scope.is_for_tenant {
-        let users = count_own_users(call, &catalog).await?;
+        let users = count_own_users(call, &catalog).await;
         return Ok(tenant_status(call, &scope, &catalog, users));
     }
     Ok(Access {

@@ -43,7 +43,7 @@ pub async fn import(call: &Call, records: UserRecords) -> Answer<UsersImported> 
     let base = change::catalog_to_change(call, scope.reason_users_cannot_be_created()).await?;
     let superusers = superusers(call, &scope, &records)?;
     let users = validate(call, records)?;
-    let limits = UserLimits::of(call, &base, users.len()).await?;
+    let limits = UserLimits::of(call, &base, users.len()).await;
     let edit = Edit::ImportUsers {
         users: users.clone(),
         may_replace: call.flag(REPLACE.name) == Some(true),
@@ -88,7 +88,7 @@ pub async fn check(call: &Call, records: UserRecords) -> Answer<ImportPlan> {
     plan.tenants_with_listener = tenants_with_listener(call);
     plan.warnings.extend(unknown_tenants(call, users.keys()));
     let added = call.count(TOTAL.name).unwrap_or(plan.counts.created);
-    let limits = UserLimits::of(call, &base, added).await?;
+    let limits = UserLimits::of(call, &base, added).await;
     if let Err(what) = limits.check(&base, added, average_bytes(&users)) {
         plan.obstacle = Some(what);
         return Ok(plan);

@@ -1,13 +1,11 @@
 //! Limits for new managed users: their number, the share of a tenant, and the memory of this node.
 
-use dunlin_api::ErrorCode;
 use dunlin_catalog::Catalog;
 use dunlin_catalog::edit::{MAX_USERS, MAX_USERS_PER_IMPORT};
 use dunlin_config::wiring;
-use tokio::task::spawn_blocking;
+use dunlin_os::blocking::in_background;
 
 use crate::call::Call;
-use crate::http::reply::{self, Answer};
 use crate::tenant_scope::{OwnUsers, shares};
 
 /// Number of users that are allowed whatever `limits.memory` says.
@@ -25,7 +23,7 @@ pub struct UserLimits {
 
 impl UserLimits {
     /// Prepares the checks for a change of `base` that adds at most `max_added` users.
-    pub async fn of(call: &Call, base: &Catalog, max_added: usize) -> Answer<Self> {
+    pub async fn of(call: &Call, base: &Catalog, max_added: usize) -> Self {
         let total = base.user_count();
         let mut foreign_users = call.caller.tenant.is_some().then_some(0);
         let running = call.admin.config.running();
@@ -35,12 +33,12 @@ impl UserLimits {
         if foreign_users.is_some()
             && total + max_added + MAX_USERS_PER_IMPORT > shared_users(memory_bytes) / 10
         {
-            foreign_users = Some(total - count_own_users(call, base).await?);
+            foreign_users = Some(total - count_own_users(call, base).await);
         }
-        Ok(UserLimits {
+        UserLimits {
             foreign_users,
             memory_bytes,
-        })
+        }
     }
 
     /// Checks whether the caller may add `added` users, each with a [size](stored_bytes) of `bytes_each`.
@@ -88,10 +86,10 @@ pub fn stored_bytes(name: &str, hash: &str) -> usize {
 }
 
 /// Returns the number of users that the caller may see. Reads the names on another thread, because there can be millions.
-pub async fn count_own_users(call: &Call, catalog: &Catalog) -> Answer<usize> {
+pub async fn count_own_users(call: &Call, catalog: &Catalog) -> usize {
     let own = OwnUsers::of(call);
     if !own.is_limited() {
-        return Ok(catalog.user_count());
+        return catalog.user_count();
     }
     let catalog = catalog.clone();
     let count = move || {
@@ -100,8 +98,7 @@ pub async fn count_own_users(call: &Call, catalog: &Catalog) -> Answer<usize> {
             .filter(|name| own.contains(name))
             .count()
     };
-    let counted = spawn_blocking(count).await;
-    counted.map_err(|error| reply::error(ErrorCode::Internal, &error.to_string()))
+    in_background(count).await
 }
 
 #[cfg(test)]

@@ -126,7 +126,7 @@ pub async fn create(call: &Call, user: NewUser) -> Answer<UserCreated> {
         return Err(reply::conflict(&what));
     }
     let hash = new_hash(call, user.password, user.password_hash).await?;
-    let limits = UserLimits::of(call, &base, 1).await?;
+    let limits = UserLimits::of(call, &base, 1).await;
     let bytes = stored_bytes(&name, &hash);
     let edit = Edit::CreateUser {
         name: name.clone(),

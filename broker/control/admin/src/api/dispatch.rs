@@ -117,7 +117,8 @@ async fn check_and_respond(
         body: request.body.clone(),
     };
     request.record_own_removal(&call).await;
-    let reply = respond(route, call, &node_request).await;
+    let answer = respond(route, call, &node_request).await;
+    let reply = answer.unwrap_or_else(|refusal| refusal);
     request.log(reply.status());
     Ok(reply)
 }
@@ -136,9 +137,9 @@ pub(crate) fn check_role(caller: &Caller, route: &Route) -> Answer<()> {
 }
 
 /// Handles a request on this node, on the node named in its `node` parameter, or on all nodes.
-async fn respond(route: &Route, call: Call, node_request: &NodeRequest) -> Reply {
+async fn respond(route: &Route, call: Call, node_request: &NodeRequest) -> Answer<Reply> {
     if call.caller.is_node {
-        return (route.handler)(call).await;
+        return Ok((route.handler)(call).await);
     }
     let (admin, limit) = (call.admin.clone(), call.limit());
     let cluster = &admin.cluster;
@@ -147,15 +148,12 @@ async fn respond(route: &Route, call: Call, node_request: &NodeRequest) -> Reply
     let Some(merge) = &route.merge else {
         return match other {
             Some(node) => node_request.forward_to(cluster, node).await,
-            None => (route.handler)(call).await,
+            None => Ok((route.handler)(call).await),
         };
     };
     let own = async { NodeReply::from_reply(&admin.name, (route.handler)(call).await).await };
     let (replies, missing) = match (&node, other) {
-        (_, Some(node)) => match node_request.send_to(cluster, node).await {
-            Ok(answer) => (vec![answer], Vec::new()),
-            Err(refusal) => return refusal,
-        },
+        (_, Some(node)) => (vec![node_request.send_to(cluster, node).await?], Vec::new()),
         (Some(_), None) => (vec![own.await], Vec::new()),
         (None, None) => {
             let others = async {
@@ -175,8 +173,7 @@ async fn respond(route: &Route, call: Call, node_request: &NodeRequest) -> Reply
         missing,
         limit,
     };
-    let merged = replies.without_refusals().and_then(merge);
-    merged.unwrap_or_else(|refusal| refusal)
+    replies.without_refusals().and_then(merge)
 }
 
 /// Route that matches a request, with names and values of its path placeholders.

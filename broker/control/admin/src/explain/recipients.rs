@@ -12,7 +12,7 @@ use dunlin_router::{
 };
 use dunlin_text::display::capitalize;
 use dunlin_topic::TopicName;
-use tokio::task::JoinSet;
+use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use super::storing;
@@ -111,20 +111,17 @@ pub async fn on_this_node(admin: &Admin, plan: &RoutingPlan) -> Recipients {
 /// Asks the other nodes that get a message for their recipients. Nodes that don't reply are left out.
 pub async fn on_other_nodes(call: &Call, plan: &RoutingPlan, topic: &str) -> Vec<Recipients> {
     let request = RECIPIENTS.request().with("topic", topic);
-    let request = NodeRequest::on_behalf_of(&call.caller, request);
-    let mut tasks = JoinSet::new();
+    let request = &NodeRequest::on_behalf_of(&call.caller, request);
     let nodes = plan.nodes.iter();
-    for node in nodes.filter(|node| node.state != NodeDeliveryState::Dropped) {
+    let reachable = nodes.filter(|node| node.state != NodeDeliveryState::Dropped);
+    let requests = reachable.map(|node| async move {
         let name = node_name(&call.admin, node.store_id);
-        let (request, cluster) = (request.clone(), call.admin.cluster.clone());
-        tasks.spawn_local(async move {
-            let reply = timeout(NODE_TIMEOUT, request.send_to(&cluster, &name)).await;
-            let found: Recipients = reply.ok()?.ok()?.parse()?;
-            let node = Some(name);
-            Some(Recipients { node, ..found })
-        });
-    }
-    let mut nodes: Vec<_> = tasks.join_all().await.into_iter().flatten().collect();
+        let reply = timeout(NODE_TIMEOUT, request.send_to(&call.admin.cluster, &name)).await;
+        let found: Recipients = reply.ok()?.ok()?.parse()?;
+        let node = Some(name);
+        Some(Recipients { node, ..found })
+    });
+    let mut nodes: Vec<_> = join_all(requests).await.into_iter().flatten().collect();
     nodes.retain(|it| {
         it.total_clients + it.bridges.len() + it.queues_and_streams.len() + it.denied.len() > 0
     });

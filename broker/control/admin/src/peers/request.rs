@@ -8,6 +8,7 @@ use dunlin_api::parameter::NODE;
 use dunlin_api::{ApiRequest, ErrorCode};
 use dunlin_cluster_runtime::{Cluster, Member};
 use dunlin_text::percent::encode;
+use futures_util::future::join_all;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
@@ -16,7 +17,7 @@ use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
-use tokio::task::{JoinSet, spawn_local};
+use tokio::task::spawn_local;
 use tokio::time::timeout;
 
 use super::identity;
@@ -109,17 +110,16 @@ impl NodeRequest {
     /// An error response, if the node is unknown or doesn't reply.
     pub async fn send_to(&self, cluster: &Cluster, node: &str) -> Result<NodeReply, Reply> {
         let member = find(cluster, node).await?;
-        let reply = timeout(self.timeout(), self.fetch(cluster, &member)).await;
-        let reply = reply.map_err(BoxError::from).flatten();
+        let reply = self.fetch(cluster, &member).await;
         reply.map_err(|error| unreachable(node, &*error))
     }
 
     /// Sends the request to one node and returns its response, which may be an event stream.
-    pub async fn forward_to(&self, cluster: &Cluster, node: &str) -> Reply {
-        let member = match find(cluster, node).await {
-            Ok(member) => member,
-            Err(refusal) => return refusal,
-        };
+    ///
+    /// # Errors
+    /// An error response, if the node is unknown or doesn't reply.
+    pub async fn forward_to(&self, cluster: &Cluster, node: &str) -> Result<Reply, Reply> {
+        let member = find(cluster, node).await?;
         let response = async {
             let response = self.send(cluster, &member).await?;
             let kind = response.headers().get(CONTENT_TYPE);
@@ -135,7 +135,7 @@ impl NodeRequest {
         };
         let response = timeout(self.timeout(), response).await;
         let response = response.map_err(BoxError::from).flatten();
-        response.unwrap_or_else(|error| unreachable(node, &*error))
+        response.map_err(|error| unreachable(node, &*error))
     }
 
     /// Sends the request to all other nodes. Returns their replies and the names of nodes that didn't reply.
@@ -158,16 +158,11 @@ impl NodeRequest {
     /// Sends the request to each of `members`. The error of a node that is too slow is
     /// [`Elapsed`](tokio::time::error::Elapsed).
     pub async fn fetch_from_each(&self, cluster: &Cluster, members: Vec<Member>) -> Vec<Outcome> {
-        let mut tasks = JoinSet::new();
-        for member in members {
-            let (request, cluster) = (self.clone(), cluster.clone());
-            tasks.spawn_local(async move {
-                let reply = request.fetch(&cluster, &member);
-                let reply = timeout(request.timeout(), reply).await;
-                (member, reply.map_err(BoxError::from).flatten())
-            });
-        }
-        tasks.join_all().await
+        let requests = members.into_iter().map(|member| async move {
+            let reply = self.fetch(cluster, &member).await;
+            (member, reply)
+        });
+        join_all(requests).await
     }
 
     /// Sends the request to one node, and returns the body of the response while it is still being received.
@@ -180,8 +175,8 @@ impl NodeRequest {
     }
 
     async fn fetch(&self, cluster: &Cluster, member: &Member) -> Result<NodeReply, BoxError> {
-        let response = self.send(cluster, member).await?;
-        parse(member, response).await
+        let reply = async { parse(member, self.send(cluster, member).await?).await };
+        timeout(self.timeout(), reply).await?
     }
 
     async fn send(
