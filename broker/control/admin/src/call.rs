@@ -1,10 +1,11 @@
 //! API requests that matched a route.
 
 use std::rc::Rc;
+use std::str::FromStr;
 
 use bytes::Bytes;
 use dunlin_api::ApiRequest;
-use dunlin_api::operation::Operation;
+use dunlin_api::operation::{Contract, Operation};
 use dunlin_api::parameter::Parameter;
 
 use crate::context::Admin;
@@ -17,6 +18,8 @@ const DEFAULT_LIMIT: usize = 100;
 pub struct Call {
     pub admin: Rc<Admin>,
     pub caller: Caller,
+    /// Operation of the route.
+    pub contract: &'static Contract,
     /// Names and values of the path placeholders, followed by those of the query parameters.
     pub(super) arguments: Vec<(&'static str, String)>,
     pub(super) body: Bytes,
@@ -31,18 +34,18 @@ impl Call {
     }
 
     /// Returns the value of a numeric parameter, or `None` if it is missing.
-    pub fn count(&self, name: &str) -> Option<usize> {
-        let count = self.text(name)?.parse();
+    pub fn number<T: FromStr>(&self, name: &str) -> Option<T> {
+        let number = self.text(name)?.parse::<T>();
         debug_assert!(
-            count.is_ok(),
+            number.is_ok(),
             "requests with invalid parameters don't become a `Call`: {name}"
         );
-        count.ok()
+        number.ok()
     }
 
     /// Returns the maximum number of entries in the response: the parameter `limit`, or its default.
     pub fn limit(&self) -> usize {
-        self.count("limit").unwrap_or(DEFAULT_LIMIT)
+        self.number("limit").unwrap_or(DEFAULT_LIMIT)
     }
 
     /// Returns a request with the same query parameters. `operation` is the one that this call has matched.

@@ -30,7 +30,7 @@ pub async fn export(call: &Call) -> Answer<Json<ExportedUsers>> {
         catalog: call.admin.catalog.current(),
         own: OwnUsers::of(call),
     });
-    let limit = call.count(LIMIT.name);
+    let limit: Option<usize> = call.number(LIMIT.name);
     let after = call.text(AFTER.name).unwrap_or_default().to_owned();
     let page = read_page(source.clone(), after, limit.unwrap_or(MAX_USERS_PER_IMPORT)).await;
     let is_complete = limit.is_some() || page.next.is_none();

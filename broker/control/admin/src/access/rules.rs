@@ -132,8 +132,7 @@ fn advice_for(call: &Call, others: &BTreeSet<RuleRecord>, rule: &RuleRecord) -> 
 pub async fn delete(call: &Call) -> Answer<AccessChanged> {
     let scope = Scope::for_caller(call);
     let base = change::catalog_to_change(call, scope.reason_access_is_read_only()).await?;
-    let id: Option<u32> = call.text("rule").and_then(|id| id.parse().ok());
-    let id = id.unwrap_or_default();
+    let id: u32 = call.number("rule").unwrap_or_default();
     // Rules never change, and their IDs are not reused, so this check stays true until the commit.
     let is_own = |rule| tenant_checks::owns_rule(&call.caller, &OwnUsers::of(call), &rule);
     if call.caller.tenant.is_some() && !base.rule(id).is_some_and(is_own) {

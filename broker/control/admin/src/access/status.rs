@@ -24,7 +24,7 @@ const FIRST_RULE: &str =
 
 pub async fn status(call: &Call) -> Answer<Access> {
     let admin = &call.admin;
-    if let Some(version) = call.text("version").and_then(|text| text.parse().ok()) {
+    if let Some(version) = call.number("version") {
         admin.catalog.wait_for(version).await;
     }
     let catalog = admin.catalog.current();

@@ -87,7 +87,7 @@ pub async fn check(call: &Call, records: UserRecords) -> Answer<ImportPlan> {
     plan.listed_in = tenants_that_list(call, &users);
     plan.tenants_with_listener = tenants_with_listener(call);
     plan.warnings.extend(unknown_tenants(call, users.keys()));
-    let added = call.count(TOTAL.name).unwrap_or(plan.counts.created);
+    let added = call.number(TOTAL.name).unwrap_or(plan.counts.created);
     let limits = UserLimits::of(call, &base, added).await;
     if let Err(what) = limits.check(&base, added, average_bytes(&users)) {
         plan.obstacle = Some(what);

@@ -113,6 +113,7 @@ async fn check_and_respond(
     let call = Call {
         admin: admin.clone(),
         caller: caller.clone(),
+        contract: &route.contract,
         arguments,
         body: request.body.clone(),
     };

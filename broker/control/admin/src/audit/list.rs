@@ -34,7 +34,6 @@ pub async fn list(call: &Call) -> Answer<AuditPage> {
 
 fn parse_search(call: &Call) -> Answer<Search> {
     let text = |name: &str| call.text(name).map(str::to_owned);
-    let time = |name: &str| call.text(name).and_then(|text| text.parse::<u64>().ok());
     if let Some(own) = call.caller.tenant.as_deref()
         && call.text("tenant").is_some_and(|tenant| tenant != own)
     {
@@ -50,8 +49,8 @@ fn parse_search(call: &Call) -> Answer<Search> {
     Ok(Search {
         limit: call.limit(),
         before: before.transpose()?,
-        since: time("since"),
-        until: time("until"),
+        since: call.number("since"),
+        until: call.number("until"),
         caller: text("caller"),
         tenant: call.caller.tenant.clone().or(text("tenant")),
         kind: text("kind"),

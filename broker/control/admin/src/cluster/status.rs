@@ -18,7 +18,7 @@ pub async fn status(call: &Call) -> Answer<Cluster> {
 
 pub async fn token(call: &Call) -> Answer<Token> {
     // The number fits into `u16`, because the route limits it to `MAX_TOKEN_NODES`.
-    let nodes = call.count("nodes").map_or(1, |nodes| nodes as u16);
+    let nodes = call.number("nodes").unwrap_or(1);
     match call.admin.cluster.create_token(nodes).await {
         Ok(token) => Ok(Token { token }),
         Err(error) => Err(reply::conflict(&error.to_string())),
@@ -52,7 +52,7 @@ pub async fn rotate_authority(call: &Call) -> Answer<Nothing> {
 }
 
 pub async fn set_voters(call: &Call) -> Answer<Nothing> {
-    let voters = call.count("voters").unwrap_or_default() as u16;
+    let voters = call.number("voters").unwrap_or_default();
     execute(call, ClusterCommand::SetVoters(voters)).await
 }
 

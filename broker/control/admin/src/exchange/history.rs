@@ -49,9 +49,8 @@ pub async fn run(admin: Rc<Admin>) {
 }
 
 pub async fn export(call: &Call) -> Answer<Anything> {
-    let after_at = call.text(CHANGES_SINCE.name);
     let request = Request {
-        after_at: after_at.and_then(|at| at.parse().ok()).unwrap_or(0),
+        after_at: call.number(CHANGES_SINCE.name).unwrap_or(0),
         with_copies: call.flag(COPIES.name).unwrap_or(false),
     };
     let now = unix_millis(SystemTime::now());

@@ -1,9 +1,10 @@
 //! `queues/{name}/dead-letters` and `bridges/{name}/dead-letters`: lists dead letters, sends them again or deletes them.
 
 use dunlin_api::feeds::{DeadLetter, DeadLetterSelection, DeadLetters, Deleted, Retried};
-use dunlin_queues::{FeedId, FeedKind, ManageError, Selection};
+use dunlin_api::parameter::AFTER;
+use dunlin_queues::{FeedId, ManageError, Selection};
 
-use super::request::{self, feed_id_from_path, page_start};
+use super::request::{self, feed_id_from_path};
 use super::stored;
 use crate::call::Call;
 use crate::http::reply::{self, Answer, Reply};
@@ -20,47 +21,12 @@ pub const BODY_LIMITS: BodyLimits = BodyLimits {
 };
 
 pub async fn list(call: &Call) -> Answer<DeadLetters> {
-    list_of(call, feed_id_from_path(call, FeedKind::Queue)?).await
-}
-
-pub async fn retry(call: &Call, body: DeadLetterSelection) -> Answer<Retried> {
-    retry_of(call, feed_id_from_path(call, FeedKind::Queue)?, body).await
-}
-
-pub async fn delete(call: &Call, body: DeadLetterSelection) -> Answer<Deleted> {
-    delete_of(call, feed_id_from_path(call, FeedKind::Queue)?, body).await
-}
-
-pub async fn list_of_bridge(call: &Call) -> Answer<DeadLetters> {
-    list_of(call, bridge_from_path(call)?).await
-}
-
-pub async fn retry_of_bridge(call: &Call, body: DeadLetterSelection) -> Answer<Retried> {
-    retry_of(call, bridge_from_path(call)?, body).await
-}
-
-pub async fn delete_of_bridge(call: &Call, body: DeadLetterSelection) -> Answer<Deleted> {
-    delete_of(call, bridge_from_path(call)?, body).await
-}
-
-fn bridge_from_path(call: &Call) -> Result<FeedId, Reply> {
-    let name = call.text("name").unwrap_or_default();
-    let id = FeedId::of_remote_system(name);
-    // Without its invalid suffix, the name would select all partitions.
-    if id.partition().is_none() && id.name() != name {
-        return Err(reply::not_found(&format!(
-            "no bridge, webhook, connector or partition is called {name}"
-        )));
-    }
-    Ok(id)
-}
-
-async fn list_of(call: &Call, id: FeedId) -> Answer<DeadLetters> {
+    let id = owner_from_path(call)?;
     let read = async |from, limit| {
         let letters = call.admin.feeds.feeds.dead_letters(&id, from, limit).await;
         letters.map_err(|error| failure(&id, error))
     };
-    let mut letters = read(page_start(call).unwrap_or(0), call.limit()).await?;
+    let mut letters = read(call.number(AFTER.name).unwrap_or(0), call.limit()).await?;
     // Read one more dead letter to find out whether another page follows. A short page isn't necessarily the last one,
     // because large messages shorten it.
     let following = match letters.last() {
@@ -95,14 +61,16 @@ async fn list_of(call: &Call, id: FeedId) -> Answer<DeadLetters> {
     })
 }
 
-async fn retry_of(call: &Call, id: FeedId, body: DeadLetterSelection) -> Answer<Retried> {
+pub async fn retry(call: &Call, body: DeadLetterSelection) -> Answer<Retried> {
+    let id = owner_from_path(call)?;
     let feeds = &call.admin.feeds.feeds;
     let retried = feeds.retry_dead_letters(&id, selection(body)?).await;
     let retried = retried.map_err(|error| failure(&id, error))?;
     Ok(Retried { retried })
 }
 
-async fn delete_of(call: &Call, id: FeedId, body: DeadLetterSelection) -> Answer<Deleted> {
+pub async fn delete(call: &Call, body: DeadLetterSelection) -> Answer<Deleted> {
+    let id = owner_from_path(call)?;
     let feeds = &call.admin.feeds.feeds;
     let deleted = feeds.delete_dead_letters(&id, selection(body)?).await;
     let deleted = deleted.map_err(|error| failure(&id, error))?;
@@ -115,6 +83,22 @@ async fn delete_of(call: &Call, id: FeedId, body: DeadLetterSelection) -> Answer
         deleted,
         pending: None,
     })
+}
+
+/// Returns the queue, bridge, webhook or connector named in the URL path.
+fn owner_from_path(call: &Call) -> Answer<FeedId> {
+    if !call.contract.path.starts_with("bridges/") {
+        return feed_id_from_path(call);
+    }
+    let name = call.text("name").unwrap_or_default();
+    let id = FeedId::of_remote_system(name);
+    // Without its invalid suffix, the name would select all partitions.
+    if id.partition().is_none() && id.name() != name {
+        return Err(reply::not_found(&format!(
+            "no bridge, webhook, connector or partition is called {name}"
+        )));
+    }
+    Ok(id)
 }
 
 /// Returns the response for a failed command.

@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
 use super::changes::Transition;
-use super::request::{refuse_configured, stored_messages};
+use super::request::{kind_from_path, refuse_configured, stored_messages};
 use super::{describe, ownership};
 use crate::access::change;
 use crate::call::Call;
@@ -33,25 +33,9 @@ pub const BODY_LIMITS: BodyLimits = BodyLimits {
     ..BodyLimits::LARGE
 };
 
-pub async fn declare_queue(call: &Call) -> Answer<Declared> {
-    declare(call, Queue).await
-}
-
-pub async fn declare_stream(call: &Call) -> Answer<Declared> {
-    declare(call, Stream).await
-}
-
-pub async fn patch_queue(call: &Call) -> Answer<Declared> {
-    patch(call, Queue).await
-}
-
-pub async fn patch_stream(call: &Call) -> Answer<Declared> {
-    patch(call, Stream).await
-}
-
-async fn declare(call: &Call, kind: FeedKind) -> Answer<Declared> {
+pub async fn declare(call: &Call) -> Answer<Declared> {
     let admin = &call.admin;
-    let id = changeable_feed_id(call, kind)?;
+    let id = changeable_feed_id(call)?;
     let edit = Edit::SetFeed {
         id: id.clone(),
         settings: body(call)?,
@@ -64,10 +48,10 @@ async fn declare(call: &Call, kind: FeedKind) -> Answer<Declared> {
     apply(call, &id, &edit).await
 }
 
-async fn patch(call: &Call, kind: FeedKind) -> Answer<Declared> {
-    let id = changeable_feed_id(call, kind)?;
+pub async fn patch(call: &Call) -> Answer<Declared> {
+    let id = changeable_feed_id(call)?;
     let patch = body(call)?;
-    validate_settings_to_unset(kind, &patch).map_err(|what| reply::bad_request(&what))?;
+    validate_settings_to_unset(id.kind(), &patch).map_err(|what| reply::bad_request(&what))?;
     let edit = Edit::PatchFeed {
         id: id.clone(),
         patch,
@@ -141,8 +125,8 @@ pub fn expect_declarable(call: &Call, id: &FeedId) -> Answer<()> {
 }
 
 /// Returns the ID of the queue or stream named in the URL path, if the API may set its definition.
-fn changeable_feed_id(call: &Call, kind: FeedKind) -> Answer<FeedId> {
-    let id = FeedId::new(kind, call.text("name").unwrap_or_default());
+fn changeable_feed_id(call: &Call) -> Answer<FeedId> {
+    let id = FeedId::new(kind_from_path(call), call.text("name").unwrap_or_default());
     let id = id.map_err(|error| reply::bad_request(&error.to_string()))?;
     expect_declarable(call, &id)?;
     Ok(id)

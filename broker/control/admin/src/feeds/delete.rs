@@ -4,7 +4,6 @@ use dunlin_api::clients::Purged;
 use dunlin_api::feeds::Deleted;
 use dunlin_catalog::edit::Edit;
 use dunlin_managed::catalog::deletions;
-use dunlin_queues::FeedKind::{self, Queue, Stream};
 use dunlin_queues::ManageError;
 
 use super::request::{failure, feed_id_from_path, refuse_configured, stored_messages};
@@ -12,17 +11,9 @@ use crate::access::change;
 use crate::call::Call;
 use crate::http::reply::Answer;
 
-pub async fn delete_queue(call: &Call) -> Answer<Deleted> {
-    delete(call, Queue).await
-}
-
-pub async fn delete_stream(call: &Call) -> Answer<Deleted> {
-    delete(call, Stream).await
-}
-
-async fn delete(call: &Call, kind: FeedKind) -> Answer<Deleted> {
+pub async fn delete(call: &Call) -> Answer<Deleted> {
     let admin = &call.admin;
-    let id = feed_id_from_path(call, kind)?;
+    let id = feed_id_from_path(call)?;
     refuse_configured(call, &id, "remove it there")?;
     let catalog = admin.catalog.current();
     let is_managed = catalog.has_feed(&id);
@@ -41,7 +32,7 @@ async fn delete(call: &Call, kind: FeedKind) -> Answer<Deleted> {
         Err(ManageError::Unavailable) if is_recorded => (0, Some(true)),
         Err(error) => return Err(failure(&id, error)),
     };
-    let kind = kind.as_str();
+    let kind = id.kind().as_str();
     tracing::warn!(
         name = id.name(),
         messages = deleted,
@@ -52,7 +43,7 @@ async fn delete(call: &Call, kind: FeedKind) -> Answer<Deleted> {
 }
 
 pub async fn purge(call: &Call) -> Answer<Purged> {
-    let id = feed_id_from_path(call, Queue)?;
+    let id = feed_id_from_path(call)?;
     let purged = call.admin.feeds.feeds.purge(&id).await;
     let purged = purged.map_err(|error| failure(&id, error))?;
     tracing::warn!(

@@ -48,19 +48,15 @@ pub async fn streams(call: &Call) -> Answer<Streams> {
 }
 
 pub async fn queue(call: &Call) -> Answer<Queue> {
-    find(call, FeedKind::Queue, describe::queue).await
+    find(call, describe::queue).await
 }
 
 pub async fn stream(call: &Call) -> Answer<Stream> {
-    find(call, FeedKind::Stream, describe::stream).await
+    find(call, describe::stream).await
 }
 
-async fn find<T: Described>(
-    call: &Call,
-    kind: FeedKind,
-    describe: fn(&Admin, &KnownFeed) -> T,
-) -> Answer<T> {
-    let id = feed_id_from_path(call, kind)?;
+async fn find<T: Described>(call: &Call, describe: fn(&Admin, &KnownFeed) -> T) -> Answer<T> {
+    let id = feed_id_from_path(call)?;
     let parts = known_feeds(call, |other| other.whole() == id).await;
     let found = merge::by_name(parts.iter().map(|part| describe(&call.admin, part))).pop();
     found.ok_or_else(|| failure(&id, ManageError::NotFound))

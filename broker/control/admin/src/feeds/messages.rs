@@ -6,9 +6,7 @@ use bytes::Bytes;
 use dunlin_api::feeds::{StreamMessage, StreamMessages};
 use dunlin_api::parameter::{AFTER, FILTER};
 use dunlin_api::{Error, ErrorCode};
-use dunlin_queues::{
-    Consumer, Cursor, FeedId, FeedKind, HistoryReader, Item, ManageError, Start, Starts,
-};
+use dunlin_queues::{Consumer, Cursor, FeedId, HistoryReader, Item, ManageError, Start, Starts};
 use serde::Serialize;
 use tokio::sync::mpsc::Sender;
 use tokio::time::Instant;
@@ -28,10 +26,10 @@ const READER: &str = "$admin";
 const PAGE_READ_TIME_LIMIT: Duration = Duration::from_secs(3);
 
 pub async fn messages(call: &Call) -> Answer<StreamMessages> {
-    let id = feed_id_from_path(call, FeedKind::Stream)?;
+    let id = feed_id_from_path(call)?;
     let mut reader = open(call, &id).await?;
     if call.text("format") == Some("jsonl") {
-        let limit = call.count("limit").unwrap_or(usize::MAX);
+        let limit = call.number("limit").unwrap_or(usize::MAX);
         let caller = call.caller.clone();
         return Err(stream::lines(move |output| {
             export(caller, id, reader, limit, output)

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use dunlin_api::ErrorCode;
-use dunlin_api::parameter::AFTER;
 use dunlin_queues::{FeedId, FeedKind, ManageError};
 use tokio::time::{Instant, sleep};
 
@@ -15,9 +14,19 @@ use crate::http::reply::{self, Answer, Reply};
 /// ended.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 
+/// Returns whether the URL path names a queue or a stream.
+pub fn kind_from_path(call: &Call) -> FeedKind {
+    if call.contract.path.starts_with("streams/") {
+        FeedKind::Stream
+    } else {
+        FeedKind::Queue
+    }
+}
+
 /// Returns the ID of the queue or stream named in the URL path, without checking that it exists. An invalid name
 /// results in an error response. For a tenant's caller, so does any name but those of the tenant's queues and streams.
-pub fn feed_id_from_path(call: &Call, kind: FeedKind) -> Answer<FeedId> {
+pub fn feed_id_from_path(call: &Call) -> Answer<FeedId> {
+    let kind = kind_from_path(call);
     let name = call.text("name").unwrap_or_default();
     ownership::check_name(&call.caller, name)?;
     let id = FeedId::new(kind, name).map_err(|error| reply::not_found(&error.to_string()))?;
@@ -25,11 +34,6 @@ pub fn feed_id_from_path(call: &Call, kind: FeedKind) -> Answer<FeedId> {
         return Err(failure(&id, ManageError::NotFound));
     }
     Ok(id)
-}
-
-/// Returns the position at which the requested page begins, unless it is the first page.
-pub fn page_start(call: &Call) -> Option<u64> {
-    call.text(AFTER.name)?.parse().ok()
 }
 
 /// Returns the response for a failed command.
