@@ -47,7 +47,7 @@ use tokio::time::timeout;
 
 use self::backlog::Backlog;
 use self::budget::Budget;
-use self::entry::{CHANGE, Caller, REFUSED, SIGN_IN};
+use self::entry::{CHANGE, Caller, REFUSED};
 use self::search::Search;
 pub use self::segment::Counters;
 use self::store::{Batch, Progress, Store};
@@ -138,17 +138,6 @@ impl AuditTrail {
         reason: &str,
     ) {
         self.record(entry::new(REFUSED, Some(caller), request, status, reason));
-    }
-
-    /// Records that a person has signed in.
-    pub fn record_sign_in(&self, caller: Caller<'_>, details: &str) {
-        self.record(entry::new(
-            SIGN_IN,
-            Some(caller),
-            "POST /sign-in/finish",
-            StatusCode::OK,
-            details,
-        ));
     }
 
     /// Records an entry. Returns whether the response should wait for [`flush`](Self::flush).

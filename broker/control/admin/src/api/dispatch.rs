@@ -16,7 +16,7 @@ use super::table::ROUTES;
 use crate::audit::requests::AuditedRequest;
 use crate::call::Call;
 use crate::context::Admin;
-use crate::http::guard::{Caller, Refusal};
+use crate::http::guard::Caller;
 use crate::http::query;
 use crate::http::reply::{self, Answer, Reply};
 use crate::peers::replies::{NodeReplies, NodeReply};
@@ -105,9 +105,7 @@ async fn check_and_respond(
     };
     request.body = limits.read(body).await?;
     // The token may have been revoked while the body was on its way.
-    if !admin.tokens.still_admit(caller) {
-        return Err(Refusal::Token.reply());
-    }
+    admin.tokens.check(caller)?;
     let node_request = NodeRequest::new(caller, head, &request.parameters, &request.body);
     arguments.extend(request.parameters.clone());
     let call = Call {

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use dunlin_audit::AuditTrail;
+use dunlin_audit::entry::Caller;
 use dunlin_auth::{
     Authenticator, AuthenticatorOutcome, BoxFuture, ConnectRequest, Denial, Grant, GrantedRules,
     Permission,
@@ -16,7 +17,6 @@ use hyper::StatusCode;
 use parking_lot::Mutex;
 
 use crate::http::credentials::{Credentials, Identity};
-use crate::http::guard::Caller;
 use crate::oidc::secrets::digest;
 
 /// Name of a login in the audit trail.
@@ -79,15 +79,13 @@ impl TokenAuthenticator {
 
         let Some(rules) = rules(owner) else {
             let caller = Caller {
-                name: Some(owner.name.clone()),
-                token: None,
+                name: Some(&owner.name),
                 role: owner.role,
-                tenant: owner.tenant.clone(),
+                tenant: owner.tenant.as_deref(),
                 address,
-                is_node: false,
             };
             self.audit.record_refusal(
-                caller.for_audit(),
+                caller,
                 REQUEST,
                 StatusCode::FORBIDDEN,
                 "MQTT needs the role read",

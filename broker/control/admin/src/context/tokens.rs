@@ -7,19 +7,20 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dunlin_catalog::sign_ins::SignIns;
-use dunlin_config::{AdminRole, AdminToken, Config, OidcConfig, StoreKind};
+use dunlin_config::{AdminRole, AdminToken, Config, OidcConfig, Secret, StoreKind};
 use dunlin_process::local_token::LocalToken;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::open_metrics;
 use crate::http::credentials::Credentials;
-use crate::http::guard::Caller;
+use crate::http::guard::{Caller, Refusal};
+use crate::http::reply::Answer;
 use crate::oidc::provider::Provider;
 use crate::oidc::secrets::{digest, random};
 
 /// Name of the token created by the broker, as shown in the log.
-pub(crate) const CREATED_TOKEN: &str = "admin";
+const CREATED_TOKEN: &str = "admin";
 
 /// Interval at which the token of an open request is checked for its expiry.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -89,6 +90,15 @@ impl AdminTokens {
         }
     }
 
+    /// Refuses a caller whose token is no longer [admitted](Self::still_admit).
+    pub(crate) fn check(&self, caller: &Caller) -> Answer<()> {
+        if self.still_admit(caller) {
+            Ok(())
+        } else {
+            Err(Refusal::Token.reply())
+        }
+    }
+
     /// Waits until the caller's token expires, is removed or changes.
     pub async fn wait_for_revocation(&self, caller: &Caller) {
         while self.still_admit(caller) {
@@ -146,16 +156,7 @@ impl AdminTokens {
                 Some(_) => vec!["*".into()],
                 None => local.managed.hosts.clone(),
             };
-            let provider = match before.provider() {
-                Some(provider)
-                    if *provider.config() == oidc
-                        && *provider.proxy() == proxy
-                        && provider.hosts() == hosts =>
-                {
-                    provider.clone()
-                }
-                previous => Arc::new(Provider::new(oidc, proxy, hosts, previous.map(Arc::as_ref))),
-            };
+            let provider = Provider::reuse_or_create(oidc, proxy, hosts, before.provider());
             credentials.add_people(provider, sources.sign_ins);
         }
         self.accepted.replace(Arc::new(credentials));
@@ -183,20 +184,22 @@ impl AdminTokens {
                 }
             }
         }
-        AdminToken {
-            name: CREATED_TOKEN.into(),
-            // If the broker failed to create its token, this is `None`, and the entry matches no request.
-            token: created.as_ref().map(|created| created.token.clone()),
-            role: AdminRole::Admin,
-            tenant: None,
-        }
+        created_admin_token(created.as_ref().map(|created| created.token.clone()))
+    }
+}
+
+/// Returns the entry for the token that the broker has created. Without a token, the entry matches no request.
+pub(crate) fn created_admin_token(token: Option<Secret>) -> AdminToken {
+    AdminToken {
+        name: CREATED_TOKEN.into(),
+        token,
+        role: AdminRole::Admin,
+        tenant: None,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use dunlin_config::Secret;
-
     use super::*;
 
     #[test]

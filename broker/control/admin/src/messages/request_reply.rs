@@ -13,7 +13,6 @@ use tokio::time::timeout;
 use super::payload::payload_excerpt;
 use super::reply_subscriber::ReplySubscriber;
 use crate::call::Call;
-use crate::http::guard::Refusal;
 use crate::http::reply::{self, Answer, Reply};
 use crate::tenant_scope::shares::Slots;
 
@@ -59,7 +58,7 @@ pub async fn publish_and_wait(
         Ok(Err(error)) => return Err(not_published(&error.to_string())),
         Err(_) => return Err(not_published("timeout while subscribing to the reply")),
     };
-    check_token(call)?;
+    call.admin.tokens.check(&call.caller)?;
 
     let mut published = publish.await?;
     published.reply = Some(None);
@@ -84,7 +83,7 @@ pub async fn publish_and_wait(
         })
     });
     let found = timeout(reply_timeout, found).await.ok().transpose();
-    check_token(call)?;
+    call.admin.tokens.check(&call.caller)?;
     published.reply = Some(found.map_err(|error| {
         let what = format!("the message was published, but its reply cannot be received: {error}");
         reply::error(ErrorCode::NoAnswer, &what)
@@ -106,15 +105,6 @@ fn correlates(request: &Publish, message: Properties<'_>) -> bool {
     let expected = request.correlation_data.as_deref().unwrap_or_default();
     let actual = message.correlation_data();
     actual.is_none_or(|data| data == expected.as_bytes())
-}
-
-/// Refuses a caller whose token was revoked while the request waited.
-fn check_token(call: &Call) -> Answer<()> {
-    if call.admin.tokens.still_admit(&call.caller) {
-        Ok(())
-    } else {
-        Err(Refusal::Token.reply())
-    }
 }
 
 fn not_published(cause: &str) -> Reply {

@@ -62,12 +62,17 @@ pub(super) struct Endpoints {
 impl Provider {
     /// Creates a provider. It shares the keys of the `previous` one if they still apply, so that roles can be changed while
     /// the provider is down.
-    pub fn new(
+    /// Returns `previous` itself if no setting has changed.
+    pub fn reuse_or_create(
         config: OidcConfig,
         proxy: ProxyResult,
         hosts: Vec<String>,
-        previous: Option<&Provider>,
-    ) -> Self {
+        previous: Option<&Arc<Provider>>,
+    ) -> Arc<Self> {
+        let previous = previous.filter(|old| old.proxy == proxy && old.hosts == hosts);
+        if let Some(unchanged) = previous.filter(|old| old.config == config) {
+            return unchanged.clone();
+        }
         let has_same_keys = |old: &OidcConfig| {
             old.issuer == config.issuer
                 && old.client_id == config.client_id
@@ -75,27 +80,19 @@ impl Provider {
                 && old.authorities == config.authorities
         };
         let known = previous
-            .filter(|old| has_same_keys(&old.config) && old.proxy == proxy && old.hosts == hosts)
+            .filter(|old| has_same_keys(&old.config))
             .and_then(|old| old.known.load_full());
-        Provider {
+        Arc::new(Provider {
             config,
             proxy,
             hosts,
             known: known.into(),
             last_attempt: Mutex::default(),
-        }
+        })
     }
 
     pub fn config(&self) -> &OidcConfig {
         &self.config
-    }
-
-    pub fn proxy(&self) -> &ProxyResult {
-        &self.proxy
-    }
-
-    pub fn hosts(&self) -> &[String] {
-        &self.hosts
     }
 
     /// Verifies a token with the keys that are known now, and returns its claims.

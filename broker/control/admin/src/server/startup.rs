@@ -8,7 +8,7 @@ use std::sync::Arc;
 use dunlin_cluster_runtime::{
     Cluster, CopierRequests, StartupWaitReason, WaitAnswer, WaitRequest, leader_metric,
 };
-use dunlin_config::{AdminRole, AdminToken, Config};
+use dunlin_config::{AdminToken, Config};
 use dunlin_data_dir::storage::RestoreProgress;
 use dunlin_process::local_token;
 use dunlin_router::Router;
@@ -19,6 +19,7 @@ use super::health;
 use super::probes::{Health, Probes};
 use super::waiting_tokens::WaitingTokens;
 use crate::clients::bans;
+use crate::context::tokens::created_admin_token;
 use crate::context::{Admin, AdminTls, open_metrics};
 use crate::http::credentials::Credentials;
 use crate::http::guard;
@@ -65,13 +66,8 @@ impl Startup {
         let mut tokens = config.admin.all_tokens();
         // A configured admin token replaces the created one.
         if !tokens.iter().any(AdminToken::has_full_access) {
-            tokens.push(AdminToken {
-                name: String::new(),
-                // `None` matches no request.
-                token: local_token::read_saved_admin_token(&config.data_dir),
-                role: AdminRole::Admin,
-                tenant: None,
-            });
+            let saved = local_token::read_saved_admin_token(&config.data_dir);
+            tokens.push(created_admin_token(saved));
         }
         Startup {
             progress: Arc::default(),

@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use dunlin_config::{AdminRole, AdminToken, Config};
+use dunlin_config::{AdminToken, Config};
 use dunlin_process::local_token::{self, LocalToken};
 
-use crate::context::tokens::CREATED_TOKEN;
+use crate::context::tokens::created_admin_token;
 
 /// Tokens that the API accepts while the node is starting. If no admin token is configured, the node creates one for CLI
 /// commands on its machine.
@@ -47,13 +47,8 @@ impl WaitingTokens {
 
     /// Returns the accepted tokens.
     pub fn accepted(&self) -> Vec<AdminToken> {
-        let created = AdminToken {
-            name: CREATED_TOKEN.into(),
-            // If no token was created, this is `None`, and the entry matches no request.
-            token: self.created.as_ref().map(|created| created.token.clone()),
-            role: AdminRole::Admin,
-            tenant: None,
-        };
+        let token = self.created.as_ref().map(|created| created.token.clone());
+        let created = created_admin_token(token);
         self.configured.iter().cloned().chain([created]).collect()
     }
 }

@@ -21,7 +21,6 @@ use super::status::wait_until_applied;
 use crate::access::change::{commit_failure, requested_version};
 use crate::call::Call;
 use crate::context::Admin;
-use crate::http::guard::Refusal;
 use crate::http::reply::{self, Answer};
 use crate::oidc::person::roles_by_digest;
 
@@ -161,9 +160,7 @@ pub(super) fn check_values(
 /// Stores the version after that of `base`, together with the edits of `plan`. Returns `false` if another change came first.
 async fn commit(call: &Call, base: &Catalog, revision: Revision, plan: &Plan) -> Answer<bool> {
     // The token may have been revoked during the check.
-    if !call.admin.tokens.still_admit(&call.caller) {
-        return Err(Refusal::Token.reply());
-    }
+    call.admin.tokens.check(&call.caller)?;
     let mut settings = base.settings();
     let roles = roles_after_change(&call.admin, &settings.current(), &revision.settings)?;
     // The changes of queues, streams and rules have their own entries.

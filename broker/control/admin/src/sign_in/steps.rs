@@ -19,7 +19,7 @@ use tokio::task::spawn_local;
 use super::store;
 use crate::context::Admin;
 use crate::http::credentials::CredentialError;
-use crate::http::guard::{self, Caller, Refusal};
+use crate::http::guard::{self, Refusal};
 use crate::http::reply::{self, Answer, Reply};
 use crate::http::request_body::BodyLimits;
 use crate::oidc::attempt::{Attempt, Callback};
@@ -29,6 +29,8 @@ use crate::oidc::provider::{Provider, system_time_ms};
 use crate::oidc::secrets::{digest, random};
 
 pub const PATH: &str = "/sign-in";
+/// Name of the last step in the audit trail.
+const FINISH: &str = "POST /sign-in/finish";
 
 const BODY_LIMITS: BodyLimits = BodyLimits {
     bytes: 16 << 10,
@@ -132,7 +134,7 @@ async fn finish(
         let refusal = Refusal::Credential(error);
         admin.audit.record_unauthenticated(
             Some(address),
-            "POST /sign-in/finish",
+            FINISH,
             refusal.status(),
             &refusal.to_string(),
         );
@@ -199,19 +201,18 @@ async fn store_sign_in(
             "too many sign-ins, ending an old one; lower admin.oidc.session_lifetime"
         );
     }
-    let caller = Caller {
-        name: Some(person.name),
-        token: None,
+    let caller = entry::Caller {
+        name: Some(&person.name),
         role: person.role.role,
-        tenant: person.role.tenant,
+        tenant: person.role.tenant.as_deref(),
         address: Some(address),
-        is_node: false,
     };
     let details = format!(
         "subject {:?}, {} {:?}",
         person.subject, person.role.claim, person.role.value
     );
-    admin.audit.record_sign_in(caller.for_audit(), &details);
+    let signed_in = entry::new(SIGN_IN, Some(caller), FINISH, StatusCode::OK, &details);
+    admin.audit.record(signed_in);
     Ok(token)
 }
 
