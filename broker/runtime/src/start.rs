@@ -58,11 +58,11 @@ pub async fn start(
     log_start(config);
     prepare_files(&loaded)?;
     let startup = Rc::new(Startup::new(config));
-    startup.tls().set(load_admin_tls(config)?);
+    startup.tls.set(load_admin_tls(config)?);
     let address = open_admin(&loaded, startup.clone()).await?;
     let mut loaded = settings::add_stored(loaded)?;
     let report_wait = |wait| startup.set_stage(StartupStage::Waiting(wait));
-    let requests = startup.store_copier_requests();
+    let requests = &startup.store_copier_requests;
     let data = prepare_data_dir(&loaded, &inherited, requests, report_wait).await?;
     let preload = data.preload.unwrap_or(preload);
 

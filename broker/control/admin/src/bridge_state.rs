@@ -69,13 +69,6 @@ pub fn stats_by_name(admin: &Admin, name: &str) -> Vec<BridgeStats> {
     all
 }
 
-/// Returns the bridges and webhooks on this node that have failed or have queued messages.
-pub fn failing_or_busy(admin: &Admin) -> Vec<BridgeState> {
-    let mut states = all(admin);
-    states.retain(BridgeState::is_failing_or_busy);
-    states
-}
-
 /// Returns the number of queued messages of a session, as shown in lists of clients. For the session of a bridge or
 /// webhook, this is [`BridgeState::queued`], so that all dashboard pages show the same number.
 pub fn queued_messages(admin: &Admin, session: &Session) -> usize {

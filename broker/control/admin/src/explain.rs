@@ -71,10 +71,10 @@ pub async fn explain(call: &Call) -> Answer<Explanation> {
 /// Describes a client that is a bridge or webhook whose remote system is down. Its session in this broker is connected
 /// nevertheless. Returns `None` for all other clients.
 async fn failing_bridge(admin: &Admin, client_id: &str) -> Option<Step> {
-    let bridges = bridge_state::failing_or_busy(admin);
+    let bridges = bridge_state::all(admin);
     let bridge = bridges
         .iter()
-        .find(|it| it.client_id() == client_id && it.is_down())?;
+        .find(|it| it.client_id() == client_id && it.is_down() && it.is_failing_or_busy())?;
     let (stats, state) = (&bridge.stats, bridge.down_text());
     let text = format!(
         "This is the {} \"{}\", which is {state}.",
@@ -91,14 +91,8 @@ async fn publish_steps(call: &Call, client: &Client, topic: &str) -> Vec<Step> {
         it.options.load().maximum_qos.min(Qos::AtLeastOnce)
     });
     let is_storage_low = admin.router.is_storage_low();
-    let mut steps = permission::explain_publish_permission(
-        client,
-        topic,
-        qos,
-        PLACEHOLDER_PAYLOAD,
-        is_storage_low,
-    )
-    .await;
+    let mut steps =
+        permission::explain_publish_permission(client, topic, qos, is_storage_low).await;
     steps.extend(permission::explain_tenant_quota_refusal(
         &admin.router,
         client,

@@ -72,7 +72,7 @@ impl Core {
             clock,
             router,
             duration: recovery_time,
-        } = restore(loaded, &metrics, startup.progress(), preload).await?;
+        } = restore(loaded, &metrics, &startup.progress, preload).await?;
         let is_damaged = !storage.damaged_files().is_empty();
         let checks_store =
             is_unchecked || is_damaged && node_identity::is_clustered(&loaded.config);

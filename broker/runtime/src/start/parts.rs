@@ -154,7 +154,7 @@ impl Parts {
             audit: AuditTrail::new(&active.running().current),
             config: active,
             tokens,
-            tls: startup.tls().clone(),
+            tls: startup.tls.clone(),
             mqtt_endpoint: self.mqtt_endpoint,
             cpu: CpuUsage::default(),
             router: core.router,

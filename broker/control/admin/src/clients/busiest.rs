@@ -22,14 +22,9 @@ type Candidate<T> = (f64, f64, T);
 /// Returns the busiest clients among the sessions of this node, in descending order of their message rate.
 pub async fn collect(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<BusyClient> {
     let now = admin.router.now().monotonic;
-    let mut busiest: Vec<Candidate<&Session>> = Vec::new();
+    let mut busiest: Vec<Candidate<&Arc<Session>>> = Vec::new();
     for step in sessions.chunks(SESSIONS_PER_STEP) {
-        for session in step {
-            let rates = session.traffic_rates(now);
-            if rates.received > 0.0 {
-                busiest.push((rates.received, rates.received_bytes, session));
-            }
-        }
+        busiest.extend(step.iter().filter_map(|session| candidate(session, now)));
         keep_busiest(&mut busiest, |session| &session.client_id);
         yield_now().await;
     }
@@ -47,12 +42,9 @@ pub fn busiest_publishers(
     sessions: &[Arc<Session>],
     now: Monotonic,
 ) -> impl Iterator<Item = Arc<Session>> {
-    let rates = sessions
+    let candidates = sessions
         .iter()
-        .map(|session| (session.traffic_rates(now), session));
-    let publishers = rates.filter(|(rates, _)| rates.received > 0.0);
-    let candidates =
-        publishers.map(|(rates, session)| (rates.received, rates.received_bytes, session));
+        .filter_map(|session| candidate(session, now));
     let mut busiest: Vec<_> = candidates.collect();
     keep_busiest(&mut busiest, |session| &session.client_id);
     busiest.into_iter().map(|(_, _, session)| session.clone())
@@ -64,6 +56,12 @@ pub fn merge(clients: impl Iterator<Item = BusyClient>) -> Vec<BusyClient> {
     let mut busiest: Vec<_> = rated.collect();
     keep_busiest(&mut busiest, |client| &client.client_id);
     busiest.into_iter().map(|(_, _, client)| client).collect()
+}
+
+/// Returns a session with its rates, unless it publishes nothing.
+fn candidate(session: &Arc<Session>, now: Monotonic) -> Option<Candidate<&Arc<Session>>> {
+    let rates = session.traffic_rates(now);
+    (rates.received > 0.0).then_some((rates.received, rates.received_bytes, session))
 }
 
 fn keep_busiest<T>(clients: &mut Vec<Candidate<T>>, client_id: impl Fn(&T) -> &str) {

@@ -12,18 +12,16 @@ pub fn merge_pages(answers: NodeReplies) -> Answer<Clients> {
     let order_of = |part: &Clients| Order::new(Some(&part.sort), Some(&part.order));
     let first = answers.replies.first().and_then(NodeReply::parse);
     let order = first.as_ref().map_or(Order::BY_CLIENT_ID, order_of);
+    let limit = answers.limit;
+    let (parts, missing) = answers.parts_or_missing::<Clients>();
     let mut whole = Clients {
         sort: order.field.into(),
         order: order.direction().into(),
-        missing: answers.missing,
+        missing,
         ..Clients::default()
     };
     let (mut entries, mut is_cut) = (Vec::new(), false);
-    for reply in answers.replies {
-        let Some(part) = reply.parse::<Clients>() else {
-            whole.missing.push(reply.node);
-            continue;
-        };
+    for part in parts {
         whole.total += part.total;
         whole.connected += part.connected;
         is_cut |= part.next.is_some();
@@ -32,8 +30,7 @@ pub fn merge_pages(answers: NodeReplies) -> Answer<Clients> {
             entries.push((key, client));
         }
     }
-    (whole.clients, whole.next) = sort_and_take_page(entries, answers.limit, is_cut);
-    whole.missing.sort();
+    (whole.clients, whole.next) = sort_and_take_page(entries, limit, is_cut);
     Ok(whole)
 }
 

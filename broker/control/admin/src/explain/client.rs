@@ -8,7 +8,7 @@ use dunlin_auth::{Login, Principal, PrincipalDetails};
 use dunlin_connection::{ListenerContext, session_principal};
 use dunlin_metrics::Incident;
 use dunlin_router::Session;
-use dunlin_topic::tenant;
+use dunlin_topic::{MountPoint, tenant};
 use tokio::time::timeout;
 
 use crate::context::Admin;
@@ -31,12 +31,13 @@ pub struct Client {
 impl Client {
     /// Adds the mount point of the client's listener to a topic. The result is the topic by which messages are routed.
     pub fn mounted(&self, topic: &str) -> String {
+        self.mount_point().add_prefix(topic).into()
+    }
+
+    pub fn mount_point(&self) -> MountPoint {
         match &self.listener {
-            Some(listener) => listener
-                .mount_point_of(self.principal.client_id())
-                .add_prefix(topic)
-                .into(),
-            None => topic.to_owned(),
+            Some(listener) => listener.mount_point_of(self.principal.client_id()),
+            None => MountPoint::default(),
         }
     }
 }

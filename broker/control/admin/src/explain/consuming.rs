@@ -33,7 +33,7 @@ pub fn undeclared(id: &FeedId) -> Step {
 /// Returns a warning if the client subscribes to a queue or stream that doesn't exist.
 pub fn undeclared_subscription(admin: &Admin, client: &Client) -> Option<Step> {
     let catalog = admin.feeds.feeds.catalog();
-    let mount_point = mount_point(client);
+    let mount_point = client.mount_point();
     let subscriptions = admin.router.subscriptions_of(client.session.as_ref()?);
     subscriptions.iter().find_map(|subscription| {
         let address = Address::parse(subscription, &mount_point)?;
@@ -122,7 +122,7 @@ fn subscriptions(
     client: &Client,
     catalog: &Catalog,
 ) -> Vec<(SubscriptionBuf, Option<Address>)> {
-    let mount_point = mount_point(client);
+    let mount_point = client.mount_point();
     let all = (client.session.iter()).flat_map(|session| admin.router.subscriptions_of(session));
     let with_address = |subscription| {
         let address = Address::parse(&subscription, &mount_point);
@@ -132,13 +132,6 @@ fn subscriptions(
         )
     };
     all.map(with_address).collect()
-}
-
-pub fn mount_point(client: &Client) -> MountPoint {
-    match &client.listener {
-        Some(listener) => listener.mount_point_of(client.principal.client_id()),
-        None => MountPoint::default(),
-    }
 }
 
 async fn permission_step(client: &Client, id: &FeedId) -> Step {

@@ -48,7 +48,7 @@ pub fn warn_subscriber(admin: &Admin, client: &Client, topic: &str) -> Option<St
     if let Some(family) = find(client, topic) {
         return Some(warning("", family));
     }
-    let mount_point = consuming::mount_point(client);
+    let mount_point = client.mount_point();
     let subscriptions = admin.router.subscriptions_of(client.session.as_ref()?);
     subscriptions.iter().find_map(|subscription| {
         let filter = mount_point.strip_prefix(subscription.as_subscription().filter.as_str());

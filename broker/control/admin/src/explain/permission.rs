@@ -14,6 +14,7 @@ use dunlin_text::display::{capitalize, format_bytes};
 use dunlin_topic::{TopicName, tenant};
 
 use super::client::Client;
+use super::recipients::PLACEHOLDER_PAYLOAD;
 
 const TITLE: &str = "Permission";
 /// Number of lines shown before and after the line with the access rule that decided.
@@ -27,7 +28,6 @@ pub async fn explain_publish_permission(
     client: &Client,
     topic: &str,
     qos: Qos,
-    payload: &[u8],
     is_storage_low: bool,
 ) -> Vec<Step> {
     let Some(listener) = &client.listener else {
@@ -36,7 +36,7 @@ pub async fn explain_publish_permission(
     let message = Publish {
         topic,
         qos,
-        payload,
+        payload: PLACEHOLDER_PAYLOAD,
         ..Publish::default()
     };
     match check_publish(listener, &client.principal, &message, is_storage_low) {

@@ -60,7 +60,6 @@ pub fn families(admin: &Admin) -> Vec<MetricFamily> {
             |it| it.queue_dropped as f64,
         ),
     ];
-    let of_bridges = of_bridges.into_iter().filter(|_| !bridges.is_empty());
     disk.into_iter().chain(of_bridges).collect()
 }
 

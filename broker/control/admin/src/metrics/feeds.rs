@@ -130,9 +130,7 @@ pub fn families(hosted: &[FeedStatus]) -> Vec<MetricFamily> {
         (FeedKind::Stream, STREAM_METRICS),
     ] {
         let feeds = Vec::from_iter(hosted.iter().filter(|it| it.id.kind() == kind));
-        if !feeds.is_empty() {
-            families.extend(rows.iter().map(|row| family(row, &feeds)));
-        }
+        families.extend(rows.iter().map(|row| family(row, &feeds)));
     }
     families
 }

@@ -117,6 +117,5 @@ pub fn families(admin: &Admin) -> Vec<MetricFamily> {
             .filter_map(|tenant| Some(([("tenant", tenant.name.as_str())], value(tenant)? as f64)));
         families.push(family(name, help, values));
     }
-    families.retain(|family| !family.get_metric().is_empty());
     families
 }

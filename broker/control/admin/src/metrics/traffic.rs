@@ -108,7 +108,6 @@ fn listeners(admin: &Admin) -> Vec<MetricFamily> {
         "Expiry time of a listener's certificate, in seconds since 1970.",
         expiries,
     ));
-    families.retain(|family| !family.get_metric().is_empty());
     families
 }
 

@@ -60,11 +60,11 @@ pub async fn listen(address: SocketAddr, startup: Rc<Startup>) -> std::io::Resul
         let _runtime = thread.enter();
         TcpListener::from_std(listener.into_std()?)?
     };
-    startup.set_address(address);
+    startup.address.set(Some(address));
     startup.probes.update(startup.health());
     let (main_thread, connections) = mpsc::channel(MAX_CONNECTIONS);
     let acceptor = Arc::new(Acceptor {
-        tls: startup.tls().clone(),
+        tls: startup.tls.clone(),
         probes: startup.probes.clone(),
         main_thread,
     });
@@ -122,7 +122,7 @@ async fn serve(
     context: &ConnectionContext,
     streams: Arc<Semaphore>,
 ) {
-    let tls = context.startup.tls();
+    let tls = &context.startup.tls;
     // The connection ends with its stream, which frees the slot.
     let tenant_slot = Cell::new(None);
     let stream_duration = Cell::new(Duration::ZERO);

@@ -31,21 +31,23 @@ use crate::{audit, exchange};
 
 /// State of the broker's startup. The admin server uses it to answer requests until the broker is ready.
 pub struct Startup {
-    progress: Arc<RestoreProgress>,
+    /// Progress of reading the store.
+    pub progress: Arc<RestoreProgress>,
     stage: RefCell<StartupStage>,
     /// Source of the cluster's metrics, once this process has joined the cluster.
     member: OnceCell<(Cluster, Arc<Router>)>,
     /// Requests to the child process that acts as the cluster member while this node's store is restored from a
     /// replica.
-    store_copier_requests: CopierRequests,
+    pub store_copier_requests: CopierRequests,
     /// Tokens that are valid for metrics during the startup.
     tokens: Credentials,
     /// Whether callers on this machine may read metrics without a token during the startup.
     has_open_metrics: bool,
     waiting_tokens: RefCell<WaitingTokens>,
     /// The admin address, once the server listens on it.
-    address: Cell<Option<SocketAddr>>,
-    tls: AdminTls,
+    pub(super) address: Cell<Option<SocketAddr>>,
+    /// TLS configuration of the admin address.
+    pub tls: AdminTls,
     pub(super) probes: Arc<Probes>,
     admin: OnceCell<Rc<Admin>>,
 }
@@ -85,22 +87,6 @@ impl Startup {
         }
     }
 
-    /// Returns the TLS configuration of the admin address.
-    pub fn tls(&self) -> &AdminTls {
-        &self.tls
-    }
-
-    /// Returns the progress of reading the store at startup.
-    pub fn progress(&self) -> &Arc<RestoreProgress> {
-        &self.progress
-    }
-
-    /// Returns the channel through which this process sends requests to its child process that restores
-    /// this node's store from a replica, and acts as the cluster member meanwhile.
-    pub fn store_copier_requests(&self) -> &CopierRequests {
-        &self.store_copier_requests
-    }
-
     /// Sets the activity that health checks and other requests report.
     pub fn set_stage(&self, stage: StartupStage) {
         self.stage.replace(stage);
@@ -109,10 +95,6 @@ impl Startup {
             Some(address) if self.awaits_copy() => tokens.create_local_admin_token(address),
             _ => tokens.release_local_admin_token(),
         }
-    }
-
-    pub(super) fn set_address(&self, address: SocketAddr) {
-        self.address.set(Some(address));
     }
 
     /// Sets the source of the cluster's metrics.
