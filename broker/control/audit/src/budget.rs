@@ -1,5 +1,7 @@
 //! Parts of the audit trail with their own share of `audit.size`, so that a flood in one cannot displace the others.
 
+use std::fmt;
+
 use dunlin_api::audit::AuditEntry;
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +25,13 @@ pub enum Budget {
     Failures,
     /// Refused requests without a valid token.
     Anonymous,
+}
+
+/// Writes the serialized name, with which the budget's file names start.
+impl fmt::Display for Budget {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(formatter)
+    }
 }
 
 impl Budget {
@@ -50,19 +59,6 @@ impl Budget {
             CHANGE => Budget::Changes,
             EXPORT if entry.request.starts_with("POST ") => Budget::Changes,
             _ => Budget::Exports,
-        }
-    }
-
-    /// Returns the start of the budget's file names.
-    pub fn name(self) -> &'static str {
-        match self {
-            Budget::Changes => "changes",
-            Budget::Tenants => "tenants",
-            Budget::Exports => "exports",
-            Budget::Publishes => "publishes",
-            Budget::Traffic => "traffic",
-            Budget::Failures => "failures",
-            Budget::Anonymous => "anonymous",
         }
     }
 

@@ -25,7 +25,7 @@ pub enum Record {
 }
 
 pub fn file_name(budget: Budget, number: u64) -> String {
-    format!("{}-{number:08}{EXTENSION}", budget.name())
+    format!("{budget}-{number:08}{EXTENSION}")
 }
 
 /// Returns the number in the name of a file of `budget`, or `None` for other files.

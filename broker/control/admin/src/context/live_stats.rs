@@ -23,6 +23,7 @@ const MAX_SAMPLES: usize = 300;
 const MAX_LAG: usize = 64;
 
 /// Statistics of the last five minutes, and a channel that broadcasts new ones to open dashboards.
+#[derive(Default)]
 pub struct LiveStats {
     /// History of statistics and alarms of all nodes.
     pub records: RefCell<Records>,
@@ -40,8 +41,10 @@ pub struct LiveStats {
     before_today: Cell<(u64, u64)>,
     /// Number of messages that bridges and webhooks have dropped, including those that no longer run.
     dropped_by_bridges: Cell<u64>,
-    events: broadcast::Sender<Rc<BrokerEvent>>,
+    events: Events,
 }
+
+struct Events(broadcast::Sender<Rc<BrokerEvent>>);
 
 /// Client that has begun to publish at a much higher rate than is usual for the broker.
 pub struct Flood {
@@ -60,27 +63,16 @@ pub struct Counts {
     deliveries: HistogramSnapshot,
 }
 
-impl Default for LiveStats {
+impl Default for Events {
     fn default() -> Self {
-        LiveStats {
-            records: RefCell::default(),
-            census: RefCell::default(),
-            trends: RefCell::default(),
-            floods: RefCell::default(),
-            backups: RefCell::default(),
-            takeover_obstacle: RefCell::default(),
-            samples: RefCell::default(),
-            before_today: Cell::default(),
-            dropped_by_bridges: Cell::default(),
-            events: broadcast::channel(MAX_LAG).0,
-        }
+        Events(broadcast::Sender::new(MAX_LAG))
     }
 }
 
 impl LiveStats {
     /// Returns a channel that receives new samples and other events for a dashboard.
     pub fn subscribe(&self) -> broadcast::Receiver<Rc<BrokerEvent>> {
-        self.events.subscribe()
+        self.events.0.subscribe()
     }
 
     /// Returns all samples in the format of `GET overview`.
@@ -128,7 +120,7 @@ impl LiveStats {
 
     /// Whether a dashboard is open.
     pub fn has_subscribers(&self) -> bool {
-        self.events.receiver_count() > 0
+        self.events.0.receiver_count() > 0
     }
 
     fn add(&self, sample: Sample) {
@@ -144,7 +136,7 @@ impl LiveStats {
     /// Sends an event to all open dashboards.
     pub fn broadcast(&self, event: BrokerEvent) {
         // Sending fails if no dashboard is open. The event is then not needed.
-        let _ = self.events.send(Rc::new(event));
+        let _ = self.events.0.send(Rc::new(event));
     }
 }
 

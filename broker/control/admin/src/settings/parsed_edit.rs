@@ -13,6 +13,7 @@ use serde_json::Value;
 pub type Edit = (SettingKey, Option<Value>);
 
 /// [`SettingsEdit`] with valid keys and a valid file.
+#[derive(Default)]
 pub struct ParsedEdit {
     /// Queues, streams and rules of the file.
     pub wanted: Wanted,
@@ -27,12 +28,8 @@ pub struct ParsedEdit {
 impl ParsedEdit {
     pub fn new(request: SettingsEdit) -> Result<Self, Diagnostic> {
         let mut edit = ParsedEdit {
-            wanted: Wanted::default(),
             prune: request.prune,
-            unset: Vec::new(),
-            copy: Vec::new(),
-            file: ManagedSettings::default(),
-            set: Vec::new(),
+            ..ParsedEdit::default()
         };
         for key in request.unset {
             edit.unset.push(key.parse()?);

@@ -1,8 +1,7 @@
 //! Parts of the broker's fixed limits that the callers of tenants may use. The rest stays available to the operator.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use dunlin_api::ErrorCode;
+use parking_lot::Mutex;
 
 use crate::http::reply::{self, Answer};
 
@@ -35,7 +34,7 @@ impl Slots {
         let Some(tenant) = tenant else {
             return Ok(None);
         };
-        let mut holders = self.holders();
+        let mut holders = self.holders.lock();
         let own = holders.iter().filter(|holder| *holder == tenant).count();
         if own >= self.limit / 8 || holders.len() >= self.limit * 3 / 4 {
             let what = format!(
@@ -50,15 +49,11 @@ impl Slots {
             tenant: tenant.into(),
         }))
     }
-
-    fn holders(&self) -> MutexGuard<'_, Vec<String>> {
-        self.holders.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        let mut holders = self.slots.holders();
+        let mut holders = self.slots.holders.lock();
         if let Some(index) = holders.iter().position(|holder| *holder == self.tenant) {
             holders.swap_remove(index);
         }
