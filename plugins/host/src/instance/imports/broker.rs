@@ -1,34 +1,16 @@
 //! Import `broker`: publishes messages, disconnects clients and invalidates cached answers.
 
-use std::{
-    sync::atomic::{AtomicU64, Ordering},
-    time::Instant,
-};
+use std::{sync::atomic::Ordering, time::Instant};
 
-use dunlin_plugin_services::RateLimiter;
 use dunlin_topic::TopicName;
-use wasmtime::component::HasData;
 
 use crate::{
     bindings::dunlin::plugin::{broker::Host, types::Qos as ContractQos},
-    instance::{call::PluginCall, effects::PendingBrokerRequests},
+    instance::state::InstanceState,
     qos::codec_qos,
 };
 
-pub(super) struct BrokerImport<'a> {
-    pub(super) call: &'a PluginCall,
-    /// Rate limit for all functions of the interface.
-    pub(super) limit: &'a RateLimiter,
-    pub(super) effects: &'a mut PendingBrokerRequests,
-    /// Counter that is incremented when the plugin invalidates its cached answers.
-    pub(super) decision_cache_epoch: &'a AtomicU64,
-}
-
-impl HasData for BrokerImport<'static> {
-    type Data<'a> = BrokerImport<'a>;
-}
-
-impl Host for BrokerImport<'_> {
+impl Host for InstanceState {
     fn publish(
         &mut self,
         topic: String,
@@ -40,7 +22,7 @@ impl Host for BrokerImport<'_> {
         // Derived messages need no rate limit: the publisher of the original message waits for
         // them, which provides backpressure.
         let is_derived = self.effects.derived.is_some();
-        if !is_derived && !self.try_pass_rate_limit() {
+        if !is_derived && !self.try_pass_broker_limit() {
             return Ok(Err("limit of 100 calls per second exceeded".into()));
         }
         match TopicName::new(&topic) {
@@ -59,7 +41,7 @@ impl Host for BrokerImport<'_> {
 
     fn disconnect(&mut self, client_id: String) -> wasmtime::Result<()> {
         self.call.check_serving()?;
-        if self.try_pass_rate_limit() {
+        if self.try_pass_broker_limit() {
             self.effects.disconnect(client_id);
         }
         Ok(())
@@ -67,15 +49,18 @@ impl Host for BrokerImport<'_> {
 
     fn invalidate(&mut self) -> wasmtime::Result<()> {
         self.call.check_serving()?;
-        if self.try_pass_rate_limit() {
-            self.decision_cache_epoch.fetch_add(1, Ordering::Relaxed);
+        if self.try_pass_broker_limit() {
+            self.context
+                .decision_cache_epoch
+                .fetch_add(1, Ordering::Relaxed);
         }
         Ok(())
     }
 }
 
-impl BrokerImport<'_> {
-    fn try_pass_rate_limit(&self) -> bool {
-        self.limit.try_acquire(Instant::now())
+impl InstanceState {
+    /// Applies the rate limit for all functions of the interface.
+    fn try_pass_broker_limit(&self) -> bool {
+        self.context.broker_limit.try_acquire(Instant::now())
     }
 }

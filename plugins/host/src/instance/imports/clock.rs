@@ -2,24 +2,16 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use wasmtime::component::HasData;
+use crate::{bindings::dunlin::plugin::clock::Host, instance::state::InstanceState};
 
-use crate::{bindings::dunlin::plugin::clock::Host, instance::call::PluginCall};
-
-pub(super) struct ClockImport<'a>(pub(super) &'a PluginCall);
-
-impl HasData for ClockImport<'static> {
-    type Data<'a> = ClockImport<'a>;
-}
-
-impl Host for ClockImport<'_> {
+impl Host for InstanceState {
     fn wall_ms(&mut self) -> wasmtime::Result<u64> {
-        self.0.check_serving()?;
+        self.call.check_serving()?;
         Ok(unix_time().as_millis() as u64)
     }
 
     fn monotonic_ns(&mut self) -> wasmtime::Result<u64> {
-        self.0.check_serving()?;
+        self.call.check_serving()?;
         Ok(dunlin_os::clock::monotonic().as_nanos() as u64)
     }
 }

@@ -3,39 +3,23 @@
 use std::time::Instant;
 
 use dunlin_auth::PasswordHash;
-use dunlin_plugin_services::{KeySets, Pbkdf2Hash, TokenError};
+use dunlin_plugin_services::{Pbkdf2Hash, TokenError};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
-use wasmtime::component::HasData;
 
 use crate::{
     bindings::dunlin::plugin::crypto::{Host, TokenError as WitTokenError},
-    instance::{
-        call::PluginCall,
-        hashing::{HashingPermit, HashingSemaphore},
-        imports::clock::unix_time,
-    },
+    instance::{hashing::HashingPermit, imports::clock::unix_time, state::InstanceState},
 };
 
-pub(super) struct CryptoImport<'a> {
-    pub(super) call: &'a PluginCall,
-    pub(super) hashing: &'a HashingSemaphore,
-    pub(super) key_sets: &'a KeySets,
-    pub(super) token_refusal: &'a mut Option<TokenError>,
-}
-
-impl HasData for CryptoImport<'static> {
-    type Data<'a> = CryptoImport<'a>;
-}
-
-impl Host for CryptoImport<'_> {
+impl Host for InstanceState {
     fn verify_password(
         &mut self,
         hash: String,
         password: Vec<u8>,
     ) -> wasmtime::Result<Result<bool, String>> {
         self.call.check_serving()?;
-        let verified = self.matches(&hash, &password);
+        let verified = self.matches_hash(&hash, &password);
         self.call.check_deadline()?;
         Ok(verified)
     }
@@ -47,9 +31,9 @@ impl Host for CryptoImport<'_> {
     ) -> wasmtime::Result<Result<String, WitTokenError>> {
         self.call.check_serving()?;
         let now_seconds = unix_time().as_secs();
-        let verified = self.key_sets.verify(&key_set, &token, now_seconds);
+        let verified = self.context.key_sets.verify(&key_set, &token, now_seconds);
         self.call.check_deadline()?;
-        *self.token_refusal = verified.as_ref().err().cloned();
+        self.token_refusal = verified.as_ref().err().cloned();
         Ok(verified.map_err(|error| match error {
             TokenError::Invalid | TokenError::TooLarge(_) => WitTokenError::Invalid,
             TokenError::Expired => WitTokenError::Expired,
@@ -66,8 +50,8 @@ impl Host for CryptoImport<'_> {
     }
 }
 
-impl CryptoImport<'_> {
-    fn matches(&self, hash: &str, password: &[u8]) -> Result<bool, String> {
+impl InstanceState {
+    fn matches_hash(&self, hash: &str, password: &[u8]) -> Result<bool, String> {
         if hash.starts_with(Pbkdf2Hash::PREFIX) {
             let hash = Pbkdf2Hash::parse(hash).map_err(|error| error.to_string())?;
             let _permit = self.slow_hash_permit()?;
@@ -92,7 +76,7 @@ impl CryptoImport<'_> {
         // open the circuit breaker.
         let deadline = self.call.deadline();
         let reserve = deadline.saturating_duration_since(Instant::now()) / 4;
-        let permit = self.hashing.acquire(deadline - reserve);
+        let permit = self.context.hashing.acquire(deadline - reserve);
         permit.ok_or("too many concurrent password verifications")
     }
 }

@@ -1,36 +1,13 @@
 //! Import `http`: requests to the origins in the plugin's grants.
 
-use std::collections::VecDeque;
-
-use dunlin_auth::ServiceFailure;
-use dunlin_plugin_services::{HttpClient, HttpError, Request as Outgoing, Response as Incoming};
-use wasmtime::component::HasData;
+use dunlin_plugin_services::{HttpError, Request as Outgoing, Response as Incoming};
 
 use crate::{
     bindings::dunlin::plugin::http::{Error, Host, Request, Response},
-    instance::{
-        call::PluginCall,
-        network::{NO_NETWORK, Network},
-        service_failure,
-    },
+    instance::{network::NO_NETWORK, service_failure, state::InstanceState},
 };
 
-pub(super) struct HttpImport<'a> {
-    pub(super) call: &'a PluginCall,
-    /// HTTP client. `None` for connectors, and if the plugin has no `http` grant.
-    pub(super) client: Option<&'a HttpClient>,
-    /// Responses from a test case, which the plugin receives instead of responses from the network.
-    pub(super) recorded: Option<&'a mut VecDeque<Incoming>>,
-    /// Failure of the last request. `None` unless the plugin authenticates clients.
-    pub(super) service_failure: Option<&'a mut Option<ServiceFailure>>,
-    pub(super) network: Option<&'a mut Network>,
-}
-
-impl HasData for HttpImport<'static> {
-    type Data<'a> = HttpImport<'a>;
-}
-
-impl Host for HttpImport<'_> {
+impl Host for InstanceState {
     fn send(&mut self, request: Request) -> wasmtime::Result<Result<Response, Error>> {
         self.call.check_serving()?;
         if self.call.is_connector() && self.network.is_none() {
@@ -38,8 +15,8 @@ impl Host for HttpImport<'_> {
         }
         let response = self.send_or_replay_request(request);
         self.call.check_deadline()?;
-        if let Some(failure) = self.service_failure.as_deref_mut() {
-            *failure = service_failure::of_response(&response);
+        if self.call.is_auth() {
+            self.service_failure = service_failure::of_response(&response);
         }
         Ok(match response {
             Ok(Incoming {
@@ -58,9 +35,9 @@ impl Host for HttpImport<'_> {
     }
 }
 
-impl HttpImport<'_> {
+impl InstanceState {
     fn send_or_replay_request(&mut self, request: Request) -> Result<Incoming, HttpError> {
-        if let Some(recorded) = &mut self.recorded
+        if let Some(recorded) = &mut self.recorded_responses
             && !self.call.is_connector()
         {
             let next = recorded.pop_front();
@@ -75,7 +52,7 @@ impl HttpImport<'_> {
             headers: request.headers,
             body: request.body,
         };
-        match (self.client, &mut self.network) {
+        match (&self.context.http, &mut self.network) {
             (Some(client), _) if self.call.is_auth() => client.send_login(&outgoing, deadline),
             (Some(client), _) => client.send(&outgoing, deadline),
             (None, Some(network)) => network.send_http(&outgoing, deadline),

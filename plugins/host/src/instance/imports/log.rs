@@ -2,27 +2,15 @@
 
 use std::time::Instant;
 
-use dunlin_plugin_services::RateLimiter;
-use wasmtime::component::HasData;
-
 use crate::{
     bindings::dunlin::plugin::log::{Host, Level},
-    instance::output::log_line,
+    instance::{output::log_line, state::InstanceState},
 };
 
-pub(super) struct LogImport<'a> {
-    pub(super) plugin: &'a str,
-    pub(super) limit: &'a RateLimiter,
-}
-
-impl HasData for LogImport<'static> {
-    type Data<'a> = LogImport<'a>;
-}
-
-impl Host for LogImport<'_> {
+impl Host for InstanceState {
     fn write(&mut self, level: Level, line: String) -> wasmtime::Result<()> {
-        if self.limit.try_acquire(Instant::now()) {
-            log_line(self.plugin, level, line);
+        if self.context.log_limit.try_acquire(Instant::now()) {
+            log_line(&self.context.name, level, line);
         }
         Ok(())
     }

@@ -3,31 +3,22 @@
 use std::time::Instant;
 
 use dunlin_plugin_services::TcpError;
-use wasmtime::component::{HasData, Resource};
+use wasmtime::component::Resource;
 
 use crate::{
     bindings::dunlin::plugin::tcp::{Connection, Error, Host, HostConnection},
     instance::{
-        call::PluginCall,
         network::{NO_NETWORK, Network},
+        state::InstanceState,
     },
 };
-
-pub(super) struct TcpImport<'a> {
-    pub(super) call: &'a PluginCall,
-    pub(super) network: Option<&'a mut Network>,
-}
 
 /// Result of an operation for the plugin, or a trap.
 type ImportResult<T> = wasmtime::Result<Result<T, Error>>;
 
-impl HasData for TcpImport<'static> {
-    type Data<'a> = TcpImport<'a>;
-}
+impl Host for InstanceState {}
 
-impl Host for TcpImport<'_> {}
-
-impl HostConnection for TcpImport<'_> {
+impl HostConnection for InstanceState {
     fn connect(
         &mut self,
         host: String,
@@ -77,14 +68,14 @@ impl HostConnection for TcpImport<'_> {
     }
 }
 
-impl TcpImport<'_> {
+impl InstanceState {
     fn run_network_operation<T>(
         &mut self,
         timeout_ms: u32,
         operation: impl FnOnce(&mut Network, Instant) -> Result<T, TcpError>,
     ) -> ImportResult<T> {
         self.call.check_serving()?;
-        let network = self.network.as_deref_mut().ok_or(NO_NETWORK)?;
+        let network = self.network.as_mut().ok_or(NO_NETWORK)?;
         let result = operation(network, self.call.network_deadline(timeout_ms));
         self.call.check_deadline()?;
         Ok(result.map_err(|error| match error {
