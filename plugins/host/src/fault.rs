@@ -169,13 +169,7 @@ pub(crate) enum HostTrap {
 
 /// Joins the messages of an error and its causes into one line of at most 1,000 bytes.
 pub(crate) fn error_chain(error: &wasmtime::Error) -> String {
-    let mut text = String::new();
-    for cause in error.chain() {
-        if !text.is_empty() {
-            text.push_str(": ");
-        }
-        text.push_str(&cause.to_string().replace('\n', " "));
-    }
+    let mut text = format!("{error:#}").replace('\n', " ");
     shorten(&mut text, 1_000);
     text
 }

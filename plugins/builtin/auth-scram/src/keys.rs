@@ -1,6 +1,7 @@
 //! Stored keys of a SCRAM user (RFC 5802, section 3).
 
 use hmac::{Hmac, KeyInit, Mac};
+use pbkdf2::pbkdf2_hmac_array;
 use sha2::{Digest, Sha256};
 use subtle::{Choice, ConstantTimeEq};
 
@@ -20,7 +21,8 @@ pub struct Keys {
 impl Keys {
     /// Derives the keys from a plaintext password.
     pub fn derive(password: &[u8], salt: Vec<u8>, iterations: u32) -> Self {
-        let salted = hi(password, &salt, iterations);
+        // `Hi` of RFC 5802, section 2.2, is PBKDF2 with a single block.
+        let salted = pbkdf2_hmac_array::<Sha256, 32>(password, &salt, iterations);
         let client_key = hmac(&salted, &[b"Client Key"]);
         Keys {
             iterations,
@@ -50,30 +52,9 @@ impl Keys {
 
 /// Returns the HMAC-SHA-256 of the concatenated pieces.
 pub fn hmac(key: &[u8], pieces: &[&[u8]]) -> [u8; 32] {
-    let mut mac = new_hmac(key);
+    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
     for piece in pieces {
         mac.update(piece);
     }
     mac.finalize().into_bytes().into()
-}
-
-fn new_hmac(key: &[u8]) -> Hmac<Sha256> {
-    Hmac::new_from_slice(key).expect("HMAC takes keys of any length")
-}
-
-/// Implements `Hi` (RFC 5802, section 2.2), which is PBKDF2 with a single block.
-fn hi(password: &[u8], salt: &[u8], iterations: u32) -> [u8; 32] {
-    // Initializing the HMAC only once halves the work.
-    let keyed = new_hmac(password);
-    let mut block: [u8; 32] = hmac(password, &[salt, &1_u32.to_be_bytes()]);
-    let mut sum = block;
-    for _ in 1..iterations {
-        let mut mac = keyed.clone();
-        mac.update(&block);
-        block = mac.finalize().into_bytes().into();
-        for (byte, more) in sum.iter_mut().zip(block) {
-            *byte ^= more;
-        }
-    }
-    sum
 }

@@ -86,14 +86,7 @@ impl GrantName {
 
     /// Returns the grant that a plugin needs to import an interface, or `None` if it needs none.
     pub(crate) fn from_interface(name: &str) -> Option<Self> {
-        let all = [
-            Self::Random,
-            Self::Crypto,
-            Self::Http,
-            Self::Tcp,
-            Self::Broker,
-        ];
-        all.into_iter().find(|grant| grant.as_str() == name)
+        serde_json::from_value(name.into()).ok()
     }
 }
 

@@ -26,17 +26,9 @@ impl HashingSemaphore {
     /// first.
     pub(crate) fn acquire(&self, deadline: Instant) -> Option<HashingPermit<'_>> {
         let mut available = self.available.lock();
-        while *available == 0 {
-            if self
-                .released
-                .wait_until(&mut available, deadline)
-                .timed_out()
-                && *available == 0
-            {
-                return None;
-            }
-        }
-        *available -= 1;
+        self.released
+            .wait_while_until(&mut available, |count| *count == 0, deadline);
+        *available = available.checked_sub(1)?;
         Some(HashingPermit(self))
     }
 }

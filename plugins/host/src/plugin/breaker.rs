@@ -155,19 +155,11 @@ impl Breaker {
 
     /// Appends the result of a call to the history (1 for a fault) and returns the new history.
     fn append_call_result_to_history_bits(&self, fault: u64) -> u64 {
-        let mut history = self.history.load(Ordering::Relaxed);
-        loop {
-            let next = history << 1 | fault;
-            match self.history.compare_exchange_weak(
-                history,
-                next,
-                Ordering::Relaxed,
-                Ordering::Relaxed,
-            ) {
-                Ok(_) => return next,
-                Err(changed) => history = changed,
-            }
-        }
+        let append = |history: u64| history << 1 | fault;
+        let previous = self
+            .history
+            .update(Ordering::Relaxed, Ordering::Relaxed, append);
+        append(previous)
     }
 }
 

@@ -135,17 +135,10 @@ impl RemoteKeys {
     /// Waits until `count` fetches have completed. Returns `false` if the deadline passes first.
     pub(super) fn wait_for_fetches(&self, count: u64, deadline: Instant) -> bool {
         let mut state = self.shared.state.lock();
-        while state.fetches < count {
-            if self
-                .shared
-                .changed
-                .wait_until(&mut state, deadline)
-                .timed_out()
-            {
-                return state.fetches >= count;
-            }
-        }
-        true
+        let is_pending = |state: &mut FetchState| state.fetches < count;
+        let changed = &self.shared.changed;
+        changed.wait_while_until(&mut state, is_pending, deadline);
+        state.fetches >= count
     }
 
     /// Lets a test wait for the end of the background thread, which drops `exit_sender` when it
