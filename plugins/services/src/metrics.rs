@@ -30,11 +30,6 @@ pub struct PluginMetrics {
 }
 
 impl PluginMetrics {
-    /// Creates an empty set of metrics.
-    pub fn new() -> Self {
-        Self::default()
-    }
-
     /// Adds to a counter, which starts at 0.
     pub fn add(&self, name: &str, amount: u64) {
         self.update(name, MetricValue::Counter(0), |metric| {
@@ -83,7 +78,7 @@ mod tests {
 
     #[test]
     fn counters_add_up_and_gauges_hold_the_last_value() {
-        let metrics = PluginMetrics::new();
+        let metrics = PluginMetrics::default();
         metrics.add("requests", 2);
         metrics.add("requests", 3);
         metrics.set("load", 0.5);
@@ -97,7 +92,7 @@ mod tests {
 
     #[test]
     fn the_65th_name_is_ignored() {
-        let metrics = PluginMetrics::new();
+        let metrics = PluginMetrics::default();
         for index in 0..80 {
             metrics.add(&format!("n{index:02}"), 1);
         }
@@ -110,7 +105,7 @@ mod tests {
 
     #[test]
     fn names_must_have_1_to_64_bytes() {
-        let metrics = PluginMetrics::new();
+        let metrics = PluginMetrics::default();
         metrics.add("", 1);
         metrics.set(&"x".repeat(65), 1.0);
         metrics.set(&"x".repeat(64), 1.0);
@@ -119,7 +114,7 @@ mod tests {
 
     #[test]
     fn a_counter_stops_at_its_largest_value() {
-        let metrics = PluginMetrics::new();
+        let metrics = PluginMetrics::default();
         metrics.add("n", u64::MAX);
         metrics.add("n", 7);
         assert_eq!(metrics.snapshot()[0].1, MetricValue::Counter(u64::MAX));
@@ -127,7 +122,7 @@ mod tests {
 
     #[test]
     fn a_counter_cannot_become_a_gauge() {
-        let metrics = PluginMetrics::new();
+        let metrics = PluginMetrics::default();
         metrics.add("n", 1);
         metrics.set("n", 9.0);
         assert_eq!(metrics.snapshot()[0].1, MetricValue::Counter(1));

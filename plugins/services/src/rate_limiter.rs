@@ -14,13 +14,13 @@ const WINDOW: Duration = Duration::from_secs(1);
 ///
 /// A new time window starts with the first event after the previous window has ended, so a plugin
 /// that was idle for a second can cause 100 events at once.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct RateLimiter {
     /// Shared by the plugin's instances. The lock is held only for a few instructions.
     state: Mutex<WindowState>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct WindowState {
     /// Start of the current window. `None` before the first event.
     window_start: Option<Instant>,
@@ -31,18 +31,6 @@ struct WindowState {
 }
 
 impl RateLimiter {
-    /// Creates a rate limiter with all permits available.
-    pub fn new() -> Self {
-        let state = WindowState {
-            window_start: None,
-            events: 0,
-            dropped: 0,
-        };
-        Self {
-            state: Mutex::new(state),
-        }
-    }
-
     /// Returns whether the event is permitted. If the limit of the time window is reached, counts
     /// the event as dropped.
     pub fn try_acquire(&self, now: Instant) -> bool {
@@ -67,12 +55,6 @@ impl RateLimiter {
     }
 }
 
-impl Default for RateLimiter {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -83,7 +65,7 @@ mod tests {
 
     #[test]
     fn excess_events_are_rejected_and_counted() {
-        let limit = RateLimiter::new();
+        let limit = RateLimiter::default();
         let now = Instant::now();
         assert_eq!(taken(&limit, 250, now), 100);
         assert_eq!(limit.dropped(), 150);
@@ -93,7 +75,7 @@ mod tests {
 
     #[test]
     fn each_window_has_100_permits() {
-        let limit = RateLimiter::new();
+        let limit = RateLimiter::default();
         let now = Instant::now();
         taken(&limit, 101, now);
         assert_eq!(taken(&limit, 101, now + Duration::from_secs(1)), 100);
@@ -102,7 +84,7 @@ mod tests {
 
     #[test]
     fn earlier_clock_readings_do_not_start_a_new_window() {
-        let limit = RateLimiter::new();
+        let limit = RateLimiter::default();
         let now = Instant::now() + Duration::from_secs(5);
         taken(&limit, 100, now);
         assert!(!limit.try_acquire(now - Duration::from_secs(3)));

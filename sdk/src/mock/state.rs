@@ -20,13 +20,18 @@ type Tcp = Box<dyn FnMut(&str, u16) -> Result<Box<dyn Peer>, TcpError>>;
 type Tokens = Box<dyn FnMut(&str, &str) -> Result<String, TokenError>>;
 
 thread_local! {
-    static BROKER: RefCell<Broker> = RefCell::default();
+    static BROKER: RefCell<Broker> = RefCell::new(Broker {
+        wall: START_TIME,
+        monotonic: Duration::from_secs(1),
+        ..Broker::default()
+    });
     // The test's callbacks are stored outside `BROKER`, because they may borrow it while they run.
     pub(super) static HTTP: RefCell<Option<Http>> = const { RefCell::new(None) };
     pub(super) static TCP: RefCell<Option<Tcp>> = const { RefCell::new(None) };
     pub(super) static TOKENS: RefCell<Option<Tokens>> = const { RefCell::new(None) };
 }
 
+#[derive(Default)]
 pub(super) struct Broker {
     pub wall: Duration,
     pub monotonic: Duration,
@@ -46,29 +51,6 @@ pub(super) struct Broker {
     pub published: Vec<Published>,
     pub disconnected: Vec<String>,
     pub invalidated: u64,
-}
-
-impl Default for Broker {
-    fn default() -> Self {
-        Broker {
-            wall: START_TIME,
-            monotonic: Duration::from_secs(1),
-            running_since: None,
-            random: 0,
-            keys: BTreeMap::new(),
-            audiences: BTreeMap::new(),
-            passwords: BTreeMap::new(),
-            metadata: BTreeMap::new(),
-            alternative_names: Vec::new(),
-            fingerprint: None,
-            lines: Vec::new(),
-            counters: BTreeMap::new(),
-            gauges: BTreeMap::new(),
-            published: Vec::new(),
-            disconnected: Vec::new(),
-            invalidated: 0,
-        }
-    }
 }
 
 impl Broker {

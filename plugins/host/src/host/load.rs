@@ -209,9 +209,9 @@ fn new_context(
     Ok(PluginContext {
         name: name.into(),
         class,
-        log_limit: RateLimiter::new(),
-        broker_limit: RateLimiter::new(),
-        metrics: PluginMetrics::new(),
+        log_limit: RateLimiter::default(),
+        broker_limit: RateLimiter::default(),
+        metrics: PluginMetrics::default(),
         http,
         key_sets: KeySets::new(&settings.key_sets, &tls, proxy)
             .map_err(|error| error.to_string())?,

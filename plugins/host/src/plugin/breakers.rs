@@ -286,7 +286,12 @@ mod tests {
         };
         for client_id in ["a", "b", "c", "d", "e"] {
             let admissions = admit(client_id, "192.0.2.1:1").expect("not paused yet");
-            breakers.record_failure(FaultKind::Deadline, admissions, &RateLimiter::new(), now);
+            breakers.record_failure(
+                FaultKind::Deadline,
+                admissions,
+                &RateLimiter::default(),
+                now,
+            );
         }
         assert!(admit("f", "192.0.2.1:2").is_none());
         assert!(admit("g", "192.0.2.2:1").is_some());
@@ -299,7 +304,12 @@ mod tests {
         for client_id in ["a", "b", "c", "d", "e"] {
             let admissions = breakers.admit(device("acme", client_id), now);
             let admissions = admissions.expect("not paused yet");
-            breakers.record_failure(FaultKind::Deadline, admissions, &RateLimiter::new(), now);
+            breakers.record_failure(
+                FaultKind::Deadline,
+                admissions,
+                &RateLimiter::default(),
+                now,
+            );
         }
         assert!(breakers.admit(device("acme", "f"), now).is_none());
         assert!(breakers.admit(device("zenith", "g"), now).is_some());

@@ -180,7 +180,7 @@ impl<W: World> PluginCore<W> {
             factory,
             config,
             faults: FaultCounts::default(),
-            fault_log: RateLimiter::new(),
+            fault_log: RateLimiter::default(),
         })
     }
 

@@ -5,8 +5,6 @@
 //! `formats.rs`. This crate doesn't load external references, and leaves the wording of violations to its users.
 #![forbid(unsafe_code)]
 
-use std::{error, fmt};
-
 use boon::{CompileError, Compiler, SchemaIndex, Schemas, SchemeUrlLoader, ValidationError};
 use serde_json::Value;
 
@@ -58,13 +56,16 @@ impl Schema {
 }
 
 /// Reason why a schema can't be compiled.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The schema refers to the document with this URL.
+    #[error("cannot load {0}; copy other schemas into `$defs`")]
     ExternalReference(String),
     /// The schema has too many different values for `multipleOf`.
+    #[error("`multipleOf` has more than {MAX_DIVISORS} different values; divide the schema")]
     TooManyDivisors,
     /// The schema violates the specification.
+    #[error("{0:#}")]
     Invalid(Box<CompileError>),
 }
 
@@ -78,23 +79,6 @@ impl From<CompileError> for Error {
         }
     }
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Error::ExternalReference(url) => {
-                write!(f, "cannot load {url}; copy other schemas into `$defs`")
-            }
-            Error::TooManyDivisors => write!(
-                f,
-                "`multipleOf` has more than {MAX_DIVISORS} different values; divide the schema"
-            ),
-            Error::Invalid(error) => write!(f, "{error:#}"),
-        }
-    }
-}
-
-impl error::Error for Error {}
 
 #[cfg(test)]
 mod tests;

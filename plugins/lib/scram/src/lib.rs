@@ -10,8 +10,6 @@
 //! The client uses the password as it is, which Kafka expects. For PostgreSQL, pass it through `saslprep` first.
 #![forbid(unsafe_code)]
 
-use std::fmt;
-
 use base64::{Engine, prelude::BASE64_STANDARD};
 use subtle::ConstantTimeEq;
 
@@ -40,17 +38,24 @@ pub struct Client {
 }
 
 /// Reason why an authentication failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The server's message is malformed or out of order.
+    #[error("the server sent a malformed SCRAM message")]
     Malformed,
     /// The server's nonce doesn't extend the client's nonce.
+    #[error("the server's SCRAM nonce doesn't match")]
     WrongNonce,
     /// The iteration count is 0 or above [`MAX_ITERATIONS`].
+    #[error(
+        "the server asks for {0} SCRAM iterations, but only 1 to {MAX_ITERATIONS} are supported"
+    )]
     Iterations(u64),
     /// The server reported an error, such as `invalid-proof`.
+    #[error("SCRAM authentication failed: {0}")]
     Refused(String),
     /// The server didn't prove that it knows the password.
+    #[error("the server's SCRAM signature is wrong")]
     WrongSignature,
 }
 
@@ -135,23 +140,6 @@ impl Client {
         }
     }
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Malformed => f.write_str("the server sent a malformed SCRAM message"),
-            Self::WrongNonce => f.write_str("the server's SCRAM nonce doesn't match"),
-            Self::Iterations(count) => write!(
-                f,
-                "the server asks for {count} SCRAM iterations, but only 1 to {MAX_ITERATIONS} are supported"
-            ),
-            Self::Refused(reason) => write!(f, "SCRAM authentication failed: {reason}"),
-            Self::WrongSignature => f.write_str("the server's SCRAM signature is wrong"),
-        }
-    }
-}
-
-impl std::error::Error for Error {}
 
 impl From<Error> for String {
     fn from(error: Error) -> Self {
