@@ -11,7 +11,7 @@ use dunlin_sdk::{
 use serde_json::Value;
 
 use crate::{
-    CaseError, MappedMessage, PollLimits,
+    CaseError, MappedMessage,
     cases::{connector::ConnectorCall, input},
     plugin::bridge::{Direction, MAX_CHUNK_MESSAGES},
 };
@@ -164,15 +164,7 @@ fn parse_input(case: &Value) -> Result<CaseInput, String> {
             let messages = messages.collect::<Result<_, _>>()?;
             CaseInput::Connector(ConnectorCall::Deliver(delivery, messages), servers)
         }
-        _ => {
-            let limits = read::limits(json)?;
-            let limits = PollLimits {
-                max_messages: limits.max_messages,
-                max_bytes: limits.max_bytes,
-                wait: limits.wait,
-            };
-            CaseInput::Connector(ConnectorCall::Poll(limits), servers)
-        }
+        _ => CaseInput::Connector(ConnectorCall::Poll(read::limits(json)?), servers),
     })
 }
 

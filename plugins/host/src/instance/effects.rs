@@ -53,12 +53,7 @@ pub(crate) struct PendingBrokerRequests {
 }
 
 enum Effect {
-    Publish {
-        topic: String,
-        payload: Vec<u8>,
-        qos: Qos,
-        retain: bool,
-    },
+    Publish(DerivedMessage),
     Disconnect(String),
 }
 
@@ -66,7 +61,7 @@ impl Effect {
     /// Returns the topic or client ID.
     fn target(&self) -> &str {
         match self {
-            Effect::Publish { topic, .. } => topic,
+            Effect::Publish(message) => &message.topic,
             Effect::Disconnect(client_id) => client_id,
         }
     }
@@ -96,24 +91,20 @@ impl PendingBrokerRequests {
                 "limit of {MAX_EFFECT_BYTES} published bytes per call exceeded"
             ));
         }
+        let message = DerivedMessage {
+            topic,
+            payload,
+            qos,
+            retain,
+        };
         match &mut self.derived {
             Some(derived) if derived.len() == MAX_DERIVED_MESSAGES => {
                 return Err(format!(
                     "limit of {MAX_DERIVED_MESSAGES} derived messages per call exceeded"
                 ));
             }
-            Some(derived) => derived.push(DerivedMessage {
-                topic,
-                payload,
-                qos,
-                retain,
-            }),
-            None => self.effects.push(Effect::Publish {
-                topic,
-                payload,
-                qos,
-                retain,
-            }),
+            Some(derived) => derived.push(message),
+            None => self.effects.push(Effect::Publish(message)),
         }
         self.bytes = bytes;
         Ok(())
@@ -134,7 +125,7 @@ impl PendingBrokerRequests {
         for mut effect in self.effects.drain(..) {
             if let Some(name) = client_id.and_then(tenant::of) {
                 match &mut effect {
-                    Effect::Publish { topic, .. } => *topic = tenant::topic(name, topic),
+                    Effect::Publish(message) => message.topic = tenant::topic(name, &message.topic),
                     Effect::Disconnect(client_id) => {
                         *client_id = tenant::client_id(name, client_id)
                     }
@@ -152,13 +143,11 @@ impl PendingBrokerRequests {
                 continue;
             }
             match effect {
-                Effect::Publish {
-                    topic,
-                    payload,
-                    qos,
-                    retain,
-                } => {
-                    if let Err(error) = broker.publish(&topic, &payload, qos, retain) {
+                Effect::Publish(message) => {
+                    let topic = &message.topic;
+                    if let Err(error) =
+                        broker.publish(topic, &message.payload, message.qos, message.retain)
+                    {
                         tracing::warn!(
                             plugin,
                             topic,

@@ -174,7 +174,7 @@ pub(crate) fn convert_output(
 }
 
 /// Maximum length of strings in MQTT packets (MQTT 5, 1.5.4).
-const MAX_STRING_BYTES: usize = 65_535;
+pub(crate) const MAX_STRING_BYTES: usize = 65_535;
 
 fn message(message: MessageResult) -> Result<MappedMessage, String> {
     let properties = check_message(&message)?;
@@ -188,15 +188,24 @@ pub(crate) fn check_message(message: &MessageResult) -> Result<PropertiesBuf, St
             .map_or(Ok(()), |topic| TopicName::new(topic).map(drop))
             .map_err(|error| format!("invalid topic in a message: {error}"))?;
     }
-    let pairs = message.user_properties.iter();
-    let mut texts = pairs
+    check_texts(&message.user_properties, message.content_type.as_ref())?;
+    encode_mqtt_properties(message)
+        .map_err(|error| format!("invalid property in a message: {error}"))
+}
+
+/// Checks that an MQTT packet can hold the user properties and the content type from a plugin.
+pub(crate) fn check_texts(
+    user_properties: &[(String, String)],
+    content_type: Option<&String>,
+) -> Result<(), String> {
+    let mut texts = user_properties
+        .iter()
         .flat_map(|(name, value)| [name, value])
-        .chain(&message.content_type);
+        .chain(content_type);
     if texts.any(|text| text.len() > MAX_STRING_BYTES || text.contains('\0')) {
         return Err("a user property or the content type is too long or contains U+0000".into());
     }
-    encode_mqtt_properties(message)
-        .map_err(|error| format!("invalid property in a message: {error}"))
+    Ok(())
 }
 
 /// Converts a plugin's message. `properties` is the result of [`check_message`].

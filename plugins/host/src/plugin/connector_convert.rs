@@ -1,7 +1,6 @@
 //! Requests and answers of connectors, and their conversion to and from the types of `sdk/wit`.
 
-use std::time::Duration;
-
+pub use dunlin_sdk::connector::{Outcome, PollLimits};
 use wasmtime::Store;
 
 use crate::{
@@ -54,28 +53,6 @@ pub struct ConnectorBatch<'a> {
     pub messages: &'a [ConnectorMessage<'a>],
     /// Ascending indexes of the messages that earlier attempts have delivered or rejected.
     pub settled: &'a [u32],
-}
-
-/// Result of sending a message. Reasons have at most 1 KiB and no control characters.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
-    /// The remote system has stored the message.
-    Done,
-    /// The remote system may accept the message later.
-    Retry(String),
-    /// The remote system will never accept the message.
-    Rejected(String),
-}
-
-/// Limits for receiving messages in one call.
-#[derive(Clone, Copy, Debug)]
-pub struct PollLimits {
-    /// Maximum number of messages. A plugin that returns more has failed.
-    pub max_messages: usize,
-    /// Approximate maximum size of the payloads.
-    pub max_bytes: usize,
-    /// Maximum time to wait for the first message.
-    pub wait: Duration,
 }
 
 /// Message from the remote system.
@@ -219,6 +196,7 @@ fn contract_message<'a>(
     }
 }
 
+/// Converts the result of sending a message. Reasons get at most 1 KiB and no control characters.
 fn outcome(outcome: contract::Outcome) -> Outcome {
     match outcome {
         contract::Outcome::Done => Outcome::Done,

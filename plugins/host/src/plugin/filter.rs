@@ -18,6 +18,7 @@ use crate::{
     fault::{Fault, FaultKind, shorten},
     instance::{sparkplug_payloads::SparkplugPayloads, state::InstanceState, world},
     plugin::breakers::Caller,
+    plugin::bridge_convert::check_texts,
     plugin::client::{ClientView, MAX_USER_PROPERTIES, user_properties},
     plugin::plugin_core::{GuestError, PluginCore, PluginError, TimeLimit},
     qos::contract_qos,
@@ -257,9 +258,6 @@ fn oversized(message: &filter::Message<'_>, memory_bytes: usize) -> Option<Fault
     })
 }
 
-/// Maximum length of strings in MQTT packets (MQTT 5, 1.5.4).
-const MAX_STRING_BYTES: usize = 65_535;
-
 /// Maximum length of the reason for dropping a message. Longer reasons are truncated.
 const MAX_REASON_BYTES: usize = 1_024;
 
@@ -295,23 +293,14 @@ fn check(replacement: &ContractReplacement) -> Result<(), String> {
     if let Some(topic) = &replacement.topic {
         TopicName::new(topic).map_err(|error| format!("invalid topic: {error}"))?;
     }
-    let pairs = replacement.user_properties.iter().flatten();
-    let texts = pairs
-        .flat_map(|(name, value)| [name, value])
-        .chain(&replacement.content_type);
-    for text in texts {
-        if text.len() > MAX_STRING_BYTES || text.contains('\0') {
-            return Err(
-                "a user property or the content type is too long or contains U+0000".into(),
-            );
-        }
-    }
-    Ok(())
+    let user_properties = replacement.user_properties.as_deref().unwrap_or_default();
+    check_texts(user_properties, replacement.content_type.as_ref())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::plugin::bridge_convert::MAX_STRING_BYTES;
 
     fn replacement() -> ContractReplacement {
         ContractReplacement {
