@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use crate::{
     AclPlugin, AuthPlugin, BridgePlugin, ConnectorPlugin, FilterPlugin, Manifest, PluginClass,
-    PluginStatus, plugin::plugin_core::ComponentInfo,
+    PluginStatus,
 };
 
 /// Loaded and configured plugin.
@@ -66,7 +66,13 @@ impl Plugin {
 
     /// Returns the plugin's manifest.
     pub fn manifest(&self) -> &Manifest {
-        &self.component().manifest
+        match self {
+            Self::Auth(plugin) => &plugin.core.component.manifest,
+            Self::Acl(plugin) => &plugin.core.component.manifest,
+            Self::Filter(plugin) => &plugin.core.component.manifest,
+            Self::Bridge(plugin) => &plugin.core.component.manifest,
+            Self::Connector(plugin) => &plugin.core.component.manifest,
+        }
     }
 
     /// Returns the state of the plugin and its statistics since it was loaded.
@@ -77,16 +83,6 @@ impl Plugin {
             Self::Filter(plugin) => plugin.core.status(),
             Self::Bridge(plugin) => plugin.core.status(),
             Self::Connector(plugin) => plugin.status(),
-        }
-    }
-
-    fn component(&self) -> &ComponentInfo {
-        match self {
-            Self::Auth(plugin) => &plugin.core.component,
-            Self::Acl(plugin) => &plugin.core.component,
-            Self::Filter(plugin) => &plugin.core.component,
-            Self::Bridge(plugin) => &plugin.core.component,
-            Self::Connector(plugin) => &plugin.core.component,
         }
     }
 }

@@ -1,26 +1,10 @@
 //! Component exports of a [`crate::Bridge`], and conversions of its types.
 
-use std::marker::PhantomData;
-
-use super::exports::{Holder, configure, describe, with};
-use crate::{
-    Mapped,
-    bridge::Message,
-    guest::bindings::exports::dunlin::plugin::{bridge, plugin},
-};
+use super::exports::{Exports, Holder, with};
+use crate::{Mapped, bridge::Message, guest::bindings::exports::dunlin::plugin::bridge};
 
 /// Component exports of a [`crate::Bridge`].
-pub struct Bridge<H>(PhantomData<H>);
-
-impl<H: Holder> plugin::Guest for Bridge<H> {
-    fn describe() -> String {
-        describe::<H>()
-    }
-
-    fn configure(config: String) -> Result<(), String> {
-        configure::<H>(&config)
-    }
-}
+pub type Bridge<H> = Exports<H>;
 
 impl<H: Holder<Plugin: crate::Bridge>> bridge::Guest for Bridge<H> {
     fn egress(name: String, batch: Vec<bridge::Message>) -> Result<Vec<bridge::Mapped>, String> {

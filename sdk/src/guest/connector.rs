@@ -1,26 +1,16 @@
 //! Component exports of a [`crate::Connector`], and conversions of its types. Strings and lists are
 //! moved, not copied.
 
-use std::{marker::PhantomData, time::Duration};
+use std::time::Duration;
 
-use super::exports::{Holder, configure, describe, with};
+use super::exports::{Exports, Holder, with};
 use crate::{
     connector::{Batch, Direction, Message, Outcome, PollLimits},
-    guest::bindings::exports::dunlin::plugin::{connector, plugin},
+    guest::bindings::exports::dunlin::plugin::connector,
 };
 
 /// Component exports of a [`crate::Connector`].
-pub struct Connector<H>(PhantomData<H>);
-
-impl<H: Holder> plugin::Guest for Connector<H> {
-    fn describe() -> String {
-        describe::<H>()
-    }
-
-    fn configure(config: String) -> Result<(), String> {
-        configure::<H>(&config)
-    }
-}
+pub type Connector<H> = Exports<H>;
 
 impl<H: Holder<Plugin: crate::Connector>> connector::Guest for Connector<H> {
     fn check(direction: connector::Direction) -> Result<(), String> {

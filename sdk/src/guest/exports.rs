@@ -17,28 +17,22 @@ pub trait Holder: 'static {
     fn with<R>(work: impl FnOnce(&mut Option<Self::Plugin>) -> R) -> R;
 }
 
+/// Component exports of a plugin whose manifest doesn't depend on its configuration.
+pub struct Exports<H>(PhantomData<H>);
+
 /// Component exports of an [`crate::Acl`].
-pub struct Acl<H>(PhantomData<H>);
+pub type Acl<H> = Exports<H>;
 
 /// Component exports of an [`crate::Auth`].
-pub struct Auth<H>(PhantomData<H>);
+pub type Auth<H> = Exports<H>;
 
 /// Component exports of a [`crate::Filter`].
 pub struct Filter<H>(PhantomData<H>);
 
-impl<H: Holder> plugin::Guest for Acl<H> {
+impl<H: Holder> plugin::Guest for Exports<H> {
     fn describe() -> String {
-        describe::<H>()
-    }
-
-    fn configure(config: String) -> Result<(), String> {
-        configure::<H>(&config)
-    }
-}
-
-impl<H: Holder> plugin::Guest for Auth<H> {
-    fn describe() -> String {
-        describe::<H>()
+        log_panics();
+        H::Plugin::describe().to_json()
     }
 
     fn configure(config: String) -> Result<(), String> {
@@ -91,12 +85,7 @@ impl<H: Holder<Plugin: crate::Filter>> filter::Guest for Filter<H> {
     }
 }
 
-pub(super) fn describe<H: Holder>() -> String {
-    log_panics();
-    H::Plugin::describe().to_json()
-}
-
-pub(super) fn configure<H: Holder>(config: &str) -> Result<(), String> {
+fn configure<H: Holder>(config: &str) -> Result<(), String> {
     log_panics();
     let config: H::Plugin = serde_json::from_str(config).map_err(|error| error.to_string())?;
     let plugin = config.configure()?;

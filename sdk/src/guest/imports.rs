@@ -1,5 +1,13 @@
 //! Calls to the functions that the broker provides.
 
+pub use crate::guest::bindings::dunlin::plugin::{
+    broker::{disconnect, invalidate},
+    client_certificate::fingerprint,
+    clock::{monotonic_ns, wall_ms},
+    crypto::{hmac_sha256, verify_password},
+    metrics::{add, set},
+    random::bytes as random,
+};
 use crate::{
     Qos,
     calls::{Error, Level, Metadata, NameType, Request, Response, TcpError, TokenError},
@@ -16,30 +24,6 @@ pub fn log(level: Level, line: &str) {
     host::log::write(level, line);
 }
 
-pub fn add(name: &str, amount: u64) {
-    host::metrics::add(name, amount);
-}
-
-pub fn set(name: &str, value: f64) {
-    host::metrics::set(name, value);
-}
-
-pub fn wall_ms() -> u64 {
-    host::clock::wall_ms()
-}
-
-pub fn monotonic_ns() -> u64 {
-    host::clock::monotonic_ns()
-}
-
-pub fn random(count: u32) -> Vec<u8> {
-    host::random::bytes(count)
-}
-
-pub fn verify_password(hash: &str, password: &[u8]) -> Result<bool, String> {
-    host::crypto::verify_password(hash, password)
-}
-
 pub fn verify_token(key_set: &str, token: &str) -> Result<String, TokenError> {
     host::crypto::verify_token(key_set, token).map_err(|error| match error {
         host::crypto::TokenError::Invalid => TokenError::Invalid,
@@ -47,10 +31,6 @@ pub fn verify_token(key_set: &str, token: &str) -> Result<String, TokenError> {
         host::crypto::TokenError::Claims => TokenError::Claims,
         host::crypto::TokenError::Unavailable(why) => TokenError::Unavailable(why),
     })
-}
-
-pub fn hmac_sha256(key: &[u8], data: &[u8]) -> Vec<u8> {
-    host::crypto::hmac_sha256(key, data)
 }
 
 pub fn send(request: &Request) -> Result<Response, Error> {
@@ -77,14 +57,6 @@ pub fn publish(topic: &str, payload: &[u8], qos: Qos, retain: bool) -> Result<()
     host::broker::publish(topic, payload, qos.into(), retain)
 }
 
-pub fn disconnect(client_id: &str) {
-    host::broker::disconnect(client_id);
-}
-
-pub fn invalidate() {
-    host::broker::invalidate();
-}
-
 pub fn metadata(index: usize, field: Metadata) -> Option<String> {
     let field = match field {
         Metadata::MessageId => host::metadata::Field::MessageId,
@@ -101,10 +73,6 @@ pub fn alternative_names(name_type: NameType) -> Vec<String> {
         NameType::Uri => host::client_certificate::NameType::Uri,
         NameType::Ip => host::client_certificate::NameType::Ip,
     })
-}
-
-pub fn fingerprint() -> Option<String> {
-    host::client_certificate::fingerprint()
 }
 
 pub fn decode_sparkplug(index: usize) -> Option<Result<String, ()>> {

@@ -55,10 +55,10 @@ impl ClientTls {
     /// If a file cannot be read or is invalid, or the key doesn't belong to the certificate.
     pub fn load(files: &TlsFiles) -> Result<Self, SettingsError> {
         let roots = match &files.authorities {
-            None => TrustedRoots::system(),
+            None => system_roots(),
             Some(path) => parse_file(path, |pem| {
-                let mut roots = TrustedRoots::empty();
-                roots.add(pem).map(|()| roots)
+                let mut roots = RootCertStore::empty();
+                add_roots(&mut roots, pem).map(|()| roots)
             })?,
         };
         let identity = match (&files.certificate, &files.key) {
@@ -71,7 +71,7 @@ impl ClientTls {
         };
         let trust = match (&files.pinned_certificates, &files.server_name) {
             (Some(path), _) => Some(Trust::Pinned(parse_file(path, certificate_chain)?)),
-            (None, Some(name)) => Some(Trust::Name(roots.0.clone(), name.clone())),
+            (None, Some(name)) => Some(Trust::Name(roots.clone(), name.clone())),
             (None, None) => None,
         };
         let server_name = files.server_name.clone();
@@ -89,9 +89,9 @@ impl ClientTls {
     /// # Errors
     /// If a text is invalid.
     pub fn with_more_roots(roots: &[String]) -> Result<Self, SettingsError> {
-        let mut trusted = TrustedRoots::system();
+        let mut trusted = system_roots();
         for pem in roots {
-            trusted.add(pem).map_err(SettingsError::Root)?;
+            add_roots(&mut trusted, pem).map_err(SettingsError::Root)?;
         }
         Ok(Self {
             config: client_config(&trusted, None, None)?,
@@ -142,56 +142,46 @@ impl ClientTls {
     }
 }
 
-/// Trusted root certificates.
+/// Loads the root certificates of the system, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR` if set.
 ///
 /// Uses the certificates of the system instead of a compiled-in list. Operators can then add or
 /// remove authorities for the whole machine, and updates don't need a new broker version.
-#[derive(Clone, Debug)]
-struct TrustedRoots(RootCertStore);
-
-impl TrustedRoots {
-    fn empty() -> Self {
-        Self(RootCertStore::empty())
+fn system_roots() -> RootCertStore {
+    let mut roots = RootCertStore::empty();
+    let loaded = rustls_native_certs::load_native_certs();
+    for error in &loaded.errors {
+        tracing::warn!(%error, "cannot read one of the system's root certificates, ignoring it");
     }
+    roots.add_parsable_certificates(loaded.certs);
+    roots
+}
 
-    /// Loads the certificates of the system, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR` if set.
-    fn system() -> Self {
-        let mut roots = RootCertStore::empty();
-        let loaded = rustls_native_certs::load_native_certs();
-        for error in &loaded.errors {
-            tracing::warn!(%error, "cannot read one of the system's root certificates, ignoring it");
-        }
-        roots.add_parsable_certificates(loaded.certs);
-        Self(roots)
+/// Adds the certificates of a PEM text, which must contain at least one.
+fn add_roots(roots: &mut RootCertStore, pem: &str) -> Result<(), String> {
+    for certificate in certificate_chain(pem)? {
+        roots
+            .add(certificate)
+            .map_err(|error| format!("not a root certificate: {error}"))?;
     }
-
-    /// Adds the certificates of a PEM text, which must contain at least one.
-    fn add(&mut self, pem: &str) -> Result<(), String> {
-        for certificate in certificate_chain(pem)? {
-            self.0
-                .add(certificate)
-                .map_err(|error| format!("not a root certificate: {error}"))?;
-        }
-        Ok(())
-    }
+    Ok(())
 }
 
 /// Creates the rustls configuration, or returns `None` if there are neither root nor pinned certificates. If `trust` is
 /// set, it replaces the standard verification of the server's certificate, for example with pinned certificates.
 /// Otherwise, the certificate must be issued by one of `roots` and be valid for the host.
 fn client_config(
-    roots: &TrustedRoots,
+    roots: &RootCertStore,
     trust: Option<Trust>,
     identity: Option<Identity>,
 ) -> Result<Option<Arc<ClientConfig>>, SettingsError> {
-    if roots.0.is_empty() && !matches!(trust, Some(Trust::Pinned(_))) {
+    if roots.is_empty() && !matches!(trust, Some(Trust::Pinned(_))) {
         return Ok(None);
     }
     let provider = Arc::new(dunlin_net::crypto_provider());
     let algorithms = provider.signature_verification_algorithms;
     let verifier: Arc<dyn ServerCertVerifier> = match trust {
         Some(trust) => Arc::new(Verifier { trust, algorithms }),
-        None => WebPkiServerVerifier::builder_with_provider(Arc::new(roots.0.clone()), provider)
+        None => WebPkiServerVerifier::builder_with_provider(Arc::new(roots.clone()), provider)
             .build()
             .map_err(|error| SettingsError::Root(error.to_string()))?,
     };
