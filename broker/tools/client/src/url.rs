@@ -1,6 +1,7 @@
 //! Parser for broker URLs such as `mqtt://user:password@host:port/topic`, used by the option `-L`.
 
 use dunlin_net::client::parse_address;
+use dunlin_text::percent;
 
 /// Parsed broker URL. Only its syntax has been checked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -62,22 +63,8 @@ impl Url {
 
 /// Decodes percent-encoding (RFC 3986, 2.1), which user names and passwords need for colons and at signs.
 fn decode(text: &str) -> Result<String, &'static str> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((&byte, tail)) = rest.split_first() {
-        rest = tail;
-        if byte != b'%' {
-            bytes.push(byte);
-            continue;
-        }
-        let digits = tail.split_first_chunk::<2>();
-        let decoded = digits.and_then(|(digits, tail)| {
-            rest = tail;
-            u8::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()
-        });
-        bytes.push(decoded.ok_or("has a % without two hexadecimal digits")?);
-    }
-    String::from_utf8(bytes).map_err(|_| "has a user or password that is not UTF-8")
+    percent::decode(text)
+        .ok_or("has a % without two hexadecimal digits, or a user or password that is not UTF-8")
 }
 
 #[cfg(test)]
