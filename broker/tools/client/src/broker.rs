@@ -12,7 +12,7 @@ use dunlin_session::client::{Options, Will};
 use rustls::ClientConfig;
 
 use crate::Failure;
-use crate::options::ConnectOptions;
+use crate::options::{ConnectOptions, ProtocolVersion};
 use crate::url::Url;
 
 /// Maximum time for the QUIC handshake. Shorter than for TCP, because firewalls often drop UDP without a response.
@@ -63,11 +63,10 @@ impl Broker {
             let password = url.password.clone().map(String::into_bytes);
             options.password = options.password.or(password);
         }
-        let selected = args.protocol_version.map(|version| version.0);
-        let versions: &[_] = match selected {
-            Some(Version::Mqtt31) => &[Version::Mqtt31],
-            Some(Version::Mqtt311) => &[Version::Mqtt311],
-            Some(Version::Mqtt5) => &[Version::Mqtt5],
+        let versions: &[_] = match args.protocol_version {
+            Some(ProtocolVersion::Mqtt31) => &[Version::Mqtt31],
+            Some(ProtocolVersion::Mqtt311) => &[Version::Mqtt311],
+            Some(ProtocolVersion::Mqtt5) => &[Version::Mqtt5],
             None => &[Version::Mqtt5, Version::Mqtt311],
         };
         let topic = url.as_ref().filter(|url| !url.websocket);
@@ -76,7 +75,7 @@ impl Broker {
             topic: topic.filter(|topic| !topic.is_empty()).map(str::to_owned),
             transport: transport(args, url)?,
             versions,
-            has_v5_exit_codes: selected == Some(Version::Mqtt5),
+            has_v5_exit_codes: args.protocol_version == Some(ProtocolVersion::Mqtt5),
             options,
             debug: args.debug,
         };

@@ -68,7 +68,7 @@ impl Connection {
         let (clock, state) = (self.clock, self.client.into_state());
         while failure.recovery == Recovery::Reconnect {
             if broker.debug {
-                eprintln!("{failure}; reconnecting");
+                eprintln!("{}; reconnecting", failure.message);
             }
             sleep(RECONNECT_INTERVAL).await;
             match Connection::open(broker, clock, state.clone()).await {

@@ -4,9 +4,8 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::builder::PossibleValue;
 use clap::{ArgAction, Args, ValueEnum};
-use dunlin_codec::{Qos, Version};
+use dunlin_codec::Qos;
 use dunlin_text::decode::decode;
 
 use crate::property::PropertyArguments;
@@ -142,7 +141,7 @@ pub struct ConnectOptions {
     pub(crate) will_payload: Option<String>,
     /// QoS of the will message
     #[arg(long, value_name = "QOS", requires = "will_topic", value_parser = qos, default_value = "0", hide_default_value = true, help_heading = "Will")]
-    pub(crate) will_qos: QosArgument,
+    pub(crate) will_qos: Qos,
     /// Retain the will message
     #[arg(long, requires = "will_topic", help_heading = "Will")]
     pub(crate) will_retain: bool,
@@ -168,30 +167,15 @@ pub struct ConnectOptions {
 }
 
 /// Protocol version for the option `-V`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ProtocolVersion(pub Version);
-
-impl ValueEnum for ProtocolVersion {
-    fn value_variants<'a>() -> &'a [Self] {
-        const ALL: &[ProtocolVersion] = &[
-            ProtocolVersion(Version::Mqtt5),
-            ProtocolVersion(Version::Mqtt311),
-            ProtocolVersion(Version::Mqtt31),
-        ];
-        ALL
-    }
-
-    fn to_possible_value(&self) -> Option<PossibleValue> {
-        Some(match self.0 {
-            Version::Mqtt5 => PossibleValue::new("5").aliases(["mqttv5", "5.0"]),
-            Version::Mqtt311 => PossibleValue::new("311").aliases(["mqttv311", "3.1.1"]),
-            Version::Mqtt31 => PossibleValue::new("31").aliases(["mqttv31", "3.1"]),
-        })
-    }
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum ProtocolVersion {
+    #[value(name = "5", aliases = ["mqttv5", "5.0"])]
+    Mqtt5,
+    #[value(name = "311", aliases = ["mqttv311", "3.1.1"])]
+    Mqtt311,
+    #[value(name = "31", aliases = ["mqttv31", "3.1"])]
+    Mqtt31,
 }
-
-/// QoS as the value of a command line option.
-pub(crate) type QosArgument = Qos;
 
 pub(crate) fn qos(text: &str) -> Result<Qos, String> {
     let level = text.parse().ok().and_then(Qos::from_u8);

@@ -41,11 +41,8 @@ impl PropertyArguments {
     /// # Errors
     /// If a property belongs to a packet that this tool doesn't send.
     pub(crate) fn check(&self, commands: &[&str]) -> Result<(), String> {
-        match self
-            .0
-            .iter()
-            .find(|argument| !commands.contains(&&*argument[0]))
-        {
+        let mut arguments = self.0.iter();
+        match arguments.find(|argument| !commands.contains(&&*argument[0])) {
             Some(argument) => Err(format!(
                 "-D {}: a property must belong to one of: {}",
                 argument.join(" "),

@@ -14,7 +14,7 @@ use dunlin_topic::TopicName;
 use crate::Failure;
 use crate::broker::Broker;
 use crate::connection::{Connection, block_on};
-use crate::options::{ConnectOptions, QosArgument, qos, seconds};
+use crate::options::{ConnectOptions, qos, seconds};
 use crate::source::{self, Source};
 
 /// Number of consecutive lost connections without an acknowledged message after which `dunlin pub` gives up.
@@ -49,7 +49,7 @@ pub struct Publish {
     null_message: bool,
     /// QoS. 0: at most once, 1: at least once, 2: exactly once
     #[arg(short, long, value_parser = qos, default_value = "0")]
-    qos: QosArgument,
+    qos: Qos,
     /// Retain the message for future subscribers
     #[arg(short, long)]
     retain: bool,

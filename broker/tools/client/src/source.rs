@@ -39,15 +39,9 @@ impl Source {
         // Uses a separate thread, which may still be waiting for input when the process exits.
         thread::spawn(move || {
             let mut input = io::stdin().lock();
-            loop {
-                let line = read_line(&mut input);
-                let is_last = !matches!(line, Ok(Some(_)));
-                if let Some(line) = line.transpose()
-                    && sender.blocking_send(line).is_err()
-                {
-                    return;
-                }
-                if is_last {
+            while let Some(line) = read_line(&mut input).transpose() {
+                let is_error = line.is_err();
+                if sender.blocking_send(line).is_err() || is_error {
                     return;
                 }
             }

@@ -18,7 +18,7 @@ use crate::Failure;
 use crate::broker::Broker;
 use crate::connection::{Connection, block_on};
 use crate::format::{Format, ReceivedMessage};
-use crate::options::{ConnectOptions, QosArgument, qos, seconds};
+use crate::options::{ConnectOptions, qos, seconds};
 use crate::replay::{Replay, ReplayOptions, StreamSearch};
 
 /// Time without progress after which `dunlin sub` stops sending its last packets. Short, because it delays Ctrl+C.
@@ -32,7 +32,7 @@ pub struct Subscribe {
     topic: Vec<String>,
     /// Maximum QoS. 0: at most once, 1: at least once, 2: exactly once [default: 1 for $queue/ and $share/, otherwise 0]
     #[arg(short, long, value_parser = qos)]
-    qos: Option<QosArgument>,
+    qos: Option<Qos>,
     /// Print the topic before each message
     #[arg(short, long)]
     verbose: bool,
