@@ -88,10 +88,10 @@ impl BrokerOptions {
             Mqtt::Mqtt311 => Version::Mqtt311,
             Mqtt::Mqtt5 => Version::Mqtt5,
         };
-        let credentials = self.username.clone().zip(self.password.clone());
-        Ok(Target::new(self.address(), version)?
-            .with_credentials(credentials)
-            .with_transport(self.transport.load(self.address())?))
+        let mut target = Target::new(self.address(), version)?;
+        target.credentials = self.username.clone().zip(self.password.clone());
+        target.transport = self.transport.load(self.address())?;
+        Ok(target)
     }
 
     pub fn process(&self) -> Option<Process> {

@@ -40,7 +40,7 @@ pub fn run(
     let mut responses = Responses {
         step,
         needs_session: matches!(step, Step::Resume | Step::Receive)
-            && target.version().has_session_present(),
+            && target.version.has_session_present(),
         visits: Vec::new(),
         finished: Vec::new(),
     };

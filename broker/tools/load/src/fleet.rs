@@ -28,7 +28,7 @@ pub struct Target {
     address: SocketAddr,
     /// Further nodes of the cluster. Clients connect to `address` and to these in turn.
     other_nodes: Vec<SocketAddr>,
-    version: Version,
+    pub(crate) version: Version,
     pub(crate) transport: Transport,
     /// User name and password for all clients.
     pub(crate) credentials: Option<(String, String)>,
@@ -53,15 +53,6 @@ impl Target {
             Err(Error::Refused(format!(
                 "{address} is not a loopback address; only a broker on this machine can be tested"
             )))
-        }
-    }
-
-    /// Sets the user name and password for all clients.
-    #[must_use]
-    pub fn with_credentials(self, credentials: Option<(String, String)>) -> Target {
-        Target {
-            credentials,
-            ..self
         }
     }
 
@@ -90,20 +81,9 @@ impl Target {
         })
     }
 
-    /// Sets the transport for all clients.
-    #[must_use]
-    pub fn with_transport(self, transport: Transport) -> Target {
-        Target { transport, ..self }
-    }
-
     /// Returns the address of the broker.
     pub fn address(&self) -> SocketAddr {
         self.address
-    }
-
-    /// Returns the protocol version.
-    pub fn version(&self) -> Version {
-        self.version
     }
 }
 
@@ -448,7 +428,8 @@ mod tests {
     #[test]
     fn numbered_users_have_their_own_credentials() -> Result<(), Error> {
         let common = Some(("u".into(), "p".into()));
-        let mut target = Target::new(local(1), Version::Mqtt5)?.with_credentials(common.clone());
+        let mut target = Target::new(local(1), Version::Mqtt5)?;
+        target.credentials = common.clone();
         assert_eq!(target.credentials_of(7), common);
         target.has_numbered_users = true;
         assert_eq!(target.credentials_of(7), Some(("u7".into(), "p7".into())));

@@ -190,31 +190,23 @@ impl Ledger {
         Ok(finished)
     }
 
-    /// Counts all outstanding deliveries as missing. Returns the number of abandoned messages for each publisher.
-    pub fn count_outstanding_messages_as_lost(&mut self) -> Vec<u32> {
-        for (publisher, window) in self.publishers.iter().enumerate() {
-            let next = window.first + window.unfinished_messages.len() as u32;
+    /// Counts all outstanding deliveries as missing.
+    pub fn count_outstanding_messages_as_lost(&mut self) {
+        for (publisher, window) in self.publishers.iter_mut().enumerate() {
+            window.first += window.unfinished_messages.len() as u32;
+            for message in window.unfinished_messages.drain(..) {
+                self.totals.lost += u64::from(message.outstanding);
+            }
             for subscriber in 0..self.topology.subscribers() {
                 if let Ok(Some(flow)) = self
                     .topology
                     .publisher_subscriber_pair_index(publisher as u32, subscriber)
                 {
-                    self.expected[flow] = next;
+                    self.expected[flow] = window.first;
                 }
             }
         }
         self.unfinished = 0;
-        let ended = self.publishers.iter_mut().map(|window| {
-            window.first += window.unfinished_messages.len() as u32;
-            let ended = window
-                .unfinished_messages
-                .drain(..)
-                .filter(|m| !m.finished());
-            ended
-                .inspect(|m| self.totals.lost += u64::from(m.outstanding))
-                .count() as u32
-        });
-        ended.collect()
     }
 }
 
@@ -341,7 +333,8 @@ mod tests {
         ledger.send(0, 7)?;
         ledger.send(0, 7)?;
         ledger.deliver(0, 1, 0)?;
-        assert_eq!(ledger.count_outstanding_messages_as_lost(), [2, 0]);
+        assert_eq!(ledger.unfinished(), 2);
+        ledger.count_outstanding_messages_as_lost();
         assert_eq!((ledger.totals().lost, ledger.unfinished()), (5, 0));
         assert_eq!(ledger.deliver(0, 0, 1)?, 0);
         assert_eq!(

@@ -10,7 +10,6 @@ use dunlin_codec::{
 use std::fmt::Display;
 
 /// Queues packets for the broker. [`Fleet::poll_sockets_once`](crate::fleet::Fleet::poll_sockets_once) sends them.
-#[derive(Debug)]
 pub struct Outbox<'a> {
     pub(crate) version: Version,
     pub(crate) clients: &'a mut [Stream<Socket>],

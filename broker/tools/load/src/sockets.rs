@@ -6,7 +6,6 @@ use crate::stream::Stream;
 use crate::transport::{Closing, RESPONSE_TIMEOUT, Transport};
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 use std::{
-    fmt,
     io::{self, Read, Write},
     net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream},
     time::Duration,
@@ -115,15 +114,6 @@ impl Write for Socket {
         match self {
             Socket::Plain(_) => Ok(()),
             Socket::Async(socket) => socket.flush(),
-        }
-    }
-}
-
-impl fmt::Debug for Socket {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Socket::Plain(socket) => socket.fmt(f),
-            Socket::Async(_) => f.write_str("AsyncSocket"),
         }
     }
 }

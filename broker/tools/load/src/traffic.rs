@@ -134,7 +134,7 @@ fn report(
         publishers: plan.topology.publishers(),
         subscribers: plan.topology.subscribers(),
         qos: plan.qos as u8,
-        protocol_level: plan.target.version().protocol_level(),
+        protocol_level: plan.target.version.protocol_level(),
         persistent: plan.persistent,
         payload_bytes: plan.payload.bytes(),
         pace: plan.pace,

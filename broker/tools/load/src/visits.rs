@@ -86,7 +86,7 @@ fn connect_and_disconnect_over_tcp(
         let mut response = [0; MAX_CONNACK_BYTES];
         let length = socket.read(&mut response)?;
         connacks.record(started.elapsed().as_nanos() as u64);
-        check_connack(&response[..length], target.version())?;
+        check_connack(&response[..length], target.version)?;
     }
     let disconnect = disconnect_packet(target)?;
     sockets
@@ -120,7 +120,7 @@ async fn connect_and_disconnect_async(
 /// Connects a client. Returns its stream, and the time from the start of the first handshake to the CONNACK.
 async fn connect(target: Target, client: usize) -> io::Result<(Box<dyn ReadWrite>, Duration)> {
     let packet = connect_packet(&target, client)?;
-    let (address, version) = (target.address(), target.version());
+    let (address, version) = (target.address(), target.version);
     let started = Instant::now();
     let mut stream = target
         .transport
@@ -154,18 +154,18 @@ fn check_connack(response: &[u8], version: Version) -> io::Result<()> {
 fn connect_packet(target: &Target, client: usize) -> io::Result<Vec<u8>> {
     let credentials = target.credentials.as_ref();
     let connect = Connect {
-        version: target.version(),
+        version: target.version,
         username: credentials.map(|(username, _)| username.as_str()),
         password: credentials.map(|(_, password)| password.as_bytes()),
         clean_start: true,
         client_id: &format!("load-{client}"),
         ..Connect::default()
     };
-    encoded(&Packet::Connect(connect), target.version())
+    encoded(&Packet::Connect(connect), target.version)
 }
 
 fn disconnect_packet(target: &Target) -> io::Result<Vec<u8>> {
-    encoded(&Packet::Disconnect(Disconnect::default()), target.version())
+    encoded(&Packet::Disconnect(Disconnect::default()), target.version)
 }
 
 fn encoded(packet: &Packet<'_>, version: Version) -> io::Result<Vec<u8>> {
