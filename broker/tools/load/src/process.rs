@@ -41,16 +41,11 @@ impl Process {
     }
 
     fn find_socket(tables: [&str; 2], state: &str, port: u16) -> Option<Process> {
-        let sockets: Vec<String> = tables
-            .iter()
-            .filter_map(|path| fs::read_to_string(path).ok())
-            .flat_map(|table| {
-                table
-                    .lines()
-                    .filter_map(|line| socket(line, state, port))
-                    .collect::<Vec<_>>()
-            })
-            .collect();
+        let mut sockets = Vec::new();
+        for path in tables {
+            let table = fs::read_to_string(path).unwrap_or_default();
+            sockets.extend(table.lines().filter_map(|line| socket(line, state, port)));
+        }
         let ids = fs::read_dir("/proc").ok()?.flatten();
         let mut ids = ids.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
         ids.find(|id: &u32| {
@@ -67,23 +62,30 @@ impl Process {
     /// Returns the CPU time (user and system) of all threads of the process, including finished ones. The kernel
     /// usually counts in ticks of 10 ms.
     pub fn cpu_time(self) -> Result<Duration, Error> {
-        let path = format!("/proc/{}/stat", self.0);
-        let ticks = read(&path).and_then(|text| require_field(&path, cpu_ticks(&text)))?;
+        let ticks = self.read_field("stat", cpu_ticks)?;
         let per_second = rustix::param::clock_ticks_per_second();
         Ok(Duration::from_secs(1) * ticks / per_second as u32)
     }
 
     /// Returns the number of bytes that the process has written to disks.
     pub fn written_bytes(self) -> Result<u64, Error> {
-        let path = format!("/proc/{}/io", self.0);
-        read(&path).and_then(|text| require_field(&path, written_bytes(&text)))
+        self.read_field("io", written_bytes)
     }
 
     /// Returns the resident memory of the process in bytes, measured from the page tables. The counters in
     /// `/proc/PID/status` are less accurate.
     pub fn resident_bytes(self) -> Result<u64, Error> {
-        let path = format!("/proc/{}/smaps_rollup", self.0);
-        read(&path).and_then(|text| require_field(&path, resident_bytes(&text)))
+        self.read_field("smaps_rollup", resident_bytes)
+    }
+
+    /// Reads a `file` of the process in `/proc`, and returns the field that `parse` finds in it.
+    fn read_field<T>(self, file: &str, parse: fn(&str) -> Option<T>) -> Result<T, Error> {
+        let path = format!("/proc/{}/{file}", self.0);
+        let text = fs::read_to_string(&path).map_err(Error::system(format!("read {path}")))?;
+        parse(&text).ok_or_else(|| {
+            let missing = io::Error::new(io::ErrorKind::InvalidData, "the field is missing");
+            Error::system(format!("understand {path}"))(missing)
+        })
     }
 }
 
@@ -99,17 +101,6 @@ pub fn allow_open_files(required: u64) -> Result<(), Error> {
     };
     setrlimit(Resource::Nofile, raised)
         .map_err(|errno| Error::system(format!("open {required} files"))(errno.into()))
-}
-
-fn read(path: &str) -> Result<String, Error> {
-    fs::read_to_string(path).map_err(Error::system(format!("read {path}")))
-}
-
-fn require_field<T>(path: &str, found: Option<T>) -> Result<T, Error> {
-    found.ok_or_else(|| {
-        let missing = io::Error::new(io::ErrorKind::InvalidData, "the field is missing");
-        Error::system(format!("understand {path}"))(missing)
-    })
 }
 
 /// Parses a line of proc_net_tcp(5). If the socket has this `state` and `port`, returns its name in `/proc/PID/fd`.

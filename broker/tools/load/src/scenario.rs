@@ -239,11 +239,7 @@ impl Traffic {
             subscribe_at: self.subscribe_at,
             process: self.broker.process(),
             topology: Topology::new(self.pattern, self.publishers, subscribers)?,
-            qos: match self.qos {
-                0 => Qos::AtMostOnce,
-                1 => Qos::AtLeastOnce,
-                _ => Qos::ExactlyOnce,
-            },
+            qos: Qos::from_u8(self.qos).expect("the parser accepts only 0, 1 and 2"),
             persistent: self.persistent,
             payload: if self.json_payload {
                 Payload::Json

@@ -88,8 +88,37 @@ fn measure(
     let before = Snapshot::now(plan.process, &exchange.ledger)?;
     phase(exchange)?;
     let after = Snapshot::now(plan.process, &exchange.ledger)?;
-    let latencies = [&exchange.latencies, &exchange.acknowledgements].map(Latency::from_histogram);
-    Ok(report(plan, &exchange.ledger, &before, &after, latencies))
+
+    let deliveries = after.delivered - before.delivered;
+    let each = |cpu: Duration| cpu.as_secs_f64() * 1e6 / deliveries as f64;
+    let acknowledged = after.acknowledged - before.acknowledged;
+    let written = after.broker_written.zip(before.broker_written);
+    let broker_cpu = after.broker_cpu.zip(before.broker_cpu);
+    let totals = exchange.ledger.totals();
+    Ok(TrafficReport {
+        pattern: plan.topology.pattern(),
+        publishers: plan.topology.publishers(),
+        subscribers: plan.topology.subscribers(),
+        qos: plan.qos as u8,
+        protocol_level: plan.target.version.protocol_level(),
+        persistent: plan.persistent,
+        payload_bytes: plan.payload.bytes(),
+        pace: plan.pace,
+        seconds: (after.at - before.at).as_secs_f64(),
+        deliveries,
+        acknowledged,
+        broker_written_bytes: written
+            .filter(|_| acknowledged > 0)
+            .map(|(after, before)| (after - before) as f64 / acknowledged as f64),
+        broker_cpu_us: broker_cpu.map(|(after, before)| each(after - before)),
+        our_cpu_us: each(after.our_cpu - before.our_cpu),
+        latency: Latency::from_histogram(&exchange.latencies),
+        acknowledgement: Latency::from_histogram(&exchange.acknowledgements),
+        sent: totals.sent,
+        delivered: totals.delivered,
+        lost: totals.lost,
+        repeated: totals.repeated,
+    })
 }
 
 /// Counters at the start or end of the measurement.
@@ -113,44 +142,5 @@ impl Snapshot {
             broker_cpu: process.map(Process::cpu_time).transpose()?,
             our_cpu: Process::current().cpu_time()?,
         })
-    }
-}
-
-fn report(
-    plan: &Plan,
-    ledger: &Ledger,
-    before: &Snapshot,
-    after: &Snapshot,
-    [latency, acknowledgement]: [Option<Latency>; 2],
-) -> TrafficReport {
-    let deliveries = after.delivered - before.delivered;
-    let each = |cpu: Duration| cpu.as_secs_f64() * 1e6 / deliveries as f64;
-    let acknowledged = after.acknowledged - before.acknowledged;
-    let written = after.broker_written.zip(before.broker_written);
-    let broker_cpu = after.broker_cpu.zip(before.broker_cpu);
-    let totals = ledger.totals();
-    TrafficReport {
-        pattern: plan.topology.pattern(),
-        publishers: plan.topology.publishers(),
-        subscribers: plan.topology.subscribers(),
-        qos: plan.qos as u8,
-        protocol_level: plan.target.version.protocol_level(),
-        persistent: plan.persistent,
-        payload_bytes: plan.payload.bytes(),
-        pace: plan.pace,
-        seconds: (after.at - before.at).as_secs_f64(),
-        deliveries,
-        acknowledged,
-        broker_written_bytes: written
-            .filter(|_| acknowledged > 0)
-            .map(|(after, before)| (after - before) as f64 / acknowledged as f64),
-        broker_cpu_us: broker_cpu.map(|(after, before)| each(after - before)),
-        our_cpu_us: each(after.our_cpu - before.our_cpu),
-        latency,
-        acknowledgement,
-        sent: totals.sent,
-        delivered: totals.delivered,
-        lost: totals.lost,
-        repeated: totals.repeated,
     }
 }
