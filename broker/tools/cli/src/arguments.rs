@@ -97,81 +97,45 @@ pub enum Command {
     /// Migrate from Mosquitto: the whole service with --install, or a single file
     ImportMosquitto(ImportOptions),
     /// Inspect, scrub or repair stored data
-    Store {
-        /// Store command
-        #[command(subcommand)]
-        command: StoreCommand,
-    },
+    #[command(subcommand)]
+    Store(StoreCommand),
     /// Save the sessions, messages, managed users and settings, and bans of a running broker or cluster in a file
     Backup(BackupOptions),
     /// Verify a backup, and restore it into the data directory of a stopped broker
     Restore(RestoreOptions),
     /// Create and manage a cluster
-    Cluster {
-        /// Cluster command
-        #[command(subcommand)]
-        command: ClusterCommand,
-    },
+    #[command(subcommand)]
+    Cluster(ClusterCommand),
     /// List, add and delete the users of a running broker or cluster
-    Users {
-        /// User command
-        #[command(subcommand)]
-        command: UsersCommand,
-    },
+    #[command(subcommand)]
+    Users(UsersCommand),
     /// List, add and delete the access rules of a running broker or cluster
-    Acl {
-        /// Rule command
-        #[command(subcommand)]
-        command: AclCommand,
-    },
+    #[command(subcommand)]
+    Acl(AclCommand),
     /// List, add and delete bans of client IDs, users and addresses
-    Bans {
-        /// Ban command
-        #[command(subcommand)]
-        command: BansCommand,
-    },
+    #[command(subcommand)]
+    Bans(BansCommand),
     /// List the people who are signed in through OpenID Connect, and sign them out
-    SignIns {
-        /// Sign-in command
-        #[command(subcommand)]
-        command: SignInsCommand,
-    },
+    #[command(subcommand)]
+    SignIns(SignInsCommand),
     /// Show the usage of tenants, or delete all data of one
-    Tenants {
-        /// Tenant command
-        #[command(subcommand)]
-        command: TenantsCommand,
-    },
+    #[command(subcommand)]
+    Tenants(TenantsCommand),
     /// Declare and inspect work queues, and handle their dead letters
-    Queues {
-        /// Queue command
-        #[command(subcommand)]
-        command: QueuesCommand,
-    },
+    #[command(subcommand)]
+    Queues(QueuesCommand),
     /// Declare, inspect and export streams, which keep messages for replay
-    Streams {
-        /// Stream command
-        #[command(subcommand)]
-        command: StreamsCommand,
-    },
+    #[command(subcommand)]
+    Streams(StreamsCommand),
     /// Create, build, test and deploy plugins
-    Plugin {
-        /// Plugin command
-        #[command(subcommand)]
-        command: PluginCommand,
-    },
+    #[command(subcommand)]
+    Plugin(PluginCommand),
     /// Test the templates of webhooks, connectors and rules with a sample message
-    Template {
-        /// Template command
-        #[command(subcommand)]
-        command: TemplateCommand,
-    },
+    #[command(subcommand)]
+    Template(TemplateCommand),
     /// Show and change the settings of a running broker or cluster, and look up keys
-    Config {
-        /// Configuration command
-        #[command(subcommand)]
-        command: ConfigCommand,
-    },
+    #[command(subcommand)]
+    Config(ConfigCommand),
     #[command(flatten)]
     Operator(OperatorCommand),
     /// Print a link to the dashboard of a running broker, which logs the browser in
@@ -253,11 +217,8 @@ pub enum Command {
     Sub(Box<SubOptions>),
     /// Benchmark the broker on this machine, including CPU time per message
     #[cfg(target_os = "linux")]
-    Bench {
-        /// Benchmark scenario
-        #[command(subcommand)]
-        scenario: Scenario,
-    },
+    #[command(subcommand)]
+    Bench(Scenario),
     /// Benchmark a broker; needs Linux
     #[cfg(not(target_os = "linux"))]
     Bench {
@@ -266,10 +227,8 @@ pub enum Command {
     },
     /// Run the broker as a Windows service
     #[cfg(windows)]
-    Service {
-        #[command(subcommand)]
-        command: ServiceCommand,
-    },
+    #[command(subcommand)]
+    Service(ServiceCommand),
     /// Detects when the process of a node ends, and notifies the other nodes. Started by the node
     /// itself.
     #[cfg(all(feature = "cluster", target_os = "linux"))]

@@ -38,13 +38,13 @@ pub fn run<E: std::error::Error + 'static>(
         Command::Trace { target, api } => live::trace(&api, &target),
         Command::Report { file, api } => bug_report(&api, &file),
         #[cfg(windows)]
-        Command::Service { command } => crate::commands::service::service(&command, serve),
+        Command::Service(command) => crate::commands::service::service(&command, serve),
         #[cfg(not(target_os = "linux"))]
         Command::Bench { .. } => Err(format_err!(
             "`dunlin bench` needs Linux; run it there, with the address of this broker"
         )),
         #[cfg(target_os = "linux")]
-        Command::Bench { scenario } => match scenario.run() {
+        Command::Bench(scenario) => match scenario.run() {
             Ok(true) => Ok(()),
             Ok(false) => Err(format_err!("the broker lost or repeated messages")),
             Err(error) => Err(Error::new(error)),
@@ -60,20 +60,20 @@ pub fn run<E: std::error::Error + 'static>(
         Command::Check(options) => check(options),
         Command::Passwd(options) => passwd(&options),
         Command::ImportMosquitto(options) => import(&options),
-        Command::Store { command } => store(&command),
+        Command::Store(command) => store(&command),
         Command::Backup(options) => backup(&options),
         Command::Restore(options) => restore(options),
-        Command::Cluster { command } => cluster(command),
-        Command::Users { command } => users(&command),
-        Command::Acl { command } => operator::access::acl(&command),
-        Command::Bans { command } => bans(command),
-        Command::SignIns { command } => sign_ins(command),
-        Command::Tenants { command } => tenants(&command),
-        Command::Template { command } => template(&command),
-        Command::Queues { command } => feeds::queues(&command),
-        Command::Streams { command } => feeds::streams(&command),
-        Command::Plugin { command } => plugin(&command),
-        Command::Config { command } => config(command),
+        Command::Cluster(command) => cluster(command),
+        Command::Users(command) => users(&command),
+        Command::Acl(command) => operator::access::acl(&command),
+        Command::Bans(command) => bans(command),
+        Command::SignIns(command) => sign_ins(command),
+        Command::Tenants(command) => tenants(&command),
+        Command::Template(command) => template(&command),
+        Command::Queues(command) => feeds::queues(&command),
+        Command::Streams(command) => feeds::streams(&command),
+        Command::Plugin(command) => plugin(&command),
+        Command::Config(command) => config(command),
     };
     Ok(done?)
 }

@@ -65,11 +65,8 @@ pub enum PluginCommand {
     /// Write a plugin and its test cases as an OCI image, for the Helm chart
     Package(Packaging),
     /// Steps of the Helm chart's init containers
-    #[command(hide = true)]
-    Pod {
-        #[command(subcommand)]
-        step: PodStep,
-    },
+    #[command(subcommand, hide = true)]
+    Pod(PodStep),
 }
 
 /// Kind of plugin.

@@ -9,10 +9,7 @@ use super::confirmation::Confirmation;
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
 pub enum TenantsCommand {
     /// List the tenants with their usage and quotas
-    List {
-        #[command(flatten)]
-        api: ApiOptions,
-    },
+    List(ApiOptions),
     /// Delete the users, sessions and messages of a tenant on all nodes. Remove it from the configuration first
     Delete {
         /// Name of the tenant

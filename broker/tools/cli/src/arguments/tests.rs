@@ -101,19 +101,17 @@ fn other_commands() {
     assert_eq!(parse(&["import-mosquitto", "m"]), Ok(import));
     assert_eq!(
         parse(&["config", "reference"]),
-        Ok(Command::Config {
-            command: ConfigCommand::Reference {
-                words: Vec::new(),
-                format: None
-            }
-        })
+        Ok(Command::Config(ConfigCommand::Reference {
+            words: Vec::new(),
+            format: None
+        }))
     );
     let command = StoreCommand::Dump {
         directory: "d".into(),
         payloads: true,
     };
     let dump = parse(&["store", "dump", "--payloads", "d"]);
-    assert_eq!(dump, Ok(Command::Store { command }));
+    assert_eq!(dump, Ok(Command::Store(command)));
     let passwd = PasswdOptions {
         file: "f".into(),
         user: "u".into(),

@@ -65,7 +65,7 @@ pub fn plugin(command: &PluginCommand) -> Result<()> {
             plugins::tool::test(file, cases, config.as_deref(), settings.as_deref(), print)
         }),
         PluginCommand::Package(options) => package::package(options),
-        PluginCommand::Pod { step } => pod::run(step),
+        PluginCommand::Pod(step) => pod::run(step),
     }
 }
 

@@ -33,7 +33,7 @@ const COLUMNS: [Column<Tenant>; 7] = [
 /// The user has cancelled, or the broker cannot be reached or returned an error.
 pub fn tenants(command: &TenantsCommand) -> Result<()> {
     match command {
-        TenantsCommand::List { api } => list(api),
+        TenantsCommand::List(api) => list(api),
         TenantsCommand::Delete {
             name,
             confirmation,
