@@ -6,7 +6,7 @@ use std::io;
 use clap::{CommandFactory, FromArgMatches};
 
 use crate::arguments::{Cli, Shell};
-use crate::commands::print;
+use crate::commands::output::print;
 use crate::error::Result;
 
 /// Commands of `dunlin`, grouped by task.

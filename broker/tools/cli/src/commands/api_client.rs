@@ -3,14 +3,13 @@
 pub mod calls;
 
 use std::cell::Cell;
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufReader, Read};
 use std::sync::Arc;
-use std::time::Duration;
 
 use dunlin_api::ErrorCode;
 use dunlin_http_client::http::StatusCode;
 use dunlin_http_client::http::header::{AUTHORIZATION, CONTENT_TYPE};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::arguments::ApiOptions;
 use crate::commands::api_endpoint::ApiEndpoint;
@@ -20,9 +19,6 @@ use crate::commands::credentials::Credentials;
 use crate::commands::response_body::ResponseBody;
 use crate::error::{Error, Result, format_err};
 
-/// Timeout of liveness probes during an event stream. It is long so that the stream survives a reload that compiles a
-/// plugin.
-const STREAM_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a response in bytes.
 const RESPONSE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// Maximum length of the path and query of a request.
@@ -108,68 +104,6 @@ impl ApiClient {
         } else {
             Err(self.unexpected_response(status, &text))
         }
-    }
-
-    /// Sends a request. Returns the HTTP status and the parsed JSON response, which may
-    /// contain an error.
-    fn fetch(&self, method: &str, path: &str, body: Option<&Value>) -> Result<(StatusCode, Value)> {
-        let (status, answer) = self.send(method, path, body)?;
-        let text = self.read_body(answer)?;
-        if text.is_empty() && status.is_success() {
-            return Ok((status, Value::Null));
-        }
-        let answer =
-            serde_json::from_str(&text).map_err(|_| self.unexpected_response(status, &text))?;
-        if ErrorCode::of_response(status.as_u16(), &answer) == ErrorCode::Starting {
-            return Err(self.unexpected_response(status, &text));
-        }
-        Ok((status, answer))
-    }
-
-    /// Sends a request for a path below `/api/v1/`, and returns a reader for the body of the response.
-    ///
-    /// # Errors
-    /// The broker cannot be reached or returned an error.
-    fn stream(&self, method: &str, path: &str) -> Result<BodyReader> {
-        let (status, answer) = self.send(method, path, None)?;
-        if status != StatusCode::OK {
-            let mut text = String::new();
-            // A truncated response is good enough for an error message.
-            let _ = answer.take(RESPONSE_BYTES_MAX).read_to_string(&mut text);
-            return Err(self.unexpected_response(status, &text));
-        }
-        Ok(answer)
-    }
-
-    /// Returns the server-sent events of a path below `/api/v1/`, until the broker closes the
-    /// stream. Each one is an object with the fields `event` and `data`.
-    ///
-    /// # Errors
-    /// The broker cannot be reached or returned an error.
-    fn events(&self, path: &str) -> Result<impl Iterator<Item = Result<Value>>> {
-        let answer = self.stream("GET", path)?;
-        let mut name = String::new();
-        let liveness = &answer.get_ref().liveness;
-        liveness.set_probe_timeout(Some(STREAM_PROBE_TIMEOUT));
-        // A broker that exits sends no final HTTP chunk, so an unexpected EOF is a normal end of the event stream.
-        let lines = answer.lines().take_while(
-            |line| !matches!(line, Err(error) if error.kind() == io::ErrorKind::UnexpectedEof),
-        );
-        Ok(lines.filter_map(move |line| {
-            let line = match line {
-                Ok(line) => line,
-                Err(error) => return Some(Err(self.endpoint.explain_connection_failure(&error))),
-            };
-            if let Some(event) = line.strip_prefix("event: ") {
-                name = event.to_owned();
-            }
-            let data: Value = serde_json::from_str(line.strip_prefix("data: ")?).ok()?;
-            let name = std::mem::take(&mut name);
-            if name == "error" {
-                return error_of(&data).map(Err);
-            }
-            Some(Ok(json!({ "event": name, "data": data })))
-        }))
     }
 
     /// Sends a request, and retries with the next admin token if the broker rejects the current

@@ -41,7 +41,7 @@ const NODE_COLUMNS: [Column<Node>; 9] = [
 /// The broker cannot be reached or returned an error.
 pub fn run(command: &OperatorCommand) -> Result<()> {
     match command {
-        OperatorCommand::Status(api) => status(api),
+        OperatorCommand::Status(api) => call_and_show(api, NODES, node_table),
         OperatorCommand::Ready { wait, api } => ready(api, Duration::from_secs((*wait).into())),
         OperatorCommand::Clients { filter, api } => clients::list(api, filter),
         OperatorCommand::Client { id, api } => clients::details(api, id),
@@ -90,14 +90,7 @@ pub fn dashboard(options: &ApiOptions) -> Result<()> {
     print(&format!("{link}\n"))
 }
 
-/// Runs `dunlin status`. Prints a table of the nodes.
-///
-/// # Errors
-/// The broker cannot be reached or returned an error.
-fn status(options: &ApiOptions) -> Result<()> {
-    call_and_show(options, NODES, node_table)
-}
-
+/// Formats the output of `dunlin status`.
 fn node_table(answer: Nodes) -> String {
     format_items(NODE_COLUMNS, &answer.nodes)
 }

@@ -1,22 +1,28 @@
 //! Calls the operations that `dunlin-api` declares.
 
+use std::io::{self, BufRead, Read};
 use std::marker::PhantomData;
+use std::time::Duration;
 
-use dunlin_api::ApiRequest;
 use dunlin_api::access::STATUS;
 use dunlin_api::operation::Events;
+use dunlin_api::{ApiRequest, ErrorCode};
 use dunlin_http_client::http::StatusCode;
 use dunlin_text::percent::encode;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::{ApiClient, BodyReader, ChangeError, error_of};
+use super::{ApiClient, BodyReader, ChangeError, RESPONSE_BYTES_MAX, error_of};
 use crate::arguments::ApiOptions;
 use crate::commands::output::{parse, show};
 use crate::error::{Error, Result};
 
 /// Maximum number of entries that the API returns for one request.
 const PAGE_MAX: usize = 1000;
+
+/// Timeout of liveness probes during an event stream. It is long so that the stream survives a reload that compiles a
+/// plugin.
+const STREAM_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Response of the type `R`, as the broker has sent it.
 pub struct Answer<R> {
@@ -58,7 +64,16 @@ impl ApiClient {
     ) -> Result<(StatusCode, Answer<R>)> {
         let request = request.into();
         let method = request.contract.method;
-        let (status, json) = self.fetch(method, request.target(), request.json())?;
+        let (status, answer) = self.send(method, request.target(), request.json())?;
+        let text = self.read_body(answer)?;
+        if text.is_empty() && status.is_success() {
+            return Ok((status, Answer::new(Value::Null)));
+        }
+        let json: Value =
+            serde_json::from_str(&text).map_err(|_| self.unexpected_response(status, &text))?;
+        if ErrorCode::of_response(status.as_u16(), &json) == ErrorCode::Starting {
+            return Err(self.unexpected_response(status, &text));
+        }
         Ok((status, Answer::new(json)))
     }
 
@@ -128,15 +143,45 @@ impl ApiClient {
     /// Sends a request, and returns a reader for the body of the response.
     pub fn download<R>(&self, request: impl Into<ApiRequest<(), R>>) -> Result<BodyReader> {
         let request = request.into();
-        self.stream(request.contract.method, request.target())
+        let (status, answer) = self.send(request.contract.method, request.target(), None)?;
+        if status != StatusCode::OK {
+            let mut text = String::new();
+            // A truncated response is good enough for an error message.
+            let _ = answer.take(RESPONSE_BYTES_MAX).read_to_string(&mut text);
+            return Err(self.unexpected_response(status, &text));
+        }
+        Ok(answer)
     }
 
-    /// Returns the JSON of each event, until the broker closes the stream.
+    /// Returns the server-sent events, until the broker closes the stream. Each one is an object with the fields
+    /// `event` and `data`.
     pub fn subscribe<E>(
         &self,
         request: &ApiRequest<(), Events<E>>,
     ) -> Result<impl Iterator<Item = Result<Value>>> {
-        self.events(request.target())
+        let answer = self.download::<Events<E>>(request.clone())?;
+        let mut name = String::new();
+        let liveness = &answer.get_ref().liveness;
+        liveness.set_probe_timeout(Some(STREAM_PROBE_TIMEOUT));
+        // A broker that exits sends no final HTTP chunk, so an unexpected EOF is a normal end of the event stream.
+        let lines = answer.lines().take_while(
+            |line| !matches!(line, Err(error) if error.kind() == io::ErrorKind::UnexpectedEof),
+        );
+        Ok(lines.filter_map(move |line| {
+            let line = match line {
+                Ok(line) => line,
+                Err(error) => return Some(Err(self.endpoint.explain_connection_failure(&error))),
+            };
+            if let Some(event) = line.strip_prefix("event: ") {
+                name = event.to_owned();
+            }
+            let data: Value = serde_json::from_str(line.strip_prefix("data: ")?).ok()?;
+            let name = std::mem::take(&mut name);
+            if name == "error" {
+                return error_of(&data).map(Err);
+            }
+            Some(Ok(json!({ "event": name, "data": data })))
+        }))
     }
 
     /// Returns a link to the dashboard, which logs the browser in if necessary.
