@@ -23,7 +23,7 @@ use dunlin_text::timestamps::unix_millis;
 use serde_json::json;
 
 use super::api_client::ApiClient;
-use super::output::{count, node_names, print};
+use super::output::{count, names, print};
 use super::progress::{progress_bar, set_progress};
 use super::store::expect_store;
 use crate::arguments::{ApiOptions, BackupOptions};
@@ -62,7 +62,7 @@ pub fn backup(options: &BackupOptions) -> Result<()> {
         json!({ "nodes": nodes, "bytes": bytes, "began_at": began_at }).to_string()
     } else {
         let (stores, seconds) = (count(nodes.len(), "store"), started.elapsed().as_secs_f64());
-        let (nodes, size) = (node_names(&nodes), format_bytes(bytes));
+        let (nodes, size) = (names(&nodes), format_bytes(bytes));
         format!("Saved {stores} ({nodes}): {size} in {seconds:.1} s.")
     };
     if is_standard_output {

@@ -7,9 +7,7 @@ use dunlin_text::timestamps::{format_utc, unix_millis};
 
 use crate::arguments::ApiOptions;
 use crate::commands::api_client::calls::call_and_show;
-use crate::commands::output::{
-    cell, describe_delay_above_measurable_range, missing_nodes, node_names,
-};
+use crate::commands::output::{cell, describe_delay_above_measurable_range, missing_nodes, names};
 use crate::commands::table::format_table;
 use crate::error::Result;
 
@@ -33,7 +31,7 @@ fn describe_alarms(answer: Alarms) -> String {
             if end.is_some() { "cleared" } else { "active" }.to_owned(),
             format_utc(start),
             format_duration(end.unwrap_or(now).saturating_sub(start) / 1000),
-            node_names(&alarm.nodes),
+            names(&alarm.nodes),
             cell(alarm.title),
         ]
     };

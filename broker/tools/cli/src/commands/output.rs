@@ -130,17 +130,12 @@ pub fn names(list: &[String]) -> String {
     list.iter().map(cell).collect::<Vec<_>>().join(", ")
 }
 
-/// Formats a list of nodes.
-pub fn node_names(list: &[String]) -> String {
-    Vec::from_iter(list.iter().map(cell)).join(", ")
-}
-
 /// Returns a line that lists the `missing` nodes, which sent no `what` (such as "response"). Empty if no node is
 /// missing.
 pub fn missing_nodes(what: &str, missing: &[String]) -> String {
     match missing {
         [] => String::new(),
-        nodes => format!("No {what} from {}.\n", node_names(nodes)),
+        nodes => format!("No {what} from {}.\n", names(nodes)),
     }
 }
 
@@ -148,7 +143,7 @@ pub fn missing_nodes(what: &str, missing: &[String]) -> String {
 pub fn pending_nodes(missing: &[String]) -> String {
     match missing {
         [] => String::new(),
-        nodes => format!("Not yet in effect on {}.\n", node_names(nodes)),
+        nodes => format!("Not yet in effect on {}.\n", names(nodes)),
     }
 }
 

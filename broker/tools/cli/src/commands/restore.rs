@@ -19,7 +19,7 @@ use dunlin_text::timestamps::{format_utc, unix_millis};
 use self::tenants::{Tenants, record_tenants, tenant_advice};
 use super::backup::TemporaryBackupFile;
 use super::cluster::config_of_stopped_broker;
-use super::output::{count, node_names, print};
+use super::output::{count, names, print};
 use super::owner::become_owner;
 use super::progress::{progress_bar, set_progress};
 use crate::arguments::RestoreOptions;
@@ -195,7 +195,7 @@ fn describe_backup_origin(archive: &Archive) -> String {
     let (time, software) = (format_utc(manifest.began_at), printable(&manifest.software));
     format!(
         "Backup of {} from {time}, by Dunlin {software}.\n",
-        node_names(&nodes)
+        names(&nodes)
     )
 }
 

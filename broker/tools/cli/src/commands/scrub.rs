@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::arguments::ApiOptions;
 use crate::commands::api_client::ApiClient;
-use crate::commands::output::{cell, count, node_names, show};
+use crate::commands::output::{cell, count, names, show};
 use crate::error::{Result, bail};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -163,10 +163,7 @@ fn describe(node: &NodeScrub) -> String {
         }
     }
     if !node.waiting_for.is_empty() {
-        text += &format!(
-            "  The repair waits for {}.\n",
-            node_names(&node.waiting_for)
-        );
+        text += &format!("  The repair waits for {}.\n", names(&node.waiting_for));
     }
     text
 }

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use dunlin_api::{Error, ErrorCode};
 
-use crate::commands::output::node_names;
+use crate::commands::output::names;
 use crate::error::Result;
 
 /// Maximum number of requests for a change. The broker waits 30 seconds for each check.
@@ -28,7 +28,7 @@ pub fn repeat_while_slow<T>(
         };
         eprintln!(
             "Still compiling or checking on {} after {} s.",
-            node_names(&slow.checking),
+            names(&slow.checking),
             start.elapsed().as_secs()
         );
     }

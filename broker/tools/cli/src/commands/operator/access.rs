@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::arguments::{AclCommand, ChangeOptions};
 use crate::commands::api_client::ApiClient;
-use crate::commands::output::{cell, name_cell, node_names, parse, print, topic_cell};
+use crate::commands::output::{cell, name_cell, names, parse, print, topic_cell};
 use crate::commands::table::format_table;
 use crate::error::Result;
 
@@ -85,7 +85,7 @@ pub fn describe_change(options: &ChangeOptions, mut answer: Value, done: &str) -
     if !answer.change.missing.is_empty() {
         lines.push(format!(
             "Not yet in effect on {}. Nodes apply missed changes before they accept clients again.",
-            node_names(&answer.change.missing)
+            names(&answer.change.missing)
         ));
     }
     Ok(lines.join("\n") + "\n")

@@ -148,11 +148,8 @@ fn others_of_class(loaded: &[Plugin], settings: &Settings, name: &str) -> BTreeS
     let is_shadow = |plugin: &Plugin| {
         let key = key_of(settings, &plugin.name, false);
         let object = settings.objects.iter().find(|object| object.key == key);
-        object.is_some_and(|object| {
-            object.value["shadows"]
-                .as_str()
-                .is_some_and(|active| !active.is_empty())
-        })
+        let active = object.and_then(|object| object.value["shadows"].as_str());
+        active.is_some_and(|active| !active.is_empty())
     };
     loaded
         .iter()

@@ -44,6 +44,7 @@ copy_directory() {
 "#;
 
 /// Files to create for the service.
+#[derive(Default)]
 pub struct Copies {
     config_directory: PathBuf,
     /// Path of each copy, by the path of its original.
@@ -66,11 +67,7 @@ impl Copies {
     pub fn collect(config: &mut Config, layout: &Layout) -> Result<Copies> {
         let mut copies = Copies {
             config_directory: layout.config_directory(),
-            targets: BTreeMap::new(),
-            directories: Vec::new(),
-            files: BTreeMap::new(),
-            refresh_commands: Vec::new(),
-            hook: None,
+            ..Copies::default()
         };
         copies.add_access_file(&mut config.access.password_file, "users")?;
         copies.add_access_file(&mut config.access.acl_file, "acl")?;

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf, absolute};
 
 use dunlin_config::INSTALLED_CONFIG;
 use dunlin_log::Directory;
+use dunlin_os::directory::sync_parent;
 use rustix::fs::{Access, access};
 
 use crate::commands::owner::become_owner;
@@ -151,11 +152,6 @@ impl Layout {
         };
         write().context(path.display())
     }
-}
-
-/// Makes the creation or renaming of `path` durable.
-pub fn sync_parent(path: &Path) -> io::Result<()> {
-    File::open(path.parent().unwrap_or(path))?.sync_all()
 }
 
 /// Whether a file, directory or symbolic link exists, even if the link's target doesn't.

@@ -9,9 +9,10 @@ use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use dunlin_os::directory::sync_parent;
 use serde::{Deserialize, Serialize};
 
-use super::layout::{Layout, is_present, sync_parent, unused_path};
+use super::layout::{Layout, is_present, unused_path};
 use super::plan::Plan;
 use super::units::{MOSQUITTO, SERVICE, SOCKET, Systemd, UnitState};
 use crate::error::{Context, Result, bail};

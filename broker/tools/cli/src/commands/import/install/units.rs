@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use serde::{Deserialize, Serialize};
 
 use super::layout::Layout;
-use crate::error::{Context, Result, format_err};
+use crate::error::{Context, Result, bail, format_err};
 
 pub const MOSQUITTO: &str = "mosquitto.service";
 pub const SERVICE: &str = "dunlin.service";
@@ -78,14 +78,11 @@ impl Systemd {
     }
 
     fn start(&self, unit: &str) -> Result<()> {
-        let started = self.run("start", unit).and_then(|_| self.run("show", unit));
-        match started {
-            Ok(output) if property_is_one_of(&output, "ActiveState", &["active"]) => Ok(()),
-            Ok(_) => Err(format_err!(
-                "{unit} ended after its start; see `journalctl -u {unit}`"
-            )),
-            Err(error) => Err(error),
+        self.run("start", unit)?;
+        if !property_is_one_of(&self.run("show", unit)?, "ActiveState", &["active"]) {
+            bail!("{unit} ended after its start; see `journalctl -u {unit}`");
         }
+        Ok(())
     }
 
     fn run(&self, action: &str, unit: &str) -> Result<String> {

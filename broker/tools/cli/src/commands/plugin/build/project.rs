@@ -42,6 +42,16 @@ pub(super) enum Kind {
     Acl,
 }
 
+impl Kind {
+    /// Returns the name in `plugin.json`, which is also that of the exported interface.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Kind::Auth => "auth",
+            Kind::Acl => "acl",
+        }
+    }
+}
+
 /// Content of `plugin.json`. It serializes to the plugin's manifest.
 #[derive(Deserialize, Serialize)]
 #[serde(
@@ -112,13 +122,9 @@ impl Project {
     /// each import, so the world only has the interfaces that the plugin asks for.
     fn world(&self) -> String {
         let mut imports = vec!["log", "metrics", "clock"];
-        let export = match self.kind {
-            Kind::Auth => {
-                imports.push("client-certificate");
-                "auth"
-            }
-            Kind::Acl => "acl",
-        };
+        if self.kind == Kind::Auth {
+            imports.push("client-certificate");
+        }
         let is_granted = |name: &&str| self.grants.iter().any(|grant| grant == name);
         imports.extend(GRANTS.into_iter().filter(is_granted));
 
@@ -126,7 +132,7 @@ impl Project {
         for interface in imports {
             world += &format!("    import dunlin:plugin/{interface}@0.1.0;\n");
         }
-        for interface in ["plugin", export] {
+        for interface in ["plugin", self.kind.name()] {
             world += &format!("    export dunlin:plugin/{interface}@0.1.0;\n");
         }
         world + "}\n"

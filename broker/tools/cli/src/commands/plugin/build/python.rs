@@ -6,7 +6,7 @@ use std::process::Command;
 
 use dunlin_config::schema::text_file::read_text;
 
-use super::project::{Kind, Project};
+use super::project::Project;
 use super::tool::{self, Requirement};
 use crate::error::{Context, Result, bail};
 
@@ -47,16 +47,13 @@ pub(super) fn compile(project: &Project) -> Result<Vec<u8>> {
     create_venv(&project.directory, &venv)?;
     install_packages(project, &venv)?;
 
-    let module = match project.kind {
-        Kind::Auth => "dunlin._component.auth",
-        Kind::Acl => "dunlin._component.acl",
-    };
+    let module = format!("dunlin._component.{}", project.kind.name());
     let output = project.build.join("component.wasm");
     let mut compiler = python_in(&venv, &project.directory);
     compiler
         .args(["-c", COMPILER, "--quiet", "--world", "plugin", "--wit-path"])
         .arg(project.build.join("wit"))
-        .args(["componentize", module])
+        .args(["componentize", module.as_str()])
         .args(["--python-path", ".", "--python-path", "sdk", "--output"])
         .arg(&output);
     // A backtrace of the compiler itself would bury the exception of the plugin.

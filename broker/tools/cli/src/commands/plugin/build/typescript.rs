@@ -4,7 +4,7 @@
 use std::fs;
 use std::process::{Command, Stdio};
 
-use super::project::{Kind, Project};
+use super::project::Project;
 use super::tool::{self, Requirement};
 use crate::error::{Context, Result, bail};
 
@@ -38,10 +38,7 @@ pub(super) fn compile(project: &Project) -> Result<Vec<u8>> {
     };
     NODE.check(node().arg("--version"))?;
     install_packages(project)?;
-    let kind = match project.kind {
-        Kind::Auth => "auth",
-        Kind::Acl => "acl",
-    };
+    let kind = project.kind.name();
     tool::run(node().args([SCRIPT, kind]).args(&project.grants))?;
     let path = project.build.join("typescript").join("plugin.wasm");
     fs::read(&path).with_context(|| format!("cannot read {}", path.display()))

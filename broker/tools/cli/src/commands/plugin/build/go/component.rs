@@ -41,10 +41,7 @@ fn explain(kind: Kind, error: &str) -> Error {
         );
     }
     if error.contains("failed to find export") {
-        let kind = match kind {
-            Kind::Auth => "auth",
-            Kind::Acl => "acl",
-        };
+        let kind = kind.name();
         return format_err!(
             "`kind` in plugin.json is \"{kind}\", but the code has no such plugin; import \"dunlin/{kind}\", and call \
              {kind}.Register in func init"
