@@ -135,15 +135,9 @@ impl Connection {
     pub async fn drive_io(&mut self) -> Result<(), Failure> {
         let now = self.clock.now();
         let wait = self.client.deadline().map(|at| at - now.monotonic);
-        let ping = async {
-            match wait {
-                Some(wait) => sleep(wait).await,
-                None => std::future::pending().await,
-            }
-        };
         tokio::select! {
             turned = self.wire.drive(true) => turned.map_err(Failure::lost),
-            () = ping => {
+            () = sleep(wait.unwrap_or_default()), if wait.is_some() => {
                 let done = self.client.handle_keep_alive_timer(self.clock.now(), &mut self.wire.output);
                 done.map_err(Failure::lost)
             }

@@ -272,15 +272,9 @@ fn wait_for_exit(wait: Option<Duration>) -> Result<impl Future<Output = ExitReas
     let mut stop =
         StopRequests::new().map_err(|error| format!("cannot listen for signals: {error}"))?;
     Ok(async move {
-        let over = async {
-            match wait {
-                Some(wait) => tokio::time::sleep(wait).await,
-                None => std::future::pending().await,
-            }
-        };
         tokio::select! {
             _ = stop.next() => ExitReason::Done,
-            () = over => ExitReason::TimedOut,
+            () = tokio::time::sleep(wait.unwrap_or_default()), if wait.is_some() => ExitReason::TimedOut,
         }
     })
 }
