@@ -74,7 +74,8 @@ impl Compression {
                     let truncated = |_| io::Error::from(io::ErrorKind::UnexpectedEof);
                     blocks.skip(8).map_err(truncated)?;
                     while !blocks.0.is_empty() {
-                        output.snappy(blocks.bytes().map_err(truncated)?)?;
+                        let length = blocks.i32().map_err(truncated)?.cast_unsigned();
+                        output.snappy(blocks.take(length as usize).map_err(truncated)?)?;
                     }
                 }
             },
@@ -139,7 +140,6 @@ impl Output {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::wire::Writer;
 
     #[test]
     fn output_is_bounded() {
@@ -166,8 +166,8 @@ mod tests {
     #[test]
     fn snappy_blocks_of_java_clients_are_joined() {
         let mut framed = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01".to_vec();
-        framed.bytes(b"\x02\x04ab");
-        framed.bytes(b"\x01\x00c");
+        framed.extend(b"\0\0\0\x04\x02\x04ab");
+        framed.extend(b"\0\0\0\x03\x01\x00c");
         assert_eq!(Compression::Snappy.decompress(&framed, 3).unwrap(), b"abc");
         assert!(Compression::Snappy.decompress(&framed, 2).is_err());
         framed.pop();
