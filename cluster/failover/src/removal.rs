@@ -1,7 +1,6 @@
 //! Decides when a leaving node can be removed: once the remaining nodes have enough copies of all its data.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,9 +18,10 @@ const ATTEMPT_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_ATTEMPTS: usize = 50;
 
 /// Reason why a leaving node cannot be removed yet. Nodes are given by their names.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RemovalObstacle {
     /// The remaining nodes have too few current copies of a store.
+    #[error("store {store} of {owner} has {current} of {needed} copies on the remaining nodes")]
     Copies {
         store: StoreId,
         owner: String,
@@ -29,36 +29,17 @@ pub enum RemovalObstacle {
         needed: usize,
     },
     /// Most of the remaining voters are not up.
+    #[error("the remaining voters have no majority")]
     Majority,
     /// The leaving node still has a vote or a lease.
+    #[error("the node still has a vote or a lease")]
     Lease,
     /// The named node is down. This may explain why the removal is blocked by too few copies or a missing majority.
+    #[error("{0} is down (start it, or run `dunlin cluster remove {0}`)")]
     NodeDown(String),
     /// A remaining node accepts no replicas, which may be the cause of another obstacle.
+    #[error("the disk of {0} is full (free some space)")]
     DiskFull(String),
-}
-
-impl fmt::Display for RemovalObstacle {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Copies {
-                store,
-                owner,
-                current,
-                needed,
-            } => write!(
-                f,
-                "store {store} of {owner} has {current} of {needed} copies on the remaining nodes"
-            ),
-            Self::Majority => f.write_str("the remaining voters have no majority"),
-            Self::Lease => f.write_str("the node still has a vote or a lease"),
-            Self::NodeDown(name) => write!(
-                f,
-                "{name} is down (start it, or run `dunlin cluster remove {name}`)"
-            ),
-            Self::DiskFull(name) => write!(f, "the disk of {name} is full (free some space)"),
-        }
-    }
 }
 
 /// Returns what the removal of a node waits for. The node can be removed if the list is empty.

@@ -3,6 +3,7 @@
 
 use dunlin_meta::{Epoch, Member, MemberStatus, NodeId, OutdatedReplica, StoreId, UnixTime};
 use dunlin_peer::PeerStatus;
+use strum::{IntoStaticStr, VariantArray};
 
 use crate::frames::control::NodeCondition;
 use crate::metadata::view::ClusterView;
@@ -16,7 +17,8 @@ pub struct ClusterHealth<'a> {
 }
 
 /// State of a member for display.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "lowercase")]
 pub enum MemberState {
     /// The node accepts clients.
     Ready,
@@ -32,23 +34,11 @@ pub enum MemberState {
 
 impl MemberState {
     /// All states.
-    pub const ALL: [Self; 5] = [
-        Self::Ready,
-        Self::Unready,
-        Self::Starting,
-        Self::Unreachable,
-        Self::Down,
-    ];
+    pub const ALL: &'static [Self] = Self::VARIANTS;
 
     /// Returns the name of the state in metrics and in the API.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Ready => "ready",
-            Self::Unready => "unready",
-            Self::Starting => "starting",
-            Self::Unreachable => "unreachable",
-            Self::Down => "down",
-        }
+        self.into()
     }
 }
 

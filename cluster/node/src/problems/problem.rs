@@ -1,5 +1,7 @@
 //! Description of a cluster problem.
 
+use strum::{IntoStaticStr, VariantArray};
+
 /// Problem of the cluster for an operator to fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterProblem {
@@ -79,7 +81,8 @@ impl ClusterProblem {
 }
 
 /// Category of a cluster problem.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "lowercase")]
 pub enum ClusterProblemKind {
     /// The certificate authority of the cluster expires soon or has expired.
     Authority,
@@ -118,44 +121,10 @@ pub enum ClusterProblemKind {
 
 impl ClusterProblemKind {
     /// All categories of problems, sorted by name.
-    pub const ALL: [Self; 16] = [
-        Self::Authority,
-        Self::Clock,
-        Self::Configuration,
-        Self::Damage,
-        Self::Disk,
-        Self::Files,
-        Self::Leader,
-        Self::Loss,
-        Self::Machine,
-        Self::Memory,
-        Self::Path,
-        Self::Replica,
-        Self::Routes,
-        Self::Sessions,
-        Self::Stall,
-        Self::Voters,
-    ];
+    pub const ALL: &'static [Self] = Self::VARIANTS;
 
     /// Returns the name of the category in metrics and in the API.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Authority => "authority",
-            Self::Clock => "clock",
-            Self::Configuration => "configuration",
-            Self::Damage => "damage",
-            Self::Disk => "disk",
-            Self::Files => "files",
-            Self::Leader => "leader",
-            Self::Loss => "loss",
-            Self::Machine => "machine",
-            Self::Memory => "memory",
-            Self::Path => "path",
-            Self::Replica => "replica",
-            Self::Routes => "routes",
-            Self::Sessions => "sessions",
-            Self::Stall => "stall",
-            Self::Voters => "voters",
-        }
+        self.into()
     }
 }

@@ -171,7 +171,7 @@ fn single_value_metric(kind: MetricType, name: &str, help: &str, value: u64) -> 
 /// Returns metrics of the cluster's members and of the metadata log, which is replicated with Raft.
 fn metadata_log_metrics(health: ClusterHealth<'_>) -> Vec<MetricFamily> {
     let view = health.view;
-    let members = MemberState::ALL.map(|state| {
+    let members = MemberState::ALL.iter().map(|&state| {
         let members = view.state.members();
         let count = members.filter(|it| health.state(it) == state).count();
         labelled_metric(GAUGE, count as f64, &[("state", state.as_str())])
@@ -191,7 +191,7 @@ fn metadata_log_metrics(health: ClusterHealth<'_>) -> Vec<MetricFamily> {
             GAUGE,
             "cluster_members",
             "Members of the cluster. Remove nodes that stay down for good.",
-            members.into(),
+            members.collect(),
         ),
         single_value_metric(
             GAUGE,
@@ -281,7 +281,7 @@ fn route_metrics(view: &ClusterView, own: NodeId, router: &Router) -> Vec<Metric
 
 /// Returns metrics of cluster problems that an operator should fix.
 fn problem_metrics(view: &ClusterView, troubles: &[ClusterProblem]) -> Vec<MetricFamily> {
-    let kinds = ClusterProblemKind::ALL.map(|kind| {
+    let kinds = ClusterProblemKind::ALL.iter().map(|&kind| {
         let count = troubles.iter().filter(|trouble| trouble.kind == kind);
         labelled_metric(GAUGE, count.count() as f64, &[("kind", kind.as_str())])
     });
@@ -298,7 +298,7 @@ fn problem_metrics(view: &ClusterView, troubles: &[ClusterProblem]) -> Vec<Metri
             GAUGE,
             "cluster_troubles",
             "Cluster problems that an operator should fix. The log and `dunlin cluster status` describe them.",
-            kinds.into(),
+            kinds.collect(),
         ),
         metric_family(
             GAUGE,
