@@ -450,11 +450,8 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
 }
 
 fn is_owner_down(view: &ClusterView, store: StoreId) -> bool {
-    let owner = view
-        .state
-        .store(store)
-        .and_then(|store| view.state.member(store.owner).ok());
-    owner.is_some_and(|owner| owner.status == MemberStatus::Down)
+    let store = view.state.store(store);
+    store.is_some_and(|store| view.state.is_down(store.owner))
 }
 
 /// Returns the name of the node that a store belongs to, or else the ID of the store.

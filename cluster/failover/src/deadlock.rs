@@ -43,7 +43,7 @@ fn awaited_nodes(state: &ClusterState, node: NodeId) -> Option<Vec<NodeId>> {
     if store.owner == node || is_loaded && state.is_up(store.owner) {
         return None;
     }
-    let machine = state.failover_parent(store.owner).unwrap_or(store.owner);
+    let machine = state.machine_of(store.owner);
     let could_serve = |other: &NodeId| {
         *other == machine || store.followers.contains(other) || store.is_promoted(*other)
     };

@@ -186,7 +186,7 @@ impl Followers {
         // Two nodes keep their copies even while they are leaving the cluster: the node on this machine and, during a
         // failover, the store's original owner. A copy on a leaving node will disappear, so the store gets one extra
         // follower for each of these two that is leaving.
-        let machine = state.failover_parent(view.me).unwrap_or(view.me);
+        let machine = state.machine_of(view.me);
         let fixed = returning.into_iter().chain([machine]);
         let leaving = fixed.filter(|node| state.is_leaving(*node)).count();
         // A failover instance always replicates to the node whose store it serves, so that the node can take it back.
@@ -409,7 +409,7 @@ impl Followers {
             ..
         } = *situation;
         let state = &view.state;
-        let machine = state.failover_parent(view.me).unwrap_or(view.me);
+        let machine = state.machine_of(view.me);
         let nodes = state.nodes().map(|member| member.node.id);
         let mut nodes: Vec<_> = nodes.filter(|node| *node != machine).collect();
         nodes.sort_by_cached_key(|node| {

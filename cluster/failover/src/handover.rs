@@ -107,7 +107,7 @@ pub(crate) fn handover_target(
     if state.session_count(store) == 0 {
         return Err(NoSessions);
     }
-    let machine = state.failover_parent(me).unwrap_or(me);
+    let machine = state.machine_of(me);
     let is_other = |node| node != machine && state.failover_parent(node).is_none();
     let others = state.members();
     let others = others.filter(|member| is_other(member.node.id) && is_connected(member.node.id));

@@ -42,11 +42,7 @@ pub(crate) fn plan_replica_moves(
         Some((id, [home].into_iter().chain(replicas).collect()))
     });
     let (ids, copies): (Vec<_>, Vec<_>) = stores.unzip();
-    let has_room = |node: &NodeId| {
-        view.conditions
-            .get(node)
-            .is_some_and(|condition| !condition.is_disk_full)
-    };
+    let has_room = |node: &NodeId| !view.is_disk_full(*node);
     let mut targets: Vec<_> = ready.iter().copied().filter(has_room).collect();
     targets.retain(|node| !view.is_too_slow(*node));
     let mut layout = Layout::new(copies, |one, other| shared_risk(view, one, other));

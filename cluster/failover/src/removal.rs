@@ -57,10 +57,9 @@ pub fn removal_obstacles(view: &ClusterView, leaving: NodeId) -> Vec<RemovalObst
         return obstacles;
     }
     for Member { node, .. } in state.nodes() {
-        let condition = view.conditions.get(&node.id);
         if !state.is_up(node.id) {
             obstacles.push(RemovalObstacle::NodeDown(node.name.clone()));
-        } else if node.id != leaving && condition.is_some_and(|condition| condition.is_disk_full) {
+        } else if node.id != leaving && view.is_disk_full(node.id) {
             obstacles.push(RemovalObstacle::DiskFull(node.name.clone()));
         }
     }

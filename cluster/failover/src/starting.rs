@@ -72,7 +72,7 @@ fn waits_for(state: &ClusterState, id: StoreId, store: &SessionStore, node: Node
     if is_loaded && state.is_up(store.owner) {
         return false;
     }
-    let machine = state.failover_parent(store.owner).unwrap_or(store.owner);
+    let machine = state.machine_of(store.owner);
     machine == node || store.followers.contains(&node) || store.is_promoted(node)
 }
 

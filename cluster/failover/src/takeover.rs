@@ -177,7 +177,7 @@ impl Absence {
         let has_arrived = state
             .member(store.owner)
             .is_ok_and(|owner| owner.epoch.0 >= store.incarnation.0);
-        let wait = if parent.is_some_and(|parent| is_down(state, parent)) {
+        let wait = if parent.is_some_and(|parent| state.is_down(parent)) {
             delay.saturating_sub(self.silent_for.unwrap_or_default())
         } else if !has_arrived {
             delay.max(NEW_OWNER_GRACE)
@@ -192,9 +192,7 @@ impl Absence {
             .followers
             .iter()
             .take_while(|follower| **follower != me);
-        let turns = before
-            .filter(|follower| !is_down(state, **follower))
-            .count();
+        let turns = before.filter(|follower| !state.is_down(**follower)).count();
         wait + DELAY_PER_FOLLOWER * turns as u32
     }
 
@@ -236,13 +234,7 @@ fn is_orphaned(situation: &TakeoverContext<'_>, id: StoreId, store: &SessionStor
     let may_act_while_down = situation.is_deadlocked && state.allows_failovers_on_down_nodes();
     (situation.view.is_up || may_act_while_down)
         && !is_own
-        && (is_inherited || was_interrupted || may_take && is_down(state, store.owner))
-}
-
-fn is_down(state: &ClusterState, node: NodeId) -> bool {
-    state
-        .member(node)
-        .is_ok_and(|member| member.status == MemberStatus::Down)
+        && (is_inherited || was_interrupted || may_take && state.is_down(store.owner))
 }
 
 /// Returns the time since the last contact to a node that has just been marked as down, or `None` if it has exited. A

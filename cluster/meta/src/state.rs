@@ -164,6 +164,24 @@ impl ClusterState {
             .is_ok_and(|member| member.status != MemberStatus::Down)
     }
 
+    /// Returns whether a node is a member that is marked as down.
+    pub fn is_down(&self, node: NodeId) -> bool {
+        self.member(node)
+            .is_ok_and(|member| member.status == MemberStatus::Down)
+    }
+
+    /// Returns the node on whose machine a member runs: the parent of a failover instance, otherwise the member itself.
+    pub fn machine_of(&self, node: NodeId) -> NodeId {
+        self.failover_parent(node).unwrap_or(node)
+    }
+
+    /// Returns the owner of a store if it is ready and has loaded the store. A node that has inherited the store of a
+    /// removed node owns it, but doesn't serve it.
+    pub fn ready_owner(&self, store: StoreId) -> Option<&Member> {
+        let owner = self.member(self.store(store)?.owner).ok()?;
+        (owner.status == MemberStatus::Ready && owner.store == store).then_some(owner)
+    }
+
     /// Returns the longest time for which a member serves clients without contact to the leader. An announced duration
     /// stays valid when the member restarts.
     pub fn lease(&self, node: NodeId) -> Duration {

@@ -35,7 +35,6 @@ pub(super) struct NodesWithCopy<'a> {
 impl<'a> NodesWithCopy<'a> {
     pub async fn find(node: &'a Node, store: StoreId) -> io::Result<Self> {
         let view = node.view().await.ok_or(io::ErrorKind::NotConnected)?;
-        let machine_of = |node| view.state.failover_parent(node).unwrap_or(node);
         let mut current = Vec::new();
         let mut outdated = Vec::new();
         if let Some(record) = view.state.store(store) {
@@ -43,15 +42,15 @@ impl<'a> NodesWithCopy<'a> {
             // The owner's copy counts as up to date, unless the owner was promoted: when a store's owner is removed,
             // the store can be assigned to a node that only has an outdated replica.
             if !record.is_promoted(record.owner) {
-                current.push(machine_of(record.owner));
+                current.push(view.state.machine_of(record.owner));
             }
             current.extend(&record.followers);
         }
-        let own = machine_of(view.me);
+        let own = view.state.machine_of(view.me);
         let is_owner_here = view
             .state
             .store(store)
-            .is_some_and(|record| machine_of(record.owner) == own);
+            .is_some_and(|record| view.state.machine_of(record.owner) == own);
         let is_own_current = current.contains(&own);
         current.retain(|node| *node != own);
         outdated.retain(|node| *node != own && !current.contains(node));

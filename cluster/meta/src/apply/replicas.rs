@@ -46,11 +46,7 @@ impl Transition<'_> {
     pub fn promote(&mut self, id: StoreId, node: NodeId) -> Result<(), Refusal> {
         let state = &*self.state;
         let store = state.store(id).ok_or(Refusal::NotOwner)?;
-        let is_up = |node: &NodeId| {
-            state
-                .member(*node)
-                .is_ok_and(|it| it.status != MemberStatus::Down)
-        };
+        let is_up = |node: &NodeId| state.is_up(*node);
         let is_preferred = state
             .preferred_owner(id)
             .is_some_and(|it| it.node.id == node);
@@ -77,13 +73,9 @@ impl Transition<'_> {
     /// nodes may be down.
     pub fn reassign_unserved_stores_to_original_nodes(&mut self) -> Result<(), Refusal> {
         let state = &*self.state;
-        let is_down = |node| {
-            state
-                .member(node)
-                .is_ok_and(|it| it.status == MemberStatus::Down)
-        };
         let stranded = state.stores().filter_map(|(id, store)| {
-            let is_lost = is_down(state.failover_parent(store.owner)?) && is_down(store.owner);
+            let is_lost =
+                state.is_down(state.failover_parent(store.owner)?) && state.is_down(store.owner);
             let returning = state.preferred_owner(id)?.node.id;
             (is_lost && store.followers == [returning] && state.has_replica_sets())
                 .then_some((id, returning))

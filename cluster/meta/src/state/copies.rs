@@ -12,7 +12,7 @@ impl ClusterState {
     /// Returns a store with sessions that would continue from an outdated replica if the machine of `lost` were removed.
     pub fn store_left_outdated_by(&self, lost: NodeId) -> Option<&SessionStore> {
         let (_, store) = self.stores().find(|(id, store)| {
-            let machine = self.failover_parent(store.owner).unwrap_or(store.owner);
+            let machine = self.machine_of(store.owner);
             machine == lost
                 && store.followers.iter().all(|node| *node == lost)
                 && store.outdated.iter().any(|replica| replica.node != lost)
@@ -38,7 +38,7 @@ impl ClusterState {
     ) -> Option<(usize, usize)> {
         let store = self.store(id)?;
         let owner = self.member(store.owner).ok()?.node.id;
-        let machine = self.failover_parent(owner).unwrap_or(owner);
+        let machine = self.machine_of(owner);
         let is_current = |node: NodeId| node == machine || store.followers.contains(&node);
         let is_own = self.member(leaving).is_ok_and(|member| member.store == id);
         if !is_own && !is_current(leaving) && store.outdated_on(leaving).is_none() {

@@ -95,10 +95,7 @@ impl SessionMoves {
         let before = std::mem::take(stores);
         let mut are_all_served = true;
         for (id, store) in cluster.stores() {
-            let owner = cluster.member(store.owner).ok();
-            let is_served =
-                owner.is_some_and(|it| it.status == MemberStatus::Ready && it.store == id);
-            are_all_served &= is_served;
+            are_all_served &= cluster.ready_owner(id).is_some();
             stores.owners.push(store.owner);
             if cluster.preferred_owner(id).is_none() {
                 let known = before.abandoned.iter().find(|(it, _)| *it == id);

@@ -319,8 +319,8 @@ impl SessionDirectory {
         for (store, record) in state.stores() {
             // After a store's owner is removed, the node with the replica becomes the owner, but does not serve the
             // store before a failover. So an owner only counts if the store is its own (`it.store == store`).
-            let owner = state.member(record.owner).ok();
-            match owner.filter(|it| it.status == MemberStatus::Ready && it.store == store) {
+
+            match state.ready_owner(store) {
                 Some(owner) => {
                     self.owners.insert(store, owner.node.id);
                     self.failing_over.remove(&store);
@@ -331,7 +331,7 @@ impl SessionDirectory {
                 None => {
                     // The owner is about to serve the store if it got the store after it last came up, or if it is
                     // starting.
-                    let is_arriving = owner.is_some_and(|it| {
+                    let is_arriving = state.member(record.owner).is_ok_and(|it| {
                         record.incarnation.0 > it.epoch.0 || it.status == MemberStatus::Starting
                     });
                     if is_arriving {

@@ -44,7 +44,7 @@ impl Revocations {
                 }
             });
             let has_expired = now - revocation.since > down_timeout(state.lease(node));
-            if is_up(state, node) && !revocation.is_released && !has_expired {
+            if state.is_up(node) && !revocation.is_released && !has_expired {
                 have_ended = false;
             }
         }
@@ -59,7 +59,7 @@ impl Revocations {
     pub fn unanswered_revocation_numbers(&self, state: &ClusterState) -> Vec<(NodeId, u64)> {
         self.by_node
             .iter()
-            .filter(|(node, revocation)| !revocation.is_released && is_up(state, **node))
+            .filter(|(node, revocation)| !revocation.is_released && state.is_up(**node))
             .map(|(node, revocation)| (*node, revocation.number))
             .collect()
     }
@@ -93,12 +93,6 @@ pub(crate) fn members_to_revoke(command: &Command, state: &ClusterState) -> Vec<
     };
     let members = state.members().map(|member| member.node.id);
     members.filter(is_removed).collect()
-}
-
-fn is_up(state: &ClusterState, node: NodeId) -> bool {
-    state
-        .member(node)
-        .is_ok_and(|member| member.status != MemberStatus::Down)
 }
 
 #[cfg(test)]

@@ -98,10 +98,7 @@ impl SlowDisks {
     }
 
     fn is_healthy(&self, state: &ClusterState, node: NodeId) -> bool {
-        let is_up = state
-            .member(node)
-            .is_ok_and(|member| member.status != MemberStatus::Down);
-        is_up && self.disk(state, node).is_healthy()
+        state.is_up(node) && self.disk(state, node).is_healthy()
     }
 
     fn has_healthy_majority(&self, state: &ClusterState, voters: &[NodeId]) -> bool {

@@ -87,7 +87,7 @@ impl ClusterView {
 
     /// Returns whether too few nodes have disk space to keep `min_copies` of the store that `owner` serves.
     pub fn lacks_room_for_copies(&self, owner: NodeId, min_copies: usize) -> bool {
-        let machine = self.state.failover_parent(owner).unwrap_or(owner);
+        let machine = self.state.machine_of(owner);
         let ready = self
             .state
             .nodes()

@@ -103,14 +103,8 @@ impl<'a> ClusterHealth<'a> {
 
     /// Returns whether another node accepts clients and has a disk that is neither full nor stalled.
     pub fn has_other_node_with_room(self) -> bool {
-        let has_room = |node| {
-            self.view
-                .conditions
-                .get(&node)
-                .is_none_or(|it| !it.is_disk_full)
-        };
         self.other_ready_nodes()
-            .any(|node| has_room(node) && !self.view.stalled.contains(&node))
+            .any(|node| !self.view.is_disk_full(node) && !self.view.stalled.contains(&node))
     }
 
     /// Returns whether another node accepts clients and has reported enough memory for new sessions.
@@ -149,7 +143,7 @@ impl<'a> ClusterHealth<'a> {
     pub fn unavailable_stores(self) -> Vec<UnavailableStore> {
         let state = &self.view.state;
         // The data of a failover instance is on the disk of the node that runs it.
-        let has_data = |node| self.is_reachable(state.failover_parent(node).unwrap_or(node));
+        let has_data = |node| self.is_reachable(state.machine_of(node));
         let name = |node| Some(state.member(node).ok()?.node.name.clone());
         let stores = state.stores().filter_map(|(id, store)| {
             if has_data(store.owner) || store.followers.iter().copied().any(has_data) {
@@ -172,7 +166,7 @@ impl<'a> ClusterHealth<'a> {
     pub fn spare_disks(self) -> usize {
         let state = &self.view.state;
         let spare = state.stores().map(|(_, store)| {
-            let machine = state.failover_parent(store.owner).unwrap_or(store.owner);
+            let machine = state.machine_of(store.owner);
             let holders = store.followers.iter().copied().chain([machine]);
             let reachable = holders.filter(|node| self.is_reachable(*node));
             reachable.count().saturating_sub(1)

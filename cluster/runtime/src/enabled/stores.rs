@@ -32,8 +32,7 @@ impl ClusterStores for Cluster {
         }
         let state = state_after_removals(node).await?;
         let stores = state.stores().map(|(id, store)| {
-            let owner = state.member(store.owner).ok();
-            let owner = owner.filter(|_| is_served(&state, id)).ok_or_else(|| {
+            let owner = state.ready_owner(id).ok_or_else(|| {
                 let name = state.preferred_owner(id).map(|it| it.node.name.clone());
                 CommandError::StoreUnavailable(name.unwrap_or_else(|| "a removed node".into()))
             })?;
@@ -71,20 +70,14 @@ async fn state_after_removals(node: &Node) -> Result<Arc<ClusterState>, CommandE
     let deadline = Instant::now() + REMOVED_STORE_TIMEOUT;
     loop {
         let state = node.view().await.ok_or(CommandError::Stopping)?.state;
-        let is_awaited = |id| state.preferred_owner(id).is_none() && !is_served(&state, id);
+        let is_awaited =
+            |id| state.preferred_owner(id).is_none() && state.ready_owner(id).is_none();
         if !state.stores().any(|(id, _)| is_awaited(id)) || Instant::now() >= deadline {
             return Ok(state);
         }
         drop(state);
         sleep(CHECK_INTERVAL).await;
     }
-}
-
-fn is_served(state: &ClusterState, id: StoreId) -> bool {
-    let owner = state
-        .store(id)
-        .and_then(|store| state.member(store.owner).ok());
-    owner.is_some_and(|owner| owner.status == MemberStatus::Ready && owner.store == id)
 }
 
 /// Returns the store of each persistent session.
