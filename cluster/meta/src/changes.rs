@@ -3,6 +3,7 @@
 use crate::ids::{ClientHash, Epoch, Generation, Incarnation, NodeId, StoreId};
 use crate::refusal::Refusal;
 use crate::state::routes::{Interest, Routes};
+use crate::state::session_table::PersistentSession;
 use crate::state::stores::{RetainedState, SessionStore};
 
 /// Effects of one [`Proposal`](crate::Proposal).
@@ -102,20 +103,16 @@ pub enum Change {
     SessionBegan {
         /// Hash of the client ID.
         client: ClientHash,
-        /// Store that has the session.
-        store: StoreId,
-        /// Generation of the session, which distinguishes it from other sessions of the client.
-        generation: Generation,
+        /// Store and generation of the session.
+        session: PersistentSession,
     },
     /// A persistent session ended. If a session store is removed, [`Change::StoreRemoved`] may be the only report for
     /// its sessions.
     SessionEnded {
         /// Hash of the client ID.
         client: ClientHash,
-        /// Store that had the session.
-        store: StoreId,
-        /// Generation of the session, which distinguishes it from other sessions of the client.
-        generation: Generation,
+        /// Store and generation that the session had.
+        session: PersistentSession,
     },
 }
 

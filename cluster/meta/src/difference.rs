@@ -19,14 +19,10 @@ impl ClusterState {
     /// [`session_table`](Self::session_table).
     pub fn changes_since(&self, older: &ClusterState, mut report: impl FnMut(Change)) {
         for (client, before, now) in join(older.sessions(), self.sessions()) {
-            if let Some(PersistentSession { store, generation }) = before
+            if let Some(session) = before
                 && before != now
             {
-                report(Change::SessionEnded {
-                    client,
-                    store,
-                    generation,
-                });
+                report(Change::SessionEnded { client, session });
             }
         }
         let removed = older.stores().filter(|(id, _)| self.store(*id).is_none());

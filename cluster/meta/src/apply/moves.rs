@@ -47,7 +47,10 @@ impl Transition<'_> {
         {
             return Err(Refusal::WrongStatus);
         }
-        let generation = Generation(self.state.last_applied);
+        let session = PersistentSession {
+            store: to,
+            generation: Generation(self.state.last_applied),
+        };
         for &client in clients {
             let Some(before) = self
                 .state
@@ -64,24 +67,13 @@ impl Transition<'_> {
                 &mut sessions.ended
             };
             left_behind.insert((before.store, client), ());
-            sessions.assign(
-                client,
-                PersistentSession {
-                    store: to,
-                    generation,
-                },
-            );
+            sessions.assign(client, session);
             self.made.extend([
                 Change::SessionEnded {
                     client,
-                    store: before.store,
-                    generation: before.generation,
+                    session: before,
                 },
-                Change::SessionBegan {
-                    client,
-                    store: to,
-                    generation,
-                },
+                Change::SessionBegan { client, session },
             ]);
         }
         Ok(())

@@ -157,11 +157,7 @@ impl Transition<'_> {
         let generation = Generation(self.state.last_applied);
         let session = PersistentSession { store, generation };
         self.state.sessions.begin(client, session)?;
-        self.made.push(Change::SessionBegan {
-            client,
-            store,
-            generation,
-        });
+        self.made.push(Change::SessionBegan { client, session });
         Ok(())
     }
 
@@ -174,11 +170,8 @@ impl Transition<'_> {
         if !self.is_served(store) {
             self.state.sessions.ended.insert((store, client), ());
         }
-        self.made.push(Change::SessionEnded {
-            client,
-            store,
-            generation,
-        });
+        let session = PersistentSession { store, generation };
+        self.made.push(Change::SessionEnded { client, session });
         Ok(())
     }
 

@@ -76,16 +76,14 @@ impl Observed {
             }
             Change::SessionBegan {
                 client,
-                store,
-                generation,
+                session: PersistentSession { store, generation },
             } => {
                 let before = self.sessions.insert(client, (store, generation));
                 assert_eq!(before, None, "a client has two sessions");
             }
             Change::SessionEnded {
                 client,
-                store,
-                generation,
+                session: PersistentSession { store, generation },
             } => assert_eq!(self.sessions.remove(&client), Some((store, generation))),
             Change::StoreAssigned { store } => {
                 self.stores.insert(store);
@@ -319,8 +317,8 @@ proptest! {
         interests.retain(|_, interest| *interest != Interest::default());
         prop_assert_eq!(interests, follower.interests());
         let new_sessions = one.sessions().filter(|(client, session)| older.session(*client) != Some(*session));
-        for (client, PersistentSession { store, generation }) in new_sessions {
-            returned.follow(&one, Change::SessionBegan { client, store, generation });
+        for (client, session) in new_sessions {
+            returned.follow(&one, Change::SessionBegan { client, session });
         }
         prop_assert_eq!(&returned, &follower);
 

@@ -155,22 +155,8 @@ impl Effects {
             Change::StoreAssigned { store } => self.peers.update_owner(store, state),
             // The earlier version may have refused this node's `Up` proposal.
             Change::Version { .. } if !proposals.is_up => proposals.resend(),
-            Change::SessionBegan {
-                client,
-                store,
-                generation,
-            } => {
-                let session = PersistentSession { store, generation };
-                self.directory.insert(client, session);
-            }
-            Change::SessionEnded {
-                client,
-                store,
-                generation,
-            } => {
-                let session = PersistentSession { store, generation };
-                self.directory.remove(client, session);
-            }
+            Change::SessionBegan { client, session } => self.directory.insert(client, session),
+            Change::SessionEnded { client, session } => self.directory.remove(client, session),
             _ => {}
         }
     }
