@@ -9,6 +9,7 @@ use std::sync::{Arc, mpsc};
 
 use tokio::net::UdpSocket as AsyncSocket;
 
+use crate::endpoints::addresses::local_address_for;
 use crate::resolver::{RESOLVE_TIMEOUT, parse_ip_literal};
 use crate::transport::LinkHandler;
 
@@ -43,10 +44,7 @@ pub fn send(secret: &ExitSecret, addresses: &[String]) {
 
 fn send_to(secret: &ExitSecret, address: SocketAddr) {
     let datagram = [&[EXIT_NOTICE], &secret[..]].concat();
-    let any: SocketAddr = match address {
-        SocketAddr::V4(_) => ([0; 4], 0).into(),
-        SocketAddr::V6(_) => ([0; 16], 0).into(),
-    };
+    let any = local_address_for(address);
     // Errors are ignored, because a node that misses the notice waits until the exited node's lease expires.
     let _ = UdpSocket::bind(any).and_then(|socket| socket.send_to(&datagram, address));
 }

@@ -106,23 +106,11 @@ async fn run(
     let mut readers = FuturesUnordered::new();
     for (number, part) in (0..).zip(link) {
         let runtime = &local.endpoints.get(number).runtime;
-        if number == STREAMS_CONNECTION {
-            readers.push(runtime.spawn(accept(
-                local.clone(),
-                peer.clone(),
-                number,
-                part.connection,
-            )));
-        } else {
-            if number == BULK_CONNECTION {
-                let connection = part.connection.clone();
-                readers.push(runtime.spawn(accept(
-                    local.clone(),
-                    peer.clone(),
-                    number,
-                    connection,
-                )));
-            }
+        if matches!(number, STREAMS_CONNECTION | BULK_CONNECTION) {
+            let streams = accept(local.clone(), peer.clone(), number, part.connection.clone());
+            readers.push(runtime.spawn(streams));
+        }
+        if number != STREAMS_CONNECTION {
             let (send, rest) = (part.send, (part.connection, part.receive));
             writers.push(runtime.spawn(write(peer.clone(), number, send)));
             readers.push(runtime.spawn(read(local.clone(), peer.clone(), number, rest)));

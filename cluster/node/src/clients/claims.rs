@@ -21,6 +21,7 @@ mod responses;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -218,15 +219,17 @@ impl Claims {
             members_id: self.members.load().id,
             client_id: client_id.to_owned(),
         };
-        let mut attempt = ClaimAttempt {
-            claims: self,
-            client_id,
-            may_be_granted: true,
-        };
+        // Marks the ID as possibly unused when the claim ends, unless it was refused. The coordinator may have granted a
+        // claim whose caller stops waiting, and the client of a granted claim may never attach.
+        let mut may_be_granted = DropGuard::new(true, |may_be_granted| {
+            if may_be_granted {
+                self.possibly_unused.mark(client_id);
+            }
+        });
         let outcome = self
             .request(Some(client_id), contest, coordinator, claim)
             .await;
-        attempt.finish(&outcome);
+        *may_be_granted = matches!(outcome, Ok(ClaimOutcome::Granted(_)));
         outcome
     }
 
@@ -329,27 +332,5 @@ impl Claims {
             is_forced: true,
             request: None,
         });
-    }
-}
-
-/// Guard that marks a client ID as possibly unused when its claim ends, unless the claim was refused. The coordinator
-/// may have granted a claim whose caller stops waiting, and the client of a granted claim may never attach.
-struct ClaimAttempt<'c> {
-    claims: &'c Claims,
-    client_id: &'c str,
-    may_be_granted: bool,
-}
-
-impl ClaimAttempt<'_> {
-    fn finish(&mut self, outcome: &Result<ClaimOutcome, ClaimError>) {
-        self.may_be_granted = matches!(outcome, Ok(ClaimOutcome::Granted(_)));
-    }
-}
-
-impl Drop for ClaimAttempt<'_> {
-    fn drop(&mut self) {
-        if self.may_be_granted {
-            self.claims.possibly_unused.mark(self.client_id);
-        }
     }
 }

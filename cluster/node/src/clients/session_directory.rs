@@ -83,11 +83,8 @@ impl SessionDirectory {
         let cluster = (**self.cluster.load())?;
         let mut hash = Sha256::new_with_prefix(cluster.client_id_key);
         hash.update(client_id);
-        let (first, _) = hash
-            .finalize()
-            .split_first_chunk()
-            .map(|(first, rest)| (*first, rest.len()))?;
-        Some(ClientHash(first))
+        let digest = hash.finalize();
+        digest.first_chunk().copied().map(ClientHash)
     }
 
     /// Returns the ID of this node's session store, or `None` if the node is not in a cluster yet.

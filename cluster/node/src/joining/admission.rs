@@ -12,6 +12,7 @@ use dunlin_peer::{
     Applicant, BoxFuture, CertificateIssuer, CertificateRequest, CertificateResponse, IssueError,
 };
 
+use crate::frames::encode;
 use crate::joining::authority::NodeCredentials;
 use crate::joining::error::AdmissionError;
 use crate::joining::tokens::{
@@ -126,9 +127,7 @@ pub fn awaits_import(has_access_document: bool, state: &ClusterState) -> bool {
 async fn encode_member_list(metadata: &MetadataHandle) -> Result<Bytes, AdmissionError> {
     let state = view(metadata).await?.state;
     let members = state.members().map(|member| member.node.clone());
-    let mut out = Vec::new();
-    members.collect::<Vec<_>>().put(&mut out);
-    Ok(out.into())
+    Ok(encode(&members.collect::<Vec<_>>()))
 }
 
 async fn view(metadata: &MetadataHandle) -> Result<ClusterView, AdmissionError> {

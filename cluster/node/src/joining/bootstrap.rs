@@ -89,23 +89,16 @@ pub async fn join_or_bootstrap(
         sleep(NAME_PUBLICATION_DELAY).await;
     }
     let mut last_logged = None;
-    let joined = loop {
+    let joined = 'attempts: loop {
         let mut responses = BTreeMap::new();
-        let mut joined = false;
         for seed in dunlin_peer::order_for_connecting(&seeds) {
             match request_join(&settings.directory, seed, &token, &node).await {
-                Ok(()) => joined = true,
+                Ok(()) => break 'attempts true,
                 Err(error) => {
                     let response = SeedResponse::from_join_error_text(error.to_string());
                     responses.insert(seed.as_str(), response);
                 }
             }
-            if joined {
-                break;
-            }
-        }
-        if joined {
-            break true;
         }
         if is_first_of_new_nodes(id, &responses) {
             break false;

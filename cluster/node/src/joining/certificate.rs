@@ -172,7 +172,10 @@ async fn obtain_renewed_identity(
     let next = match authority.authority() {
         Some(issuer) => Identity::generate(&issuer, identity.node(), authority.renewal_time())
             .map_err(|error| error.to_string())?,
-        None => renew_via_any_member(&member_addresses(metadata).await, identity).await?,
+        None => {
+            let addresses = member_addresses(metadata).await;
+            renew_via_any_member(&addresses, identity, Bytes::new()).await?
+        }
     };
     authority.update_trust(next.trust());
     let next = next.with_trust(authority.trusted_authorities());
@@ -184,13 +187,15 @@ async fn obtain_renewed_identity(
     }
 }
 
-async fn renew_via_any_member(
+/// Asks the nodes at `addresses` for a certificate until one issues it. The error lists all refusals.
+pub(crate) async fn renew_via_any_member(
     addresses: &[String],
     identity: &Identity,
+    details: Bytes,
 ) -> Result<Identity, String> {
     let mut refusals = Vec::new();
     for address in dunlin_peer::order_for_connecting(addresses) {
-        match renew(address, identity, Bytes::new()).await {
+        match renew(address, identity, details.clone()).await {
             Ok((identity, _)) => return Ok(identity),
             Err(error) => refusals.push(error.to_string()),
         }

@@ -10,6 +10,7 @@ use dunlin_meta::wire::Wire;
 use dunlin_meta::{NodeId, NodeInfo};
 use dunlin_peer::{Authority, ClusterClock, ClusterId, Identity, JoinToken, write_private};
 
+use crate::frames::encode;
 use crate::joining::first_token::FirstToken;
 use crate::metadata::roster::ROSTER_FILE;
 use crate::settings::Settings;
@@ -24,9 +25,7 @@ const TEMPORARY_ID_FILE: &str = "applicant";
 
 /// Stores the list of the cluster's members for a node that starts without a metadata log.
 pub(crate) fn save_members(directory: &Path, members: &Vec<NodeInfo>) -> io::Result<()> {
-    let mut bytes = Vec::new();
-    members.put(&mut bytes);
-    ProtectedFile::at(directory.join(MEMBERS_FILE)).write_bytes(&bytes)
+    ProtectedFile::at(directory.join(MEMBERS_FILE)).write_bytes(&encode(members))
 }
 
 /// Returns whether the node in this directory belongs to a cluster, even if its identity is damaged.
@@ -121,18 +120,14 @@ pub(crate) async fn request_join(
     token: &JoinToken,
     node: &NodeInfo,
 ) -> io::Result<()> {
-    let mut details = Vec::new();
-    node.put(&mut details);
-    let (identity, members) = dunlin_peer::join(seed, token, details.into()).await?;
+    let joined = dunlin_peer::join(seed, token, encode(node)).await;
+    let (identity, members) = joined.map_err(io::Error::other)?;
     create_private_directory(directory)?;
     ProtectedFile::at(directory.join(MEMBERS_FILE)).write_bytes(&members)?;
     // The identity must be saved after the list of members, because its file marks the directory as
     // complete.
     identity.save(directory)?;
-    match std::fs::remove_file(directory.join(TEMPORARY_ID_FILE)) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
+    dunlin_log::ignore_not_found(std::fs::remove_file(directory.join(TEMPORARY_ID_FILE)))
 }
 
 pub(crate) fn new_node_id() -> io::Result<NodeId> {

@@ -9,6 +9,7 @@ use dunlin_log::ProtectedFile;
 use dunlin_meta::wire::{Reader, Wire};
 use dunlin_meta::{ClusterState, Incarnation, NodeId, StoreId, wire_struct};
 
+use crate::frames::encode;
 use crate::metadata::error::REJOIN_ADVICE;
 
 /// File in a node's directory that exists while another node serves its session store.
@@ -55,9 +56,7 @@ impl FailoverRecord {
     /// # Errors
     /// Returns an error if the file cannot be written.
     pub fn save(&self, directory: &Path) -> io::Result<()> {
-        let mut bytes = Vec::new();
-        self.put(&mut bytes);
-        ProtectedFile::at(directory.join(FAILOVER_FILE)).write_bytes(&bytes)
+        ProtectedFile::at(directory.join(FAILOVER_FILE)).write_bytes(&encode(self))
     }
 
     /// Removes the failover record from the node's directory, once the node has its session store back.

@@ -6,6 +6,8 @@ use dunlin_log::{Disk, ProtectedFile};
 use dunlin_meta::wire::{Reader, Wire};
 use dunlin_meta::{ClusterState, NodeId, NodeInfo, wire_struct};
 
+use crate::frames::encode;
+
 pub(crate) const ROSTER_FILE: &str = "roster";
 
 /// Cluster and ID of a node, with the members of that cluster.
@@ -71,30 +73,22 @@ impl RosterFile {
         if self.get().is_some_and(is_equal) {
             return;
         }
-        self.roster = Some(Roster {
+        let roster = self.roster.insert(Roster {
             cluster: cluster.id,
             me,
             index,
             members: members().cloned().collect(),
         });
-        if let Some(bytes) = self.encode()
-            && let Err(error) = self.file.write_bytes(&bytes)
-        {
+        if let Err(error) = self.file.write_bytes(&encode(&*roster)) {
             tracing::warn!(%error, "cannot save the file that lists the cluster's nodes, which this node needs to find them if its metadata log is lost; retrying at the next periodic check of the data directory (scrub)");
         }
     }
 
     /// Rewrites the files that differ from the roster in memory, and returns their names.
     pub fn repair(&self) -> std::io::Result<Vec<String>> {
-        match self.encode() {
-            Some(bytes) => self.file.restore(&bytes),
+        match self.get() {
+            Some(roster) => self.file.restore(&encode(roster)),
             None => Ok(Vec::new()),
         }
-    }
-
-    fn encode(&self) -> Option<Vec<u8>> {
-        let mut bytes = Vec::new();
-        self.get()?.put(&mut bytes);
-        Some(bytes)
     }
 }

@@ -13,6 +13,7 @@ use dunlin_router::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
+use super::flush::commit_recorded;
 use super::stream::{MoveError, MoveStream};
 use crate::frames::moves::{MoveFrame, put_entry, read_entries};
 
@@ -92,11 +93,7 @@ pub(super) async fn fetch(
             damaged,
             precopied,
         })?;
-        timeout(
-            PART_TIMEOUT,
-            router.commit_now(router.last_recorded_log_position()),
-        )
-        .await?;
+        commit_recorded(router, PART_TIMEOUT).await?;
     }
     Err(MoveError::NoRoom)
 }

@@ -1,6 +1,8 @@
 //! Flush, a step of a move. When a flush ends, all messages that were published on any node before the flush began have
 //! reached their session stores.
 
+use std::time::Duration;
+
 use dunlin_meta::NodeId;
 use dunlin_router::Router;
 use tokio::time::timeout;
@@ -53,4 +55,10 @@ pub(super) async fn wait_until_published_messages_delivered(
     let is_available =
         node.not_ready_reason().is_none() && !node.is_draining() && !router.is_storage_low();
     is_available.then_some(()).ok_or(MoveError::Unavailable)
+}
+
+/// Commits all changes that this node has recorded so far, and waits for that for at most `limit`.
+pub(super) async fn commit_recorded(router: &Router, limit: Duration) -> Result<(), MoveError> {
+    let recorded = router.last_recorded_log_position();
+    Ok(timeout(limit, router.commit_now(recorded)).await?)
 }

@@ -11,6 +11,7 @@ use dunlin_router::{
 use tokio::time::{sleep, timeout};
 
 use super::backlogs::{PART_TIMEOUT, wait_for_room};
+use super::flush::commit_recorded;
 use super::stream::{MoveError, MoveStream, STEP_TIMEOUT};
 use super::transfer::queued_bytes;
 use crate::clients::spread::{Departure, Overlap, is_spread};
@@ -236,10 +237,6 @@ async fn fetch_pages(
         );
     }
     writer.write(pages)?;
-    timeout(
-        PART_TIMEOUT,
-        router.commit_now(router.last_recorded_log_position()),
-    )
-    .await?;
+    commit_recorded(router, PART_TIMEOUT).await?;
     Ok(true)
 }

@@ -7,6 +7,7 @@ use dunlin_meta::{ClientHash, Command, StoreId};
 use dunlin_router::Router;
 use tokio::time::{sleep, timeout};
 
+use super::flush::commit_recorded;
 use super::stream::STEP_TIMEOUT;
 use crate::metadata::handle::ProposeError;
 use crate::node::Node;
@@ -89,14 +90,7 @@ pub(super) async fn unregister_deleted_session_copies(
 ) {
     // After a timeout, the metadata log keeps listing the deleted session copies until this node restarts, which is
     // harmless.
-    if !clients.is_empty()
-        && timeout(
-            STEP_TIMEOUT,
-            router.commit_now(router.last_recorded_log_position()),
-        )
-        .await
-        .is_ok()
-    {
+    if !clients.is_empty() && commit_recorded(router, STEP_TIMEOUT).await.is_ok() {
         node.metadata().propose_detached(Command::SetCopies {
             store,
             clients,

@@ -20,6 +20,7 @@ use dunlin_router::{
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::backlogs::send_part;
+use super::flush::commit_recorded;
 use super::precopy::Reserved;
 use super::settling::{
     assign_sessions_to_store, have_left_store, unregister_deleted_session_copies,
@@ -452,12 +453,7 @@ impl Source<'_> {
         self.send_arrival_times(stream).await?;
         // Commit the received QoS 2 packet IDs before sending the queues. If this node forgot one in a crash, it would
         // accept the publisher's resend as new, and the moved session would get the message twice.
-        timeout(
-            STEP_TIMEOUT,
-            self.router
-                .commit_now(self.router.last_recorded_log_position()),
-        )
-        .await?;
+        commit_recorded(&self.router, STEP_TIMEOUT).await?;
         for (session, queue) in queues {
             let (mut queue, mut is_last) = (queue.into_iter(), false);
             while !is_last {

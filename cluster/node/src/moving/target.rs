@@ -21,7 +21,7 @@ use tokio::task::spawn_local;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::backlogs;
-use super::flush::Flusher;
+use super::flush::{Flusher, commit_recorded};
 use super::precopy::{self, Precopies};
 use super::settling::{assign_sessions_to_store, unregister_deleted_session_copies};
 use super::stream::{MoveError, MoveStream, STEP_TIMEOUT};
@@ -410,11 +410,7 @@ impl Batch<'_> {
             );
             clients.push(copy.offer.client);
         }
-        timeout(
-            STEP_TIMEOUT,
-            router.commit_now(router.last_recorded_log_position()),
-        )
-        .await?;
+        commit_recorded(router, STEP_TIMEOUT).await?;
         // Check again: a commit also completes if an unresponsive follower is dropped, which can leave the session
         // copies without a replica.
         self.target.check_replica(self.store, self.from).await?;
@@ -464,11 +460,7 @@ impl Batch<'_> {
                 _ => return Err(MoveError::UnexpectedFrame),
             }
             if router.is_store_busy() {
-                timeout(
-                    STEP_TIMEOUT,
-                    router.commit_now(router.last_recorded_log_position()),
-                )
-                .await?;
+                commit_recorded(router, STEP_TIMEOUT).await?;
             }
             if !self.target.has_room() {
                 // The source only confirms the end of the move after this response.

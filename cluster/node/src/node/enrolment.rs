@@ -9,7 +9,9 @@ use dunlin_meta::wire::Wire;
 use dunlin_meta::{Command, NodeId, NodeInfo, StoreId, Versions};
 use dunlin_peer::{Identity, renew};
 
+use crate::frames::encode;
 use crate::joining::admission::FailoverRequest;
+use crate::joining::certificate::renew_via_any_member;
 use crate::joining::join::{new_node_id, save_members};
 use crate::node::Node;
 
@@ -68,21 +70,14 @@ async fn request_identity(
     members: &[NodeInfo],
     request: FailoverRequest,
 ) -> io::Result<Identity> {
-    let mut details = Vec::new();
-    request.put(&mut details);
-    let details = Bytes::from(details);
     let own = parent.credentials().identity();
-    let mut errors = Vec::new();
     // A request to a node that is down would delay the failover until its timeout.
     let reachable = members
         .iter()
         .filter(|member| parent.is_connected(member.id));
-    let addresses = reachable.flat_map(|member| member.addresses.clone());
-    for address in dunlin_peer::order_for_connecting(&addresses.collect::<Vec<_>>()) {
-        match renew(address, &own, details.clone()).await {
-            Ok((identity, _)) => return Ok(identity),
-            Err(error) => errors.push(error.to_string()),
-        }
-    }
-    Err(io::Error::other(errors.join("; ")))
+    let addresses: Vec<_> = reachable
+        .flat_map(|member| member.addresses.clone())
+        .collect();
+    let issued = renew_via_any_member(&addresses, &own, encode(&request)).await;
+    issued.map_err(io::Error::other)
 }

@@ -1,7 +1,7 @@
 //! Connects to a node that has several addresses.
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -154,6 +154,14 @@ fn describe(name: &str, address: SocketAddr) -> String {
     match address.to_string() {
         address if address == name => address,
         address => format!("{name} ({address})"),
+    }
+}
+
+/// Returns the address to bind for sending to `peer`: any interface of its IP version, and a free port.
+pub(crate) fn local_address_for(peer: SocketAddr) -> SocketAddr {
+    match peer {
+        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
+        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
     }
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, timeout};
 
+use crate::endpoints::addresses::local_address_for;
 use crate::endpoints::connection::initial_dst_cid;
 
 /// How long to wait for a response before the next test packet. Nodes ignore packets that arrive too soon after their
@@ -65,11 +66,7 @@ async fn find_cause(address: SocketAddr) -> io::Result<&'static str> {
 }
 
 async fn connect(address: SocketAddr) -> io::Result<UdpSocket> {
-    let any: IpAddr = match address {
-        SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-        SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
-    };
-    let socket = UdpSocket::bind((any, 0)).await?;
+    let socket = UdpSocket::bind(local_address_for(address)).await?;
     socket.connect(address).await?;
     Ok(socket)
 }

@@ -153,11 +153,8 @@ impl FromStr for JoinToken {
         cluster.copy_from_slice(&content[..16]);
         authority.copy_from_slice(&content[16..48]);
         secret.copy_from_slice(&content[48..]);
-        Ok(Self {
-            cluster: ClusterId(u128::from_be_bytes(cluster)),
-            authority_fingerprint: authority,
-            secret,
-        })
+        let cluster = ClusterId(u128::from_be_bytes(cluster));
+        Ok(Self::from_parts(cluster, authority, secret))
     }
 }
 

@@ -16,6 +16,8 @@
 
 use std::ops::RangeInclusive;
 
+use bytes::Buf;
+
 /// Versions of the protocol between nodes that this release supports. Two nodes can only connect if they have a version
 /// in common.
 pub(crate) const SUPPORTED_VERSIONS: RangeInclusive<u8> = 1..=1;
@@ -69,22 +71,16 @@ impl Hello {
     /// Decodes a hello. `bytes` doesn't include the hello's length field.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (&[oldest, newest, connection], rest) = bytes.split_first_chunk()?;
-        let (numbers, rest) = rest.split_first_chunk::<32>()?;
-        let number = |index: usize| {
-            let bytes = &numbers[8 * index..8 * index + 8];
-            bytes
-                .iter()
-                .fold(0, |number, byte| number << 8 | u64::from(*byte))
-        };
+        let (mut numbers, rest) = rest.split_at_checked(32)?;
         let (length, rest) = rest.split_first()?;
         let software = rest.get(..usize::from(*length).min(MAX_SOFTWARE_BYTES))?;
         Some(Self {
             versions: oldest..=newest,
             connection,
-            features: number(0),
-            process: number(1),
-            link: number(2),
-            clock_ms: number(3),
+            features: numbers.get_u64(),
+            process: numbers.get_u64(),
+            link: numbers.get_u64(),
+            clock_ms: numbers.get_u64(),
             // The version text comes from the peer and appears in logs, so it is escaped.
             software: String::from_utf8_lossy(software).escape_debug().collect(),
         })

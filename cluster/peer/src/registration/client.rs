@@ -11,7 +11,7 @@ use quinn::{Connection, ReadToEndError};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use tokio::time::timeout;
 
-use crate::endpoints::addresses::{ConnectError, connect_first};
+use crate::endpoints::addresses::{ConnectError, connect_first, local_address_for};
 use crate::endpoints::close_reason::explain_end;
 use crate::endpoints::connection::REGISTRATION_CONNECTION;
 use crate::endpoints::members::Members;
@@ -80,17 +80,6 @@ pub enum RegistrationError {
 impl RegistrationError {
     fn local(error: impl fmt::Display) -> Self {
         Self::Local(format!("cannot request a certificate: {error}"))
-    }
-}
-
-impl From<RegistrationError> for io::Error {
-    fn from(error: RegistrationError) -> Self {
-        let kind = match error {
-            RegistrationError::Refused { .. } => io::ErrorKind::PermissionDenied,
-            RegistrationError::TimedOut { .. } => io::ErrorKind::TimedOut,
-            _ => io::ErrorKind::Other,
-        };
-        io::Error::new(kind, error)
     }
 }
 
@@ -170,11 +159,7 @@ async fn request_certificate(
     let connection = connect_first(&seeds, |address| {
         let tls = tls.clone();
         async move {
-            let any: IpAddr = match address {
-                SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-                SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
-            };
-            let endpoint = quinn::Endpoint::client((any, 0).into());
+            let endpoint = quinn::Endpoint::client(local_address_for(address));
             let endpoint = endpoint.map_err(ConnectError::failed)?;
             connect(&endpoint, REGISTRATION_CONNECTION, address, tls).await
         }

@@ -44,12 +44,8 @@ pub fn save_port_unless_default(directory: &Path, default_port: u16, port: u16) 
 
 /// Returns the port that [`save_port_unless_default`] has recorded.
 pub fn load_saved_port(directory: &Path) -> Option<u16> {
-    let text = String::from_utf8(
-        ProtectedFile::at(directory.join(PORT_FILE))
-            .read_bytes()
-            .ok()??,
-    )
-    .ok()?;
+    let file = ProtectedFile::at(directory.join(PORT_FILE));
+    let text = String::from_utf8(file.read_bytes().ok()??).ok()?;
     text.trim().parse().ok()
 }
 
