@@ -195,7 +195,8 @@ impl Endpoints {
         tls: tls::ClientTls,
     ) -> Result<Connection, ConnectError> {
         let Endpoint { quic, runtime } = self.get(number).clone();
-        let connecting = runtime.spawn(async move { connect(&quic, number, address, tls).await });
+        let connecting =
+            runtime.spawn(async move { connect(&quic, number, 0, address, tls).await });
         connecting.await.map_err(ConnectError::failed)?
     }
 
@@ -213,19 +214,9 @@ impl Endpoints {
     }
 }
 
-/// Connects to `address` from an endpoint, and completes the handshake.
-pub(crate) async fn connect(
-    endpoint: &quinn::Endpoint,
-    number: u8,
-    address: SocketAddr,
-    tls: tls::ClientTls,
-) -> Result<Connection, ConnectError> {
-    connect_to_worker(endpoint, number, 0, address, tls).await
-}
-
 /// Connects to `address` from an endpoint, and completes the handshake. If `number` is [`WORKER_CONNECTION_NUMBER`],
 /// `worker` selects the worker of the peer, modulo the number of its workers.
-pub(crate) async fn connect_to_worker(
+pub(crate) async fn connect(
     endpoint: &quinn::Endpoint,
     number: u8,
     worker: u16,

@@ -46,19 +46,9 @@ struct Running {
 impl QuicTransport {
     /// Listens on `address` and starts the threads, without any peers. `software` is the version reported to other
     /// nodes, truncated to 64 bytes.
+    ///
+    /// If there are handlers for [message paths](MessagePath), each worker must call [`Transport::attach_worker`].
     pub fn start(
-        address: SocketAddr,
-        identity: Identity,
-        handler: Arc<dyn LinkHandler>,
-        issuer: Arc<dyn CertificateIssuer>,
-        software: String,
-    ) -> io::Result<Self> {
-        Self::start_with_paths(address, identity, handler, None, issuer, software)
-    }
-
-    /// Starts the transport like [`QuicTransport::start`], with [message paths](MessagePath) if there are handlers for
-    /// them. Each worker must then call [`Transport::attach_worker`].
-    pub fn start_with_paths(
         address: SocketAddr,
         identity: Identity,
         handler: Arc<dyn LinkHandler>,

@@ -56,30 +56,14 @@ pub enum PlacementError {
 
 /// Finds sessions in the cluster, and creates new ones on this node.
 pub(crate) struct SessionPlacer {
-    me: NodeId,
-    directory: Arc<SessionDirectory>,
-    claims: Arc<Claims>,
-    moves: Arc<SessionMoves>,
-    metadata: MetadataHandle,
+    pub me: NodeId,
+    pub directory: Arc<SessionDirectory>,
+    pub claims: Arc<Claims>,
+    pub moves: Arc<SessionMoves>,
+    pub metadata: MetadataHandle,
 }
 
 impl SessionPlacer {
-    pub fn new(
-        me: NodeId,
-        directory: Arc<SessionDirectory>,
-        claims: Arc<Claims>,
-        moves: Arc<SessionMoves>,
-        metadata: MetadataHandle,
-    ) -> Self {
-        SessionPlacer {
-            me,
-            directory,
-            claims,
-            moves,
-            metadata,
-        }
-    }
-
     /// Finds the node that has a client's session or is going to create it. If the result is this node, connections
     /// with the client ID on other nodes have ended, and a local one is taken over as usual.
     pub async fn find(

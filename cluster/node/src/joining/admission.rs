@@ -29,25 +29,13 @@ const MAX_ATTEMPTS: u16 = MAX_TOKEN_NODES + 1;
 /// token.
 #[derive(Clone)]
 pub(crate) struct NodeCertificateIssuer {
-    credentials: Arc<NodeCredentials>,
-    metadata: MetadataHandle,
+    pub credentials: Arc<NodeCredentials>,
+    pub metadata: MetadataHandle,
     /// See [`Settings::has_access_document`](crate::Settings::has_access_document).
-    has_access_document: bool,
+    pub has_access_document: bool,
 }
 
 impl NodeCertificateIssuer {
-    pub fn new(
-        credentials: Arc<NodeCredentials>,
-        metadata: MetadataHandle,
-        has_access_document: bool,
-    ) -> Self {
-        NodeCertificateIssuer {
-            credentials,
-            metadata,
-            has_access_document,
-        }
-    }
-
     async fn issue(
         &self,
         request: CertificateRequest,

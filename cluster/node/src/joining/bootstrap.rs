@@ -76,6 +76,7 @@ pub async fn join_or_bootstrap(
         settings.listen,
         identity,
         new_node.clone(),
+        None,
         new_node,
         software,
     )?;

@@ -393,7 +393,7 @@ impl Consensus {
 
     /// Returns the voters and learners after the last applied entry.
     pub fn voters_and_learners(&self) -> (Vec<NodeId>, Vec<NodeId>) {
-        let conf = self.raw.store().conf();
+        let conf = &self.raw.store().conf;
         (nodes(conf.get_voters()), nodes(conf.get_learners()))
     }
 
@@ -405,7 +405,7 @@ impl Consensus {
     /// Returns the current voters. During a change of voters, these are the previous ones, although
     /// decisions also need a majority of the new ones.
     pub fn active_voters(&self) -> Vec<NodeId> {
-        let conf = self.raw.store().conf();
+        let conf = &self.raw.store().conf;
         match conf.get_voters_outgoing() {
             [] => nodes(conf.get_voters()),
             before => nodes(before),
@@ -414,7 +414,7 @@ impl Consensus {
 
     /// Returns the voters, or `None` during a change of voters.
     pub fn stable_voters(&self) -> Option<Vec<NodeId>> {
-        let conf = self.raw.store().conf();
+        let conf = &self.raw.store().conf;
         let is_stable = conf.get_voters_outgoing().is_empty();
         is_stable.then(|| nodes(conf.get_voters()))
     }
@@ -480,17 +480,17 @@ impl Consensus {
             let entries = ready.take_entries();
             self.raw.mut_store().append(&entries);
             if let Some(hard_state) = ready.hs() {
-                self.raw.mut_store().set_hard_state(hard_state.clone());
+                self.raw.mut_store().hard_state = hard_state.clone();
             }
             if !entries.is_empty() || ready.hs().is_some() {
-                let hard_state = self.raw.store().hard_state();
+                let hard_state = &self.raw.store().hard_state;
                 self.disk.write(hard_state, &entries, ready.must_sync())?;
             }
             self.apply(ready.take_committed_entries(), handler)?;
             send(ready.take_persisted_messages(), handler);
             let mut rest = self.raw.advance(ready);
             if let Some(commit) = rest.commit_index() {
-                self.raw.mut_store().commit(commit);
+                self.raw.mut_store().hard_state.commit = commit;
             }
             send(rest.take_messages(), handler);
             self.apply(rest.take_committed_entries(), handler)?;
@@ -536,12 +536,10 @@ impl Consensus {
                     let change = ConfChangeV2::parse_from_bytes(&entry.data);
                     let change = change.map_err(io::Error::other)?;
                     let conf = self.raw.apply_conf_change(&change);
-                    self.raw
-                        .mut_store()
-                        .set_conf(conf.map_err(io::Error::other)?);
+                    self.raw.mut_store().conf = conf.map_err(io::Error::other)?;
                     // A restarted node only applies the entries that it knows to be committed. If new voters took
                     // themselves for learners, they could elect no leader without the earlier voters.
-                    self.disk.write(self.raw.store().hard_state(), &[], true)?;
+                    self.disk.write(&self.raw.store().hard_state, &[], true)?;
                     Committed::Other
                 }
             };

@@ -29,7 +29,7 @@ pub(crate) struct SnapshotTransfers {
     /// Size of the frames that the last step has sent.
     step_bytes: usize,
     /// Snapshot that is being received from another node.
-    incoming: SnapshotDecoder,
+    pub incoming: SnapshotDecoder,
     /// Completely received snapshot with its log index, until Raft installs it.
     received: Option<(u64, ClusterState)>,
 }
@@ -118,19 +118,6 @@ impl SnapshotTransfers {
     /// Returns whether the last step has ended at its size limit, so that the next one needn't wait for the links.
     pub fn has_more_to_send(&self) -> bool {
         self.step_bytes >= STEP_BYTES
-    }
-
-    /// Returns whether a received chunk follows the chunks that have arrived so far.
-    pub fn is_next_snapshot_chunk(&self, chunk: &[u8]) -> bool {
-        self.incoming.is_next(chunk)
-    }
-
-    /// Adds a received chunk.
-    ///
-    /// # Errors
-    /// Returns an error if this version cannot decode the chunk.
-    pub fn add(&mut self, chunk: &[u8]) -> Result<(), DecodeError> {
-        self.incoming.add(chunk)
     }
 
     /// Returns the state after all chunks have arrived.

@@ -190,13 +190,13 @@ impl NodeBuilder {
             consensus.begin_recovery(recovery_reason);
         }
         let metadata = MetadataHandle::new(inbox.receiver.events.clone());
-        let placer = SessionPlacer::new(
+        let placer = SessionPlacer {
             me,
-            directory.clone(),
-            claims.clone(),
-            moves.clone(),
-            metadata.clone(),
-        );
+            directory: directory.clone(),
+            claims: claims.clone(),
+            moves: moves.clone(),
+            metadata: metadata.clone(),
+        };
         let node = Arc::new(Node {
             id: me,
             router: Arc::downgrade(&router),

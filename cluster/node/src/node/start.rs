@@ -77,12 +77,12 @@ impl Node {
             .flatten();
         repair_at_start(&credentials);
         let credentials = Arc::new(credentials);
-        let registrar = NodeCertificateIssuer::new(
-            credentials.clone(),
-            requests.clone(),
-            settings.has_access_document,
-        );
-        let quic = QuicTransport::start_with_paths(
+        let registrar = NodeCertificateIssuer {
+            credentials: credentials.clone(),
+            metadata: requests.clone(),
+            has_access_document: settings.has_access_document,
+        };
+        let quic = QuicTransport::start(
             settings.listen,
             identity.clone(),
             inbox.receiver(),

@@ -23,11 +23,8 @@ const UNUSED_IDS_INTERVAL: Duration = Duration::from_secs(1);
 const IDS_PER_STEP: usize = 256;
 
 /// Publishes disconnect events for clients that are reported as online although no node owns their ID. Never returns.
-pub(super) async fn end_orphans(
-    node: Arc<Node>,
-    router: Arc<Router>,
-    dispatch: Rc<RefCell<Dispatch>>,
-) {
+pub(super) async fn end_orphans(node: Arc<Node>, dispatch: Rc<RefCell<Dispatch>>) {
+    let router = dispatch.borrow().router().clone();
     let mut late_events = None;
     // Whether the last scan and the pages since then have found nothing to check, while the process was idle.
     let mut is_quiet = false;
@@ -73,11 +70,8 @@ pub(super) async fn end_orphans(
 /// Publishes disconnect events for clients that are reported as online while this node owns their ID without a
 /// connection, for example because a client gave up during its claim. [`end_orphans`] skips these clients, because their
 /// coordinator knows an owner. Never returns.
-pub(super) async fn end_orphans_with_unused_ids(
-    node: Arc<Node>,
-    router: Arc<Router>,
-    dispatch: Rc<RefCell<Dispatch>>,
-) {
+pub(super) async fn end_orphans_with_unused_ids(node: Arc<Node>, dispatch: Rc<RefCell<Dispatch>>) {
+    let router = dispatch.borrow().router().clone();
     loop {
         node.claims().possibly_unused.wait_until_marked().await;
         sleep(UNUSED_IDS_INTERVAL).await;

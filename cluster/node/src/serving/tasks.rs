@@ -20,11 +20,7 @@ use crate::serving::wills::publish_wills;
 /// Starts tasks on this thread that serve other nodes while the node is running.
 pub fn serve_peers(node: &Arc<Node>, router: &Arc<Router>, dispatch: &Rc<RefCell<Dispatch>>) {
     serve_revocations(node, router.clone());
-    spawn_local(publish_wills(
-        node.clone(),
-        router.clone(),
-        dispatch.clone(),
-    ));
+    spawn_local(publish_wills(node.clone(), dispatch.clone()));
     spawn_local(release_client_ids_after_queue_delivery(
         node.clone(),
         router.clone(),
@@ -33,12 +29,8 @@ pub fn serve_peers(node: &Arc<Node>, router: &Arc<Router>, dispatch: &Rc<RefCell
     spawn_local(announce_refusals(node.clone(), router.clone()));
     spawn_local(report_usage(node.clone(), router.clone()));
     spawn_local(wait_for_first_reports(node.clone(), router.clone()));
-    spawn_local(end_orphans(node.clone(), router.clone(), dispatch.clone()));
-    spawn_local(end_orphans_with_unused_ids(
-        node.clone(),
-        router.clone(),
-        dispatch.clone(),
-    ));
+    spawn_local(end_orphans(node.clone(), dispatch.clone()));
+    spawn_local(end_orphans_with_unused_ids(node.clone(), dispatch.clone()));
     spawn_local(run_evictions(
         node.clone(),
         router.clone(),

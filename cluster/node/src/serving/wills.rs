@@ -38,11 +38,8 @@ struct WillPublisher {
 }
 
 /// Publishes due wills while the node is running. Only the first call has an effect.
-pub(super) async fn publish_wills(
-    node: Arc<Node>,
-    router: Arc<Router>,
-    dispatch: Rc<RefCell<Dispatch>>,
-) {
+pub(super) async fn publish_wills(node: Arc<Node>, dispatch: Rc<RefCell<Dispatch>>) {
+    let router = dispatch.borrow().router().clone();
     let Some(mut queue) = node.take_will_events() else {
         return;
     };

@@ -20,7 +20,7 @@ use crate::endpoints::close_reason::{CloseReason, LinkError};
 use crate::endpoints::connection::{
     HANDSHAKE_TIMEOUT, LARGE_MESSAGE_CONNECTION, WORKER_CONNECTION_NUMBER,
 };
-use crate::endpoints::{PathEndpoint, connect_to_worker};
+use crate::endpoints::{self, PathEndpoint};
 use crate::link::dial::tls_for;
 use crate::link::frame_io::{read_frames, write_frames};
 use crate::link::link_connection::LinkConnection;
@@ -208,7 +208,7 @@ impl OutgoingPath {
         };
         let connect = async |from: &quinn::Endpoint| {
             let tls = tls_for(local, &self.task.peer)?;
-            connect_to_worker(from, number, peer_worker, paths.address, tls).await
+            endpoints::connect(from, number, peer_worker, paths.address, tls).await
         };
         // Firewalls may only allow packets between the listening ports of the nodes.
         let from_listening_port = async {

@@ -161,7 +161,7 @@ async fn request_certificate(
         async move {
             let endpoint = quinn::Endpoint::client(local_address_for(address));
             let endpoint = endpoint.map_err(ConnectError::failed)?;
-            connect(&endpoint, REGISTRATION_CONNECTION, address, tls).await
+            connect(&endpoint, REGISTRATION_CONNECTION, 0, address, tls).await
         }
     });
     let connection = connection.await.map_err(|unreachable| {

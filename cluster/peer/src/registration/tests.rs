@@ -70,7 +70,7 @@ impl Member {
         let caller = Endpoint::client(([127, 0, 0, 1], 0).into()).expect("a free port");
         let tls = tls::client_config(tls::REGISTRATION_ALPN, None, |_, _, _| Ok(()));
         let tls = tls.expect("a TLS configuration");
-        let connection = connect(&caller, REGISTRATION_CONNECTION, self.address, tls).await;
+        let connection = connect(&caller, REGISTRATION_CONNECTION, 0, self.address, tls).await;
         connection.expect("a connection")
     }
 

@@ -85,7 +85,7 @@ impl Cluster {
             token: self.token.hash(),
         });
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
-        let quic = QuicTransport::start_with_paths(
+        let quic = QuicTransport::start(
             any,
             identity.clone(),
             receiver,

@@ -145,10 +145,10 @@ impl Metadata {
     ) -> Result<(), DecodeError> {
         match frame {
             BulkFrame::SnapshotChunk { chunk } => {
-                if !self.member.snapshots.is_next_snapshot_chunk(&chunk) {
+                if !self.member.snapshots.incoming.is_next(&chunk) {
                     return Err(DecodeError("missing chunks"));
                 }
-                if let Err(cause) = self.member.snapshots.add(&chunk) {
+                if let Err(cause) = self.member.snapshots.incoming.add(&chunk) {
                     self.failed = Some(self.member.unreadable("a snapshot".into(), cause));
                 }
                 Ok(())

@@ -190,7 +190,7 @@ fn the_metadata_log_has_the_bytes_of_version_1() {
 
     let (_, restored) = restore(Arc::new(files), Options::default()).expect("a log");
     assert_eq!(restored.entries.snapshot_index(), 1);
-    assert_eq!(restored.entries.hard_state().term, 1);
+    assert_eq!(restored.entries.hard_state.term, 1);
 }
 
 #[test]

@@ -89,7 +89,7 @@ impl RestoredRaftLog {
 
     /// Applies the committed entries that `state` lacks. They stay unapplied for Raft.
     pub(super) fn apply_committed(&mut self) -> Result<(), DecodeError> {
-        let missing = self.state.last_applied() + 1..=self.entries.hard_state().commit;
+        let missing = self.state.last_applied() + 1..=self.entries.hard_state.commit;
         for entry in self.entries.unapplied() {
             let is_proposal = entry.get_entry_type() == EntryType::EntryNormal;
             if missing.contains(&entry.index) && is_proposal && !entry.data.is_empty() {
@@ -109,7 +109,7 @@ impl RestoredRaftLog {
         let mut input = Reader(record);
         match input.byte()? {
             RECORD_ENTRIES => {
-                self.entries.set_hard_state(read_hard_state(&mut input)?);
+                self.entries.hard_state = read_hard_state(&mut input)?;
                 self.entries.append(&read_entries(&mut input)?);
             }
             SNAPSHOT_BEGINS => {
@@ -125,7 +125,7 @@ impl RestoredRaftLog {
             SNAPSHOT_ENDS => {
                 if let Some((metadata, restore, bytes)) = self.snapshot.take() {
                     self.snapshot_bytes = bytes;
-                    let hard_state = self.entries.hard_state().clone();
+                    let hard_state = self.entries.hard_state.clone();
                     self.state = match metadata.index {
                         // A snapshot at index 1 belongs to a cluster that is being created, which has no state yet.
                         1 => ClusterState::default(),
@@ -133,10 +133,10 @@ impl RestoredRaftLog {
                     };
                     self.entries.install(metadata);
                     let commit = hard_state.commit.max(self.entries.snapshot_index());
-                    self.entries.set_hard_state(HardState {
+                    self.entries.hard_state = HardState {
                         commit,
                         ..hard_state
-                    });
+                    };
                 }
             }
             _ => return Err(DecodeError("unknown kind of record")),
@@ -286,7 +286,7 @@ impl LogFiles {
         self.seed = dunlin_meta::hash::mix(self.seed);
         (self.log, _) = restore(disk, log_options(self.seed)).map_err(io::Error::other)?;
         if entries.last() == 0 {
-            self.write(entries.hard_state(), &[], true)
+            self.write(&entries.hard_state, &[], true)
         } else {
             self.snapshot(entries, state)
         }
@@ -404,7 +404,7 @@ impl LogFiles {
             }
         }
         let after: Vec<_> = entries.after(snapshot.index).cloned().collect();
-        self.encode_entries(entries.hard_state(), &after);
+        self.encode_entries(&entries.hard_state, &after);
         // The end record of the snapshot invalidates all entries written before it. Those after the
         // snapshot's index may already be acknowledged, so they must be written again atomically with this
         // record.

@@ -124,7 +124,7 @@ impl CampaignOrder {
     /// Returns this node's position in the order in which voters campaign, or `None` for a learner and for the leader.
     /// The order changes with each term, so that a voter with a bad link doesn't always come first.
     fn of(raw: &RawNode<Entries>) -> Option<CampaignOrder> {
-        let (raft, voters) = (&raw.raft, raw.store().conf().get_voters());
+        let (raft, voters) = (&raw.raft, raw.store().conf.get_voters());
         let others = voters.iter().filter(|voter| **voter != raft.leader_id);
         others.clone().find(|voter| **voter == raft.id)?;
         let candidates = others.clone().count();

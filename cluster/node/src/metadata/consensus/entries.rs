@@ -15,14 +15,14 @@ const BLOCK_BYTES: usize = 128 << 10;
 /// The most recent log entries, with Raft's persistent state.
 #[derive(Default)]
 pub(crate) struct Entries {
-    hard_state: HardState,
+    pub hard_state: HardState,
     /// Index and term of the last log entry that is no longer in memory.
     previous: (u64, u64),
     entries: VecDeque<Entry>,
     /// Unused rest of the newest block.
     block: BytesMut,
     /// Raft configuration (voters and learners) after the last applied entry.
-    conf: ConfState,
+    pub conf: ConfState,
     applied: u64,
     /// Size of the applied entries that are still in memory.
     applied_bytes: usize,
@@ -47,26 +47,6 @@ impl Entries {
 
     pub fn snapshot_index(&self) -> u64 {
         self.previous.0
-    }
-
-    pub fn hard_state(&self) -> &HardState {
-        &self.hard_state
-    }
-
-    pub fn set_hard_state(&mut self, hard_state: HardState) {
-        self.hard_state = hard_state;
-    }
-
-    pub fn commit(&mut self, index: u64) {
-        self.hard_state.commit = index;
-    }
-
-    pub fn conf(&self) -> &ConfState {
-        &self.conf
-    }
-
-    pub fn set_conf(&mut self, conf: ConfState) {
-        self.conf = conf;
     }
 
     /// Records that the log entry at this index is applied.

@@ -123,11 +123,11 @@ mod tests {
                 data: data.into(),
                 ..Entry::default()
             }]);
-            restored.entries.set_hard_state(HardState {
+            restored.entries.hard_state = HardState {
                 term: 1,
                 commit: index,
                 ..HardState::default()
-            });
+            };
             restored.apply_committed().expect("valid entries");
             Vec::from_iter(restored.planned_stops.iter().map(|stop| stop.store))
         };

@@ -245,7 +245,7 @@ impl Recovery {
 
 /// Describes the log of this node.
 pub(super) fn log_status(raft: &Raft<Entries>) -> LogStatus {
-    let conf = raft.store().conf();
+    let conf = &raft.store().conf;
     let mut voters = nodes(&[conf.get_voters(), conf.get_voters_outgoing()].concat());
     voters.sort_unstable();
     voters.dedup();

@@ -76,7 +76,7 @@ impl Consensus {
     }
 
     pub(super) fn is_learner(&self) -> bool {
-        let learners = self.raw.store().conf().get_learners();
+        let learners = self.raw.store().conf.get_learners();
         learners.contains(&self.raw.raft.id)
     }
 

@@ -201,9 +201,9 @@ impl Voters {
     fn new(count: u64) -> Self {
         let start = |number| {
             let mut restored = RestoredRaftLog::bootstrap(id(number));
-            let mut conf = restored.entries.conf().clone();
+            let mut conf = restored.entries.conf.clone();
             conf.set_voters((1..=count).collect());
-            restored.entries.set_conf(conf);
+            restored.entries.conf = conf;
             let (log, _) = open(&MemoryDisk::default());
             let consensus = Consensus::new(id(number), 0, restored, log).expect("a new log");
             (id(number), consensus)

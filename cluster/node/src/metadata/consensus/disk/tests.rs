@@ -60,7 +60,7 @@ fn a_snapshot_and_later_entries_are_written_atomically() {
             ..entry(2)
         };
         saved
-            .write(entries.hard_state(), &[filler], true)
+            .write(&entries.hard_state, &[filler], true)
             .expect("there is room");
         saved
             .snapshot(&entries, &ClusterState::default())
@@ -127,7 +127,7 @@ fn entries_written_during_a_large_snapshot_survive_a_crash_at_any_step() {
         entries.append(&added);
         entries.set_applied(entries.last());
         files
-            .write(entries.hard_state(), &added, true)
+            .write(&entries.hard_state, &added, true)
             .expect("there is room");
         files.compact(&mut entries, &state).expect("there is room");
 
@@ -226,7 +226,7 @@ fn obsolete_segments_are_removed_in_steps() {
     while files.log.segment_range().1 < 3 * REMOVED_SEGMENTS_PER_STEP {
         let added = apply_entries(&mut entries, 100);
         files
-            .write(entries.hard_state(), &added, true)
+            .write(&entries.hard_state, &added, true)
             .expect("there is room");
     }
     let newest = files.log.segment_range().1;

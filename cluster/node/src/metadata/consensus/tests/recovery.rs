@@ -7,10 +7,10 @@ use super::*;
 /// Starts a node with the first log entry only. The members after the voters are learners.
 fn start(node: NodeId, voters: u64, members: u64, disk: &MemoryDisk) -> (NodeId, Consensus) {
     let mut restored = RestoredRaftLog::bootstrap(node);
-    let mut conf = restored.entries.conf().clone();
+    let mut conf = restored.entries.conf.clone();
     conf.set_voters((1..=voters).collect());
     conf.set_learners((voters + 1..=members).collect());
-    restored.entries.set_conf(conf);
+    restored.entries.conf = conf;
     let consensus = Consensus::new(node, node.0.get(), restored, open(disk).0);
     let mut consensus = consensus.expect("a new log");
     consensus.set_members((1..=members).map(id).collect());

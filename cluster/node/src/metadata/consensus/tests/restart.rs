@@ -16,10 +16,10 @@ fn start_with_voters(node: NodeId, disk: &MemoryDisk, voters: &[u64]) -> (NodeId
     let is_new = restored.is_empty();
     if is_new {
         restored = RestoredRaftLog::bootstrap(node);
-        let mut conf = restored.entries.conf().clone();
+        let mut conf = restored.entries.conf.clone();
         conf.set_voters(voters.to_vec());
         conf.set_learners((1..=3).filter(|number| !voters.contains(number)).collect());
-        restored.entries.set_conf(conf);
+        restored.entries.conf = conf;
     }
     let mut consensus = Consensus::new(node, node.0.get(), restored, log).expect("a whole log");
     if is_new {
