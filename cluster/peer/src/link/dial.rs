@@ -22,11 +22,7 @@ pub(crate) async fn dial(
     peer: &Peer,
     sent_hello: &AtomicBool,
 ) -> Result<LinkConnections, LinkError> {
-    let names = {
-        let mut progress = peer.link_state.lock();
-        progress.attempts += 1;
-        progress.addresses.clone()
-    };
+    let names = peer.link_state.lock().addresses.clone();
     let connection = connect_first(&names, |address| {
         connect(local, peer, CONTROL_CONNECTION, address)
     });

@@ -67,7 +67,6 @@ pub(crate) struct LinkState {
     pub process: Option<u64>,
     /// Random IDs of the peer's earlier processes, newest first.
     pub previous_processes: VecDeque<u64>,
-    pub attempts: u64,
     pub links: u64,
     pub last_error: Option<String>,
     /// Refusal that has caused `last_error`.
@@ -228,7 +227,6 @@ impl Peer {
             address: control.map(Connection::remote_address),
             software: progress.software.clone(),
             clock_ahead_ms: progress.clock_ahead_ms,
-            attempts: progress.attempts,
             links: progress.links,
             disconnected_for: progress.disconnected_since.map(|since| since.elapsed()),
             last_error: progress.last_error.clone(),
