@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use dunlin_framing::FrameStream;
-use dunlin_meta::{Command, MemberStatus, StoreId};
+use dunlin_meta::{Command, StoreId};
 use dunlin_node::{ClusterView, Node};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Notify;

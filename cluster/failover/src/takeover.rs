@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dunlin_meta::{ClusterState, Incarnation, MemberStatus, NodeId, SessionStore, StoreId};
+use dunlin_meta::{Incarnation, NodeId, SessionStore, StoreId};
 use dunlin_node::ClusterView;
 use dunlin_peer::{IDLE_TIMEOUT, PeerStatus};
 use tokio::time::Instant;

@@ -1,6 +1,6 @@
 //! Effects of an entry of the metadata log.
 
-use crate::ids::{ClientHash, Epoch, Generation, Incarnation, NodeId, StoreId};
+use crate::ids::{ClientHash, Epoch, Incarnation, NodeId, StoreId};
 use crate::refusal::Refusal;
 use crate::state::routes::{Interest, Routes};
 use crate::state::session_table::PersistentSession;

@@ -6,7 +6,6 @@ use crate::join::join;
 use crate::state::ClusterState;
 use crate::state::members::{Member, MemberStatus};
 use crate::state::routes::Interest;
-use crate::state::session_table::PersistentSession;
 use crate::state::stores::SessionStore;
 
 impl ClusterState {

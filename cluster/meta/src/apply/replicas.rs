@@ -5,7 +5,6 @@ use crate::changes::Change;
 use crate::ids::{Incarnation, NodeId, StoreId, UnixTime};
 use crate::refusal::Refusal;
 use crate::state::ClusterState;
-use crate::state::members::MemberStatus;
 
 /// First cluster version that records whose copy of its own session store is outdated.
 const OUTDATED_OWN_COPIES_VERSION: u16 = 6;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use dunlin_connection::Relays;
 use dunlin_log::Watermark;
-use dunlin_meta::{ClusterState, MemberStatus, NodeId, StoreId};
+use dunlin_meta::{ClusterState, NodeId, StoreId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;

@@ -315,8 +315,7 @@ impl SessionDirectory {
         self.in_memory.store(Arc::new(in_memory.collect()));
         for (store, record) in state.stores() {
             // After a store's owner is removed, the node with the replica becomes the owner, but does not serve the
-            // store before a failover. So an owner only counts if the store is its own (`it.store == store`).
-
+            // store before a failover. So an owner only counts if the store is its own.
             match state.ready_owner(store) {
                 Some(owner) => {
                     self.owners.insert(store, owner.node.id);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dunlin_meta::{Change, ClusterState, Epoch, Interest, MemberStatus, NodeId, PersistentSession};
+use dunlin_meta::{Change, ClusterState, Epoch, Interest, MemberStatus, NodeId};
 
 use crate::clients::claims::Claims;
 use crate::clients::members::LiveMembers;

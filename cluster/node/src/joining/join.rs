@@ -6,7 +6,6 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use dunlin_log::{ProtectedFile, create_private_directory};
-use dunlin_meta::wire::Wire;
 use dunlin_meta::{NodeId, NodeInfo};
 use dunlin_peer::{Authority, ClusterClock, ClusterId, Identity, JoinToken, write_private};
 

@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 
 use dunlin_log::ProtectedFile;
-use dunlin_meta::wire::{Reader, Wire};
+use dunlin_meta::wire::Reader;
 use dunlin_meta::{ClusterState, Incarnation, NodeId, StoreId, wire_struct};
 
 use crate::frames::encode;

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use dunlin_meta::{ClusterState, Command, MemberStatus, NodeId};
+use dunlin_meta::{ClusterState, Command, NodeId};
 
 use crate::metadata::expiry::down_timeout;
 

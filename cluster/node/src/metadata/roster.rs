@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use dunlin_log::{Disk, ProtectedFile};
-use dunlin_meta::wire::{Reader, Wire};
+use dunlin_meta::wire::Reader;
 use dunlin_meta::{ClusterState, NodeId, NodeInfo, wire_struct};
 
 use crate::frames::encode;

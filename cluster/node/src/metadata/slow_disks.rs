@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use dunlin_log::DiskState;
-use dunlin_meta::{ClusterState, MemberStatus, NodeId};
+use dunlin_meta::{ClusterState, NodeId};
 
 /// Time after which a report is forgotten. Nodes repeat their reports until their disks are healthy.
 const REPORT_LIFETIME: Duration = Duration::from_secs(4);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dunlin_meta::{ClientHash, Command, StoreId};
 use dunlin_router::Router;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::flush::commit_recorded;
 use super::stream::STEP_TIMEOUT;
@@ -108,6 +108,7 @@ mod tests {
     use dunlin_log::MemoryDisk;
     use dunlin_router::ports::NoStore;
     use dunlin_time::Clock;
+    use tokio::time::timeout;
 
     use super::*;
     use crate::metadata::saved_log::SavedLog;

@@ -3,11 +3,9 @@
 use std::io;
 use std::path::Path;
 
-use bytes::Bytes;
 use dunlin_log::create_private_directory;
-use dunlin_meta::wire::Wire;
 use dunlin_meta::{Command, NodeId, NodeInfo, StoreId, Versions};
-use dunlin_peer::{Identity, renew};
+use dunlin_peer::Identity;
 
 use crate::frames::encode;
 use crate::joining::admission::FailoverRequest;

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_router::{Dispatch, OnlineScan, Presence, Router};
+use dunlin_router::{Dispatch, OnlineScan, Presence};
 use tokio::task::{JoinHandle, spawn_local, yield_now};
 use tokio::time::{sleep, timeout};
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dunlin_backup::Locations;
 use dunlin_data_dir::ports::{ClusterStores, ServedStore};
-use dunlin_node::{ClusterState, MemberStatus, Node, StoreId};
+use dunlin_node::{ClusterState, Node};
 use dunlin_service::{Call, Request};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
