@@ -139,20 +139,10 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
         if self.is_deadlocked.get() || !is_deadlocked(view, &self.node.connected_peers()) {
             return;
         }
-        if view.state.allows_failovers_on_down_nodes() {
-            tracing::warn!(
-                "this node and other returning nodes have the only available copies of each other's sessions, serving \
-                 their sessions before this node has its own back"
-            );
-        } else {
-            // The coordinator still runs, because it can restart the failover instances that this node already has.
-            tracing::warn!(
-                cluster_version = view.state.version(),
-                "this node and other returning nodes have the only available copies of each other's sessions, and \
-                 cannot take them over before the update from 0.4.0 is complete; if the wait continues, start the \
-                 nodes that are down, above all those that last served these sessions"
-            );
-        }
+        tracing::warn!(
+            "this node and other returning nodes have the only available copies of each other's sessions, serving \
+             their sessions before this node has its own back"
+        );
         self.is_deadlocked.set(true);
         self.deadlock_found.notify_one();
     }

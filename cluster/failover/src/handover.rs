@@ -55,13 +55,13 @@ enum HandoverResponse {
 
 wire_enum! {
     HandoverRequest {
-        1 Prepare { store } since 2
-        2 TakeOver {} since 2
+        1 Prepare { store }
+        2 TakeOver {}
     }
     HandoverResponse {
-        1 Prepared {} since 2
-        2 Moved { incarnation } since 2
-        3 Refused { reason } since 2
+        1 Prepared {}
+        2 Moved { incarnation }
+        3 Refused { reason }
     }
 }
 

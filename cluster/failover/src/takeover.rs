@@ -231,6 +231,7 @@ fn is_orphaned(situation: &TakeoverContext<'_>, id: StoreId, store: &SessionStor
     let may_take = store.followers.contains(&me) || store.is_promoted(me);
     let was_interrupted =
         state.is_failover_pending(store.owner, me) && !situation.instances.contains(&store.owner);
+    // An old log refuses the takeover until the leader has raised its version.
     let may_act_while_down = situation.is_deadlocked && state.allows_failovers_on_down_nodes();
     (situation.view.is_up || may_act_while_down)
         && !is_own

@@ -13,7 +13,7 @@
 //!
 //! Frames between nodes (`frames` in `dunlin-node`) are declared in the same way. Before sending
 //! a newer frame, check [`Versioned::introduced_in`](crate::wire::Versioned) against the cluster
-//! version, and send older frames if it is too high.
+//! version, and send older frames if it is too high. A frame keeps its `since` only while a supported version lacks it.
 //!
 //! # Versions
 //!

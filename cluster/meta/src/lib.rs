@@ -148,5 +148,5 @@ pub use state::members::{Member, MemberStatus, NodeInfo, RaftRole, Versions};
 pub use state::routes::{Interest, Routes};
 pub use state::session_table::{PersistentSession, SessionTable};
 pub use state::stores::{OutdatedReplica, RetainedState, SessionStore};
-pub use state::{ClusterState, DEFAULT_MEMBER_LEASE_DURATION, DURABLE_FILTERS_VERSION};
+pub use state::{ClusterState, DEFAULT_MEMBER_LEASE_DURATION};
 pub use wire::{DecodeError, wire_enum, wire_struct};

@@ -38,9 +38,6 @@ pub(crate) const AUTOMATIC_VOTERS_VERSION: u16 = 2;
 /// First cluster version with several followers per session store, outdated replicas and their placement.
 const REPLICA_SETS_VERSION: u16 = 4;
 
-/// First cluster version that records the durable topic filters of queues and streams.
-pub const DURABLE_FILTERS_VERSION: u16 = 6;
-
 /// Maximum number of stream names that a cluster remembers. At this limit, every name counts as already used.
 const MAX_STREAM_NAMES: usize = 65_536;
 
@@ -226,12 +223,10 @@ impl ClusterState {
         self.sessions.by_client.get(client)
     }
 
-    /// Returns the hashes of the [durable topic filters](crate::Command::DurableFilters) of a queue or stream, or `None`
-    /// if the cluster version is too old to record them.
-    pub fn durable_filters(&self, client: ClientHash) -> Option<&[u64]> {
+    /// Returns the hashes of the [durable topic filters](crate::Command::DurableFilters) of a queue or stream.
+    pub fn durable_filters(&self, client: ClientHash) -> &[u64] {
         let filters = self.sessions.durable_filters.get(&client);
-        let filters = filters.map(Vec::as_slice).unwrap_or_default();
-        (self.version >= DURABLE_FILTERS_VERSION).then_some(filters)
+        filters.map(Vec::as_slice).unwrap_or_default()
     }
 
     /// Returns all persistent sessions.

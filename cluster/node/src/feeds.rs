@@ -3,16 +3,15 @@
 //! A host records its topics in the metadata once they are committed, and withdraws a topic before it unsubscribes. A
 //! starting node that gets no report from the host relies on its routes only for these topics, because a crash before
 //! the commit would lose the messages that were queued for it. Nodes accept replicas during this wait, because the
-//! commit can need them. Before cluster version 6, the routes of a queue count at once, and those of a stream once its
-//! name is recorded.
+//! commit can need them.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_journal::StreamName;
+use dunlin_meta::Command;
 use dunlin_meta::hash::hash;
-use dunlin_meta::{Command, DURABLE_FILTERS_VERSION};
 use dunlin_peer::LinkStream;
 use dunlin_queues::{MoveRequest, Placement};
 use dunlin_service::Request;
@@ -40,11 +39,6 @@ const MOVE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 pub struct ClusterPlacement(pub Arc<Node>);
 
 impl ClusterPlacement {
-    /// Returns whether the cluster version records durable topic filters.
-    fn has_durable_filters(&self) -> bool {
-        self.0.cluster_version() >= DURABLE_FILTERS_VERSION
-    }
-
     /// Replaces the durable topic filters of a session, unless they stay the same. Returns whether that has succeeded.
     async fn edit_durable_filters(
         &self,
@@ -57,9 +51,7 @@ impl ClusterPlacement {
         let Some(client) = self.0.directory().client_hash(client_id) else {
             return false;
         };
-        let Some(recorded) = view.state.durable_filters(client) else {
-            return false;
-        };
+        let recorded = view.state.durable_filters(client);
         let filters = edit(recorded);
         if filters == recorded {
             return true;
@@ -96,7 +88,7 @@ impl Placement for ClusterPlacement {
 
     async fn record_durable_filters(&self, client_id: &str, topics: &[SubscriptionBuf]) -> bool {
         let filters = hashes_of(topics);
-        self.has_durable_filters() && self.edit_durable_filters(client_id, |_| filters).await
+        self.edit_durable_filters(client_id, |_| filters).await
     }
 
     async fn withdraw_durable_filters(&self, client_id: &str, kept: &[SubscriptionBuf]) -> bool {
@@ -105,7 +97,7 @@ impl Placement for ClusterPlacement {
             let remaining = recorded.iter().filter(|filter| kept.contains(filter));
             remaining.copied().collect()
         };
-        !self.has_durable_filters() || self.edit_durable_filters(client_id, withdraw).await
+        self.edit_durable_filters(client_id, withdraw).await
     }
 
     fn unclaim(&self, client_id: &str) {
@@ -157,11 +149,10 @@ impl Placement for ClusterPlacement {
         ) else {
             return false;
         };
-        if let Some(durable) = view.state.durable_filters(client) {
-            let mut hashes = topics.iter().map(hash_of_filter);
-            if !hashes.all(|filter| durable.contains(&filter)) {
-                return false;
-            }
+        let durable = view.state.durable_filters(client);
+        let mut hashes = topics.iter().map(hash_of_filter);
+        if !hashes.all(|filter| durable.contains(&filter)) {
+            return false;
         }
         let store = (view.state.session(client)).and_then(|it| view.state.store(it.store));
         store.is_some_and(|store| {

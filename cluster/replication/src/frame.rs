@@ -82,9 +82,9 @@ wire_enum! {
         4 Write { segment offset bytes }
         5 DropBefore { segment }
         6 Sync {}
-        41 BeginIncarnation { store incarnation syncs } since 4
-        42 Remove { segment } since 4
-        51 SyncUntil { segment offset } since 5
+        41 BeginIncarnation { store incarnation syncs }
+        42 Remove { segment }
+        51 SyncUntil { segment offset }
     }
     ReplicationResponse {
         1 Segments { extents }

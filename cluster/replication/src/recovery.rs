@@ -18,8 +18,7 @@
 //!
 //! The end of a damaged copy is known if its mark is exact. After a reboot, it is the end of the last valid batch
 //! behind the damage, provided that this batch reaches the mark and only zeros follow it. The other node sends its
-//! unreadable sectors as zeros. Before cluster version 6, a damaged copy can't report its mark, so after a power
-//! failure it can't repair an unreadable end of another copy.
+//! unreadable sectors as zeros.
 
 use dunlin_log::{EndState, LogEnd};
 

@@ -201,15 +201,11 @@ mod tests {
     use super::*;
     use crate::frames::FilePiece;
 
-    async fn call(
-        dispatcher: &Rc<Dispatcher>,
-        request: &Request,
-        version: u16,
-    ) -> Call<DuplexStream> {
+    async fn call(dispatcher: &Rc<Dispatcher>, request: &Request) -> Call<DuplexStream> {
         let (near, far) = duplex(1024);
         let dispatcher = dispatcher.clone();
         spawn_local(async move { dispatcher.dispatch(far).await });
-        let call = Call::open(ready(Ok(near)), request, version).await;
+        let call = Call::open(ready(Ok(near)), request, u16::MAX).await;
         call.expect("there is room")
     }
 
@@ -225,20 +221,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_call_waits_for_its_own_handler_and_is_answered_in_its_own_form() {
+    async fn a_call_waits_for_its_own_handler() {
         let test = async {
             let dispatcher = Rc::<Dispatcher>::default();
             let request = Request::Upload { digest: [7; 32] };
-            let old = call(&dispatcher, &request, 5).await;
-            let new = call(&dispatcher, &request, 6).await;
-            let unserved = call(&dispatcher, &Request::Backup {}, 6).await;
+            let mut served = call(&dispatcher, &request).await;
+            let unserved = call(&dispatcher, &Request::Backup {}).await;
             sleep(MAX_WAIT / 2).await;
             let upload = &dispatcher.upload;
             upload.serve(async |mut call, digest| call.send(&FilePiece(digest.into())).await);
-            for mut call in [old, new] {
-                let piece: FilePiece = call.receive().await.expect("a piece");
-                assert_eq!(piece.0, [7; 32]);
-            }
+            let piece: FilePiece = served.receive().await.expect("a piece");
+            assert_eq!(piece.0, [7; 32]);
             assert_eq!(time_until_closed(unserved).await, MAX_WAIT / 2);
         };
         LocalSet::new().run_until(test).await;
@@ -248,16 +241,16 @@ mod tests {
     async fn a_process_with_all_its_handlers_closes_other_calls_at_once() {
         let test = async {
             let dispatcher = Rc::<Dispatcher>::default();
-            let early = call(&dispatcher, &Request::Repair {}, 6).await;
+            let early = call(&dispatcher, &Request::Repair {}).await;
             sleep(MAX_WAIT / 2).await;
             dispatcher.serve_relayed_clients(|_, _| Ok(()));
             dispatcher.close_unserved();
-            let late = call(&dispatcher, &Request::Repair {}, 6).await;
+            let late = call(&dispatcher, &Request::Repair {}).await;
             assert_eq!(time_until_closed(early).await, Duration::ZERO);
             assert_eq!(time_until_closed(late).await, Duration::ZERO);
 
             let client = Box::new(RelayedClient::new(&PreAuthenticated::default()));
-            let mut relay = call(&dispatcher, &Request::Relay { client }, 6).await;
+            let mut relay = call(&dispatcher, &Request::Relay { client }).await;
             relay.receive::<Confirmation>().await.expect("it is served");
         };
         LocalSet::new().run_until(test).await;
@@ -268,12 +261,12 @@ mod tests {
         let test = async {
             let dispatcher = Rc::<Dispatcher>::default();
             for _ in 0..MAX_WAITING_CALLS {
-                call(&dispatcher, &Request::Feed {}, 6).await;
+                call(&dispatcher, &Request::Feed {}).await;
             }
             sleep(MAX_WAIT / 2).await;
-            let excess = call(&dispatcher, &Request::Feed {}, 6).await;
+            let excess = call(&dispatcher, &Request::Feed {}).await;
             assert_eq!(time_until_closed(excess).await, Duration::ZERO);
-            let other = call(&dispatcher, &Request::Move {}, 6).await;
+            let other = call(&dispatcher, &Request::Move {}).await;
             assert_eq!(time_until_closed(other).await, MAX_WAIT);
         };
         LocalSet::new().run_until(test).await;

@@ -37,16 +37,16 @@ pub enum BackupReply {
 
 wire_enum! {
     Confirmation {
-        1 Done {} since 6
+        1 Done {}
     }
     BackupRequest {
-        1 EndHere {} since 6
-        2 Send {} since 6
+        1 EndHere {}
+        2 Send {}
     }
     BackupReply {
-        1 Pinned { newest } since 6
-        2 Cut { segments } since 6
-        3 Refused { reason } since 6
+        1 Pinned { newest }
+        2 Cut { segments }
+        3 Refused { reason }
     }
 }
 

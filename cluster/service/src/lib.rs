@@ -15,8 +15,7 @@
 //! # Adding a request
 //!
 //! 1. Add a variant to [`Request`], with `since` and the next cluster version. [`Call::open`] refuses it until the cluster
-//!    has that version. The compiler and the tests then ask for its name, its [`Inbox`], an arm in `version_5.rs` that
-//!    returns an error, and its expected bytes.
+//!    has that version. The compiler and the tests then ask for its name, its [`Inbox`] and its expected bytes.
 //! 2. Declare further frames with `wire_enum!`, give them limits with [`Frame`](dunlin_framing::Frame), and exchange them
 //!    with a [`FrameStream`](dunlin_framing::FrameStream).
 //! 3. Register the handler with [`Inbox::serve`], in the server and in the simulator.
@@ -33,7 +32,6 @@ mod dispatcher;
 mod formats;
 mod frames;
 mod request;
-mod version_5;
 
 pub use call::Call;
 pub use client::{RelayedClient, Serial};

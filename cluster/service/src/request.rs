@@ -49,20 +49,19 @@ pub struct ApiCaller {
     pub address: Option<SocketAddr>,
 }
 
-// Number 123 is reserved: it is the `{` with which a request of cluster version 5 starts.
 wire_enum! {
     Request {
-        1 Relay { client } since 6
-        2 Revocation { client_id serial } since 6
-        3 Api { caller } since 6
-        4 QueuedMessages {} since 6
-        5 Feed {} since 6
-        6 Move {} since 6
-        7 Replica {} since 6
-        8 Repair {} since 6
-        9 Handover {} since 6
-        10 Backup {} since 6
-        11 Upload { digest } since 6
+        1 Relay { client }
+        2 Revocation { client_id serial }
+        3 Api { caller }
+        4 QueuedMessages {}
+        5 Feed {}
+        6 Move {}
+        7 Replica {}
+        8 Repair {}
+        9 Handover {}
+        10 Backup {}
+        11 Upload { digest }
     }
 }
 

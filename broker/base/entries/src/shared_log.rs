@@ -27,11 +27,11 @@ pub trait SharedLog: Send + Sync {
     /// Returns whether the cluster has this cluster version or a later one, so that all nodes can read its entries.
     fn has_cluster_version(&self, version: u16) -> bool;
 
-    /// Checks that the cluster could store this number of entries now.
+    /// Checks that the cluster could store a change now.
     ///
     /// # Errors
-    /// The cluster is unavailable, or a node has an older release.
-    fn check(&self, entries: usize) -> Result<(), CommitError>;
+    /// The cluster is unavailable.
+    fn check(&self) -> Result<(), CommitError>;
 
     /// Makes `next` the version after `base`, if that is still the latest one. Only the differences are sent.
     ///

@@ -43,9 +43,6 @@ pub struct FeedChange {
 }
 
 impl ObjectChanges {
-    /// First cluster version in which the metadata log may have these records. A node of 0.4.0 ignores them, but would
-    /// leave their pieces behind when it forgets a version, and could then no longer read the catalog.
-    pub const CLUSTER_VERSION: u16 = 6;
     /// Maximum size of the records of all versions. 10,000 typical rules have 900 kB.
     pub const MAX_BYTES: usize = 2 << 20;
 

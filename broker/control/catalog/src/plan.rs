@@ -1,8 +1,7 @@
 //! Decides which edits turn the queues, streams and rules of a catalog into the wanted ones.
 //!
-//! These edits are in the same change as the settings. From cluster version 6, a version of the settings records its
-//! own edits, and a rollback undoes only those. Nodes of 0.4.0 would leave pieces of such a version behind when they
-//! forget it, so a node drops these records before it imports its catalog into a cluster.
+//! These edits are in the same change as the settings. A version of the settings records its own edits, and a rollback
+//! undoes only those.
 
 use std::collections::BTreeSet;
 

@@ -114,11 +114,12 @@ impl SettingsHistory {
         while self.0.len() > MAX_VERSIONS || bytes > MAX_BYTES && self.0.len() > 1 {
             bytes -= self.0.remove(0).bytes_without_objects();
         }
-        self.limit_object_changes(ObjectChanges::MAX_BYTES);
+        self.limit_object_changes();
     }
 
-    /// Keeps the newest changes of queues, streams and rules that fit into `room_bytes`.
-    fn limit_object_changes(&mut self, mut room_bytes: usize) {
+    /// Keeps the newest changes of queues, streams and rules that fit into [`ObjectChanges::MAX_BYTES`].
+    fn limit_object_changes(&mut self) {
+        let mut room_bytes = ObjectChanges::MAX_BYTES;
         for revision in self.0.iter_mut().rev() {
             match room_bytes.checked_sub(revision.objects.bytes()) {
                 Some(rest) => room_bytes = rest,
@@ -154,17 +155,6 @@ impl Catalog {
             pieces.map(|(number, piece)| (format!("{:016x}/{number}", revision.version), piece))
         });
         self.replace_within(SETTINGS, entries.collect());
-    }
-
-    /// Removes the [`ObjectChanges`] of all versions. Returns whether there were any.
-    pub(crate) fn forget_object_changes(&mut self) -> bool {
-        let mut history = self.settings();
-        if history.0.iter().all(|revision| revision.objects.is_empty()) {
-            return false;
-        }
-        history.limit_object_changes(0);
-        self.set_settings(&history);
-        true
     }
 
     fn revision(&self, prefix: &str) -> Option<Revision> {
@@ -206,12 +196,6 @@ mod tests {
         }
         let lacking = Vec::from_iter(history.0.iter().map(Revision::lacks_object_changes));
         assert_eq!(lacking, [true, false, false, true]);
-
-        let mut catalog = Catalog::default();
-        catalog.set_settings(&history);
-        assert!(catalog.forget_object_changes());
-        assert!(!catalog.forget_object_changes());
-        assert_eq!(catalog.entries.len(), 4);
     }
 
     #[test]

@@ -206,22 +206,12 @@ impl CatalogStore {
         log.is_none_or(|log| log.has_cluster_version(bridge_ids::CLUSTER_VERSION))
     }
 
-    /// Checks that the cluster could commit a catalog with this number of entries now.
-    ///
-    /// # Errors
-    /// The cluster is unavailable, or a node has an older release.
-    pub fn check(&self, entries: usize) -> Result<(), CommitError> {
-        self.shared
-            .as_ref()
-            .map_or(Ok(()), |log| log.check(entries))
-    }
-
-    /// Checks that the cluster could commit a small change now.
+    /// Checks that the cluster could commit a change now.
     ///
     /// # Errors
     /// The cluster is unavailable.
     pub fn check_available(&self) -> Result<(), CommitError> {
-        self.check(0)
+        self.shared.as_ref().map_or(Ok(()), |log| log.check())
     }
 
     /// Calls `prepare` with the newest catalog, stores the [next](Catalog::next) version that it returns, and puts that
@@ -401,10 +391,7 @@ impl CatalogStore {
         if !is_unshared && !is_first {
             return Ok(());
         }
-        // The cluster may have a version below `ObjectChanges::CLUSTER_VERSION`.
-        let had_object_changes = own.forget_object_changes();
-        let had_bridge_ids = !self.supports_bridge_ids() && own.forget_bridge_ids();
-        if had_object_changes || had_bridge_ids {
+        if !self.supports_bridge_ids() && own.forget_bridge_ids() {
             self.install(&own, false);
         }
         if !is_unshared {

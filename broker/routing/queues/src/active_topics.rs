@@ -5,7 +5,6 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use dunlin_journal::StreamName;
 use dunlin_topic::SubscriptionBuf;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -96,10 +95,6 @@ async fn has_durable_routes(
 ) -> bool {
     let placement = &context.placement;
     let client_id = id.client_id();
-    // Before cluster version 6, only the name of a stream shows that its session is durable.
-    if id.kind() == FeedKind::Stream && !placement.knows_stream(StreamName::of(&client_id)).await {
-        return false;
-    }
     placement
         .has_durable_routes_to_session(&client_id, topics)
         .await

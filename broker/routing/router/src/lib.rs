@@ -128,7 +128,6 @@ pub use restore::RestoredSession;
 pub use restore_plan::RestorePlan;
 pub use retained::fetches::{FetchOrder, RetainedFetch};
 pub use retained::limits::RetainedLimit;
-pub use retained::merge::MergedRetained;
 pub use retained::scan::{RETAINED_TOPICS_PER_STEP, ScanOutcome};
 pub use retained::storage::RetainedCopy;
 pub use retained::withholding::WithholdCheck;

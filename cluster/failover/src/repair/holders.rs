@@ -103,7 +103,7 @@ impl<'a> NodesWithCopy<'a> {
         let call = self.node.call(node, &Request::Repair {}).await?;
         let stream = call.into_stream();
         let is_current = self.current.contains(&node);
-        RemoteCopy::open(stream, self.store, is_current, self.view.state.version()).await
+        RemoteCopy::open(stream, self.store, is_current).await
     }
 
     /// Waits until it is worth retrying a repair, because one of the `absent` nodes is back or the copies have changed,

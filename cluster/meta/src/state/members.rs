@@ -34,7 +34,7 @@ impl Versions {
     /// Cluster versions in which a node of this build can be up: those of the previous release and of this one. Entries
     /// of older versions are still applied, see [`Proposal::ForceVersion`](crate::Proposal::ForceVersion).
     pub const SUPPORTED: Versions = Versions {
-        oldest: 5,
+        oldest: 6,
         newest: 7,
     };
 

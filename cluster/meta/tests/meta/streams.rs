@@ -50,7 +50,7 @@ fn declare_queue() -> Vec<Command> {
 #[test]
 fn snapshots_with_durable_filters_have_the_bytes_of_version_6() {
     let state = state(6, declare_queue());
-    assert_eq!(state.durable_filters(QUEUE), Some(&[300][..]));
+    assert_eq!(state.durable_filters(QUEUE), [300]);
     let written = state.snapshot().next().expect("a chunk");
     assert!(written.ends_with(&golden("47 c1x16 01 ac 02 08")));
     let mut restore = SnapshotDecoder::default();
@@ -66,10 +66,5 @@ fn a_queue_that_is_declared_again_has_no_durable_filters() {
         generation: Generation(3),
     });
     commands.push(commands[0].clone());
-    assert_eq!(state(6, commands).durable_filters(QUEUE), Some(&[][..]));
-}
-
-#[test]
-fn version_5_says_nothing_about_durable_filters() {
-    assert_eq!(state(5, Vec::new()).durable_filters(QUEUE), None);
+    assert!(state(6, commands).durable_filters(QUEUE).is_empty());
 }

@@ -533,8 +533,4 @@ impl ConsensusHandler for LocalMember {
     fn state(&self) -> &ClusterState {
         self.state_machine.state()
     }
-
-    fn has_missed_failover(&self) -> bool {
-        self.state_machine.has_missed_failover()
-    }
 }

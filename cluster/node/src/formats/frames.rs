@@ -125,22 +125,8 @@ fn bulk_frames_have_fixed_bytes() {
             "01 02 07 08",
         ),
         (BulkFrame::SnapshotEnd { message: vec![9] }, "02 01 09"),
-        (
-            BulkFrame::RequestRetained {
-                after: "t/1".into(),
-            },
-            "03 't/1'",
-        ),
         (BulkFrame::MissedRetained {}, "06"),
         // Only from version 5.
-        (
-            BulkFrame::RetainedPage {
-                after: "t/1".into(),
-                messages: vec![7],
-                is_complete: true,
-            },
-            "07 't/1' 01 07 01",
-        ),
         (
             BulkFrame::PushRetained {
                 number: 3,

@@ -81,12 +81,12 @@ wire_enum! {
         21 Holds { members_id client_ids is_all }
         22 End { request client_id }
         23 Refused { request }
-        32 Contested { request as_of client_id ends_session } since 2
-        33 Insist { request as_of members_id client_id ends_session } since 2
-        34 Kept { client_id } since 2
-        35 Redirect { request node } since 2
-        36 Follow { request client_id } since 4
-        38 Overruled { client_id } since 5
+        32 Contested { request as_of client_id ends_session }
+        33 Insist { request as_of members_id client_id ends_session }
+        34 Kept { client_id }
+        35 Redirect { request node }
+        36 Follow { request client_id }
+        38 Overruled { client_id }
     }
 }
 
@@ -204,11 +204,11 @@ impl From<WillContent> for Will {
 
 wire_enum! {
     WillFrame {
-        28 Stored { id epoch } since 2
-        29 Remove { id } since 2
-        30 Forgotten { id } since 2
-        31 StoreForAdoption { request identity sender later_backups } since 4
-        37 StorePresence { request sender later_backups } since 4
+        28 Stored { id epoch }
+        29 Remove { id }
+        30 Forgotten { id }
+        31 StoreForAdoption { request identity sender later_backups }
+        37 StorePresence { request sender later_backups }
     }
 }
 

@@ -194,22 +194,9 @@ pub(crate) enum BulkFrame {
     SnapshotEnd {
         message: Vec<u8>,
     },
-    /// Requests retained messages whose topics sort after the topic `after`, which is empty in the
-    /// first request.
-    RequestRetained {
-        after: String,
-    },
     /// Reports that the sender dropped retained messages for the receiver because too many were
     /// waiting.
     MissedRetained {},
-    /// Response to `RequestRetained`: the next retained messages, encoded by
-    /// [`put_message`](crate::frames::messages::put_message). `messages` is empty if there are no more. `is_complete` says
-    /// whether the sender has the retained messages of all stores.
-    RetainedPage {
-        after: String,
-        messages: Vec<u8>,
-        is_complete: bool,
-    },
     /// Retained messages that the receiver may be missing, repeated until they are confirmed. With `is_last`, the receiver
     /// first commits what it has recorded.
     PushRetained {
@@ -221,7 +208,7 @@ pub(crate) enum BulkFrame {
     ConfirmRetained {
         number: u64,
     },
-    /// Requests the retained messages that differ from those of the sender. Replaces `RequestRetained` in version 6.
+    /// Requests the retained messages that differ from those of the sender.
     CompareRetained {
         request: RetainedDigests,
     },
@@ -275,31 +262,29 @@ wire_enum! {
         9 Trust { certificates }
         10 Clock { unix_ms }
         11 Member { node addresses }
-        40 Condition { condition } since 2
-        60 LeaderSilence { term silent_ms } since 4
-        61 Memory { memory } since 4
-        70 RequestLogStatus {} since 5
-        71 LogStatus { status } since 5
-        72 Campaign {} since 5
-        81 Disk { is_slow is_stalled } since 5
-        95 Damage { text } since 5
-        100 Revoke { term number } since 5
-        101 Released { term number } since 5
-        102 NoLink { origin target links } since 5
+        40 Condition { condition }
+        60 LeaderSilence { term silent_ms }
+        61 Memory { memory }
+        70 RequestLogStatus {}
+        71 LogStatus { status }
+        72 Campaign {}
+        81 Disk { is_slow is_stalled }
+        95 Damage { text }
+        100 Revoke { term number }
+        101 Released { term number }
+        102 NoLink { origin target links }
     }
     BulkFrame {
         1 SnapshotChunk { chunk }
         2 SnapshotEnd { message }
-        3 RequestRetained { after }
         6 MissedRetained {}
-        7 RetainedPage { after messages is_complete } since 5
-        8 PushRetained { number messages is_last } since 5
-        9 ConfirmRetained { number } since 5
-        20 CompareRetained { request } since 6
-        21 ComparedRetained { response } since 6
-        22 RefreshRetained { request store topics } since 6
-        23 FetchRetained { number filters } since 6
-        24 FetchedRetained { response } since 6
-        25 CoversRetained { stores } since 6
+        8 PushRetained { number messages is_last }
+        9 ConfirmRetained { number }
+        20 CompareRetained { request }
+        21 ComparedRetained { response }
+        22 RefreshRetained { request store topics }
+        23 FetchRetained { number filters }
+        24 FetchedRetained { response }
+        25 CoversRetained { stores }
     }
 }

@@ -90,7 +90,7 @@ pub(crate) enum MessageFrame<'f> {
     Claim(ClaimFrame),
     /// Frame about the wills of clients.
     Will(WillFrame),
-    /// Usage of tenants in the sender's session store. From cluster version 6, a frame without tenants ends a report of
+    /// Usage of tenants in the sender's session store. A frame without tenants ends a report of
     /// all tenants.
     Usage {
         store: u16,

@@ -26,7 +26,7 @@ pub(crate) enum MoveFrame {
     },
     /// Announces that the target must `Fetch` the backlog of the `Session` that follows this frame.
     HasBacklog {},
-    /// State of a session without its queue. From cluster version 6, the response to `Export` repeats it for each declared
+    /// State of a session without its queue. The response to `Export` repeats it for each declared
     /// queue or stream, to update the arrival times of the messages.
     Session {
         session: FrozenSessionState,
@@ -136,25 +136,25 @@ pub(crate) struct TopicAlias {
 
 wire_enum! {
     MoveFrame {
-        50 Flush { index } since 4
-        52 Session { session } since 4
-        54 Export {} since 4
-        55 Queue { session entries is_last } since 4
-        56 Finish {} since 4
-        57 Done {} since 4
-        58 Hurry {} since 4
-        62 Fetch { session } since 4
-        63 Part { entries first_offset } since 4
-        68 Damaged { numbers } since 5
-        80 HoldWithBacklogs { request free_bytes } since 5
-        81 HasBacklog {} since 5
-        82 Reserve { client_ids free_bytes } since 5
-        83 Busy {} since 5
-        84 Precopy { session } since 5
-        85 Page { entries } since 5
-        86 Stop {} since 5
-        87 Precopied { numbers } since 5
-        88 TooLarge {} since 5
+        50 Flush { index }
+        52 Session { session }
+        54 Export {}
+        55 Queue { session entries is_last }
+        56 Finish {}
+        57 Done {}
+        58 Hurry {}
+        62 Fetch { session }
+        63 Part { entries first_offset }
+        68 Damaged { numbers }
+        80 HoldWithBacklogs { request free_bytes }
+        81 HasBacklog {}
+        82 Reserve { client_ids free_bytes }
+        83 Busy {}
+        84 Precopy { session }
+        85 Page { entries }
+        86 Stop {}
+        87 Precopied { numbers }
+        88 TooLarge {}
     }
 }
 

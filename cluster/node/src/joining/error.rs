@@ -1,7 +1,7 @@
 //! Reasons why a member does not admit a node or issue a certificate.
 
+use dunlin_meta::Refusal;
 use dunlin_meta::wire::DecodeError;
-use dunlin_meta::{Refusal, Versions};
 
 use crate::metadata::handle::ProposeError;
 
@@ -84,9 +84,6 @@ fn describe_versions(cluster: u16, oldest: u16, newest: u16) -> String {
         return format!(
             "the cluster uses version {cluster}, and the new node needs at least version {oldest}: update all nodes first"
         );
-    }
-    if newest < Versions::SUPPORTED.oldest {
-        return "the new node runs a release before 0.4.0: install the release that the other nodes have".into();
     }
     format!(
         "the cluster uses version {cluster} of the metadata log, and the new node supports versions {oldest} to \

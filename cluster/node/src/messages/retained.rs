@@ -51,7 +51,7 @@ use self::fetcher::Fetcher;
 use self::incoming_fetches::IncomingFetches;
 use self::offers::Offers;
 use self::pages::PageChannel;
-use self::requests::{CopySource, DIGESTS_VERSION, Request};
+use self::requests::{CopySource, Request};
 use self::stores::{Adoption, Handover, offer_adopted, reliable_own_store};
 use crate::frames::control::BulkFrame;
 
@@ -181,11 +181,9 @@ impl RetainedSync {
                 ..RetainedSync::new(self.router.clone(), self.channel.transport.clone())
             };
             Presence(&self.router).set_may_lack_states(true);
-            if state.version() >= DIGESTS_VERSION {
-                OnDemand(&self.router).begin();
-                self.system_pass = SystemPass::Due;
-                self.channel.partial_store = state.failover_parent(me).map(|_| member.store);
-            }
+            OnDemand(&self.router).begin();
+            self.system_pass = SystemPass::Due;
+            self.channel.partial_store = state.failover_parent(me).map(|_| member.store);
         }
         self.proposed_state = self
             .proposed_state
@@ -193,7 +191,7 @@ impl RetainedSync {
         self.channel.own_store = reliable_own_store(state, me, &self.router);
         self.answer_requests();
         let adopted = self.adoption.poll(state, member.store, &self.router, now);
-        if !adopted.is_empty() && state.version() >= DIGESTS_VERSION {
+        if !adopted.is_empty() {
             let own_store = self.channel.own_store;
             offer_adopted(
                 &adopted,
@@ -273,7 +271,7 @@ impl RetainedSync {
     /// Returns the replicas on this node whose retained messages it needs, because no other node has all messages.
     pub fn awaited_replicas(&self, state: &ClusterState, me: NodeId) -> Vec<AwaitedReplica> {
         let is_waiting = self.system_pass == SystemPass::Insufficient && !self.is_complete;
-        if is_waiting && state.version() >= DIGESTS_VERSION {
+        if is_waiting {
             self.coverage.awaited_replicas(state, me)
         } else {
             Vec::new()
@@ -392,9 +390,6 @@ impl RetainedSync {
             // A request is only answered once the metadata log has marked this process as up. Until then, the requester
             // relies on the log's record of this node from before its restart, although it may have lost retained
             // messages since.
-            BulkFrame::RequestRetained { after } => {
-                self.requests.insert(from, Request::Page { after });
-            }
             BulkFrame::CompareRetained { request } => {
                 self.requests.insert(from, Request::Differences(request));
             }
@@ -431,20 +426,6 @@ impl RetainedSync {
             BulkFrame::CoversRetained { stores } => self.copy_again_if_covered(from, &stores),
             BulkFrame::ComparedRetained { response } => {
                 self.handle_differences(from, response, now)?;
-            }
-            BulkFrame::RetainedPage {
-                after,
-                messages,
-                is_complete,
-            } => {
-                let copies = self.channel.read(&messages)?;
-                // A delayed response is ignored. Another node was asked in the meantime.
-                let is_current = |source: &CopySource| source.node == from && source.after == after;
-                if self.source.as_ref().is_some_and(is_current) {
-                    let merged = self.router.merge_retained(&after, &copies);
-                    let last = copies.last().map(|copy| copy.message.topic().to_owned());
-                    self.finish_page(&merged, last, is_complete, now);
-                }
             }
             BulkFrame::PushRetained {
                 number,

@@ -17,7 +17,6 @@ mod divergence;
 mod elections;
 mod entries;
 mod message;
-mod missed_failover;
 mod preload;
 mod progress;
 mod recovery;
@@ -102,11 +101,6 @@ pub(crate) trait ConsensusHandler {
     fn install_snapshot(&mut self, index: u64) -> Option<ClusterState>;
     /// Returns the cluster state after the last applied entry.
     fn state(&self) -> &ClusterState;
-    /// Returns whether the session store has returned to this node without a complete replica, and this node has not
-    /// been up with it since. A snapshot doesn't show that, so it is saved separately.
-    fn has_missed_failover(&self) -> bool {
-        false
-    }
 }
 
 /// Raft instance of one node.
@@ -251,11 +245,6 @@ impl Consensus {
     /// Returns whether this process has applied all entries that were committed when it started.
     pub fn has_caught_up_since_start(&self) -> bool {
         self.catch_up.is_complete(&self.raw)
-    }
-
-    /// Returns the last saved result of [`ConsensusHandler::has_missed_failover`].
-    pub fn has_missed_failover(&self) -> bool {
-        self.disk.has_missed_failover()
     }
 
     /// Returns whether an entry of the current term is applied. All entries that earlier leaders have committed are
@@ -473,8 +462,6 @@ impl Consensus {
                 let state = handler.install_snapshot(metadata.index);
                 let state = state.ok_or_else(|| io::Error::other("snapshot without a state"))?;
                 self.raw.mut_store().install(metadata.clone());
-                self.disk
-                    .set_missed_failover(handler.has_missed_failover())?;
                 self.disk.snapshot(self.raw.store(), &state)?;
             }
             let entries = ready.take_entries();
@@ -498,17 +485,12 @@ impl Consensus {
             self.catch_up.request(&mut self.raw);
         }
         self.save_recovery()?;
-        self.disk
-            .set_missed_failover(handler.has_missed_failover())?;
         Ok(())
     }
 
     /// Limits the size of the log, which can write and sync one step of a snapshot. Call it regularly, after
     /// [`Consensus::run`]. After an error, the process must exit.
     pub fn compact(&mut self, handler: &impl ConsensusHandler) -> Result<(), MetadataError> {
-        // A snapshot replaces the entries that show a missed failover.
-        self.disk
-            .set_missed_failover(handler.has_missed_failover())?;
         // A client waits for several turns of this thread, so it would also wait for a step in each of them.
         if self.has_compacted_in_tick && self.disk.can_delay_snapshot_step(self.raw.store()) {
             return Ok(());

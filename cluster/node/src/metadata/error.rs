@@ -21,8 +21,8 @@ pub enum MetadataError {
     Unreadable(Unreadable),
     /// The cluster's version is too old for this release, and nodes of the previous release still use it.
     #[error(
-        "the cluster has version {version}, which this release can't serve, and {node} runs release 0.4.0: install \
-         0.4.0 on this node and on all older ones, and remove the nodes that won't return. Then update again. Or stop \
+        "the cluster has version {version}, which this release can't serve, and {node} runs release 0.5.0: install \
+         0.5.0 on this node and on all older ones, and remove the nodes that won't return. Then update again. Or stop \
          all nodes, and start them with this release"
     )]
     OldCluster {
@@ -59,7 +59,7 @@ pub struct Unreadable {
     pub part: String,
     /// Error that occurred while decoding.
     pub cause: DecodeError,
-    /// Other nodes with their versions, such as "dunlin-1 (0.2.0)".
+    /// Other nodes with their versions, such as "dunlin-1 (1.2.0)".
     pub others: Vec<String>,
 }
 

@@ -94,15 +94,6 @@ impl StateMachine {
         !self.has_full_replica && self.serves_own_session_store()
     }
 
-    /// Records that an earlier process has missed a failover. Call it with the state from the snapshot on disk. Does
-    /// nothing unless the store has just returned in that state: the failover is then either in the entries that follow,
-    /// or this node has been up since.
-    pub fn restore_missed_failover(&mut self) {
-        if self.has_store_returned_since_last_up() {
-            self.has_full_replica = false;
-        }
-    }
-
     /// Records that this process is up, so that the history of the session store continues from its copy.
     pub fn continue_from_own_copy(&mut self) {
         self.has_full_replica = true;
@@ -161,7 +152,7 @@ impl StateMachine {
     /// Replaces the cluster state with one from disk or from a snapshot.
     pub fn replace(&mut self, state: ClusterState) -> Replacement {
         let older = std::mem::replace(&mut self.state, Arc::new(state));
-        // The next two rules are needed for failovers before cluster version 6, which the state doesn't record.
+        // The next two rules are for failovers in an old log, which the state doesn't record.
         // Assumes that a node that gets its session store back had a complete replica, because the
         // log entry that named it as the follower may have been replaced by the snapshot.
         self.has_full_replica |=
@@ -204,19 +195,12 @@ impl StateMachine {
         let Some(before) = older.store(member.store) else {
             return false;
         };
-        let store = self.state.store(member.store);
-        before.owner == self.me
-            && store.is_some_and(|store| store.incarnation > before.incarnation)
-            && self.has_store_returned_since_last_up()
-    }
-
-    /// Returns whether this node owns its session store, and has got it after it was last marked as up.
-    fn has_store_returned_since_last_up(&self) -> bool {
-        let Ok(member) = self.state.member(self.me) else {
+        let Some(store) = self.state.store(member.store) else {
             return false;
         };
-        let store = self.state.store(member.store);
-        store.is_some_and(|store| store.owner == self.me && store.incarnation.0 > member.epoch.0)
+        let has_changed_hands = store.incarnation > before.incarnation;
+        let was_up_since = member.epoch.0 >= store.incarnation.0;
+        before.owner == self.me && store.owner == self.me && has_changed_hands && !was_up_since
     }
 
     /// Updates whether this node has a complete replica of its session store after a change of the

@@ -53,8 +53,6 @@ const PARK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum backlog with which the session of a connected client moves. A relay only pauses for some seconds, so a client
 /// with a longer backlog must shorten it, or is disconnected for the move.
 const MAX_CONNECTED_BACKLOG_BYTES: u64 = 128 << 20;
-/// First cluster version in which the target accepts [`MoveFrame::Session`] in the response to [`MoveFrame::Export`].
-const EXPORTED_ARRIVALS_VERSION: u16 = 6;
 
 struct Source<'a> {
     node: &'a Node,
@@ -480,9 +478,6 @@ impl Source<'_> {
     /// would otherwise trust the timestamps of the messages that have arrived since the first state, and could drop those
     /// from a slow clock as too old.
     async fn send_arrival_times(&self, stream: &mut MoveStream) -> Result<(), MoveError> {
-        if self.router.cluster_version() < EXPORTED_ARRIVALS_VERSION {
-            return Ok(());
-        }
         for held in &self.held {
             if is_feed_client_id(&held.departing.session().client_id) {
                 let session = describe(held, &self.router).ok_or(MoveError::Unavailable)?;

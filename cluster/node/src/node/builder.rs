@@ -174,9 +174,6 @@ impl NodeBuilder {
         }
         let node_state = member.service().subscribe();
         let mut consensus = Consensus::new(me, self.process, restored, log)?;
-        if consensus.has_missed_failover() {
-            member.state_machine.restore_missed_failover();
-        }
         consensus.set_members(members.iter().map(|node| node.id).collect());
         if is_bootstrap {
             consensus.bootstrap()?;

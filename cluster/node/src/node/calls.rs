@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use dunlin_meta::NodeId;
+use dunlin_meta::{NodeId, Versions};
 use dunlin_peer::LinkStream;
 use dunlin_service::{Call, Dispatcher, Request};
 use tokio::task::spawn_local;
@@ -21,7 +21,9 @@ impl Node {
         } else {
             self.transport.open(to)
         };
-        Call::open(stream, request, self.cluster_version()).await
+        // A starting process may have applied only old entries, but every node with a link supports this version.
+        let version = self.cluster_version().max(Versions::SUPPORTED.oldest);
+        Call::open(stream, request, version).await
     }
 
     /// Returns the dispatcher with which this process registers its handlers for the calls of other nodes.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dunlin_entries::{CommitError, Entries, LocalFuture, Part, SharedLog, Versioned, split};
-use dunlin_meta::{Command, Refusal, Versions, max_catalog_entries};
+use dunlin_meta::{Command, Refusal};
 use tokio::time::timeout;
 
 use super::Node;
@@ -31,16 +31,10 @@ impl SharedLog for Node {
         self.cluster_version() >= version
     }
 
-    fn check(&self, entries: usize) -> Result<(), CommitError> {
+    fn check(&self) -> Result<(), CommitError> {
         if let Some(reason) = self.not_ready_reason() {
             let cause = format!("changes need a majority of the cluster ({reason})");
             return Err(CommitError::Unavailable(cause));
-        }
-        let limit = max_catalog_entries(self.cluster_version());
-        if entries > limit && limit < max_catalog_entries(Versions::SUPPORTED.newest) {
-            let cause =
-                "this many managed users need release 0.5.0 on all nodes: finish the update first";
-            return Err(CommitError::Unavailable(cause.into()));
         }
         Ok(())
     }
@@ -51,7 +45,7 @@ impl SharedLog for Node {
         next: &'a Entries,
     ) -> LocalFuture<'a, Result<(), CommitError>> {
         Box::pin(async move {
-            self.check(next.len())?;
+            self.check()?;
             let version = base.version;
             let changes = next.changes_since(&base.entries);
             let total = changes.clone().count() as u64;
@@ -86,7 +80,7 @@ impl SharedLog for Node {
 
     fn import<'a>(&'a self, all: &'a Versioned) -> LocalFuture<'a, Result<(), CommitError>> {
         Box::pin(async move {
-            self.check(all.entries.len())?;
+            self.check()?;
             let version = all.version;
             let total = all.entries.len() as u64;
             for Part {

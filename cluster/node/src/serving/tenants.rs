@@ -18,8 +18,6 @@ const INTERVALS_PER_FULL_REPORT: u32 = 10;
 /// nodes that are down.
 const INTERVALS_PER_DOWN_NODE_USAGE_REFRESH: u32 = 5;
 const MAX_TENANTS_PER_FRAME: usize = 256;
-/// First cluster version in which a frame without tenants ends each full report.
-const COMPLETE_REPORTS_VERSION: u16 = 6;
 /// Maximum time for which a process waits for the first report of each store. It is long enough for a takeover after a
 /// restart of the whole cluster.
 const FIRST_REPORTS_TIMEOUT: Duration = Duration::from_secs(30);
@@ -53,10 +51,7 @@ pub(super) async fn report_usage(node: Arc<Node>, router: Arc<Router>) {
         for part in due.chunks(MAX_TENANTS_PER_FRAME) {
             node.broadcast(&encode_usage(store.get(), part));
         }
-        if round == 0
-            && router.tenants().configured_count() > 0
-            && node.cluster_version() >= COMPLETE_REPORTS_VERSION
-        {
+        if round == 0 && router.tenants().configured_count() > 0 {
             node.broadcast(&encode_usage(store.get(), &[]));
         }
         reported = current;
@@ -76,8 +71,7 @@ pub(super) async fn wait_for_first_reports(node: Arc<Node>, router: Arc<Router>)
 
 async fn has_all_reports(node: &Node, router: &Router) -> bool {
     let tenants = router.tenants();
-    // Before that version, a store that no tenant uses reports nothing. All clients then wait for a missing store.
-    if tenants.configured_count() == 0 || node.cluster_version() < COMPLETE_REPORTS_VERSION {
+    if tenants.configured_count() == 0 {
         return true;
     }
     let Some(view) = node.view().await else {

@@ -33,7 +33,7 @@ const MAX_SOFTWARE_BYTES: usize = 64;
 
 /// Starts of the software versions that this release can't form a cluster with. They have the same link protocol as the
 /// previous release, so only this text identifies them.
-const UNSUPPORTED_RELEASES: [&str; 3] = ["0.1.", "0.2.", "0.3."];
+const UNSUPPORTED_RELEASES: [&str; 4] = ["0.1.", "0.2.", "0.3.", "0.4."];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Hello {
@@ -86,7 +86,7 @@ impl Hello {
         })
     }
 
-    /// Returns whether the sender runs a release before 0.4.0.
+    /// Returns whether the sender runs a release before the previous one.
     pub fn is_from_unsupported_release(&self) -> bool {
         UNSUPPORTED_RELEASES
             .iter()
@@ -139,12 +139,13 @@ mod tests {
     }
 
     #[test]
-    fn releases_before_0_4_are_unsupported() {
+    fn releases_before_0_5_are_unsupported() {
         for (software, expected) in [
             ("0.1.0", true),
             ("0.3.0 (92f258fe)", true),
-            ("0.4.0", false),
-            ("0.30.0", false),
+            ("0.4.0", true),
+            ("0.5.0", false),
+            ("0.40.0", false),
         ] {
             let hello = Hello {
                 software: software.into(),

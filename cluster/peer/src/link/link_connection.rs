@@ -84,7 +84,8 @@ impl LinkConnection {
         if hello.is_from_unsupported_release() {
             CloseReason::IncompatibleVersion.close(&connection);
             return Err(format!(
-                "peer runs Dunlin {}, which can't be in a cluster with version {}: update all nodes to 0.4.0 first",
+                "peer runs Dunlin {}, which can't be in a cluster with version {}: update all nodes to 0.5.0 first, \
+                 or stop all nodes and update them together",
                 hello.software,
                 env!("CARGO_PKG_VERSION")
             )

@@ -58,16 +58,16 @@ pub(super) struct CopyDescription {
 
 wire_enum! {
     RepairRequest {
-        1 Describe { store } since 5
-        2 Read { segment offset bytes } since 5
-        3 CheckMark {} since 5
-        4 ReadMark {} since 6
+        1 Describe { store }
+        2 Read { segment offset bytes }
+        3 CheckMark {}
+        4 ReadMark {}
     }
     RepairResponse {
-        1 Described { copy } since 5
-        2 Data { bytes } since 5
-        3 Mark { is_reached } since 5
-        4 MarkOffset { segment offset is_exact } since 6
+        1 Described { copy }
+        2 Data { bytes }
+        3 Mark { is_reached }
+        4 MarkOffset { segment offset is_exact }
     }
 }
 

@@ -6,7 +6,6 @@ use std::io;
 use dunlin_framing::FrameStream;
 use dunlin_log::{Disk, LogEnd, LogOffset, LogReplica, SegmentImage};
 use dunlin_meta::StoreId;
-use dunlin_meta::wire::Versioned;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::frame::{RepairRequest, RepairResponse};
@@ -16,7 +15,6 @@ use crate::frame::PIECE_BYTES;
 pub struct RemoteCopy<S> {
     /// `None` after a request has failed.
     stream: Option<S>,
-    cluster_version: u16,
     /// Whether the metadata log says that this copy has all acknowledged changes.
     pub(super) is_current: bool,
     is_complete: bool,
@@ -40,12 +38,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RemoteCopy<S> {
     ///
     /// # Errors
     /// The other node didn't answer.
-    pub async fn open(
-        mut stream: S,
-        store: StoreId,
-        is_current: bool,
-        cluster_version: u16,
-    ) -> io::Result<Self> {
+    pub async fn open(mut stream: S, store: StoreId, is_current: bool) -> io::Result<Self> {
         let response =
             request_from_remote_copy(&mut stream, &RepairRequest::Describe { store }).await?;
         let RepairResponse::Described { copy } = response else {
@@ -54,7 +47,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RemoteCopy<S> {
         let files = copy.extents.iter().filter(|file| file.bytes > 0);
         Ok(RemoteCopy {
             stream: Some(stream),
-            cluster_version,
             is_current,
             is_complete: copy.is_complete,
             position: copy.position,
@@ -137,7 +129,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RemoteCopy<S> {
     async fn read_mark(&mut self) -> Option<RemoteMark> {
         let request = RepairRequest::ReadMark {};
         // A node without a copy would close the stream, and then count as absent.
-        if self.files.is_empty() || request.introduced_in() > self.cluster_version {
+        if self.files.is_empty() {
             return None;
         }
         let mut stream = self.stream.take()?;

@@ -14,8 +14,6 @@ use dunlin_meta::StoreId;
 
 use super::*;
 
-const CLUSTER_VERSION: u16 = 6;
-
 fn open(disk: &MemoryDisk) -> Log {
     let options = Options {
         segment_bytes: 4096,
@@ -83,7 +81,7 @@ async fn repair(own: &(impl Disk + Clone), other: &MemoryDisk, is_other_current:
     let repaired = async {
         let store = StoreId::new(1).expect("not 0");
         let mut repair = Repair::new(own, true);
-        let source = RemoteCopy::open(near, store, is_other_current, CLUSTER_VERSION).await?;
+        let source = RemoteCopy::open(near, store, is_other_current).await?;
         repair.sources.insert(NodeId(NonZeroU64::MIN), source);
         repair.fetch_end().await?;
         repair.fetch_end_from_outdated_copies().await?;

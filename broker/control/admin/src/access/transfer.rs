@@ -98,11 +98,9 @@ pub async fn check(call: &Call, records: UserRecords) -> Answer<ImportPlan> {
         may_replace: true,
         superusers,
     };
-    // Each user has two entries.
-    let beyond_sample = 2 * added.saturating_sub(plan.counts.created);
     let obstacle = match edit.apply(&base) {
-        Ok(next) => {
-            let checked = call.admin.catalog.check(next.entries.len() + beyond_sample);
+        Ok(_) => {
+            let checked = call.admin.catalog.check_available();
             checked.err().map(|error| error.to_string())
         }
         Err(error) => Some(error.to_string()),

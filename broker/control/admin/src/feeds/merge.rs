@@ -69,9 +69,9 @@ impl Described for Queue {
     fn add(&mut self, other: Queue) {
         self.merge(&other);
         let partitions = self.summary.partitions.iter().flatten();
-        let each_once: Option<u64> = partitions.map(|partition| partition.dead_letters).sum();
-        // Nodes of release 0.4.0 only report the sum.
-        self.dead_letters = each_once.unwrap_or(self.dead_letters + other.dead_letters);
+        self.dead_letters = partitions
+            .filter_map(|partition| partition.dead_letters)
+            .sum();
         let key = |worker: &Worker| (worker.client_id.clone(), worker.filter.clone());
         self.workers.sort_by_cached_key(key);
         merge_neighbours(&mut self.workers, |one, other| key(one) == key(other));

@@ -98,10 +98,9 @@ async fn try_change(
         result.warnings.append(&mut review.warnings);
         result.warnings.extend(review.effects.iter().cloned());
         let mut objects = ObjectChanges::default();
-        if let Some(reason) = reason_changes_cannot_be_recorded(admin, &plan.changes) {
-            result.warnings.push(format!(
-                "a rollback cannot undo the changes of queues, streams and access rules, because {reason}"
-            ));
+        if plan.changes.bytes() > ObjectChanges::MAX_BYTES {
+            let warning = "a rollback cannot undo the changes of queues, streams and access rules, because there are too many";
+            result.warnings.push(warning.into());
         } else {
             objects.clone_from(&plan.changes);
         }
@@ -207,19 +206,6 @@ async fn commit(call: &Call, base: &Catalog, revision: Revision, plan: &Plan) ->
         Ok(()) => Ok(true),
         Err(CommitError::Conflict) => Ok(false),
         Err(error) => Err(commit_failure(error)),
-    }
-}
-
-fn reason_changes_cannot_be_recorded(
-    admin: &Admin,
-    changes: &ObjectChanges,
-) -> Option<&'static str> {
-    if changes.is_empty() {
-        None
-    } else if admin.router.cluster_version() < ObjectChanges::CLUSTER_VERSION {
-        Some("not all nodes run this release")
-    } else {
-        (changes.bytes() > ObjectChanges::MAX_BYTES).then_some("there are too many")
     }
 }
 

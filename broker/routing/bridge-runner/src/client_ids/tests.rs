@@ -73,7 +73,7 @@ impl SharedLog for Log {
         self.cluster_version.load(Ordering::Relaxed) >= version
     }
 
-    fn check(&self, _: usize) -> Result<(), CommitError> {
+    fn check(&self) -> Result<(), CommitError> {
         Ok(())
     }
 

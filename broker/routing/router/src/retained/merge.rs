@@ -1,7 +1,6 @@
 //! Synchronization of retained messages between cluster nodes.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
 
 use dunlin_journal::{Change, RetainedChange};
 use dunlin_session::Message;
@@ -12,14 +11,6 @@ use super::store::Retained;
 use super::values::{is_retained_durably, kept_part, order_key};
 use crate::ports::Urgency;
 use crate::presence::topics;
-
-/// Differences between the retained messages of this node and a page from another node.
-pub struct MergedRetained {
-    /// Messages of the other node that were new to this node.
-    pub newer: Vec<RetainedCopy>,
-    /// Messages of this node that are missing or outdated on the other node.
-    pub missing: Vec<RetainedCopy>,
-}
 
 impl RetainedCopy {
     /// Returns the stamp, payload and properties by which messages of a topic are compared. The greatest key wins.
@@ -66,30 +57,6 @@ impl Retained {
         let (mut copies, next) = self.lock().scan_copies(filter, from.as_ref(), limit);
         copies.retain(|copy| is_synchronized(&copy.message));
         (copies, next.as_ref().map(Cursor::topic))
-    }
-
-    /// Merges a page of another node's retained messages into those of this node. `remote` contains all messages that
-    /// the other node has after the topic `after`, up to the last one in the page. If the page is empty, the other node
-    /// has no more messages.
-    pub fn merge(&self, after: &str, remote: &[RetainedCopy]) -> MergedRetained {
-        let newer = self.apply(remote);
-        let last = remote
-            .last()
-            .and_then(|copy| topic_name(copy.message.topic()));
-        let remote = remote
-            .iter()
-            .map(|copy| (copy.message.topic(), &copy.message));
-        let remote: HashMap<_, _> = remote.collect();
-        let is_newer = |local: &RetainedCopy| {
-            let local = &local.message;
-            let counterpart = remote.get(local.topic());
-            is_synchronized(local)
-                && counterpart.is_none_or(|remote| order_key(remote) < order_key(local))
-        };
-        let retained = self.lock();
-        let local = retained.copies_between(topic_name(after), last);
-        let missing = local.filter(is_newer).collect();
-        MergedRetained { newer, missing }
     }
 
     /// Replaces retained messages of this node with newer ones, which usually come from another node, and returns those

@@ -9,7 +9,6 @@ use parking_lot::MutexGuard;
 
 use super::Router;
 use crate::retained::limits::RetainedLimit;
-use crate::retained::merge::MergedRetained;
 use crate::retained::storage::RetainedCopy;
 use crate::retained::values::MAX_TOPICS_PER_LOCK;
 use crate::retained::withholding::WithholdCheck;
@@ -108,12 +107,6 @@ impl Router {
     /// tombstone: the retained message of its topic was cleared.
     pub fn retained_after(&self, after: &str, bytes: usize) -> Vec<RetainedCopy> {
         self.retained.page_after(after, bytes)
-    }
-
-    /// Merges another node's [page](Self::retained_after) of retained messages, which starts after the topic `after`,
-    /// into those of this node.
-    pub fn merge_retained(&self, after: &str, remote: &[RetainedCopy]) -> MergedRetained {
-        self.retained.merge(after, remote)
     }
 
     /// Replaces retained messages of this node with newer ones, which usually come from another node, and returns those

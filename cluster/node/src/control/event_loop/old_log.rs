@@ -4,7 +4,7 @@
 //! are down, or whose store has failed over, can't declare newer versions. So the leader raises the version without
 //! their consent.
 //!
-//! A node stops instead if a node of the previous release is connected, which couldn't read the entry `ForceVersion`.
+//! A node stops instead if a node of the previous release is connected, which doesn't support the newest version.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,7 @@ use crate::metadata::error::MetadataError;
 use crate::names::name_of_node;
 
 /// Start of the software version of the previous release, whose nodes can be up in an old cluster.
-const PREVIOUS_RELEASE: &str = "0.4.";
+const PREVIOUS_RELEASE: &str = "0.5.";
 /// Time for which a member that last ran the previous release may connect, and so prevent the raise.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -23,7 +23,7 @@ impl Metadata {
     /// Raises an unsupported cluster version if this node is the leader.
     ///
     /// # Errors
-    /// A node of the previous release is running. It couldn't read the log entry, and would stop serving its clients.
+    /// A node of the previous release is running. After the raise, it could no longer serve its clients.
     pub(super) fn upgrade_old_log(&mut self, now: Instant) -> Result<(), MetadataError> {
         let version = self.state().version();
         if version >= Versions::SUPPORTED.oldest
@@ -150,6 +150,8 @@ mod tests {
             (1, false, newest),
             (1, true, newest),
             (4, true, newest),
+            (5, false, newest),
+            (5, true, newest),
             (oldest, false, newest),
             // The other member may return with the previous release.
             (oldest, true, oldest),

@@ -25,8 +25,8 @@ use crate::clients::stored_sessions::StoredSessions;
 use crate::clients::wills::Wills;
 use crate::control::service::NodeState;
 use crate::frames::clients::{NodeEpoch, StoreWill, WillContent, WillFrame, WillId};
-use crate::frames::control::{BulkFrame, RetainedDifferences};
-use crate::frames::{decode, encode};
+use crate::frames::control::{BulkFrame, RetainedDifferences, RetainedDigests};
+use crate::frames::decode;
 use crate::messages::interests::InterestTable;
 use crate::messages::peers::Peers;
 use crate::messages::routing_table::RoutingTable;
@@ -40,7 +40,11 @@ fn node(number: u64) -> NodeInfo {
         name: number.to_string(),
         addresses: Vec::new(),
         zone: String::new(),
-        versions: Versions::SUPPORTED,
+        // Some tests apply the entries of an old log.
+        versions: Versions {
+            oldest: 1,
+            ..Versions::SUPPORTED
+        },
     }
 }
 
@@ -420,7 +424,14 @@ fn a_request_for_retained_messages_waits_until_the_process_is_up() {
     member.retained_sync = RetainedSync::new(member.router.clone(), transport.clone());
     member.proposals.handle_own_node_down();
     let now = Instant::now();
-    let request = BulkFrame::RequestRetained { after: "a".into() };
+    let request = RetainedDigests {
+        number: 7,
+        after: String::new(),
+        range_ends: Vec::new(),
+        last: None,
+        digests: Vec::new(),
+    };
+    let request = BulkFrame::CompareRetained { request };
     let received = member.retained_sync.receive(id(2), request, now);
     received.expect("a valid frame");
     member.sync_retained(|_| false, now);
@@ -428,12 +439,14 @@ fn a_request_for_retained_messages_waits_until_the_process_is_up() {
 
     up(&mut member, 1);
     member.sync_retained(|_| false, now);
-    let page = BulkFrame::RetainedPage {
-        after: "a".into(),
-        messages: Vec::new(),
-        is_complete: false,
-    };
-    assert!(transport.take().contains(&(id(2), encode(&page))));
+    let mut frames = transport.take().into_iter();
+    let response = frames.find_map(|(node, frame)| match decode(&frame) {
+        Ok(BulkFrame::ComparedRetained { response }) => Some((node, response)),
+        _ => None,
+    });
+    let (node, response) = response.expect("a response");
+    assert_eq!((node, response.number), (id(2), 7));
+    assert!(!response.is_complete);
 }
 
 #[test]

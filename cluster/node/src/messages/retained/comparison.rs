@@ -7,8 +7,7 @@
 //! buckets only affect the cost: a message outside of an equal bucket is always transferred.
 //!
 //! A bucket has at most 64 messages and 8 KiB. Digests are computed on demand, so each comparison reads all messages on
-//! both nodes. If nodes name different stores for a message, its bucket is transferred at each start. Cluster version 5
-//! transfers all messages.
+//! both nodes. If nodes name different stores for a message, its bucket is transferred at each start.
 
 #[cfg(test)]
 mod tests;

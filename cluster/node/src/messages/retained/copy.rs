@@ -5,18 +5,26 @@ use std::time::{Duration, Instant};
 
 use dunlin_meta::wire::DecodeError;
 use dunlin_meta::{ClusterState, MemberStatus, NodeId, RetainedState, StoreId};
-use dunlin_router::{MergedRetained, OnDemand, RetainedCopy};
+use dunlin_router::{OnDemand, RetainedCopy};
 use foldhash::HashSet;
 
 use super::comparison::{Comparison, Differences, keep_for_instance};
 use super::pages::PAGE_TIMEOUT;
-use super::requests::{BEFORE_SYSTEM_TOPICS, CopySource, DIGESTS_VERSION};
+use super::requests::{BEFORE_SYSTEM_TOPICS, CopySource};
 use super::{RetainedSync, SystemPass};
 use crate::frames::control::RetainedDifferences;
 
 /// Time after which this node starts to copy retained messages from other nodes, even if some of them haven't applied
 /// the log entry that marks this node as up.
 const PRELIMINARY_COPY_DELAY: Duration = Duration::from_secs(1);
+
+/// Differences between the retained messages of this node and a page from another node.
+struct MergedRetained {
+    /// Messages of the other node that were new to this node.
+    newer: Vec<RetainedCopy>,
+    /// Messages of this node that are missing or outdated on the other node.
+    missing: Vec<RetainedCopy>,
+}
 
 impl RetainedSync {
     /// Continues copying retained messages from other nodes. Returns whether all messages are
@@ -75,7 +83,7 @@ impl RetainedSync {
             let unresponsive = unresponsive.map(|source| source.node);
             self.source = self.choose_source(state, me, &others, unresponsive);
         }
-        self.request_page(state.version(), now);
+        self.request_page(now);
         false
     }
 
@@ -106,7 +114,7 @@ impl RetainedSync {
         let rest = rest.filter(|(node, _)| !self.copied_nodes.contains(node));
         let best = rest.max_by_key(|(node, is_ready)| {
             // Failover instances come last, because each source is offered what the later ones add.
-            let is_first = is_regular(*node) || state.version() < DIGESTS_VERSION;
+            let is_first = is_regular(*node);
             (is_first, self.missed.contains(node), *is_ready, rank(*node))
         });
         best.map(|(node, _)| CopySource::new(*node))
@@ -142,7 +150,7 @@ impl RetainedSync {
     }
 
     /// Requests the next page of retained messages, unless the local disk is busy.
-    fn request_page(&mut self, version: u16, now: Instant) {
+    fn request_page(&mut self, now: Instant) {
         let Some(source) = &mut self.source else {
             return;
         };
@@ -150,7 +158,7 @@ impl RetainedSync {
             return;
         }
         self.last_request += 1;
-        let frame = source.next_request(self.last_request, version, &self.channel);
+        let frame = source.next_request(self.last_request, &self.channel);
         // A refused request times out like a lost one, because the source may never return.
         self.channel.send(source.node, &frame);
         source.requested_at = Some(now);
@@ -211,7 +219,7 @@ impl RetainedSync {
     }
 
     /// Offers the differences of a page to the nodes that lack them. The copy continues after the topic `last`, or ends.
-    pub(super) fn finish_page(
+    fn finish_page(
         &mut self,
         merged: &MergedRetained,
         last: Option<String>,

@@ -6,11 +6,9 @@ use dunlin_meta::{NodeId, StoreId};
 use dunlin_router::{OnDemand, RetainedCopy};
 
 use super::comparison::{Comparison, Differences, DigestCache, Window};
-use super::pages::{PAGE_BYTES, PageChannel};
+use super::pages::PageChannel;
 use crate::frames::control::{BulkFrame, RetainedDifferences, RetainedDigests};
 
-/// Cluster version from which nodes compare digests instead of copying all messages, and fetch messages on demand.
-pub(super) const DIGESTS_VERSION: u16 = 6;
 /// Topic after which the pass over the topics that start with `$` begins, so that it includes `$` itself. No topic starts
 /// with `#`, the only character in between.
 pub(super) const BEFORE_SYSTEM_TOPICS: char = '"';
@@ -56,12 +54,9 @@ impl CopySource {
         }
     }
 
-    /// Returns the request for the next page, in the format of the cluster version `version`.
-    pub fn next_request(&mut self, number: u64, version: u16, channel: &PageChannel) -> BulkFrame {
+    /// Returns the request for the next page.
+    pub fn next_request(&mut self, number: u64, channel: &PageChannel) -> BulkFrame {
         let after = self.after.clone();
-        if version < DIGESTS_VERSION {
-            return BulkFrame::RequestRetained { after };
-        }
         let window = channel.window_after(&after);
         let partial = channel.partial_store.map(|store| (store, window.topics()));
         let (comparison, request) = Comparison::start(
@@ -85,8 +80,6 @@ impl CopySource {
 
 /// Request of another node for the next retained messages.
 pub(super) enum Request {
-    /// Request for all messages of a page, as used in cluster version 5.
-    Page { after: String },
     /// Request for the messages that differ.
     Differences(RetainedDigests),
     /// Request of the failover instance of `store` for the messages that differ, as far as it needs them.
@@ -107,14 +100,6 @@ impl Request {
         covered: Vec<StoreId>,
     ) -> BulkFrame {
         match self {
-            Request::Page { after } => {
-                let copies = channel.router.retained_after(&after, PAGE_BYTES);
-                BulkFrame::RetainedPage {
-                    after,
-                    messages: encode_all(&copies, channel),
-                    is_complete,
-                }
-            }
             Request::Differences(request) => {
                 let window = channel.window_after(&request.after);
                 compare(&request, window, channel, is_complete, covered)

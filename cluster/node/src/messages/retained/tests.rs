@@ -46,6 +46,8 @@ struct StartingNode {
     transport: Arc<MockTransport>,
     state: ClusterState,
     now: Instant,
+    /// The last request of the node, until it is answered.
+    request: Option<RetainedDigests>,
 }
 
 impl StartingNode {
@@ -54,8 +56,9 @@ impl StartingNode {
         StartingNode {
             sync: RetainedSync::new(empty_router(), transport.clone()),
             transport,
-            state: cluster_of_version(5),
+            state: cluster_of_version(6),
             now: Instant::now(),
+            request: None,
         }
     }
 
@@ -65,18 +68,18 @@ impl StartingNode {
         let applied = HashMap::from([(id(2), u64::MAX), (id(3), u64::MAX)]);
         self.sync
             .poll(&self.state, id(1), &applied, |_| false, self.now);
-        let mut frames = self.transport.take().into_iter();
-        let request = frames
-            .find(|(_, frame)| matches!(decode(frame), Ok(BulkFrame::RequestRetained { .. })));
-        request.map(|(node, _)| node)
+        for (node, frame) in self.transport.take() {
+            if let Ok(BulkFrame::CompareRetained { request }) = decode(&frame) {
+                self.request = Some(request);
+                return Some(node);
+            }
+        }
+        None
     }
 
     fn receive_last_page(&mut self, from: NodeId, is_complete: bool) {
-        let page = BulkFrame::RetainedPage {
-            after: String::new(),
-            messages: Vec::new(),
-            is_complete,
-        };
+        let request = Request::Differences(self.request.take().unwrap());
+        let page = request.into_response(&self.sync.channel, is_complete, Vec::new());
         self.sync.receive(from, page, self.now).unwrap();
     }
 }
@@ -84,7 +87,6 @@ impl StartingNode {
 #[test]
 fn only_the_response_to_the_current_comparison_counts() {
     let mut node = StartingNode::new();
-    node.state = cluster_of_version(6);
     let applied = HashMap::from([(id(2), u64::MAX), (id(3), u64::MAX)]);
     node.sync
         .poll(&node.state, id(1), &applied, |_| false, node.now);

@@ -26,7 +26,6 @@ use super::entries::{Entries, MIN_ENTRY_BYTES};
 use super::message::{
     put_entries, put_hard_state, put_metadata, read_entries, read_hard_state, read_metadata,
 };
-use super::missed_failover::MissedFailoverMark;
 use crate::metadata::planned_stop::PlannedStop;
 
 /// End of the names of segments that were set aside.
@@ -209,7 +208,6 @@ pub(super) struct LogFiles {
     seed: u64,
     /// Whether the log has an [`OutdatedMark`].
     is_outdated: bool,
-    missed_failover: MissedFailoverMark,
     /// Size of the chunks of the last complete snapshot.
     snapshot_bytes: usize,
     /// Value of [`Entries::total_applied_bytes`] when the last snapshot began.
@@ -232,12 +230,10 @@ struct UnfinishedSnapshot {
 impl LogFiles {
     pub fn new(log: Log, seed: u64) -> io::Result<Self> {
         let is_outdated = OutdatedMark(&**log.disk()).exists()?;
-        let missed_failover = MissedFailoverMark::read(&**log.disk())?;
         Ok(LogFiles {
             log,
             seed,
             is_outdated,
-            missed_failover,
             snapshot_bytes: 0,
             applied_bytes_at_snapshot: 0,
             first_needed_segment: 0,
@@ -264,15 +260,6 @@ impl LogFiles {
         }
         self.is_outdated = is_outdated;
         Ok(())
-    }
-
-    pub fn has_missed_failover(&self) -> bool {
-        self.missed_failover.is_set()
-    }
-
-    /// Records whether this node has missed a failover. Call it before a snapshot replaces the evidence.
-    pub fn set_missed_failover(&mut self, is_missed: bool) -> io::Result<()> {
-        self.missed_failover.update(&**self.log.disk(), is_missed)
     }
 
     /// Deletes all files and writes the log again from memory. First marks the log as possibly incomplete, so that the

@@ -195,7 +195,7 @@ async fn gives_up_end(own: &FaultyDisk, other: FaultyDisk, is_current: bool) -> 
     let repaired = async {
         let store = StoreId::new(1).expect("not 0");
         let mut repair = Repair::new(own, true);
-        let source = RemoteCopy::open(near, store, is_current, CLUSTER_VERSION).await?;
+        let source = RemoteCopy::open(near, store, is_current).await?;
         repair.sources.insert(NodeId(NonZeroU64::MIN), source);
         repair.fetch_end().await?;
         repair.repair_segment(4, u64::MAX).await?;
@@ -277,7 +277,7 @@ async fn a_damaged_segment_is_given_up_only_if_a_current_copy_has_never_begun_it
         let repaired = async {
             let store = StoreId::new(1).expect("not 0");
             let mut repair = Repair::new(&own, true);
-            let source = RemoteCopy::open(near, store, is_current, CLUSTER_VERSION).await?;
+            let source = RemoteCopy::open(near, store, is_current).await?;
             repair.sources.insert(NodeId(NonZeroU64::MIN), source);
             repair
                 .cut_off_unreplicated_damaged_segments(&mut remaining)

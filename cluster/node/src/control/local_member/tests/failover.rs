@@ -114,24 +114,6 @@ fn a_missed_failover_is_noticed_in_a_snapshot() {
 }
 
 #[test]
-fn a_missed_failover_is_restored_unless_the_node_was_up_after_it() {
-    let restore = |member: &LocalMember| {
-        let mut restarted = StateMachine::new(id(1), 1, false);
-        restarted.replace(member.state_machine.state().clone());
-        assert!(!restarted.has_missed_failover());
-        restarted.restore_missed_failover();
-        restarted.detect_missed_failover()
-    };
-    let mut member = three_nodes_of_version(5);
-    assert!(!restore(&member));
-    fail_over_and_lose_instance(&mut member);
-    assert!(member.state_machine.has_missed_failover());
-    assert!(restore(&member));
-    up(&mut member, 1);
-    assert!(!restore(&member));
-}
-
-#[test]
 fn a_restarted_process_comes_up_after_a_missed_failover_once_it_has_reset_its_ids() {
     for has_reset_ids in [false, true] {
         let member = &mut three_nodes();
