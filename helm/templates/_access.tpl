@@ -19,11 +19,11 @@
 {{- if and (not .Values.secrets.users) (or (not .Values.access.users) (include "dunlin.first-user" .)) }}true{{ end }}
 {{- end }}
 
-{{- /* Returns the Secret with the token for /metrics. Returns nothing if secrets.admin is set but secrets.metrics is not,
-       or if the image has no role `metrics`: then Prometheus uses the key `read` of the admin Secret. */}}
+{{- /* Returns the Secret with the token for /metrics. Returns nothing if secrets.admin is set but secrets.metrics is not:
+       then Prometheus uses the key `read` of the admin Secret. */}}
 {{- define "dunlin.metrics" -}}
 {{- $made := ternary "" (printf "%s-metrics" (include "dunlin.name" .)) (not (empty .Values.secrets.admin)) }}
-{{- if not (include "dunlin.is-0.1" .) }}{{ .Values.secrets.metrics | default $made }}{{ end }}
+{{- .Values.secrets.metrics | default $made }}
 {{- end }}
 
 {{- /* Returns the password file with access.users. A new hash would disconnect the user's clients, so an unchanged

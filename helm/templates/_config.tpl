@@ -62,10 +62,10 @@
 {{- range $key := list "queues" "streams" }}
 {{- with get $.Values $key }}{{ $_ := set $chart $key (concat . (get $.Values.config $key | default list)) }}{{ end }}
 {{- end }}
-{{- /* An upgrade adds no budget, because the disks may already hold more. Versions before 0.3 have no limits.disk. */}}
+{{- /* An upgrade adds no budget, because the disks may already hold more. */}}
 {{- $installed := dig "data" "dunlin.toml" "" (lookup "v1" "ConfigMap" .Release.Namespace (include "dunlin.name" .)) }}
 {{- $has_no_budget := and $installed (not (regexMatch `(?m)^limits\.disk = ` $installed)) }}
-{{- if not (or $has_no_budget (.Values.config.limits).disk (regexMatch `^v?0\.[12]([.-]|$)` (.Values.image.tag | default ""))) }}
+{{- if not (or $has_no_budget (.Values.config.limits).disk) }}
 {{- $_ := set $chart "limits" (dict "disk" (include "dunlin.disk-budget" .)) }}
 {{- end }}
 {{- $_ := set $chart "backup" (include "dunlin.backup" . | fromJson) }}

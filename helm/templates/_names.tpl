@@ -27,11 +27,6 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
 {{- end }}
 
-{{- /* Returns "true" for images of version 0.1, or else nothing. */}}
-{{- define "dunlin.is-0.1" -}}
-{{- if regexMatch `^v?0\.1([.-]|$)` (.Values.image.tag | default "") }}true{{ end }}
-{{- end }}
-
 {{- /* Returns the pods that an upgrade removes, in descending order. Returns none if templates are rendered without
        access to existing objects. */}}
 {{- define "dunlin.leaving" -}}

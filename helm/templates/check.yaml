@@ -119,8 +119,6 @@
 {{- end }}
 {{- end }}
 
-{{- /* Version 0.1 cannot wait for missing files. */}}
-{{- if not (and $awaited (include "dunlin.is-0.1" .)) }}
 {{- range $objects }}
 ---
 apiVersion: v1
@@ -193,5 +191,4 @@ spec:
         {{- with $volumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-{{- end }}
 {{- end }}

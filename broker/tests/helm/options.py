@@ -42,7 +42,7 @@ def pods(objects: Objects) -> list[Any]:
 
 def options() -> None:
     """Tests that each value changes the intended fields."""
-    tests = [extensions, placement, security, external_service, pre_stop, cluster_keys, feeds, disks, managed, name, old_image]
+    tests = [extensions, placement, security, external_service, pre_stop, cluster_keys, feeds, disks, managed, name]
     for test in [*tests, reused_values]:
         test()
 
@@ -162,7 +162,6 @@ def disks() -> None:
     assert config_of({"config.limits.sessions": 5})["limits"] == {"disk": "1696 MiB", "sessions": 5}
     assert config_of({"storage.size": "1Gi", "config.cluster.copies": 2})["limits"] == {"disk": "240 MiB"}
     assert config_of({"config.limits.disk": "auto"})["limits"] == {"disk": "auto"}
-    assert "limits" not in config_of({"image.tag": "0.2.0"})
     backup = config_of(EXTENSIONS | {"config.backup.node": "dunlin-1"})["backup"]
     assert backup == {"interval": "1d", "keep": 3, "directory": "/backups/dunlin", "node": "dunlin-1"}
     pod = node(EXTENSIONS)
@@ -181,16 +180,6 @@ def name() -> None:
     objects = render({"fullnameOverride": "mqtt"}, release="other")
     assert all(name.startswith("mqtt") for _, name in objects), sorted(objects)
     assert "other-dunlin" not in str(objects)
-
-
-def old_image() -> None:
-    """Version 0.1 has no role `metrics` and no command `ready`, and its `dunlin check` requires all files."""
-    objects = render({"image.tag": "0.1.0", "monitoring.podMonitor": True})
-    assert "prometheus-metrics" not in str(objects) and "ready" not in str(objects["Pod", "dunlin-test"])
-    [endpoint] = objects["PodMonitor", "dunlin"]["spec"]["podMetricsEndpoints"]
-    assert endpoint["authorization"]["credentials"] == {"name": "dunlin-admin", "key": "read"}
-    assert ("Job", "dunlin-check") in objects
-    assert ("Job", "dunlin-check") not in render({"image.tag": "0.1.0", "tls.issuer": "letsencrypt"})
 
 
 def reused_values() -> None:

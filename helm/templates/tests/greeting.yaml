@@ -14,11 +14,8 @@
 {{- end }}
 {{- $token := dict "name" (include "dunlin.admin" .) "key" "token" }}
 {{- $steps := list }}
-{{- /* Version 0.1 has no command `ready`. */}}
-{{- if not (include "dunlin.is-0.1" .) }}
 {{- range until (int .Values.replicas) }}
 {{- $steps = append $steps (dict "name" (printf "ready-%d" .) "args" (append $ready (printf "--admin=%s" (printf $node .)))) }}
-{{- end }}
 {{- end }}
 {{- $expiry := list "-D" "publish" "message-expiry-interval" "3600" }}
 {{- $steps = append $steps (dict "name" "publish" "password" $token "args" (concat (list "pub" (printf $url 0) "-r" "-m" "hello") $options $expiry)) }}
