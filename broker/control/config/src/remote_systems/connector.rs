@@ -50,7 +50,6 @@ impl SystemConfig for ConnectorConfig {
         Some(SessionLimits {
             queued_messages: self.queued_messages.0,
             queued_bytes: self.queued_bytes.0.map(|size| size.0),
-            has_client_minimum: false,
             keep_qos_0: self.queue_qos0,
             inflight_bytes: inflight_byte_limit_for_batches(
                 self.batch_messages,

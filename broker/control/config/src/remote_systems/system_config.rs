@@ -95,9 +95,6 @@ pub struct SessionLimits {
     pub queued_messages: Option<u32>,
     /// Maximum bytes of queued messages, or `None` for a share of the broker's memory.
     pub queued_bytes: Option<u64>,
-    /// Whether the defaults for `queued_messages` and `queued_bytes` are raised to the limits of ordinary clients, if
-    /// those are higher.
-    pub has_client_minimum: bool,
     /// Whether QoS 0 messages are queued and stored like all others.
     pub keep_qos_0: bool,
     /// Limit for the bytes of messages that this broker has passed to the webhook or connector and that aren't

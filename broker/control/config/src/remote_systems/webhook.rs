@@ -43,9 +43,6 @@ impl SystemConfig for WebhookConfig {
         Some(SessionLimits {
             queued_messages: self.queued_messages.0,
             queued_bytes: self.queued_bytes.0.map(|size| size.0),
-            // Make the webhook's automatic queue limits at least as high as those of ordinary clients, because
-            // configurations written for Dunlin 0.2.0 raise the clients' limits to give a webhook a longer queue.
-            has_client_minimum: true,
             keep_qos_0: self.queue_qos0,
             inflight_bytes: inflight_byte_limit_for_batches(
                 self.batch_messages,

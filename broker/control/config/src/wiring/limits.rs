@@ -90,12 +90,8 @@ pub fn system_queue_limits(config: &Config, system: &dyn SystemConfig) -> QueueL
     };
     let senders = sender_count(config);
     let memory = effective_limits(config).memory_bytes;
-    let mut auto_messages = DEFAULT_QUEUED_MESSAGES as usize;
-    let mut auto_bytes = bytes(memory.map(|memory| ByteSize(memory / 4 / senders)));
-    if limits.has_client_minimum {
-        auto_messages = auto_messages.max(clients.messages);
-        auto_bytes = auto_bytes.max(clients.bytes);
-    }
+    let auto_messages = DEFAULT_QUEUED_MESSAGES as usize;
+    let auto_bytes = bytes(memory.map(|memory| ByteSize(memory / 4 / senders)));
     QueueLimits {
         messages: limits
             .queued_messages

@@ -81,11 +81,11 @@ section! {
         /// Method of the requests.
         pub method: HttpMethod = HttpMethod::Post,
         /// Maximum number of queued messages. With `"auto"`, only `limits.disk` applies. Without a
-        /// store on disk, it is 2,000,000, or `limits.queued_messages` if that is higher.
+        /// store on disk, it is 2,000,000.
         pub queued_messages: Auto<u32> = Auto(None); 1..=4_294_967_295,
         /// Maximum bytes of queued messages. With `"auto"`, only `limits.disk` applies. Without a
         /// store on disk, it is a quarter of `limits.memory`, shared equally among all webhooks and
-        /// connectors with `topics`, or `limits.queued_bytes` if that is higher.
+        /// connectors with `topics`.
         pub queued_bytes: Auto<ByteSize> = Auto(None); 1024..=u64::MAX,
         /// What happens when the webhook's queue is full. Overrides `limits.when_full`.
         pub when_full: Override<WhenFull> = Override(None),
