@@ -89,7 +89,6 @@ def parameter_rows(schemas: Schemas, operation: dict[str, Any]) -> list[Row]:
     rows = []
     for parameter in operation.get("parameters", []):
         notes = ["in the path"] if parameter["in"] == "path" else ["required"] if parameter.get("required") else []
-        notes += ["deprecated"] if parameter.get("deprecated") else []
         rows.append((f"`{parameter['name']}`", ", ".join([schemas.type_of(parameter["schema"]), *notes]), description(parameter)))
     # The path already shows these.
     return [row for row in rows if row[1:] != ("string, in the path", "")]

@@ -1,6 +1,6 @@
 """Reference of the metrics, from responses of `/metrics`.
 
-Tests of the broker read the tables below the headings, and compare them with their own brokers and with earlier releases.
+Tests of the broker read the tables below the headings, and compare them with their own brokers.
 """
 
 import re

@@ -40,13 +40,7 @@ fn clients_are_listed_in_pages() {
     assert_eq!(pages, 3);
     // The last page of the client list has no cursor for a next page, even if the page is full.
     assert_eq!(get(&daemon, "clients?limit=5")["next"], Value::Null);
-    for bad in [
-        "limit=0",
-        "limit=1001",
-        "limit=x",
-        "state=maybe",
-        "connected=maybe",
-    ] {
+    for bad in ["limit=0", "limit=1001", "limit=x", "state=maybe"] {
         let path = format!("/api/v1/clients?{bad}");
         assert_eq!(daemon.http("GET", &path, "").0, 400, "{bad}");
     }
@@ -83,9 +77,6 @@ fn clients_are_found_by_search_criteria() {
         ("state=away", vec!["sleeper"]),
         ("state=queued", vec!["sleeper"]),
         ("state=connected", vec!["engine", "publisher"]),
-        ("connected=true", vec!["engine", "publisher"]),
-        ("connected=false", vec!["sleeper"]),
-        ("connected=true&state=queued", vec!["sleeper"]),
         ("address=127.0.0.1&limit=1", vec!["engine"]),
         ("address=127.0.0.1&search=sleeper", vec!["sleeper"]),
         ("address=127.0.&user=Ada", vec!["engine"]),

@@ -7,7 +7,6 @@ mod bans;
 mod client_rates;
 mod clients;
 mod commands;
-mod compatibility;
 mod deleted_tenants;
 mod deleted_users;
 mod explain;

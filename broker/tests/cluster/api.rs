@@ -89,7 +89,7 @@ fn every_node_lists_and_disconnects_the_clients_of_all_nodes() {
     let one = get(&nodes[0], "clients/client%202");
     assert_eq!(one["subscriptions"], json!(["to/2"]));
     assert_eq!(one["subscription_details"][0]["filter"], "to/2");
-    let connected = get(&nodes[0], "clients?connected=true&after=&_=1");
+    let connected = get(&nodes[0], "clients?state=connected&after=&_=1");
     assert_eq!(
         (&connected["total"], &connected["missing"]),
         (&json!(3), &json!([]))

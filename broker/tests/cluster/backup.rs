@@ -237,7 +237,9 @@ fn a_backup_needs_every_store_and_includes_those_of_failover_instances() {
         .expect("it is piped")
         .read_exact(&mut [0]);
     begun.expect("the start of a backup");
-    WAIT.until("a replica", || own_status(&nodes[2])["copy"].is_string());
+    WAIT.until("a replica", || {
+        own_status(&nodes[2])["replicas"][0].is_string()
+    });
     nodes[2].crash();
     let failed = saving.wait_with_output().expect("a child");
     let said = String::from_utf8_lossy(&failed.stderr);

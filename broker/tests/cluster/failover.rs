@@ -39,7 +39,7 @@ pub fn instances(node: &Daemon) -> Vec<Pid> {
 /// Returns the index of the node that takes over first from the node with the index `of`. The nodes need different names.
 pub fn follower(nodes: &[Daemon], of: usize) -> usize {
     let copy = WAIT.some("a replica", || {
-        Some(own_status(&nodes[of])["copy"].clone()).filter(Value::is_string)
+        Some(own_status(&nodes[of])["replicas"][0].clone()).filter(Value::is_string)
     });
     let has_copy = |node: &Daemon| own_status(node)["name"] == copy;
     nodes.iter().position(has_copy).expect("a node")

@@ -114,7 +114,7 @@ fn a_returning_node_loads_its_store_before_the_failback() {
         let mut members = status["nodes"].as_array().expect("nodes").iter();
         let name = format!("n0 beside n{at}");
         members
-            .find(|it| it["name"] == name && it["copy"] == "n0")
+            .find(|it| it["name"] == name && it["replicas"][0] == "n0")
             .map(drop)
     });
     // The instance keeps the sessions until the node has loaded them.
@@ -299,7 +299,7 @@ fn a_node_passes_on_the_sessions_that_it_serves_for_another_node() {
     // A client gets its CONNACK once the instance is ready.
     drop(ask_for_session(&nodes[4], "first"));
     WAIT.some("a new replica", || {
-        own_status(&nodes[at])["copy"]
+        own_status(&nodes[at])["replicas"][0]
             .as_str()
             .filter(|it| *it != "n0")
             .map(drop)

@@ -51,7 +51,7 @@ fn a_healthy_cluster_on_one_machine_raises_no_alarm() {
     let mut nodes = three_nodes_with(NAMES);
     for node in &nodes {
         wait_for_status(node, |status| {
-            let is_well = |it: &Value| it["status"] == "ready" && it["copy"].is_string();
+            let is_well = |it: &Value| it["status"] == "ready" && it["replicas"][0].is_string();
             members(status).all(is_well) && status["on_one_host"] == true
         });
         wait_for(node, "/readyz", |text| text.trim() == "ok");
@@ -76,8 +76,10 @@ fn a_healthy_cluster_on_one_machine_raises_no_alarm() {
 #[test]
 fn memory_is_reported_before_a_failover_and_a_node_above_its_limit_is_unready() {
     let mut nodes = three_nodes_with(NAMES);
-    let status = wait_for_status(&nodes[0], |it| members(it).all(|it| it["copy"].is_string()));
-    let name = members(&status).find_map(|it| it["copy"].as_str());
+    let status = wait_for_status(&nodes[0], |it| {
+        members(it).all(|it| it["replicas"][0].is_string())
+    });
+    let name = members(&status).find_map(|it| it["replicas"][0].as_str());
     let name = name.expect("a node with a replica");
     nodes.sort_by_cached_key(|node| own_status(node)["name"] != name);
     let [short, other, _] = &nodes;
@@ -176,7 +178,7 @@ fn a_survivor_reports_the_dead_leader_lost_voters_and_unavailable_sessions() {
     let owner = name(&nodes[0]);
     let replica_of = |status: &Value| {
         let owner = members(status).find(|it| it["name"] == *owner && it["sessions"] == 1)?;
-        owner["copy"].as_str().map(str::to_owned)
+        owner["replicas"][0].as_str().map(str::to_owned)
     };
     let [_, replica] = [1, 2].map(|at| {
         replica_of(&wait_for_status(&nodes[at], |it| replica_of(it).is_some())).expect("a name")
@@ -216,7 +218,9 @@ fn a_survivor_reports_the_dead_leader_lost_voters_and_unavailable_sessions() {
 #[test]
 fn replicas_move_to_another_machine_and_are_reported_while_they_cannot() {
     let nodes = three_nodes_with(&format!("{NAMES}cluster.machine = \"a\"\n"));
-    wait_for_status(&nodes[0], |it| members(it).all(|it| it["copy"].is_string()));
+    wait_for_status(&nodes[0], |it| {
+        members(it).all(|it| it["replicas"][0].is_string())
+    });
     let token = cluster_command(&nodes[0], &["token"]);
     let settings = format!(
         "cluster.name = \"other\"\ncluster.machine = \"b\"\ncluster.join = [\"{}\"]\ncluster.token = \"{}\"\n",

@@ -403,7 +403,7 @@ fn fill_cluster() -> TempDir {
     cluster_command(&nodes[0], &["voters", "1"]);
     expect_voters(&nodes[0], 1);
     let name = own_status(&nodes[0])["name"].clone();
-    let is_followed = |node: &Daemon| own_status(node)["copy"] == name;
+    let is_followed = |node: &Daemon| own_status(node)["replicas"][0] == name;
     let other = 1 + nodes[1..].iter().position(is_followed).expect("a replica");
     nodes.swap(1, other);
     for (node, client_id) in nodes.iter().zip(SESSIONS) {

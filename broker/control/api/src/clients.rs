@@ -66,14 +66,6 @@ const LIST_PARAMETERS: &[Parameter] = &[
         ParameterType::OneOf(&["connected", "away", "queued"]),
         "Only clients in this state",
     ),
-    Parameter::flag(
-        "connected",
-        "Connected or offline clients; ignored if `state` is given",
-    )
-    .deprecated_in_favor_of("state", |connected| match connected {
-        "true" => "connected",
-        _ => "away",
-    }),
     Parameter::text("user", "Only this user name"),
     Parameter::text(
         "address",

@@ -54,8 +54,6 @@ responses! {
     } optional {
         /// Whether the client has no session, so that the checks used an assumed user name and listener.
         pub assumed: Option<bool>,
-        /// Obsolete field for the name of a node. It is never present in a response.
-        pub node: Option<String>,
         /// Nodes that didn't reply.
         pub missing: Option<Vec<String>>,
     }

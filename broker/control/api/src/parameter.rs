@@ -12,16 +12,6 @@ pub struct Parameter {
     /// Whether a request may give the parameter an empty value, as in `?search=`. The request is then treated as if it
     /// had omitted the parameter.
     pub allows_empty: bool,
-    /// Replacement, if this parameter exists only for compatibility with earlier versions.
-    pub replaced_by: Option<Replacement>,
-}
-
-/// Current parameter that replaces an old one.
-#[derive(Clone, Copy)]
-pub struct Replacement {
-    pub name: &'static str,
-    /// Converts a value of the old parameter to a value of the current one.
-    pub translate: fn(&str) -> &'static str,
 }
 
 /// Type of a parameter, which defines its valid values.
@@ -92,7 +82,6 @@ impl Parameter {
             about,
             is_required: false,
             allows_empty: false,
-            replaced_by: None,
         }
     }
 
@@ -122,23 +111,6 @@ impl Parameter {
     pub const fn allow_empty(self) -> Self {
         Parameter {
             allows_empty: true,
-            ..self
-        }
-    }
-
-    /// Marks the parameter as replaced by `newer`, which takes precedence if both are given. `translate` converts the
-    /// old parameter's value.
-    #[must_use]
-    pub const fn deprecated_in_favor_of(
-        self,
-        newer: &'static str,
-        translate: fn(&str) -> &'static str,
-    ) -> Self {
-        Parameter {
-            replaced_by: Some(Replacement {
-                name: newer,
-                translate,
-            }),
             ..self
         }
     }

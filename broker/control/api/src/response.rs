@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 ///
 /// The fields in the first block are always written, and `None` is `null`. The fields in the block `optional` are left
 /// out if they are `None`, so `Option<Option<T>>` distinguishes a missing field from `null`. Make a new field optional
-/// if a node has to pass on replies of earlier releases, which lack the field.
+/// if a node has to pass on replies of the previous release, which lack the field.
 ///
 /// `=> sum` after the type of a field names its rule in [`merge`](crate::merge).
 macro_rules! responses {

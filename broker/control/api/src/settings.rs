@@ -126,9 +126,8 @@ responses! {
         pub toml: String,
         /// Reason why nobody can change the managed settings.
         pub read_only: Option<String>,
-    } optional {
         /// Managed queues, streams and access rules in TOML. They are not part of `objects` and `toml`.
-        pub catalog_toml: Option<String>,
+        pub catalog_toml: String,
     }
 
     /// Entry of a list, such as `tenants.acme`, or single value, such as `limits.connections`.

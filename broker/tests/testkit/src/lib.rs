@@ -27,7 +27,6 @@ pub mod plugin_code;
 #[cfg(target_os = "linux")]
 mod ports;
 mod program;
-pub mod released;
 mod scale;
 pub mod settings;
 #[cfg(target_os = "linux")]

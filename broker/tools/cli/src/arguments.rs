@@ -187,7 +187,6 @@ pub enum Command {
     /// List who changed or exported what, sign-ins and refused API requests, newest first
     Audit(AuditOptions),
     /// List recently refused logins and refused or dropped messages, with the reason
-    #[command(alias = "refused")]
     Drops {
         #[command(flatten)]
         filter: DropFilter,
@@ -305,9 +304,6 @@ pub enum StoreCommand {
         /// Repair a cluster node even if it has not yet tried to restore its files from replicas
         #[arg(long)]
         force: bool,
-        /// Has no effect, because the command asks no questions
-        #[arg(long, short, hide = true)]
-        yes: bool,
     },
 }
 

@@ -107,7 +107,6 @@ fn parameter(parameter: &Parameter) -> Value {
         "name": parameter.name,
         "in": "query",
         "required": parameter.is_required,
-        "deprecated": parameter.replaced_by.is_some(),
         "description": parameter.about,
         "schema": schema,
     })

@@ -33,16 +33,10 @@ pub fn parse(
         given.push((parameter, value));
     }
     given.retain(|(parameter, value)| !parameter.is_absent(value));
-    let mut found: Vec<(&str, String)> = Vec::new();
-    for (parameter, value) in &given {
-        let Some(newer) = parameter.replaced_by else {
-            found.push((parameter.name, value.clone()));
-            continue;
-        };
-        if !given.iter().any(|(other, _)| other.name == newer.name) {
-            found.push((newer.name, (newer.translate)(value).to_owned()));
-        }
-    }
+    let named = given
+        .into_iter()
+        .map(|(parameter, value)| (parameter.name, value));
+    let found = Vec::from_iter(named);
     let is_given = |name| found.iter().any(|(known, _)| *known == name);
     let mut needed = known.iter().filter(|parameter| parameter.is_required);
     if let Some(missing) = needed.find(|parameter| !is_given(parameter.name)) {
@@ -115,31 +109,5 @@ mod tests {
         }
         const NEEDED: &[Parameter] = &[AFTER.required()];
         assert!(parse(None, NEEDED).is_err() && parse(Some("after=1"), NEEDED).is_ok());
-    }
-
-    #[test]
-    fn an_old_parameter_is_translated_to_its_replacement() {
-        const KNOWN: &[Parameter] = &[
-            LIMIT,
-            Parameter::new("connected", ParameterType::Flag, "").deprecated_in_favor_of(
-                "limit",
-                |value| match value {
-                    "true" => "1",
-                    _ => "2",
-                },
-            ),
-        ];
-        let limit = |value: &str| Ok(vec![("limit", value.to_owned())]);
-        assert_eq!(parse(Some("connected=true"), KNOWN), limit("1"));
-        assert_eq!(parse(Some("connected=false"), KNOWN), limit("2"));
-        assert_eq!(parse(Some("connected=true&limit=7"), KNOWN), limit("7"));
-        assert_eq!(parse(Some("limit=7&connected=true"), KNOWN), limit("7"));
-        for bad in [
-            "connected=maybe",
-            "connected=",
-            "connected=true&connected=true",
-        ] {
-            assert!(parse(Some(bad), KNOWN).is_err(), "{bad}");
-        }
     }
 }

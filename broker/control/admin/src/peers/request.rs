@@ -274,8 +274,6 @@ mod tests {
             NODE,
             AFTER,
             Parameter::new("state", ParameterType::Text, ""),
-            Parameter::new("connected", ParameterType::Flag, "")
-                .deprecated_in_favor_of("state", |_| "connected"),
         ];
         let target = |uri: &str| {
             let (head, ()) = Request::get(uri).body(()).expect("a request").into_parts();
@@ -285,7 +283,7 @@ mod tests {
         };
         assert_eq!(target("/clients?_=1&node=a&after="), "/clients");
         assert_eq!(
-            target("/clients/a%2Fb?connected=true&x&after=%2B+1"),
+            target("/clients/a%2Fb?state=connected&x&after=%2B+1"),
             "/clients/a%2Fb?state=connected&after=%2B%201"
         );
     }

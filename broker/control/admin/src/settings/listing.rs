@@ -33,7 +33,7 @@ pub async fn list(call: &Call) -> Answer<Settings> {
         version: history.version(),
         objects,
         toml: format_toml(shown.values()),
-        catalog_toml: Some(format_toml(&Objects::of(&catalog).added_to(json!({})))),
+        catalog_toml: format_toml(&Objects::of(&catalog).added_to(json!({}))),
         read_only: reason_settings_are_read_only(admin).map(Into::into),
     })
 }

@@ -61,13 +61,7 @@ pub struct SampleOptions {
     #[arg(short, long, default_value = "test")]
     pub topic: String,
     /// Payload [default: empty]
-    #[arg(
-        short,
-        long,
-        visible_alias = "payload",
-        group = "content",
-        allow_hyphen_values = true
-    )]
+    #[arg(short, long, group = "content", allow_hyphen_values = true)]
     pub message: Option<String>,
     /// Use the bytes of a file as the payload
     #[arg(short, long, group = "content")]

@@ -125,10 +125,7 @@ fn report(options: &ApiOptions, scrubs: &Scrubs, members: &[Member], remedy: &st
 fn describe_missing(name: &str, members: &[Member]) -> String {
     let reason = match members.iter().find(|member| member.name == name) {
         None => "it has left the cluster".into(),
-        Some(member) if member.status == "ready" => format!(
-            "it runs release {}, and has not answered in time or has no scrub",
-            cell(&member.version)
-        ),
+        Some(member) if member.status == "ready" => "it has not answered in time".into(),
         Some(member) => {
             let cause = member.error.as_ref().or(member.unready_reason.as_ref());
             let cause = cause.map(|cause| format!(" ({})", cell(cause)));

@@ -56,7 +56,6 @@ pub fn store(command: &StoreCommand) -> Result<()> {
             directory,
             dry_run,
             force,
-            ..
         } => {
             expect_store(directory)?;
             return repair::repair(directory, *dry_run, *force);

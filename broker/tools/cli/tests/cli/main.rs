@@ -2,5 +2,4 @@
 
 mod check;
 #[cfg(feature = "cluster")]
-mod compatibility;
 mod corpus;

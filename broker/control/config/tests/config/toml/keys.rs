@@ -79,9 +79,3 @@ fn reference_describes_all_keys() {
     let expected = "| `limits.topic_levels` | a number, from 1 to 65535 | `128` | live | ";
     assert!(lines.contains(expected), "{lines}");
 }
-
-#[test]
-fn configuration_keys_are_compatible() {
-    let keys = reference::rows().into_iter().map(|row| row.key);
-    dunlin_testkit::released::expect_all("key", &keys.collect());
-}

@@ -1,6 +1,6 @@
 //! Checks that a cluster can bear a rolling restart, for the job that runs before an upgrade of the Helm chart.
 //!
-//! The settings are environment variables, because the chart also runs older images, which would reject options.
+//! The settings are environment variables, because the chart also runs the previous image, which rejects new options.
 
 use std::env;
 use std::net::ToSocketAddrs;

@@ -47,7 +47,7 @@ pub fn remove(
             copy_and_remove(api, name, &node.id, with_sessions)?;
         } else {
             api.ask(REMOVE.at(name))?;
-            if node.copy.is_some() {
+            if !node.replicas.is_empty() {
                 eprintln!(
                     "The data of {name} has one copy less until the remaining nodes have copied it"
                 );
@@ -195,7 +195,9 @@ fn check_removal(status: &Cluster, node: &Member, with_sessions: bool) -> Result
     let is_served_here =
         |other: &&Member| other.id == node.id && !is_failed_over || may_run_on(other, node);
     let served = status.nodes.iter().filter(is_served_here);
-    let unreplicated = served.filter(|it| it.copy.is_none()).map(|it| it.sessions);
+    let unreplicated = served
+        .filter(|it| it.replicas.is_empty())
+        .map(|it| it.sessions);
     // A second node with this name can only add sessions to confirm.
     let moving = status.moving.iter().filter(|it| it.to == node.name);
     let lost = unreplicated.chain(moving.map(|it| it.sessions));
@@ -338,7 +340,7 @@ mod tests {
         );
         assert_eq!(check(&nodes, true), Ok(()));
         let mut status = json!({ "nodes": [
-            { "id": "a", "name": "a", "role": "voter", "status": "ready", "sessions": 1, "copy": "b" },
+            { "id": "a", "name": "a", "role": "voter", "status": "ready", "sessions": 1, "replicas": ["b"] },
             { "id": "b", "name": "b", "role": "voter", "status": "ready", "sessions": 0 },
         ] });
         assert_eq!(check_first(&status, false), Ok(()));

@@ -24,25 +24,18 @@ pub fn get(api: &ApiOptions, key: Option<&str>) -> Result<()> {
     let settings = answer.parse()?;
     let Some(key) = key else {
         let mut text = describe_objects(&settings, &SettingKey::default())?;
-        if let Some(lists) = settings.catalog_toml.filter(|lists| !lists.is_empty()) {
-            text += &format!("\n{lists}");
+        if !settings.catalog_toml.is_empty() {
+            text += &format!("\n{}", settings.catalog_toml);
         }
         return answer.show(api, |_| text);
     };
     if matches!(key, "acl" | "queues" | "streams") {
-        let text = settings.catalog_toml.with_context(|| {
-            format!(
-                "`config get {key}` needs release 0.5.0 on the broker; use `dunlin {key}` instead"
-            )
-        })?;
-        let lists = parse_toml(Path::new(key), &text)?;
+        let lists = parse_toml(Path::new(key), &settings.catalog_toml)?;
         let list = lists.get(key).cloned().unwrap_or_else(|| json!([]));
         return show(api, &list, |list: Value| format_toml(&json!({ key: list })));
     }
-    if let Some((list @ ("queues" | "streams"), name)) = key.split_once('.')
-        && let Some(text) = &settings.catalog_toml
-    {
-        let lists = parse_toml(Path::new(list), text)?;
+    if let Some((list @ ("queues" | "streams"), name)) = key.split_once('.') {
+        let lists = parse_toml(Path::new(list), &settings.catalog_toml)?;
         if let Some(entry) = find_entry(&lists[list], name) {
             return show(api, entry, |entry: Value| {
                 format_toml(&json!({ list: [entry] }))

@@ -5,8 +5,6 @@ use std::sync::mpsc;
 use std::thread;
 
 use dunlin_api::ApiRequest;
-use dunlin_api::operations::STATS;
-use dunlin_api::sign_in::ME;
 use dunlin_api::user_transfer::{
     CHECK, IMPORT, ImportCounts, ImportPlan, UserRecord, UserRecords, UsersImported,
 };
@@ -23,7 +21,7 @@ use crate::commands::api_client::{ApiClient, ChangeError};
 use crate::commands::operator::access::if_version;
 use crate::commands::output::{age, count};
 use crate::commands::progress::{progress_bar, set_progress};
-use crate::error::{Result, bail, format_err};
+use crate::error::{Result, format_err};
 
 /// Number of users in a batch. Logins wait while the broker applies one.
 const BATCH_USERS: usize = 5_000;
@@ -63,10 +61,6 @@ impl<'a> Batches<'a> {
         let request = if_version(&self.options.change, CHECK.request());
         if !self.is_split {
             return self.ask(request, rows.iter());
-        }
-        // Tenants may not read `stats`. In release 0.4.0, their share ends before one batch does.
-        if self.api.call(ME)?.tenant.is_none() {
-            check_release(&self.api.call(STATS)?.version)?;
         }
         rows.sort_unstable_by(|row, other| row.name.cmp(&other.name));
         let progress = progress_bar(&format!("Checking {}", count(rows.len(), "user")));
@@ -199,16 +193,6 @@ pub fn describe_hashing_time(rows: &[Row]) -> Option<String> {
         let time = age(seconds as u64);
         format!("Hashing {passwords} passwords takes about {time}. Generated passwords and hashes need no such time.")
     })
-}
-
-/// Refuses a large file for a node of release 0.4.0, which checks its limit only for each batch.
-fn check_release(release: &str) -> Result<()> {
-    if release.starts_with("0.4.") {
-        bail!(
-            "the broker runs release {release}, which allows only 25000 managed users: update all nodes first"
-        );
-    }
-    Ok(())
 }
 
 /// Says how to continue an import that has failed in the middle. Only hashes are the same in each attempt.
@@ -347,13 +331,6 @@ fn summarize(messages: &[String]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_large_file_needs_an_updated_broker() {
-        assert_eq!(check_release("0.5.0"), Ok(()));
-        let error = check_release("0.4.0").expect_err("it is too old");
-        assert!(error.to_string().contains("update all nodes"), "{error}");
-    }
 
     #[test]
     fn similar_messages_of_batches_become_one() {
