@@ -61,69 +61,30 @@ impl Capabilities {
     /// setting that makes it permanent, or `None` if nothing was disabled. `as_bridge` is set if the client should
     /// identify itself as a bridge.
     pub fn downgrade(&mut self, rejection: Rejection, as_bridge: bool) -> Option<&'static str> {
-        let (reduced, description) = match (rejection, *self) {
-            (
-                Rejection::Version,
-                Capabilities {
-                    bridge_bit: true, ..
-                },
-            ) => (
-                Capabilities {
-                    bridge_bit: false,
-                    ..*self
-                },
-                "connecting as a normal client instead of a bridge (try_private = false)",
-            ),
-            (
-                Rejection::Version,
-                Capabilities {
-                    version: Version::Mqtt5,
-                    ..
-                },
-            ) => (
-                Capabilities {
-                    version: Version::Mqtt311,
-                    bridge_bit: as_bridge,
-                    ..*self
-                },
-                "using MQTT 3.1.1 instead of MQTT 5 (protocol_version = \"3.1.1\")",
-            ),
-            (
-                Rejection::Qos,
-                Capabilities {
-                    maximum_qos: Qos::ExactlyOnce,
-                    ..
-                },
-            ) => (
-                Capabilities {
-                    maximum_qos: Qos::AtLeastOnce,
-                    ..*self
-                },
-                "using at most QoS 1 (qos = 1 in topics)",
-            ),
-            (
-                Rejection::Qos,
-                Capabilities {
-                    maximum_qos: Qos::AtLeastOnce,
-                    ..
-                },
-            ) => (
-                Capabilities {
-                    maximum_qos: Qos::AtMostOnce,
-                    ..*self
-                },
-                "using QoS 0 only (qos = 0 in topics)",
-            ),
-            (Rejection::Retain, Capabilities { retain: true, .. }) => (
-                Capabilities {
-                    retain: false,
-                    ..*self
-                },
-                "not retaining messages (outgoing_retain = false)",
-            ),
+        let description = match rejection {
+            Rejection::Version if self.bridge_bit => {
+                self.bridge_bit = false;
+                "connecting as a normal client instead of a bridge (try_private = false)"
+            }
+            Rejection::Version if self.version == Version::Mqtt5 => {
+                self.version = Version::Mqtt311;
+                self.bridge_bit = as_bridge;
+                "using MQTT 3.1.1 instead of MQTT 5 (protocol_version = \"3.1.1\")"
+            }
+            Rejection::Qos if self.maximum_qos == Qos::ExactlyOnce => {
+                self.maximum_qos = Qos::AtLeastOnce;
+                "using at most QoS 1 (qos = 1 in topics)"
+            }
+            Rejection::Qos if self.maximum_qos == Qos::AtLeastOnce => {
+                self.maximum_qos = Qos::AtMostOnce;
+                "using QoS 0 only (qos = 0 in topics)"
+            }
+            Rejection::Retain if self.retain => {
+                self.retain = false;
+                "not retaining messages (outgoing_retain = false)"
+            }
             _ => return None,
         };
-        *self = reduced;
         Some(description)
     }
 }

@@ -4,12 +4,10 @@ use std::num::NonZeroU16;
 use std::time::Duration;
 
 use bytes::Buf;
-use dunlin_codec::{
-    Connack, Decoded, MAX_PACKET_SIZE, Packet, Property, Qos, Version, decode, encode,
-};
+use dunlin_codec::{Decoded, MAX_PACKET_SIZE, Packet, Property, Qos, Version, decode, encode};
 use dunlin_net::client::{BufferedStream, ReadWrite};
+use dunlin_session::SessionState;
 use dunlin_session::client::{ConnectResponse, Connected, Connecting, Options};
-use dunlin_session::{Client, SessionState};
 use dunlin_time::Clock;
 use tokio::time::{Instant, timeout_at};
 
@@ -35,7 +33,7 @@ pub(crate) struct Handshake {
     /// Whether to release packet IDs that a previous process may have left in use, unless this process has already done
     /// so. See [`Connection::send_pubrel_for_all_packet_ids`].
     pub release_packet_ids: bool,
-    /// Whether the connection sends no QoS 1 and 2 messages until [`Client::unpause`] is called.
+    /// Whether the connection sends no QoS 1 and 2 messages until [`dunlin_session::Client::unpause`] is called.
     pub starts_paused: bool,
     /// Maximum time from opening the stream until the CONNACK arrives.
     timeout: Duration,
@@ -116,23 +114,21 @@ impl Handshake {
         if self.capabilities.bridge_bit {
             set_bridge_bit(&mut wire.output, self.options.version);
         }
-        let connack = self.read_connack(&mut wire, &mut connecting, clock);
+        let connack = self.read_connack(wire, &mut connecting, clock);
         let answer = timeout_at(deadline, connack).await;
-        match answer.unwrap_or(Err(ConnectionError::ConnackTimeout)) {
-            Ok(accepted) => Ok(accepted.connection(wire, self)),
-            Err(error) => Err(ConnectionFailure {
-                error,
-                state: connecting.into_state().unwrap_or_default(),
-            }),
-        }
+        let answer = answer.unwrap_or(Err(ConnectionError::ConnackTimeout));
+        answer.map_err(|error| ConnectionFailure {
+            error,
+            state: connecting.into_state().unwrap_or_default(),
+        })
     }
 
     async fn read_connack(
         &self,
-        wire: &mut BufferedStream,
+        mut wire: BufferedStream,
         connecting: &mut Connecting,
         clock: Clock,
-    ) -> Result<AcceptedHandshake, ConnectionError> {
+    ) -> Result<Established, ConnectionError> {
         let maximum = self.options.maximum_packet_size.get();
         loop {
             wire.drive(true).await.map_err(ConnectionError::NoConnack)?;
@@ -152,14 +148,34 @@ impl Handshake {
             let refuses = matches!(&packet, Packet::Connack(connack) if connack.reason.is_error());
             let response = connecting.receive(clock.now(), packet, &mut wire.output);
             let connected = match response {
-                Ok(ConnectResponse::Connected(connected)) => connected,
+                Ok(ConnectResponse::Connected(connected)) => *connected,
                 Ok(ConnectResponse::Challenge(_)) => return Err(ConnectionError::Challenged),
                 Err(failure) if refuses => return Err(ConnectionError::Refused(failure)),
                 Err(failure) => return Err(ConnectionError::Violation(failure)),
             };
-            let accepted = AcceptedHandshake::new(*connected);
+            let Connected {
+                client,
+                connack,
+                discarded,
+            } = connected;
+            let options = &self.options;
+            let unsure = !options.version.has_session_present() && !options.clean_start;
+            let resumed = connack.session_present || unsure;
+            let maximum_qos = connack.properties.maximum_qos().unwrap_or(Qos::ExactlyOnce);
+            let maximum_qos = maximum_qos.min(self.capabilities.maximum_qos);
+            let retain = connack.properties.retain_available() && self.capabilities.retain;
             wire.input.advance(length);
-            return Ok(accepted);
+
+            let mut connection = Connection::new(wire, client, options, maximum_qos, retain);
+            if self.release_packet_ids && resumed && maximum_qos == Qos::ExactlyOnce {
+                connection.send_pubrel_for_all_packet_ids();
+            }
+            let sequence_numbers = discarded.iter().map(|it| it.message.publisher().get());
+            return Ok(Established {
+                connection,
+                resumed,
+                too_large: sequence_numbers.collect(),
+            });
         }
     }
 }
@@ -177,52 +193,6 @@ fn refusal_code(packet: &[u8]) -> Option<u8> {
     rest.get(length_bytes + 1)
         .copied()
         .filter(|code| *code != 0)
-}
-
-/// Values from a successful CONNACK that are needed to create the `Connection`.
-struct AcceptedHandshake {
-    client: Client,
-    session_present: bool,
-    maximum_qos: Qos,
-    retain: bool,
-    discarded: Vec<u64>,
-}
-
-impl AcceptedHandshake {
-    fn new(connected: Connected<'_>) -> Self {
-        let Connack {
-            session_present,
-            properties,
-            ..
-        } = connected.connack;
-        let discarded = connected.discarded.iter();
-        AcceptedHandshake {
-            client: connected.client,
-            session_present,
-            maximum_qos: properties.maximum_qos().unwrap_or(Qos::ExactlyOnce),
-            retain: properties.retain_available(),
-            discarded: discarded
-                .map(|publish| publish.message.publisher().get())
-                .collect(),
-        }
-    }
-
-    fn connection(self, wire: BufferedStream, handshake: &Handshake) -> Established {
-        let options = &handshake.options;
-        let unsure = !options.version.has_session_present() && !options.clean_start;
-        let maximum_qos = self.maximum_qos.min(handshake.capabilities.maximum_qos);
-        let retain = self.retain && handshake.capabilities.retain;
-        let mut connection = Connection::new(wire, self.client, options, maximum_qos, retain);
-        let resumed = self.session_present || unsure;
-        if handshake.release_packet_ids && resumed && connection.maximum_qos == Qos::ExactlyOnce {
-            connection.send_pubrel_for_all_packet_ids();
-        }
-        Established {
-            connection,
-            resumed,
-            too_large: self.discarded,
-        }
-    }
 }
 
 /// Sets the highest bit of the protocol level in an encoded CONNECT packet, which identifies the client as a bridge.

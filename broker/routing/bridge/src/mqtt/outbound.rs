@@ -53,18 +53,9 @@ impl OutboundMessage {
             payload: &mapped.payload,
         };
         OutboundMessage {
-            sequence: 0,
             origin: mapped.origin,
-            message: Message::new(parts, scratch),
             source_topic: mapped.source_topic,
-            is_discarded: false,
-            is_skipped: false,
-            sent_at: Monotonic::default(),
-            attempts: 0,
-            refusal: None,
-            lost_connections: 0,
-            accepted_before: None,
-            is_status: false,
+            ..OutboundMessage::unsent(Message::new(parts, scratch))
         }
     }
 
@@ -81,18 +72,25 @@ impl OutboundMessage {
             payload,
         };
         OutboundMessage {
+            is_status: true,
+            ..OutboundMessage::unsent(Message::new(parts, scratch))
+        }
+    }
+
+    fn unsent(message: Message) -> Self {
+        OutboundMessage {
             sequence: 0,
             origin: MessageOrigin::default(),
             source_topic: None,
             is_discarded: false,
             is_skipped: false,
-            message: Message::new(parts, scratch),
+            message,
             sent_at: Monotonic::default(),
             attempts: 0,
             refusal: None,
             lost_connections: 0,
             accepted_before: None,
-            is_status: true,
+            is_status: false,
         }
     }
 

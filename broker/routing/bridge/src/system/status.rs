@@ -1,7 +1,7 @@
 //! Status of a remote system for metrics and the API.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use dunlin_metrics::{Histogram, HistogramSnapshot};
@@ -15,29 +15,16 @@ use super::blocking::{BlockingMessage, SkipOutcome, SkipRequests};
 /// time with [`SystemStatus::snapshot`].
 #[derive(Debug, Default)]
 pub struct SystemStatus {
-    links: Mutex<ConnectionStatus>,
+    /// The values that change only when a connection is opened, fails or recovers, or when a message is skipped. The
+    /// other fields of this snapshot are empty, because the counters below hold them.
+    links: Mutex<StatusSnapshot>,
+    was_connected: AtomicBool,
     in_flight: AtomicU64,
     taken: AtomicU64,
     taken_bytes: AtomicU64,
     pub(super) skip_requests: SkipRequests,
     outgoing: Arc<TrafficCounters>,
     incoming: Arc<TrafficCounters>,
-}
-
-/// The part of a [`SystemStatus`] that changes only when a connection is opened, fails or recovers, or when a message is
-/// skipped.
-#[derive(Debug, Default)]
-struct ConnectionStatus {
-    client_id: Option<String>,
-    local_connected: bool,
-    connected: bool,
-    was_connected: bool,
-    reconnects: u64,
-    last_error: Option<String>,
-    last_skipped: Option<SkippedMessage>,
-    blocking: Option<BlockingMessage>,
-    oldest_taken_ms: Option<u64>,
-    fallbacks: Vec<&'static str>,
 }
 
 /// Values of a [`SystemStatus`] at one point in time.
@@ -129,20 +116,12 @@ impl SystemStatus {
     pub fn snapshot(&self) -> StatusSnapshot {
         let links = self.links.lock();
         StatusSnapshot {
-            client_id: links.client_id.clone(),
-            connected: links.connected,
-            local_connected: links.local_connected,
-            reconnects: links.reconnects,
-            last_error: links.last_error.clone(),
-            last_skipped: links.last_skipped.clone(),
-            blocking: links.blocking.clone(),
             taken: self.taken.load(Ordering::Relaxed),
             taken_bytes: self.taken_bytes.load(Ordering::Relaxed),
-            oldest_taken_ms: links.oldest_taken_ms,
-            fallbacks: links.fallbacks.clone(),
             in_flight: self.in_flight.load(Ordering::Relaxed),
             outgoing: self.outgoing.snapshot(),
             incoming: self.incoming.snapshot(),
+            ..links.clone()
         }
     }
 
@@ -195,8 +174,8 @@ impl SystemStatus {
         if links.connected {
             return false;
         }
-        links.reconnects += u64::from(links.was_connected);
-        (links.connected, links.was_connected) = (true, true);
+        links.reconnects += u64::from(self.was_connected.swap(true, Ordering::Relaxed));
+        links.connected = true;
         true
     }
 
