@@ -47,7 +47,7 @@ impl BatchSource {
 
     /// Keeps the connection to the local broker alive, and opens it again unless the remote system `is_stopping`.
     pub fn keep_alive_or_reconnect_to_local_broker(&mut self, now: Now, is_stopping: bool) {
-        self.local.keep_alive(now);
+        self.local.link.keep_alive(now);
         if !is_stopping {
             let (settings, id) = (&self.settings, &self.context.id);
             self.local.connect_if_due(now, || settings.handshake(id));
@@ -78,7 +78,7 @@ impl BatchSource {
         }
         if is_purged {
             self.discard_queued();
-            self.intake.acknowledgements().forget_all();
+            self.intake.acknowledgements.forget_all();
         }
         is_purged
     }
@@ -89,8 +89,8 @@ impl BatchSource {
             resumed,
             ..
         } = established;
-        self.intake.acknowledgements().source_connected(resumed);
-        let dead_letters = self.intake.dead_letters();
+        self.intake.acknowledgements.source_connected(resumed);
+        let dead_letters = &mut self.intake.dead_letters;
         dead_letters.on_local_connected(now.monotonic, resumed);
         // Request retained messages only for new sessions and new topic filters.
         let retained = RetainHandling::SendIfNew;
@@ -100,7 +100,7 @@ impl BatchSource {
 
     fn on_lost(&mut self, now: Now, error: ConnectionError) {
         if self.local.on_lost(now, error) {
-            self.intake.acknowledgements().source_lost();
+            self.intake.acknowledgements.source_lost();
         }
     }
 
@@ -124,10 +124,11 @@ impl BatchSource {
         let intake = &mut self.intake;
         let result = self
             .local
+            .link
             .receive(now, |event, client, output| match event {
                 Event::Message(incoming) => intake.accept(incoming, &policy, ahead, client, output),
                 Event::Published { packet_id, reason } => {
-                    let dead_letters = intake.dead_letters();
+                    let dead_letters = &mut intake.dead_letters;
                     dead_letters.on_ack(now.monotonic, packet_id, reason);
                     on_published(packet_id, reason);
                 }
@@ -180,7 +181,7 @@ impl BatchSource {
     pub fn acknowledge(&mut self, now: Now) -> bool {
         self.intake
             .publish_dead_letters(now, self.local.connection());
-        self.intake.acknowledgements().send(self.local.connection())
+        self.intake.acknowledgements.send(self.local.connection())
     }
 
     /// Acknowledges finished messages without waiting for earlier ones, so that a slow topic doesn't keep the messages
@@ -202,7 +203,7 @@ impl BatchSource {
     /// set, and the session's Receive Maximum is used up by unacknowledged QoS 1 and 2 messages. At other times, QoS 0
     /// messages are queued in this source, up to `pending_bytes`.
     pub fn update_qos_0_admission(&mut self, is_remote_failing: bool) {
-        let unacknowledged = self.intake.acknowledgements().unacknowledged();
+        let unacknowledged = self.intake.acknowledgements.unacknowledged();
         let is_stuck = is_remote_failing && unacknowledged >= self.settings.window().into();
         let refused = self
             .local
@@ -212,8 +213,8 @@ impl BatchSource {
     }
 
     /// Whether dead letters still have to be published or stored, and the local broker can still accept them.
-    pub fn has_dead_letters(&mut self) -> bool {
-        self.local.is_up() && !self.intake.dead_letters().is_empty()
+    pub fn has_dead_letters(&self) -> bool {
+        self.local.is_up() && !self.intake.dead_letters.is_empty()
     }
 
     /// Returns how long the task may sleep before this source has work to do, or before the earliest of the caller's
@@ -223,7 +224,7 @@ impl BatchSource {
         now: Now,
         others: impl IntoIterator<Item = Option<Monotonic>>,
     ) -> Duration {
-        let dead_letters = self.intake.dead_letter_deadline(self.local.is_up());
+        let dead_letters = self.intake.dead_letters.deadline(self.local.is_up());
         self.local
             .max_wait(now, others.into_iter().chain([dead_letters]))
     }
@@ -234,7 +235,7 @@ impl BatchSource {
         let queued = self.intake.take_queued();
         self.count_lost(&queued);
         for message in queued {
-            self.intake.acknowledgements().forget(message.origin);
+            self.intake.acknowledgements.forget(message.origin);
         }
     }
 
@@ -242,7 +243,7 @@ impl BatchSource {
     pub fn count_lost<'m>(&self, messages: impl IntoIterator<Item = &'m TransitMessage>) {
         for message in messages {
             if message.origin.packet_id.is_none() {
-                self.intake.traffic().count_dropped();
+                self.intake.traffic.count_dropped();
             }
         }
     }

@@ -226,8 +226,8 @@ impl<P: BatchProtocol> Task for BatchTask<P> {
         Ok(())
     }
 
-    fn taken_messages(&mut self) -> &Acknowledgements {
-        self.shared.source.intake.acknowledgements()
+    fn taken_messages(&self) -> &Acknowledgements {
+        &self.shared.source.intake.acknowledgements
     }
 
     fn message_blocking_delivery(&self, _: Monotonic) -> Option<BlockingMessage> {
@@ -254,7 +254,7 @@ impl<P: BatchProtocol> Task for BatchTask<P> {
         self.is_stopping = true;
     }
 
-    fn is_drained(&mut self) -> bool {
+    fn is_drained(&self) -> bool {
         self.in_flight() == 0 && !self.shared.source.has_dead_letters()
     }
 

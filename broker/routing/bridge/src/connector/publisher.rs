@@ -128,9 +128,9 @@ impl Publisher {
     }
 
     /// Whether the local broker has stored all messages, or their dead letters.
-    pub fn is_finished(&mut self) -> bool {
+    pub fn is_finished(&self) -> bool {
         let has_messages = self.intake.queued() + self.waiting.len() + self.in_flight.len() > 0;
-        !has_messages && self.ping.is_none() && self.intake.dead_letters().is_empty()
+        !has_messages && self.ping.is_none() && self.intake.dead_letters.is_empty()
     }
 
     /// Publishes as many messages as the local broker permits.
@@ -156,7 +156,7 @@ impl Publisher {
         }
         self.intake.publish_dead_letters(now, local);
         // Polled messages have no packet ID to acknowledge, so this call only clears the list of finished messages.
-        self.intake.acknowledgements().send(None);
+        self.intake.acknowledgements.send(None);
     }
 
     fn check(&self, message: &TransitMessage) -> Result<(), String> {
@@ -188,8 +188,7 @@ impl Publisher {
                 }
                 Ok(None) => {
                     has_qos_0 = true;
-                    let traffic = self.intake.traffic();
-                    traffic.count_delivered(message.content_bytes());
+                    self.intake.traffic.count_delivered(message.content_bytes());
                 }
                 Err(SendError::TooLarge) => {
                     self.skip(now.monotonic, &message, "too large for the local broker");
@@ -232,7 +231,7 @@ impl Publisher {
 
     /// Handles an acknowledgement from the local broker. Ignores those of other messages.
     pub fn on_ack(&mut self, now: Monotonic, id: PacketId, reason: ReasonCode) {
-        self.intake.dead_letters().on_ack(now, id, reason);
+        self.intake.dead_letters.on_ack(now, id, reason);
         let Some(InFlight {
             position,
             sent_at,
@@ -241,7 +240,7 @@ impl Publisher {
         else {
             return;
         };
-        self.intake.traffic().record_latency(now - sent_at);
+        self.intake.traffic.record_latency(now - sent_at);
         if let ReasonCode::QuotaExceeded | ReasonCode::ImplementationSpecificError = reason {
             self.refusal = reason.name();
             if self.to_skip.take_if(|it| *it == position).is_some() {
@@ -283,8 +282,7 @@ impl Publisher {
             let reason = format!("the local broker refused it: {}", reason.name());
             self.intake.skip_message(now, skipped, &reason);
         } else {
-            let traffic = self.intake.traffic();
-            traffic.count_delivered(message.content_bytes());
+            self.intake.traffic.count_delivered(message.content_bytes());
         }
     }
 
@@ -292,7 +290,7 @@ impl Publisher {
     /// flight, unless they are too large.
     pub fn on_connected(&mut self, now: Monotonic, established: &Established) {
         let (resumed, too_large) = (established.resumed, &established.too_large);
-        self.intake.dead_letters().on_local_connected(now, resumed);
+        self.intake.dead_letters.on_local_connected(now, resumed);
         self.ping = None;
         let is_lost = |it: &InFlight| !resumed || too_large.contains(&it.position);
         let lost = self.in_flight.extract_if(|_, it| is_lost(it));
@@ -307,7 +305,7 @@ impl Publisher {
     /// Returns when [`Publisher::advance`] must be called again.
     pub fn deadline(&self, now: Monotonic, is_local_up: bool) -> Option<Monotonic> {
         let retry_at = self.retry_at.filter(|at| *at > now);
-        let dead_letters = self.intake.dead_letter_deadline(is_local_up);
+        let dead_letters = self.intake.dead_letters.deadline(is_local_up);
         let times = [retry_at, dead_letters, self.intake.deadline()];
         times.into_iter().flatten().min()
     }

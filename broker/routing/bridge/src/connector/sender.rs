@@ -185,7 +185,7 @@ impl Sender {
             return;
         };
         (self.in_flight, self.blocking) = (0, None);
-        source.intake.traffic().record_latency(now - self.sent_at);
+        source.intake.traffic.record_latency(now - self.sent_at);
         let mut skipped = None;
         match result.and_then(|it| batch.on_outcomes(it).map_err(CallError::Returned)) {
             Ok(()) => self.runner.on_success(),
@@ -297,9 +297,9 @@ impl Sender {
                 continue;
             }
             let intake = &mut source.intake;
-            intake.traffic().count_delivered(message.content_bytes());
+            intake.traffic.count_delivered(message.content_bytes());
             if let Some(local) = source.local.connection() {
-                let acknowledgements = intake.acknowledgements();
+                let acknowledgements = &mut intake.acknowledgements;
                 acknowledgements.send_out_of_order(message.origin, local);
             }
         }

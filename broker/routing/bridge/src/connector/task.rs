@@ -185,8 +185,8 @@ impl Task for ConnectorTask {
         Ok(())
     }
 
-    fn taken_messages(&mut self) -> &Acknowledgements {
-        self.source.intake.acknowledgements()
+    fn taken_messages(&self) -> &Acknowledgements {
+        &self.source.intake.acknowledgements
     }
 
     fn message_blocking_delivery(&self, _: Monotonic) -> Option<BlockingMessage> {
@@ -234,7 +234,7 @@ impl Task for ConnectorTask {
         }
     }
 
-    fn is_drained(&mut self) -> bool {
+    fn is_drained(&self) -> bool {
         let has_work = self.sender.as_ref().is_some_and(Sender::has_batch)
             || self
                 .receiver

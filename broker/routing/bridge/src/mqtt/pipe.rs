@@ -22,7 +22,6 @@ use foldhash::fast::RandomState;
 
 use self::refusals::Refusals;
 use super::outbound::OutboundMessage;
-use crate::session::acknowledgements::Acknowledgements;
 use crate::session::intake::Intake;
 use crate::session::policy::IntakePolicy;
 use crate::system::life_cycle::Context;
@@ -46,7 +45,9 @@ pub(super) struct PublishAnswer {
 
 /// One direction of a bridge, which forwards messages from a source broker to a destination broker.
 pub(super) struct Pipe {
-    intake: Intake,
+    /// Receiving side. It queues the messages from the source broker, and the dead letters for skipped messages, whose
+    /// acknowledgement to the source waits for the dead letter.
+    pub intake: Intake,
     /// Messages to publish to the destination broker, in order.
     pending: VecDeque<OutboundMessage>,
     /// Size of the messages in `pending` in bytes.
@@ -92,18 +93,6 @@ impl Pipe {
     ) {
         let ahead = self.pending_bytes;
         self.intake.accept(incoming, policy, ahead, client, out);
-    }
-
-    /// Returns the received messages that are not acknowledged to the source broker yet.
-    pub fn acknowledgements(&mut self) -> &mut Acknowledgements {
-        self.intake.acknowledgements()
-    }
-
-    /// Returns the receiving side of this pipe (one direction of the bridge). It queues the messages from the source
-    /// broker, and the dead letters for skipped messages, whose acknowledgement to the source waits for the dead
-    /// letter.
-    pub fn intake(&mut self) -> &mut Intake {
-        &mut self.intake
     }
 
     /// Passes newly received messages to the mapper plugin, and queues the plugin's output for the destination broker.
@@ -162,7 +151,7 @@ impl Pipe {
     pub fn on_ack(&mut self, now: Now, id: PacketId, reason: ReasonCode) -> Option<PublishAnswer> {
         let mut outbound = self.in_flight.remove(&id)?;
         let latency = now.monotonic - outbound.sent_at;
-        self.intake.traffic().record_latency(latency);
+        self.intake.traffic.record_latency(latency);
         let mut answer = PublishAnswer {
             sequence: outbound.sequence,
             message: outbound.message.clone(),
@@ -312,7 +301,10 @@ impl Pipe {
             .iter()
             .map(OutboundMessage::bytes)
             .sum::<usize>();
-        self.intake.bytes() + self.intake.unstored_bytes() + self.pending_bytes + deferred
+        self.intake.bytes()
+            + self.intake.dead_letters.unstored_bytes()
+            + self.pending_bytes
+            + deferred
     }
 
     /// Returns the number of published messages that the destination broker has not acknowledged yet.
@@ -329,7 +321,7 @@ impl Pipe {
     ) -> Option<Monotonic> {
         let deferred =
             (can_publish_to_destination && !self.deferred.is_empty()).then_some(self.retry_at);
-        let dead_letters = self.intake.dead_letter_deadline(is_local_up);
+        let dead_letters = self.intake.dead_letters.deadline(is_local_up);
         [self.intake.deadline(), deferred, dead_letters]
             .into_iter()
             .flatten()

@@ -8,8 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_codec::{ReasonCode, RetainHandling};
-use dunlin_session::client::Event;
-use dunlin_session::{Client, SessionState};
+use dunlin_session::SessionState;
 use dunlin_time::{Clock, Monotonic, Now};
 
 use super::dialer::Dialer;
@@ -19,7 +18,6 @@ use super::negotiation::Negotiation;
 use super::settings::{BridgeSettings, StartMode};
 use crate::client::capabilities::Capabilities;
 use crate::client::connection::Connection;
-use crate::client::error::ConnectionError;
 use crate::client::link::{Link, LinkEvent};
 use crate::system::life_cycle::{Context, GaveUp};
 use crate::system::status::SystemStatus;
@@ -34,7 +32,8 @@ pub(super) struct RemoteBroker {
     status: Arc<SystemStatus>,
     clock: Clock,
     dialer: Arc<Dialer>,
-    link: Link,
+    /// Use [`RemoteBroker::take`] to remove the connection, so that the status follows.
+    pub link: Link,
     /// Index of the address that is in use or will be tried next.
     address: usize,
     /// Number of addresses that have failed in a row since the last retry delay.
@@ -108,27 +107,8 @@ impl RemoteBroker {
         self.link.is_up()
     }
 
-    /// Whether the bridge stays disconnected until [`RemoteBroker::wake`] is called.
-    pub fn is_idle(&self) -> bool {
-        self.link.is_idle
-    }
-
-    /// Ends the idle state, so that the bridge connects.
-    pub fn wake(&mut self) {
-        self.link.is_idle = false;
-    }
-
     pub fn connection(&mut self) -> Option<&mut Connection> {
         self.link.connection()
-    }
-
-    pub fn connection_ref(&self) -> Option<&Connection> {
-        self.link.connection_ref()
-    }
-
-    /// Makes [`RemoteBroker::next_event`] report the open connection as lost.
-    pub fn fail(&mut self, error: ConnectionError) {
-        self.link.fail(error);
     }
 
     /// Temporarily turns off features that the broker has rejected. Logs each feature once.
@@ -162,11 +142,6 @@ impl RemoteBroker {
     /// Returns the features that were turned off at the last call of [`RemoteBroker::refresh_turned_off_features`].
     pub fn last_turned_off_features(&self) -> Features {
         self.reported_fallbacks
-    }
-
-    /// Sends a PINGREQ if one is due.
-    pub fn keep_alive(&mut self, now: Now) {
-        self.link.keep_alive(now);
     }
 
     /// Starts a connection attempt if one is due. `broker_accepts_pubrel` is `false` if the broker rejects PUBREL.
@@ -213,20 +188,10 @@ impl RemoteBroker {
         }
     }
 
-    fn next_probe_at(&self) -> Option<Monotonic> {
+    /// Returns when [`RemoteBroker::probe_if_due`] must be called.
+    pub fn next_probe_at(&self) -> Option<Monotonic> {
         let uses_other = !self.settings.round_robin && self.address > 0 && self.link.is_up();
         (uses_other && self.probe.is_none()).then_some(self.probe_at)
-    }
-
-    /// Returns when [`RemoteBroker::connect_if_due`] or [`RemoteBroker::keep_alive`] must be called.
-    /// `is_reading_from_connection` is set if the bridge reads from the connection.
-    pub fn deadline(&self, is_reading_from_connection: bool) -> Option<Monotonic> {
-        self.link.deadline(is_reading_from_connection)
-    }
-
-    /// Returns when [`RemoteBroker::probe_if_due`] must be called.
-    pub fn probe_deadline(&self) -> Option<Monotonic> {
-        self.next_probe_at()
     }
 
     /// Waits for the next event. Reads from the connection only if `read` is set. Cancel safe.
@@ -235,18 +200,6 @@ impl RemoteBroker {
             event = self.link.next_event(read) => RemoteEvent::Link(event),
             accepts = poll_probe(&mut self.probe) => RemoteEvent::PreferredAddress(accepts),
         }
-    }
-
-    /// Processes all completely received packets. Passes messages and acknowledgements to `handle_event`.
-    ///
-    /// # Errors
-    /// The broker violated the protocol or disconnected.
-    pub fn receive(
-        &mut self,
-        now: Now,
-        handle_event: impl FnMut(Event<'_>, &mut Client, &mut Vec<u8>),
-    ) -> Result<(), ConnectionError> {
-        self.link.receive(now, handle_event)
     }
 
     /// Returns the newly accepted connection, unless it only served to test which CONNECT features the broker rejects.
@@ -329,11 +282,6 @@ impl RemoteBroker {
     pub fn use_preferred_address(&mut self, now: Now, state: SessionState) {
         self.link.schedule_reconnect(state, now.monotonic, false);
         (self.address, self.failed_addresses) = (0, 0);
-    }
-
-    /// Stays disconnected until [`RemoteBroker::wake`] is called. `state` is the session state of the closed connection.
-    pub fn set_idle(&mut self, state: SessionState) {
-        self.link.set_idle(state);
     }
 }
 

@@ -116,8 +116,8 @@ impl BridgeTask {
             handshake
         });
         if let StartMode::Lazy { threshold, .. } = self.settings.start {
-            if self.remote.is_idle() && self.egress.queued() >= threshold.into() {
-                self.remote.wake();
+            if self.remote.link.is_idle && self.egress.queued() >= threshold.into() {
+                self.remote.link.is_idle = false;
             }
             if self.idle_at().is_some_and(|at| at <= now.monotonic) {
                 self.disconnect_idle();
@@ -151,11 +151,14 @@ impl BridgeTask {
             resumed,
             too_large,
         } = established;
-        self.egress.acknowledgements().source_connected(resumed);
+        self.egress
+            .intake
+            .acknowledgements
+            .source_connected(resumed);
         self.ingress.destination_connected(now, resumed, &too_large);
         for pipe in [&mut self.egress, &mut self.ingress] {
-            pipe.intake()
-                .dead_letters()
+            pipe.intake
+                .dead_letters
                 .on_local_connected(now.monotonic, resumed);
         }
         let retained = RetainHandling::DoNotSend;
@@ -172,17 +175,17 @@ impl BridgeTask {
     fn on_local_lost(&mut self, now: Now, error: ConnectionError) {
         if error.is_purge() {
             self.egress.discard_pending();
-            self.egress.acknowledgements().forget_all();
+            self.egress.intake.acknowledgements.forget_all();
         }
         if self.local.on_lost(now, error) {
-            self.egress.acknowledgements().source_lost();
+            self.egress.intake.acknowledgements.source_lost();
         }
     }
 
     /// Removes the open connection to the remote broker and returns it, so that the caller can close it.
     fn take_remote(&mut self) -> Option<Connection> {
         let connection = self.remote.take()?;
-        self.ingress.acknowledgements().source_lost();
+        self.ingress.intake.acknowledgements.source_lost();
         self.notify(false);
         Some(connection)
     }
@@ -224,7 +227,7 @@ impl BridgeTask {
                 "bridge disconnected because it is idle, reconnecting when there are messages to forward"
             );
             let state = self.close_in_background(connection);
-            self.remote.set_idle(state);
+            self.remote.link.set_idle(state);
         }
     }
 
@@ -244,7 +247,7 @@ impl BridgeTask {
         let reads_remote = self.should_read_remote();
         let is_running = !self.is_stopping;
         let connects = self.local.is_up() && is_running;
-        let (is_local_up, remote) = (self.local.is_up(), self.remote.connection_ref());
+        let (is_local_up, remote) = (self.local.is_up(), self.remote.link.connection_ref());
         [
             self.egress
                 .next_retry_deadline(is_running && self.remote.is_up(), is_local_up),
@@ -253,8 +256,8 @@ impl BridgeTask {
             remote
                 .and_then(|it| self.isolation.deadline(it))
                 .filter(|_| is_running),
-            self.remote.deadline(reads_remote).filter(|_| connects),
-            self.remote.probe_deadline().filter(|_| is_running),
+            self.remote.link.deadline(reads_remote).filter(|_| connects),
+            self.remote.next_probe_at().filter(|_| is_running),
             self.idle_at().filter(|_| is_running),
         ]
     }
@@ -264,9 +267,9 @@ impl Task for BridgeTask {
     type Event = BridgeEvent;
 
     fn run_due_work_and_get_max_wait(&mut self, now: Now) -> Duration {
-        self.local.keep_alive(now);
+        self.local.link.keep_alive(now);
         if self.should_read_remote() {
-            self.remote.keep_alive(now);
+            self.remote.link.keep_alive(now);
         }
         if !self.is_stopping {
             self.manage_connections(now);
@@ -297,8 +300,8 @@ impl Task for BridgeTask {
         Ok(())
     }
 
-    fn taken_messages(&mut self) -> &Acknowledgements {
-        self.egress.acknowledgements()
+    fn taken_messages(&self) -> &Acknowledgements {
+        &self.egress.intake.acknowledgements
     }
 
     fn message_blocking_delivery(&self, now: Monotonic) -> Option<BlockingMessage> {
@@ -326,11 +329,10 @@ impl Task for BridgeTask {
         self.is_stopping = true;
     }
 
-    fn is_drained(&mut self) -> bool {
+    fn is_drained(&self) -> bool {
         let waits = |is_up: bool, pipe: &Pipe| is_up && pipe.in_flight() > 0;
-        let has_dead_letters = |pipe: &mut Pipe| !pipe.intake().dead_letters().is_empty();
-        let has_dead_letters =
-            has_dead_letters(&mut self.egress) || has_dead_letters(&mut self.ingress);
+        let has_dead_letters = |pipe: &Pipe| !pipe.intake.dead_letters.is_empty();
+        let has_dead_letters = has_dead_letters(&self.egress) || has_dead_letters(&self.ingress);
         let waits_for_local =
             waits(self.local.is_up(), &self.ingress) || self.local.is_up() && has_dead_letters;
         !waits(self.remote.is_up(), &self.egress) && !waits_for_local

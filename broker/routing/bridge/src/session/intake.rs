@@ -48,13 +48,17 @@ pub(crate) struct Intake {
     /// Size of the messages in `queue` in bytes.
     bytes: usize,
     mapper_failures: MapperFailures,
-    dead_letters: DeadLetters,
+    /// Copies of skipped messages that still have to be published or stored. Their deadline says when
+    /// [`Intake::publish_dead_letters`] must be called.
+    pub dead_letters: DeadLetters,
     dropped_qos_0: Qos0DropLog,
-    acknowledgements: Acknowledgements,
+    /// Received messages that are not acknowledged to the source broker yet.
+    pub acknowledgements: Acknowledgements,
     /// Recently forwarded retained messages, for recognizing duplicates. `None` if the source is the remote broker,
     /// from which retained messages aren't requested again.
     retained: Option<RecentRetained>,
-    traffic: Arc<TrafficCounters>,
+    /// Counters of this direction.
+    pub traffic: Arc<TrafficCounters>,
     last_number: u64,
     /// Clock for messages that were queued without a timestamp. `None` if the destination needs no timestamps, and the
     /// source therefore doesn't attach the ID, timestamp and publisher to its messages.
@@ -297,11 +301,6 @@ impl Intake {
         self.dead_letters.add(now, message, original, reason);
     }
 
-    /// Returns the queue of dead letters: copies of skipped messages that still have to be published or stored.
-    pub fn dead_letters(&mut self) -> &mut DeadLetters {
-        &mut self.dead_letters
-    }
-
     /// Publishes dead letters on the local broker. Call this before sending acknowledgements.
     pub fn publish_dead_letters(&mut self, now: Now, local: Option<&mut Connection>) {
         self.dead_letters.publish(now, local);
@@ -310,30 +309,10 @@ impl Intake {
         }
     }
 
-    /// Returns when [`Intake::publish_dead_letters`] must be called.
-    pub fn dead_letter_deadline(&self, is_local_up: bool) -> Option<Monotonic> {
-        self.dead_letters.deadline(is_local_up)
-    }
-
-    /// Returns the memory use of the dead letters that wait for room in the store.
-    pub fn unstored_bytes(&self) -> usize {
-        self.dead_letters.unstored_bytes()
-    }
-
-    /// Returns the counters of this direction.
-    pub fn traffic(&self) -> &TrafficCounters {
-        &self.traffic
-    }
-
     /// Counts a message as filtered, and acknowledges it to the source broker.
     fn filter_message(&mut self, origin: MessageOrigin) {
         self.traffic.count_filtered();
         self.acknowledgements.finish(origin);
-    }
-
-    /// Returns the received messages that are not acknowledged to the source broker yet.
-    pub fn acknowledgements(&mut self) -> &mut Acknowledgements {
-        &mut self.acknowledgements
     }
 
     /// Returns the number of messages queued for the mapper plugin.

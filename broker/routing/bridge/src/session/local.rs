@@ -5,8 +5,6 @@ use std::time::Duration;
 
 use dunlin_codec::{ReasonCode, RetainHandling};
 use dunlin_net::client::ReadWrite;
-use dunlin_session::Client;
-use dunlin_session::client::Event;
 use dunlin_time::{Clock, Monotonic, Now};
 
 use super::qos_0::Qos0Admission;
@@ -41,7 +39,8 @@ pub(crate) struct LocalSession {
     status: Arc<SystemStatus>,
     broker: Arc<dyn LocalBroker>,
     clock: Clock,
-    link: Link,
+    /// Use [`LocalSession::take`] to remove the connection, so that the status follows.
+    pub link: Link,
     qos_0: Qos0Admission,
     /// Whether `LocalBroker::on_subscribed` was called, which happens once all SUBSCRIBE packets are answered.
     is_subscribed: bool,
@@ -59,11 +58,6 @@ impl LocalSession {
             qos_0: Qos0Admission::new(context.broker.clone()),
             is_subscribed: false,
         }
-    }
-
-    /// Sends a PINGREQ if one is due.
-    pub fn keep_alive(&mut self, now: Now) {
-        self.link.keep_alive(now);
     }
 
     /// Starts a connection attempt if one is due.
@@ -120,18 +114,6 @@ impl LocalSession {
         self.status.set_error(format!("local broker: {error}"));
         self.link
             .schedule_reconnect(failure.state, now.monotonic, true);
-    }
-
-    /// Processes all completely received packets. Passes messages and acknowledgements to `handle_event`.
-    ///
-    /// # Errors
-    /// The local broker disconnected.
-    pub fn receive(
-        &mut self,
-        now: Now,
-        handle_event: impl FnMut(Event<'_>, &mut Client, &mut Vec<u8>),
-    ) -> Result<(), ConnectionError> {
-        self.link.receive(now, handle_event)
     }
 
     /// Tells the local broker when all subscriptions are complete, and whether to queue QoS 0 messages. Returns the

@@ -77,7 +77,7 @@ pub(crate) trait Task {
     fn on_event(&mut self, now: Now, event: Self::Event) -> Result<(), GaveUp>;
 
     /// Returns the unacknowledged QoS 1 and 2 messages from the local broker.
-    fn taken_messages(&mut self) -> &Acknowledgements;
+    fn taken_messages(&self) -> &Acknowledgements;
 
     /// Returns the message whose delivery has failed and is retried.
     fn message_blocking_delivery(&self, now: Monotonic) -> Option<BlockingMessage>;
@@ -90,7 +90,7 @@ pub(crate) trait Task {
     fn start_draining(&mut self);
 
     /// Whether all messages in flight are answered, or their answers can no longer arrive.
-    fn is_drained(&mut self) -> bool;
+    fn is_drained(&self) -> bool;
 
     /// Closes all connections. QoS 1 and 2 messages that are not confirmed remain in the session on their source.
     async fn disconnect(self);
@@ -191,7 +191,7 @@ mod tests {
             Err(GaveUp("no answer".into()))
         }
 
-        fn taken_messages(&mut self) -> &Acknowledgements {
+        fn taken_messages(&self) -> &Acknowledgements {
             &self.taken
         }
 
@@ -207,7 +207,7 @@ mod tests {
             self.gives_up = false;
         }
 
-        fn is_drained(&mut self) -> bool {
+        fn is_drained(&self) -> bool {
             false
         }
 

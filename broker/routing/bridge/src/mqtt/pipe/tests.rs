@@ -95,7 +95,7 @@ async fn a_message_without_an_answer_can_be_skipped_and_is_not_sent_again() {
         "bad"
     );
     assert!(pipe.skip_message_blocking_delivery(now, true).is_some());
-    assert_eq!(pipe.intake.traffic().snapshot().skipped, 1);
+    assert_eq!(pipe.intake.traffic.snapshot().skipped, 1);
     let mut second = connection().await;
     pipe.destination_connected(now, false, &[]);
     pipe.publish_pending(now, &mut second, SendRules::default());

@@ -41,7 +41,10 @@ impl BridgeTask {
             resumed,
             too_large,
         } = established;
-        self.ingress.acknowledgements().source_connected(resumed);
+        self.ingress
+            .intake
+            .acknowledgements
+            .source_connected(resumed);
         self.egress.destination_connected(now, resumed, &too_large);
         self.egress.forget_skipped(&mut connection.client);
         let is_fast = std::mem::take(&mut self.is_reconnecting_fast);

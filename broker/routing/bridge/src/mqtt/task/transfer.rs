@@ -55,7 +55,7 @@ impl BridgeTask {
                 // The packet ID belongs to an incoming message, or to a dead letter of either direction.
                 incoming.on_ack(now, packet_id, reason);
                 for pipe in [&mut *outgoing, &mut *incoming] {
-                    let dead_letters = pipe.intake().dead_letters();
+                    let dead_letters = &mut pipe.intake.dead_letters;
                     dead_letters.on_ack(now.monotonic, packet_id, reason);
                 }
             }
@@ -71,8 +71,8 @@ impl BridgeTask {
             _ => {}
         };
         let result = match side {
-            BrokerSide::Local => self.local.receive(now, handle_event),
-            BrokerSide::Remote => self.remote.receive(now, handle_event),
+            BrokerSide::Local => self.local.link.receive(now, handle_event),
+            BrokerSide::Remote => self.remote.link.receive(now, handle_event),
         };
         if refuses_status {
             self.remote.fall_back(now, Feature::Status.into());
@@ -103,7 +103,7 @@ impl BridgeTask {
                 message.packet_bytes
             );
             self.ingress
-                .intake()
+                .intake
                 .skip_message(now.monotonic, skipped, &reason);
         }
     }
@@ -150,9 +150,13 @@ impl BridgeTask {
             }
         }
         self.publish_dead_letters(now);
-        self.egress.acknowledgements().send(self.local.connection());
+        self.egress
+            .intake
+            .acknowledgements
+            .send(self.local.connection());
         self.ingress
-            .acknowledgements()
+            .intake
+            .acknowledgements
             .send(self.remote.connection());
         let in_flight = self.egress.in_flight() + self.ingress.in_flight();
         self.context.status.set_in_flight(in_flight);
@@ -164,7 +168,7 @@ impl BridgeTask {
                 .isolation
                 .run_timers_and_check_connection_usable(now.monotonic, remote)
         {
-            return self.remote.fail(ConnectionError::IgnoresQos2);
+            return self.remote.link.fail(ConnectionError::IgnoresQos2);
         }
         self.remote
             .fall_back(now, self.isolation.take_features_rejected_by_broker());
@@ -183,7 +187,7 @@ impl BridgeTask {
 
     fn publish_dead_letters(&mut self, now: Now) {
         for pipe in [&mut self.egress, &mut self.ingress] {
-            pipe.intake()
+            pipe.intake
                 .publish_dead_letters(now, self.local.connection());
         }
     }

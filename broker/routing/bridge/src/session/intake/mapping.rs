@@ -324,7 +324,7 @@ mod tests {
         let large = "x".repeat(17 << 20);
         assert_eq!(test.run(&["1", &large, &large, &large, "2"], 1), ["1", "2"]);
         assert_eq!(test.skipped(), 3);
-        let dead_letters = test.intake.dead_letters();
+        let dead_letters = &mut test.intake.dead_letters;
         assert!(!dead_letters.is_empty());
         assert!(dead_letters.take_finished().is_empty(), "none is dropped");
     }
