@@ -73,10 +73,7 @@ impl PreAuthenticated {
                 peer.address
             },
             listener,
-            certificate: None,
-            certificate_serial: None,
-            relay_id: None,
-            tenant: None,
+            ..PreAuthenticated::default()
         }
     }
 

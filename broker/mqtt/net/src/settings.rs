@@ -165,7 +165,7 @@ impl fmt::Display for ListenAddress {
 }
 
 /// TLS settings of a listener.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsSettings {
     /// PEM file with the server certificate, followed by intermediate certificates.
     pub certificate: PathBuf,
@@ -196,14 +196,8 @@ impl TlsSettings {
     pub fn new(certificate: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         Self {
             certificate: certificate.into(),
-            intermediates: Vec::new(),
             key: key.into(),
-            client_ca: Vec::new(),
-            require_client_certificate: false,
-            ignore_client_dates: false,
-            crl: None,
-            minimum_version: TlsVersion::Tls12,
-            alpn: Vec::new(),
+            ..Self::default()
         }
     }
 

@@ -61,8 +61,9 @@ pub struct Arrival {
     pub from_node: bool,
 }
 
-/// Parts from which a [`Message`] is created.
-#[derive(Clone, Copy, Debug)]
+/// Parts from which a [`Message`] is created. By default, the publisher is [`SessionId::SERVER`], the QoS is 0, and all
+/// other parts are empty.
+#[derive(Clone, Copy, Debug, Default)]
 pub struct MessageParts<'a> {
     /// Session of the publisher, for No Local; [`SessionId::SERVER`] for messages of the server itself.
     pub publisher: SessionId,

@@ -4,7 +4,7 @@ use std::fmt::NumBuffer;
 
 use bytes::Bytes;
 use dunlin_codec::{PropertiesBuf, Property, Qos};
-use dunlin_session::{Message, MessageParts, Provenance, SessionId};
+use dunlin_session::{Message, MessageParts, Provenance};
 
 /// User Property with the number of a delivery from a queue, starting at 1.
 pub const DELIVERY_COUNT_PROPERTY: &str = "delivery-count";
@@ -101,14 +101,8 @@ impl Annotator {
     /// memory. The empty message is created by the first call and then reused.
     pub fn empty_placeholder_message(&mut self) -> Message {
         let parts = MessageParts {
-            publisher: SessionId::SERVER,
             qos: Qos::AtLeastOnce,
-            retain: false,
-            expires: None,
-            topic: "",
-            forwarded: &[],
-            provenance: &[],
-            payload: &[],
+            ..MessageParts::default()
         };
         self.empty_placeholder_message
             .get_or_insert_with(|| Message::new(parts, &mut Vec::new()))

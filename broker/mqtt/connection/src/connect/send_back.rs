@@ -9,7 +9,7 @@ use std::time::Duration;
 use dunlin_codec::ReasonCode;
 use dunlin_router::ports::PendingAcks;
 use dunlin_router::{AttachError, Claimant, DetachRequest, Session};
-use dunlin_session::{Failure, Negotiated, SessionState};
+use dunlin_session::{Failure, Negotiated};
 use tokio::time::timeout;
 
 use crate::ConnectionLimits;
@@ -83,11 +83,7 @@ impl ConnectingClient {
     /// Ends a session that was just attached without expiry. Returns the acknowledgements that other nodes still owe.
     fn end_empty_session(&self, session: &Arc<Session>) -> Option<Arc<PendingAcks>> {
         let router = &self.worker.router;
-        let request = DetachRequest {
-            state: SessionState::default(),
-            session_expiry: 0,
-            will: None,
-        };
+        let request = DetachRequest::default();
         let mut dispatch = self.worker.dispatch.borrow_mut();
         router.detach(session, request, router.now(), &mut dispatch);
         let acks = dispatch.request_all_acks();

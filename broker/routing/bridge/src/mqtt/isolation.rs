@@ -62,7 +62,9 @@ pub(super) enum Admission {
     Wait,
 }
 
+#[derive(Default)]
 enum Step {
+    #[default]
     Idle,
     /// The next message must be sent alone, and waits until all earlier messages are acknowledged and `quiet_until` has
     /// passed.
@@ -101,6 +103,7 @@ enum AcceptanceSignal {
 }
 
 /// State of the search for messages that the remote broker rejects.
+#[derive(Default)]
 pub(super) struct RejectedMessageFinder {
     search: RejectedMessageSearch,
     control: StatusProbe,
@@ -143,24 +146,10 @@ impl RejectedMessageFinder {
     pub fn new(keep_alive: Duration, status_topic: String) -> Self {
         let answer_timeout = ANSWER_TIMEOUT.min(keep_alive);
         RejectedMessageFinder {
-            search: RejectedMessageSearch::default(),
             control: StatusProbe::new(status_topic),
-            history: TopicHistory::default(),
-            skip_limit: SkipLimit::default(),
-            qos_2: Qos2SupportDetector::default(),
-            step: Step::Idle,
-            step_since: Monotonic(0),
-            connected_at: Monotonic(0),
-            quiet_until: None,
-            proven_at: None,
-            qos_0_sent_at: None,
-            suspect: None,
-            failed: None,
-            decided: None,
-            rejected: Features::NONE,
             answer_timeout,
             trial_timeout: answer_timeout,
-            is_suspended: false,
+            ..RejectedMessageFinder::default()
         }
     }
 

@@ -62,14 +62,11 @@ impl OutboundMessage {
     /// Creates a retained QoS 1 message about the connection status of the bridge.
     pub fn status(topic: &str, payload: &[u8], scratch: &mut Vec<u8>) -> Self {
         let parts = MessageParts {
-            publisher: SessionId::SERVER,
             qos: Qos::AtLeastOnce,
             retain: true,
-            expires: None,
             topic,
-            forwarded: &[],
-            provenance: &[],
             payload,
+            ..MessageParts::default()
         };
         OutboundMessage {
             is_status: true,

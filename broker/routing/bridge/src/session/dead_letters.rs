@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use dunlin_codec::{PacketId, Property, Publish, Qos, ReasonCode};
 use dunlin_session::client::SendError;
-use dunlin_session::{Message, MessageParts, SessionId};
+use dunlin_session::{Message, MessageParts};
 use dunlin_time::{Monotonic, Now};
 use dunlin_topic::TopicName;
 use foldhash::fast::RandomState;
@@ -410,14 +410,11 @@ fn encode(topic: &str, name: &str, skipped: Skipped<'_>, reason: &str) -> Messag
         let _ = properties.push(property);
     }
     let parts = MessageParts {
-        publisher: SessionId::SERVER,
         qos: Qos::AtLeastOnce,
-        retain: false,
-        expires: None,
         topic,
         forwarded: properties.as_properties().as_bytes(),
-        provenance: &[],
         payload: skipped.payload,
+        ..MessageParts::default()
     };
     Message::new(parts, &mut Vec::new())
 }

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use dunlin_codec::{Properties, PropertiesBuf, Property, Qos};
-use dunlin_session::{BRIDGE_PROPERTY, Message, MessageParts, Provenance, SessionId};
+use dunlin_session::{BRIDGE_PROPERTY, Message, MessageParts, Provenance};
 use dunlin_topic::{LEVELS_CEILING, TopicName};
 
 use crate::system::mapper::{MessageOrigin, TransitMessage};
@@ -13,7 +13,7 @@ use crate::system::mapper::{MessageOrigin, TransitMessage};
 const INVALID_TOPIC: &str = "$invalid";
 
 /// A message that is skipped.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct Skipped<'m> {
     pub origin: MessageOrigin,
     pub topic: &'m str,
@@ -72,15 +72,14 @@ impl Skipped<'_> {
         let topic = TopicName::new_bounded(self.topic, LEVELS_CEILING);
         let properties = self.dead_letter_properties();
         let parts = MessageParts {
-            publisher: SessionId::SERVER,
             // Shortages keep QoS 0 out of the store, for example a tenant's full quota.
             qos: self.qos.max(Qos::AtLeastOnce),
             retain: self.retain,
-            expires: None,
             topic: topic.map_or(INVALID_TOPIC, TopicName::as_str),
             forwarded: properties.as_properties().as_bytes(),
             provenance: &provenance,
             payload: self.payload,
+            ..MessageParts::default()
         };
         Rc::new(Original {
             message: Message::new(parts, &mut Vec::new()),

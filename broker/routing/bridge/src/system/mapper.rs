@@ -67,7 +67,7 @@ impl Mapper for IdentityMapper {
 pub struct MapperError(pub String);
 
 /// A message on its way between the brokers of a bridge, or to the web server of a webhook.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct TransitMessage {
     /// Topic at the destination broker. If it is not a valid topic name, the message is dropped.
     pub topic: String,
@@ -122,17 +122,7 @@ impl TransitMessage {
         TransitMessage {
             topic,
             payload,
-            qos: Qos::AtMostOnce,
-            retain: false,
-            properties: PropertiesBuf::new(),
-            expiry: None,
-            timestamp: 0,
-            id: None,
-            client_id: None,
-            user_name: None,
-            birth: None,
-            origin: MessageOrigin::default(),
-            source_topic: None,
+            ..TransitMessage::default()
         }
     }
 

@@ -95,6 +95,7 @@ pub(super) struct QueueMemoryStatus {
     pub expiry: Option<AgeLimit>,
 }
 
+#[derive(Default)]
 struct Filter {
     description: (Option<String>, Option<String>),
     matcher: TopicMatcher,
@@ -466,14 +467,9 @@ impl Filter {
         Filter {
             description: (consumer.filter.clone(), consumer.tenant.clone()),
             matcher: TopicMatcher::new(consumer),
-            consumers: 0,
-            is_requesting: false,
-            reserve: 0,
-            needed: 0,
-            is_starved: false,
             cursor,
-            is_at_message: false,
             was_at_cursor: true,
+            ..Filter::default()
         }
     }
 }

@@ -16,6 +16,7 @@ pub const MAX_PREFETCHED_BATCHES: u32 = 2;
 /// must drop them if other readers need the memory.
 const STALLED_READER_TIMEOUT: Duration = Duration::from_millis(250);
 
+#[derive(Default)]
 pub(super) struct Batches {
     /// Number of further batches that may be sent to the reader (flow control).
     credit: u32,
@@ -40,9 +41,7 @@ impl Batches {
     pub fn new() -> Self {
         Batches {
             credit: MAX_PREFETCHED_BATCHES,
-            unsent: VecDeque::new(),
-            is_recalled: false,
-            is_paused: false,
+            ..Batches::default()
         }
     }
 

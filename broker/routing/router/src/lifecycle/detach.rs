@@ -28,8 +28,8 @@ const MAX_DUE_SESSIONS_PER_CALL: usize = 256;
 /// only deleted after that.
 const WILL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// State that a closing connection leaves to its session.
-#[derive(Debug)]
+/// State that a closing connection leaves to its session. By default it leaves nothing, and the session ends.
+#[derive(Debug, Default)]
 pub struct DetachRequest {
     /// Inflight messages and packet IDs.
     pub state: SessionState,
@@ -179,11 +179,7 @@ impl Router {
             claimant: None,
         };
         let attached = self.attach(request, dispatch).await?;
-        let request = DetachRequest {
-            state: SessionState::default(),
-            session_expiry: 0,
-            will: None,
-        };
+        let request = DetachRequest::default();
         let mut dispatch = dispatch.borrow_mut();
         self.detach(&attached.session, request, self.now(), &mut dispatch);
         let pending_acks = dispatch.request_all_acks();

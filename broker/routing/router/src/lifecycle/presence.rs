@@ -406,12 +406,9 @@ impl Dispatch {
         let event = MessageParts {
             publisher,
             qos: Qos::AtLeastOnce,
-            retain: false,
-            expires: None,
             topic: &topics::event_topic(&record.node, &client_id, record.connected),
-            forwarded: &[],
-            provenance: &[],
             payload: &record.encode(),
+            ..MessageParts::default()
         };
         let state = MessageParts {
             retain: true,

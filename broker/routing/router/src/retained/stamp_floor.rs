@@ -6,9 +6,8 @@
 
 use std::borrow::Cow;
 
-use dunlin_codec::Qos;
 use dunlin_journal::{Change, RetainedChange};
-use dunlin_session::{Message, MessageParts, SessionId};
+use dunlin_session::{Message, MessageParts};
 
 use super::values::{RETAINED_VERSION_STAMPS_PER_MILLISECOND, RetainedMessages};
 
@@ -28,14 +27,9 @@ pub(super) fn next_record(retained: &mut RetainedMessages) -> Option<Change<'sta
     }
     retained.recorded_floor = newest + MARGIN;
     let parts = MessageParts {
-        publisher: SessionId::SERVER,
-        qos: Qos::AtMostOnce,
         retain: true,
-        expires: None,
         topic: TOPIC,
-        forwarded: &[],
-        provenance: &[],
-        payload: &[],
+        ..MessageParts::default()
     };
     let message = Message::new(parts, &mut Vec::new());
     message.set_stamp(retained.recorded_floor);

@@ -8,6 +8,7 @@ use crate::mqtt::features::{Feature, Features};
 
 /// The status message of a bridge, used to check that the remote broker accepts messages at all before a suspected
 /// message is sent alone.
+#[derive(Default)]
 pub(super) struct StatusProbe {
     topic: String,
     /// Whether the broker has ever accepted the status message.
@@ -21,8 +22,7 @@ impl StatusProbe {
     pub fn new(topic: String) -> Self {
         StatusProbe {
             topic,
-            was_accepted: false,
-            has_failed: false,
+            ..StatusProbe::default()
         }
     }
 

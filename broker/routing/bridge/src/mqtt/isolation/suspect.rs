@@ -23,6 +23,7 @@ pub(super) struct FailedTrial {
 }
 
 /// A message that the remote broker may reject: the connection has ended at least once when it was sent alone.
+#[derive(Default)]
 pub(super) struct SuspectMessage {
     pub sequence: u64,
     /// Set that contains [`Feature::Qos2`] if the broker gave no answer when this message was sent with QoS 2, and is
@@ -43,11 +44,7 @@ impl SuspectMessage {
     pub fn new(sequence: u64) -> Self {
         SuspectMessage {
             sequence,
-            ignored: Features::NONE,
-            weakened: Features::NONE,
-            failures: 0,
-            quiet: Duration::ZERO,
-            is_kept: false,
+            ..SuspectMessage::default()
         }
     }
 

@@ -1,8 +1,8 @@
 //! Publishes the connection status of a bridge on both brokers.
 
-use dunlin_codec::{Qos, ReasonCode};
+use dunlin_codec::ReasonCode;
 use dunlin_net::client::BufferedStream;
-use dunlin_session::{Message, MessageParts, SessionId, SessionState};
+use dunlin_session::{Message, MessageParts, SessionState};
 
 use super::BridgeTask;
 use crate::client::connection::Connection;
@@ -66,14 +66,10 @@ impl BridgeTask {
                     .last_turned_off_features()
                     .contains(Feature::Retain);
             let parts = MessageParts {
-                publisher: SessionId::SERVER,
-                qos: Qos::AtMostOnce,
                 retain: connection.retain && !omits_retain,
-                expires: None,
                 topic: &self.notification_topic,
-                forwarded: &[],
-                provenance: &[],
                 payload: b"0",
+                ..MessageParts::default()
             };
             let message = Message::new(parts, &mut Vec::new());
             let now = self.context.clock.now();

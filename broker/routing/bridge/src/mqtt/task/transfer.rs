@@ -1,6 +1,6 @@
 //! Transfers messages between the two connections of a bridge.
 
-use dunlin_codec::{Properties, Qos};
+use dunlin_codec::Qos;
 use dunlin_session::Client;
 use dunlin_session::client::Event;
 use dunlin_time::Now;
@@ -13,7 +13,6 @@ use crate::mqtt::settings::StartMode;
 use crate::session::pending::has_room;
 use crate::session::policy::IntakePolicy;
 use crate::session::skipped::Skipped;
-use crate::system::mapper::MessageOrigin;
 use crate::topics::BrokerSide;
 
 impl BridgeTask {
@@ -88,15 +87,10 @@ impl BridgeTask {
         };
         for message in remote.oversized.drain(..) {
             let skipped = Skipped {
-                origin: MessageOrigin::default(),
                 topic: &message.topic,
                 // Nothing is left that would be worth storing.
                 qos: Qos::AtMostOnce,
-                retain: false,
-                properties: Properties::EMPTY,
-                payload: &[],
-                metadata: None,
-                is_denied: false,
+                ..Skipped::default()
             };
             let reason = format!(
                 "the packet has {} bytes and exceeds limits.packet_size, so its payload was discarded",
