@@ -384,10 +384,8 @@ impl<P: Placement> Host<P> {
                 queue.dead_letters.list(from, limit, peer).await?
             }
             (Command::RetryDeadLetters(selection), QueueOrStream::Queue(queue)) => {
-                queue
-                    .dead_letters
-                    .remove(selection, Destination::Queue(&queue.session))
-                    .await?
+                let destination = Destination::Queue(&queue.session);
+                queue.dead_letters.remove(selection, destination).await?
             }
             (Command::DeleteDeadLetters(selection), QueueOrStream::Queue(queue)) => {
                 queue

@@ -8,7 +8,6 @@ mod partition;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::ops::RangeInclusive;
 
 use dunlin_session::{Message, Provenance};
@@ -94,29 +93,20 @@ pub(super) struct FinalFailure {
     pub consumer: String,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Cause {
+    #[error("connection lost")]
     ConnectionLost,
+    #[error("workers keep disconnecting without a PUBACK")]
     Disconnected,
+    #[error("larger than the Maximum Packet Size of the workers")]
     TooLarge,
+    #[error("ack_timeout")]
     Timeout,
+    #[error("rejected with 0x{0:02X}")]
     Rejected(u8),
+    #[error("rejected with 0x{0:02X} in a shared subscription")]
     Discarded(u8),
-}
-
-impl fmt::Display for Cause {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Cause::ConnectionLost => f.write_str("connection lost"),
-            Cause::Disconnected => f.write_str("workers keep disconnecting without a PUBACK"),
-            Cause::TooLarge => f.write_str("larger than the Maximum Packet Size of the workers"),
-            Cause::Timeout => f.write_str("ack_timeout"),
-            Cause::Rejected(reason) => write!(f, "rejected with 0x{reason:02X}"),
-            Cause::Discarded(reason) => {
-                write!(f, "rejected with 0x{reason:02X} in a shared subscription")
-            }
-        }
-    }
 }
 
 /// Way in which a consumer leaves.
@@ -266,12 +256,7 @@ impl Schedule {
     /// Drops the selected messages unless a consumer has them, and returns their number.
     pub fn drop_waiting(&mut self, is_dropped: impl Fn(&Message) -> bool) -> u64 {
         let ids = self.jobs.unleased_ids(is_dropped);
-        for &id in &ids {
-            if let Some(job) = self.jobs.remove(id) {
-                self.effects.finished.push(job);
-            }
-        }
-        ids.len() as u64
+        self.drop_jobs(&ids)
     }
 
     /// Drops the selected messages, also those that consumers have, and returns their number.
@@ -285,7 +270,11 @@ impl Schedule {
             .into_iter()
             .filter(|(_, job)| is_dropped(&job.message));
         let ids = Vec::from_iter(selected.map(|(id, _)| id));
-        for &id in &ids {
+        self.drop_jobs(&ids)
+    }
+
+    fn drop_jobs(&mut self, ids: &[JobId]) -> u64 {
+        for &id in ids {
             if let Some(job) = self.jobs.remove(id) {
                 self.effects.finished.push(job);
             }
