@@ -14,31 +14,29 @@ impl Inbox {
     /// Returns the size of the backlog.
     #[inline]
     pub(super) fn disk_backlog_size(&self) -> Amount {
-        let deferred = self
-            .cold_state
-            .as_ref()
-            .and_then(|state| state.deferred.as_ref());
-        deferred.map_or_else(Amount::default, |deferred| Amount {
-            messages: deferred.messages,
-            bytes: clamp_bytes(deferred.bytes),
-        })
+        self.deferred()
+            .map_or_else(Amount::default, |deferred| Amount {
+                messages: deferred.messages,
+                bytes: clamp_bytes(deferred.bytes),
+            })
     }
 
     /// Returns the bytes of the queue's backlog on disk. Unlike [`Inbox::disk_backlog_size`], the result isn't capped
     /// at 4 GiB on a 32-bit system.
     #[inline]
     pub(super) fn deferred_bytes(&self) -> u64 {
-        let deferred = self
-            .cold_state
-            .as_ref()
-            .and_then(|state| state.deferred.as_ref());
-        deferred.map_or(0, |deferred| deferred.bytes)
+        self.deferred().map_or(0, |deferred| deferred.bytes)
     }
 
     /// Returns the bytes in memory and in the backlog.
     #[inline]
     pub(super) fn total_bytes(&self) -> usize {
         clamp_bytes(self.bytes as u64 + self.deferred_bytes())
+    }
+
+    #[inline]
+    fn deferred(&self) -> Option<&DiskBacklogState> {
+        self.cold_state.as_ref()?.deferred.as_deref()
     }
 
     #[inline]
@@ -49,11 +47,7 @@ impl Inbox {
     /// Returns the number of messages in the backlog that an operator has purged, and that the store has not dropped
     /// yet.
     pub(super) fn purged_count(&self) -> usize {
-        let deferred = self
-            .cold_state
-            .as_ref()
-            .and_then(|state| state.deferred.as_ref());
-        deferred.map_or(0, |deferred| deferred.purged)
+        self.deferred().map_or(0, |deferred| deferred.purged)
     }
 
     /// Returns whether a connected client or the balancer of a shared subscription takes messages from the queue.
@@ -147,11 +141,7 @@ impl Inbox {
     /// - An operator has purged messages, which the store must still delete from the backlog.
     #[inline]
     pub(super) fn needs_load(&self, read_ahead_bytes: usize) -> bool {
-        let deferred = self
-            .cold_state
-            .as_ref()
-            .and_then(|state| state.deferred.as_ref());
-        deferred.is_some_and(|deferred| {
+        self.deferred().is_some_and(|deferred| {
             let ahead = deferred.ahead_bytes.min(self.bytes);
             let needs_messages = match self.backlog_transfer_mode() {
                 None => self.is_queue_being_consumed() && ahead < read_ahead_bytes,
