@@ -102,14 +102,14 @@ enum Rank {
     Lost,
 }
 
-/// Removes the voters that are down from the candidates if the remaining candidates would not be a majority. A voter
-/// can fail after a removal was decided, and the cluster would then stop as soon as the leaving node has lost its vote.
+/// Removes voters that are down from the candidates until the others are a majority. A voter can fail after a removal
+/// was decided, and the cluster would then stop as soon as the leaving node has lost its vote. The rest stay, because
+/// each one that returns lets the cluster survive another failure.
 fn exclude_down_voters_if_no_majority(candidates: &mut Vec<Candidate<'_>>) {
     let is_down = |candidate: &Candidate<'_>| matches!(candidate.rank, Rank::Down | Rank::Lost);
-    let down = candidates.iter().filter(|candidate| is_down(candidate));
-    if 2 * down.count() >= candidates.len() {
-        candidates.retain(|candidate| !is_down(candidate));
-    }
+    candidates.sort_by_key(|candidate| (is_down(candidate), candidate.rank));
+    let up = candidates.partition_point(|candidate| !is_down(candidate));
+    candidates.truncate((2 * up).saturating_sub(1));
 }
 
 /// Chooses at most the configured number of voters, preferably from different zones. An even number of voters tolerates
@@ -210,7 +210,8 @@ mod tests {
             (&[Leader, Down][..], &[1][..]),
             (&[Leader, Votes], &[1, 2]),
             (&[Leader, Down, Ready], &[1, 2, 3]),
-            (&[Leader, Down, Lost, Votes], &[1, 4]),
+            (&[Leader, Lost, Down, Votes], &[1, 4, 3]),
+            (&[Leader, Down, Down, Ready], &[1, 2, 4]),
         ] {
             let numbered = ranks.iter().zip(1..);
             let mut candidates = Vec::from_iter(numbered.map(|(&rank, number)| Candidate {
