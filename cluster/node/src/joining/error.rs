@@ -1,6 +1,6 @@
 //! Reasons why a member does not admit a node or issue a certificate.
 
-use dunlin_meta::Refusal;
+use dunlin_meta::{Refusal, Versions};
 use dunlin_meta::wire::DecodeError;
 
 use crate::metadata::handle::ProposeError;

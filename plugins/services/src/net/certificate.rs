@@ -9,8 +9,8 @@ pub(super) fn public_key(certificate: &[u8]) -> Option<&[u8]> {
 }
 
 /// Returns the first common name in the subject of a certificate.
-pub(super) fn common_name(certificate: &[u8]) -> Option<&str> {
+pub(super) fn common_name(certificate: &[u8]) -> Option<String> {
     let (_, certificate) = parse_x509_certificate(certificate).ok()?;
     let name = certificate.subject().iter_common_name().next()?;
-    str::from_utf8(name.attr_value().data).ok()
+    name.as_str().ok().map(str::to_owned)
 }

@@ -49,7 +49,8 @@ impl ServerCertVerifier for Verifier {
                     now,
                     algorithms,
                 )?;
-                verify_name(&parsed, certificate::common_name(end_entity), name)?;
+                let common_name = certificate::common_name(end_entity);
+                verify_name(&parsed, common_name.as_deref(), name)?;
             }
         }
         Ok(ServerCertVerified::assertion())

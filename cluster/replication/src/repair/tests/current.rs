@@ -147,19 +147,18 @@ async fn restore_unreadable_end(damage: &FileDamage) {
     change(&truncated, 4, |file| file.truncate(2300));
     let misplaced = intact.copy();
     change(&misplaced, 4, |file| file.copy_within(1352..2004, 2004));
-    for (other, is_current, version, is_restored) in [
-        (with_mark(&intact, end, true), true, 6, true),
+    for (other, is_current, is_restored) in [
+        (with_mark(&intact, end, true), true, true),
         // After a reboot, the batches of the other copy must reach its mark, and show no loss behind it.
-        (with_mark(&intact, end, false), true, 6, true),
-        (with_mark(&preallocated, at(1352), false), true, 6, true),
-        (with_mark(&intact, at(3308), false), true, 6, false),
-        (with_mark(&truncated, at(2004), false), true, 6, false),
-        (with_mark(&misplaced, end, false), true, 6, false),
+        (with_mark(&intact, end, false), true, true),
+        (with_mark(&preallocated, at(1352), false), true, true),
+        (with_mark(&intact, at(3308), false), true, false),
+        (with_mark(&truncated, at(2004), false), true, false),
+        (with_mark(&misplaced, end, false), true, false),
         // The other copy has lost its last batch too.
-        (with_mark(&intact, at(3308), true), true, 6, false),
-        (with_mark(&intact, end, true).copy(1), true, 6, false),
-        (with_mark(&intact, end, true), false, 6, false),
-        (with_mark(&intact, end, true), true, 5, false),
+        (with_mark(&intact, at(3308), true), true, false),
+        (with_mark(&intact, end, true).copy(1), true, false),
+        (with_mark(&intact, end, true), false, false),
     ] {
         other.damage(&name, damage);
         let own = with_mark(&preallocated, at(700), false);
@@ -169,7 +168,7 @@ async fn restore_unreadable_end(damage: &FileDamage) {
         let repaired = async {
             let store = StoreId::new(1).expect("not 0");
             let mut repair = Repair::new(&own, true);
-            let source = RemoteCopy::open(near, store, is_current, version).await?;
+            let source = RemoteCopy::open(near, store, is_current).await?;
             repair.sources.insert(NodeId(NonZeroU64::MIN), source);
             repair.fetch_end().await?;
             repair.repair_segment(4, u64::MAX).await

@@ -78,7 +78,7 @@ fn a_key_removes_the_entry_of_its_shared_subscription() {
     let unknown = dunlin_session::Delivery::UNKNOWN_GROUP.get();
     // 0 stands for a subscription that isn't shared.
     for (queue, key, rest) in [
-        ([5, 6], 6),
+        ([5, 6], 6, 5),
         ([0, unknown], 6, 0),
         ([0, 6], unknown, 0),
         ([unknown, 0], 0, unknown),
