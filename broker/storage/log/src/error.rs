@@ -1,10 +1,10 @@
 //! Errors of the log, whose messages contain advice for operators. The remedy for damage depends on the owner of the log.
 
-use std::fmt;
 use std::io;
 use std::sync::Arc;
 
 use crate::disk::is_unreadable;
+use crate::format::file_name;
 
 /// Reason why a log cannot be opened. Its files are unchanged, except possibly after [`OpenError::Disk`].
 #[derive(Debug, thiserror::Error)]
@@ -77,7 +77,20 @@ fn disk_advice(error: &io::Error) -> &'static str {
     }
 }
 
+pub(crate) fn read_error(segment: u64, error: io::Error) -> OpenError {
+    let operation = format!("reading {}", file_name(segment));
+    OpenError::Disk { operation, error }
+}
+
 impl OpenError {
+    /// Returns a function for `map_err` that reports an error of the disk during `operation`.
+    pub fn during(operation: &str) -> impl Fn(io::Error) -> OpenError + Copy {
+        move |error| OpenError::Disk {
+            operation: operation.into(),
+            error,
+        }
+    }
+
     /// Returns whether stored data is invalid, missing or unreadable.
     pub fn is_damage(&self) -> bool {
         match self {
@@ -90,9 +103,11 @@ impl OpenError {
 
 /// Reason why the log cannot commit anything more. After a failed sync, the content of the disk is uncertain, so the
 /// process has to end. The next start reads what is on the disk.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{operation}: {error}; nothing more can be acknowledged. Check the disk, then start again")]
 pub struct CommitError {
     pub(crate) operation: String,
+    #[source]
     pub(crate) error: Arc<io::Error>,
 }
 
@@ -107,21 +122,5 @@ impl CommitError {
     /// Error of the operating system.
     pub fn io(&self) -> &io::Error {
         &self.error
-    }
-}
-
-impl fmt::Display for CommitError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{}: {}; nothing more can be acknowledged. Check the disk, then start again",
-            self.operation, self.error
-        )
-    }
-}
-
-impl std::error::Error for CommitError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        Some(&*self.error)
     }
 }

@@ -12,10 +12,10 @@ use std::error::Error;
 
 use crate::attachment::kind_of;
 use crate::disk::{Disk, DiskFile};
-use crate::error::OpenError;
+use crate::error::{OpenError, read_error};
 use crate::format::{SegmentHeader, SegmentKind, file_name, split_records};
 use crate::image::{header_of, segment_numbers};
-use crate::segment::{Segment, SegmentEnd, damaged, read_error};
+use crate::segment::{Segment, SegmentEnd, damaged};
 use crate::segments::SegmentFile;
 
 /// Progress of reading a log from disk, for display.
@@ -189,10 +189,7 @@ pub(crate) fn oldest_segment(disk: &dyn Disk) -> Result<Option<u64>, OpenError> 
 
 /// Returns the numbers of all segment files, sorted.
 pub(crate) fn list_segments(disk: &dyn Disk) -> Result<Vec<u64>, OpenError> {
-    segment_numbers(disk).map_err(|error| OpenError::Disk {
-        operation: "listing the directory".into(),
-        error,
-    })
+    segment_numbers(disk).map_err(OpenError::during("listing the directory"))
 }
 
 /// Finds the end of the log. If a crash interrupted the creation of the last segment, the log ends in the previous
@@ -352,11 +349,9 @@ pub(crate) fn replay_batch(
 }
 
 pub(crate) fn open(disk: &dyn Disk, number: u64) -> Result<Box<dyn DiskFile>, OpenError> {
-    disk.open(&file_name(number))
-        .map_err(|error| OpenError::Disk {
-            operation: format!("opening {}", file_name(number)),
-            error,
-        })
+    let name = file_name(number);
+    disk.open(&name)
+        .map_err(OpenError::during(&format!("opening {name}")))
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::io;
 
 use crate::disk::DiskFile;
-use crate::error::OpenError;
+use crate::error::{OpenError, read_error};
 use crate::format::{
     Frame, HEADER_BYTES, HeaderError, MAX_BATCH_BYTES, SegmentHeader, SegmentKind,
     VALID_SEGMENT_AND_BATCH_NUMBERS, file_name, split_records,
@@ -42,13 +42,9 @@ pub(crate) type VisitFn<'a> = &'a mut dyn FnMut(u64, &[u8], u32) -> Result<(), O
 impl<'a> Segment<'a> {
     /// Opens a segment and reads its header. Returns `None` if a crash interrupted the creation of the segment.
     pub fn open(number: u64, file: &'a dyn DiskFile) -> Result<Option<Self>, OpenError> {
-        let failed = |error| read_error(number, error);
-        let mut window = ReadWindow::new(file).map_err(failed)?;
-        let header = match window
-            .read_exact(0, HEADER_BYTES)
-            .map_err(failed)?
-            .and_then(|bytes| bytes.as_array())
-        {
+        let mut window = ReadWindow::new(number, file)?;
+        let bytes = window.read_exact(0, HEADER_BYTES)?;
+        let header = match bytes.and_then(|bytes| bytes.as_array()) {
             Some(bytes) => SegmentHeader::decode(bytes),
             None => Err(HeaderError::Invalid),
         };
@@ -135,27 +131,18 @@ impl<'a> Segment<'a> {
         &mut self,
         offset: u64,
     ) -> Result<Result<Frame, &'static str>, OpenError> {
-        let (number, tag) = (self.header.segment, self.header.tag);
-        let failed = |error| read_error(number, error);
-        let header = self
-            .window
-            .read_exact(offset, HEADER_BYTES)
-            .map_err(failed)?;
+        let header = self.window.read_exact(offset, HEADER_BYTES)?;
         let Some(header) = header.and_then(|bytes| bytes.as_array()) else {
             return Ok(Err(ENDS_EARLY));
         };
-        let Some(frame) = Frame::decode(header, tag) else {
+        let Some(frame) = Frame::decode(header, self.header.tag) else {
             return Ok(Err("there is no valid batch"));
         };
         let length = u64::from(frame.length);
         if length > MAX_BATCH_BYTES {
             return Ok(Err("the batch is too long"));
         }
-        match self
-            .window
-            .read_exact(offset + HEADER_BYTES, length)
-            .map_err(failed)?
-        {
+        match self.window.read_exact(offset + HEADER_BYTES, length)? {
             None => Ok(Err(ENDS_EARLY)),
             Some(body) if crc32fast::hash(body) != frame.body_crc => {
                 Ok(Err("the batch's checksum is wrong"))
@@ -170,13 +157,9 @@ impl<'a> Segment<'a> {
     /// Whether there are only zeros from `offset` on, which is preallocated space. A frame never consists of zeros,
     /// because its tag is not 0.
     fn is_blank(&mut self, offset: u64) -> Result<bool, OpenError> {
-        let number = self.header.segment;
         let mut at = offset;
         loop {
-            let bytes = self
-                .window
-                .read(at, 1)
-                .map_err(|error| read_error(number, error))?;
+            let bytes = self.window.read(at, 1)?;
             if bytes.is_empty() || written_bytes(bytes) > 0 {
                 return Ok(bytes.is_empty());
             }
@@ -187,24 +170,18 @@ impl<'a> Segment<'a> {
     /// Returns the records of a batch whose checksums were already verified.
     fn body(&mut self, offset: u64, frame: &Frame) -> Result<&[u8], OpenError> {
         let number = self.header.segment;
-        let body = self
-            .window
-            .read_exact(offset + HEADER_BYTES, u64::from(frame.length));
-        let ended = || io::ErrorKind::UnexpectedEof.into();
-        body.and_then(|body| body.ok_or_else(ended))
-            .map_err(|error| read_error(number, error))
+        let length = u64::from(frame.length);
+        let body = self.window.read_exact(offset + HEADER_BYTES, length)?;
+        body.ok_or_else(|| read_error(number, io::ErrorKind::UnexpectedEof.into()))
     }
 
     /// Whether the data at `offset` was synced before a later frame was written. If it was, invalid data there is
     /// damage, not a torn write.
     pub fn was_synced(&mut self, offset: u64) -> Result<bool, OpenError> {
-        let (number, tag) = (self.header.segment, self.header.tag);
+        let tag = self.header.tag;
         let mut at = offset + 1;
         loop {
-            let bytes = self
-                .window
-                .read(at, HEADER_BYTES)
-                .map_err(|error| read_error(number, error))?;
+            let bytes = self.window.read(at, HEADER_BYTES)?;
             if bytes.len() < HEADER_BYTES as usize {
                 return Ok(false);
             }
@@ -217,11 +194,6 @@ impl<'a> Segment<'a> {
             at += (bytes.len() - (HEADER_BYTES as usize - 1)) as u64;
         }
     }
-}
-
-pub(crate) fn read_error(segment: u64, error: io::Error) -> OpenError {
-    let operation = format!("reading {}", file_name(segment));
-    OpenError::Disk { operation, error }
 }
 
 pub(crate) fn damaged(segment: u64, offset: u64, reason: impl Into<String>) -> OpenError {

@@ -3,11 +3,11 @@
 use crate::attachment::kind_of;
 use crate::disk::{Disk, SyncPoint};
 use crate::end::LogEnd;
-use crate::error::OpenError;
+use crate::error::{OpenError, read_error};
 use crate::format::{SegmentKind, file_name};
 use crate::outdated::OutdatedMark;
 use crate::recovery::{list_segments, open};
-use crate::segment::{ENDS_EARLY, Segment, SegmentEnd, read_error};
+use crate::segment::{ENDS_EARLY, Segment, SegmentEnd};
 
 /// Removes the segments that follow the newest complete log on a disk. Returns whether there is a complete log. If
 /// there is none, removes all segments. Reads all segments except older attachments, and sets the [`OutdatedMark`].
@@ -52,18 +52,12 @@ pub fn trim_replica(disk: &dyn Disk) -> Result<bool, OpenError> {
         let removed = disk
             .remove(&name)
             .and_then(|()| disk.sync_names(SyncPoint::Created));
-        removed.map_err(|error| OpenError::Disk {
-            operation: format!("removing {name}"),
-            error,
-        })?;
+        removed.map_err(OpenError::during(&format!("removing {name}")))?;
     }
     let marked = OutdatedMark(disk)
         .set()
         .and_then(|()| LogEnd::declare_current_end_complete(disk));
-    marked.map_err(|error| OpenError::Disk {
-        operation: "marking the replica as outdated".into(),
-        error,
-    })?;
+    marked.map_err(OpenError::during("marking the replica as outdated"))?;
     Ok(complete_until > 0)
 }
 

@@ -3,12 +3,15 @@
 use std::io;
 
 use crate::disk::{DiskFile, read_exact_at};
+use crate::error::{OpenError, read_error};
 
 /// Number of bytes to read from the file at once.
 const READ_AHEAD_BYTES: u64 = 1 << 20;
 
 /// Buffer that holds a section of a file in memory: 1 MiB, or more if a caller requests more at once.
 pub(crate) struct ReadWindow<'a> {
+    /// Number of the segment that the file contains, for errors.
+    segment: u64,
     file: &'a dyn DiskFile,
     file_bytes: u64,
     start: u64,
@@ -16,10 +19,11 @@ pub(crate) struct ReadWindow<'a> {
 }
 
 impl<'a> ReadWindow<'a> {
-    pub fn new(file: &'a dyn DiskFile) -> io::Result<Self> {
+    pub fn new(segment: u64, file: &'a dyn DiskFile) -> Result<Self, OpenError> {
         Ok(ReadWindow {
+            segment,
             file,
-            file_bytes: file.len()?,
+            file_bytes: file.len().map_err(|error| read_error(segment, error))?,
             start: 0,
             bytes: Vec::new(),
         })
@@ -31,17 +35,18 @@ impl<'a> ReadWindow<'a> {
 
     /// Returns at least `wanted` bytes from `offset`, or fewer at the end of the file. Includes all following bytes
     /// that are already in memory.
-    pub fn read(&mut self, offset: u64, wanted: u64) -> io::Result<&[u8]> {
+    pub fn read(&mut self, offset: u64, wanted: u64) -> Result<&[u8], OpenError> {
         let wanted = wanted.min(self.file_bytes.saturating_sub(offset));
         let held = self.start..self.start + self.bytes.len() as u64;
         if offset < held.start || offset + wanted > held.end {
-            self.load(offset, wanted)?;
+            self.load(offset, wanted)
+                .map_err(|error| read_error(self.segment, error))?;
         }
         Ok(&self.bytes[(offset - self.start) as usize..])
     }
 
     /// Returns exactly `bytes` bytes from `offset`, or `None` if the file is too short.
-    pub fn read_exact(&mut self, offset: u64, bytes: u64) -> io::Result<Option<&[u8]>> {
+    pub fn read_exact(&mut self, offset: u64, bytes: u64) -> Result<Option<&[u8]>, OpenError> {
         if bytes > self.file_bytes.saturating_sub(offset) {
             return Ok(None);
         }

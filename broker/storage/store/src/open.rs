@@ -66,10 +66,7 @@ impl DiskStore {
         disk: &dyn Disk,
         now_ms: u64,
     ) -> Result<(), OpenError> {
-        let failed = |error| OpenError::Disk {
-            operation: "continuing from an outdated replica".into(),
-            error,
-        };
+        let failed = OpenError::during("continuing from an outdated replica");
         if !OutdatedMark(disk).exists().map_err(failed)? {
             return Ok(());
         }

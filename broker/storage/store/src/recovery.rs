@@ -18,10 +18,7 @@ pub(crate) fn finish(
     disk: &dyn Disk,
     newest: u64,
 ) -> Result<DamageAtStart, OpenError> {
-    let failed = |error| OpenError::Disk {
-        operation: "reading a backlog".into(),
-        error,
-    };
+    let failed = OpenError::during("reading a backlog");
     let mut reader = PageReader::default();
     let mut damaged = DamageAtStart::default();
     for loaded in state.pages_to_read_for_recovery() {
@@ -51,11 +48,9 @@ pub(crate) fn reconcile_backlog_files_with_log(
 ) -> Result<(), OpenError> {
     let used = state.files.bytes_per_used_file().map(|(file, _)| file);
     for file in used.chain(damaged.keys().copied()) {
+        let operation = format!("replacing the missing file {}", segment_name(file));
         log.create_placeholder_for_missing_attachment(file)
-            .map_err(|error| OpenError::Disk {
-                operation: format!("replacing the missing file {}", segment_name(file)),
-                error,
-            })?;
+            .map_err(OpenError::during(&operation))?;
     }
     for file in log.attachments() {
         state.files.add_file(file);

@@ -147,12 +147,9 @@ impl<'a> PageFiles<'a> {
 
     /// Returns the messages of a page, with `None` for each damaged one.
     pub fn read(&mut self, page: &Page) -> Result<Vec<Option<PageEntry>>, MergeError> {
-        self.reader.read(&*self.source.log, page).map_err(|error| {
-            let operation = "reading a backlog".into();
-            MergeError::Read(
-                self.source.name.clone(),
-                OpenError::Disk { operation, error },
-            )
-        })
+        self.reader
+            .read(&*self.source.log, page)
+            .map_err(OpenError::during("reading a backlog"))
+            .map_err(|error| MergeError::Read(self.source.name.clone(), error))
     }
 }

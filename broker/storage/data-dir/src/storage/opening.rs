@@ -28,7 +28,7 @@ pub(super) fn open(
     let store = opened.map_err(refused)?;
     let removed = repair::mark_unrepairable(path, false).and_then(|()| session_file::remove(path));
     removed
-        .map_err(to_disk_error("removing files of the last run"))
+        .map_err(OpenError::during("removing files of the last run"))
         .map_err(refused)?;
     version::record(path);
     Ok(store)
@@ -40,7 +40,8 @@ fn open_and_recover_log_end(
     directory: &Directory,
     read: &mut dyn FnMut() -> Result<DiskStore, OpenError>,
 ) -> Result<DiskStore, OpenError> {
-    let end = LogEnd::examine(directory).map_err(to_disk_error("reading the end of the log"))?;
+    let end =
+        LogEnd::examine(directory).map_err(OpenError::during("reading the end of the log"))?;
     if end.state == EndState::Lost {
         // This fails if more than the end of the log is damaged. In that case, no file may be changed before the repair.
         let state = inspect(directory, &mut |_| ())?.state;
@@ -49,7 +50,7 @@ fn open_and_recover_log_end(
         drop(state);
         let has_later_changes = CopyRole::of(directory.path()) == CopyRole::Only
             && has_valid_batches_after_damage(directory, &end)
-                .map_err(to_disk_error("reading the end of the log"))?;
+                .map_err(OpenError::during("reading the end of the log"))?;
         // A repair loses no more data than cutting off the damaged end would. It also restores the lost sessions, so that no
         // stream starts at offset 0 again.
         if has_lost_sessions || has_later_changes {
@@ -66,7 +67,7 @@ fn open_and_recover_log_end(
         }
         OutdatedMark(directory)
             .set()
-            .map_err(to_disk_error("marking the store as outdated"))?;
+            .map_err(OpenError::during("marking the store as outdated"))?;
     }
     let mut kept = None;
     if end.is_torn && end.state != EndState::Complete {
@@ -149,9 +150,4 @@ fn note_loss(directory: &Directory, description: &str) {
              data was lost\" may be missing from the dashboard; see the previous log entries for the loss"
         );
     }
-}
-
-fn to_disk_error(operation: &str) -> impl FnOnce(io::Error) -> OpenError {
-    let operation = operation.to_owned();
-    |error| OpenError::Disk { operation, error }
 }
