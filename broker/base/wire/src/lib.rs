@@ -176,8 +176,7 @@ impl Wire for u128 {
 
 impl Wire for String {
     fn put(&self, out: &mut Vec<u8>) {
-        (self.len() as u64).put(out);
-        out.extend_from_slice(self.as_bytes());
+        put_bytes(self.as_bytes(), out);
     }
 
     fn read(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
@@ -187,8 +186,7 @@ impl Wire for String {
 
 impl Wire for Box<str> {
     fn put(&self, out: &mut Vec<u8>) {
-        (self.len() as u64).put(out);
-        out.extend_from_slice(self.as_bytes());
+        put_bytes(self.as_bytes(), out);
     }
 
     fn read(input: &mut Reader<'_>) -> Result<Self, DecodeError> {

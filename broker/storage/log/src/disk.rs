@@ -160,11 +160,7 @@ impl SyncPoint {
 const REWRITE_BUFFER_BYTES: u64 = 1 << 20;
 
 /// Fills `into` with the bytes from `offset`. Fails with [`io::ErrorKind::UnexpectedEof`] if the file is too short.
-pub(crate) fn read_exact_at(
-    file: &dyn DiskFile,
-    mut offset: u64,
-    mut into: &mut [u8],
-) -> io::Result<()> {
+pub fn read_exact_at(file: &dyn DiskFile, mut offset: u64, mut into: &mut [u8]) -> io::Result<()> {
     while !into.is_empty() {
         match file.read_at(offset, into) {
             Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),

@@ -91,7 +91,8 @@ pub use attachment::Attachment;
 pub use cursor::LogCursor;
 pub use directory::{Directory, DirectoryError, create_private_directory};
 pub use disk::{
-    Disk, DiskFile, SyncPoint, ignore_not_found, is_unreadable, read_zeroing_unreadable_sectors,
+    Disk, DiskFile, SyncPoint, ignore_not_found, is_unreadable, read_exact_at,
+    read_zeroing_unreadable_sectors,
 };
 pub use end::{EndState, LogEnd};
 pub use end_mark::END_MARK;

@@ -27,10 +27,8 @@ impl Preload {
     /// # Errors
     /// The log cannot be read any further. Start again with a new value.
     pub fn advance(&mut self, disk: &dyn Disk) -> Result<(), OpenError> {
-        match load(&mut self.state, |replay| self.cursor.advance(disk, replay)) {
-            Ok(result) => result,
-            Err(error) => Err(self.discard(disk, error)),
-        }
+        let loaded = load(&mut self.state, |replay| self.cursor.advance(disk, replay));
+        loaded.map_err(|error| self.discard(disk, error))?
     }
 
     /// Returns whether the store can be opened by continuing from the log records that were read in advance. Because
@@ -49,10 +47,7 @@ impl Preload {
         let loaded = load(&mut self.state, |replay| {
             self.cursor.read_rest(disk, replay, progress)
         });
-        match loaded {
-            Ok(result) => result,
-            Err(error) => Err(self.discard(disk, error)),
-        }
+        loaded.map_err(|error| self.discard(disk, error))?
     }
 
     /// Discards a state that lacks records which the cursor has passed, and returns the error to report.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_backup::chunks;
-use dunlin_log::{Log, RepairState, read_zeroing_unreadable_sectors, segment_name};
+use dunlin_log::{Log, RepairState, read_exact_at, read_zeroing_unreadable_sectors, segment_name};
 use dunlin_router::Router;
 use dunlin_service::{BackupReply, BackupRequest, Call};
 use dunlin_store::{DiskStore, SegmentPin, scrub_file};
@@ -174,13 +174,8 @@ fn read(log: &Log, segment: u64, offset: u64, length: usize) -> Result<Vec<u8>, 
         Err(error) if error.kind() == ErrorKind::NotFound => return Err(StoreError::Compacted),
         file => file?,
     };
-    let (mut chunk, mut filled) = (vec![0; length], 0);
-    while filled < length {
-        match file.read_at(offset + filled as u64, &mut chunk[filled..])? {
-            0 => return Err(StoreError::Io(ErrorKind::UnexpectedEof.into())),
-            read => filled += read,
-        }
-    }
+    let mut chunk = vec![0; length];
+    read_exact_at(&*file, offset, &mut chunk)?;
     Ok(chunk)
 }
 

@@ -3,7 +3,7 @@
 use std::io;
 
 use super::Log;
-use crate::disk::open_or_create;
+use crate::disk::{ignore_not_found, open_or_create};
 use crate::error::CommitError;
 use crate::format::{SegmentKind, file_name};
 use crate::kept_headers::KeptHeaders;
@@ -76,10 +76,7 @@ impl Log {
     }
 
     fn remove_file(&self, segment: u64) -> io::Result<()> {
-        match self.disk.remove(&file_name(segment)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            removed => removed?,
-        }
+        ignore_not_found(self.disk.remove(&file_name(segment)))?;
         self.segments.remove(segment);
         Ok(())
     }
