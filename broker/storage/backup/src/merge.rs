@@ -225,7 +225,7 @@ impl Merge<'_> {
         for (position, session) in sessions.list.iter().enumerate() {
             if session.source == source && self.part.contains(session.id, &session.record.client_id)
             {
-                let pages = session.record.backlog.iter().flat_map(|it| it.pages.iter());
+                let pages = session.record.pages();
                 needed.extend(pages.map(|page| (position, page.clone())));
             }
         }
@@ -278,11 +278,7 @@ impl Merge<'_> {
 
 /// Returns whether a session has one offset for each of its messages, or no offsets at all.
 fn has_valid_offsets(record: &SessionRecord) -> bool {
-    let offsets = record
-        .progress
-        .as_ref()
-        .and_then(|progress| progress.offsets);
-    offsets.is_none_or(|offsets| {
+    record.offsets().is_none_or(|offsets| {
         offsets.first.checked_add(record.queued_messages() as u64) == Some(offsets.end)
     })
 }

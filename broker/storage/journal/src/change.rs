@@ -163,6 +163,16 @@ pub enum Change<'a> {
 }
 
 impl Change<'_> {
+    /// Creates the change that inserts a page into a backlog at the index `at`, and leaves the rest of it as it is.
+    pub fn page_inserted(session: SessionId, at: usize, page: &Page) -> Self {
+        Change::PageStored {
+            session,
+            replaced: at..at,
+            from_tail: Vec::new(),
+            page: Some(page.clone()),
+        }
+    }
+
     /// Returns the ID of the message that this change adds to queues.
     pub(crate) fn queued_message(&self) -> Option<MessageId> {
         match self {

@@ -36,7 +36,7 @@ impl<'s> History<'s> {
     /// Returns the history of a session, or `None` if its messages have no offsets.
     pub fn of(state: &'s StoreState, session: SessionId) -> Option<Self> {
         let record = state.sessions.get(&session)?;
-        let offsets = record.progress.as_ref()?.offsets?;
+        let offsets = record.offsets()?;
         Some(History {
             state,
             record,

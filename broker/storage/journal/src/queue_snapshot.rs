@@ -44,14 +44,10 @@ impl PinnedQueue {
             let message = entry.message.and_then(|id| state.message(id));
             QueuePart::Memory(message.map(|message| entry.to_delivery(message.clone())))
         };
-        let offsets = record
-            .progress
-            .as_ref()
-            .and_then(|progress| progress.offsets);
         let backlog = record.backlog.as_deref();
         let tail = backlog.iter().flat_map(|backlog| &backlog.tail);
         Some(PinnedQueue {
-            first_offset: offsets.map_or(0, |offsets| offsets.first),
+            first_offset: record.offsets().map_or(0, |offsets| offsets.first),
             queue: record.queue.iter().map(in_memory).collect(),
             pages: backlog
                 .map(|backlog| backlog.pages.clone())

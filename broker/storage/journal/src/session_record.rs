@@ -11,6 +11,7 @@ use crate::arrivals::Arrivals;
 use crate::backlog::Backlog;
 use crate::entry_queue::EntryQueue;
 use crate::packet_id_set::PacketIdSet;
+use crate::page::Page;
 use crate::progress::{Offsets, Progress, ProgressChange};
 use crate::queue_entry::{DeliveryState, EntryKey, QueueEntry, identifier_bytes};
 use crate::subscription::SubscriptionState;
@@ -146,6 +147,16 @@ impl SessionRecord {
                 None => self.queue.push_back(entry),
             }
         }
+    }
+
+    /// Returns the pages of the backlog, oldest first.
+    pub fn pages(&self) -> impl Iterator<Item = &Page> {
+        self.backlog.iter().flat_map(|backlog| backlog.pages.iter())
+    }
+
+    /// Returns the offsets of the messages, if the session belongs to a stream that has numbered them.
+    pub fn offsets(&self) -> Option<Offsets> {
+        self.progress.as_ref()?.offsets
     }
 
     /// Returns the arrival times of the messages, if the session belongs to a declared queue or stream.

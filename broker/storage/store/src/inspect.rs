@@ -76,12 +76,8 @@ impl StoreContents {
     /// # Errors
     /// The disk failed.
     pub fn damaged_backlogs(&self, disk: &dyn Disk) -> io::Result<BTreeMap<String, usize>> {
-        let backlogs = self
-            .state
-            .sessions
-            .values()
-            .flat_map(|record| &record.backlog);
-        let mut pages = Vec::from_iter(backlogs.flat_map(|backlog| backlog.pages.iter()));
+        let sessions = self.state.sessions.values();
+        let mut pages = Vec::from_iter(sessions.flat_map(|record| record.pages()));
         pages.sort_unstable_by_key(|page| (page.file, page.offset));
         let mut reader = PageReader::default();
         let mut damaged = BTreeMap::new();

@@ -326,11 +326,8 @@ impl Pager {
 /// Returns whether the session is a stream whose messages have offsets. Its messages may only be removed oldest first,
 /// because a removal from the middle would shift the offsets of the later ones.
 fn is_stream_with_offsets(state: &StoreState, session: SessionId) -> bool {
-    let progress = state
-        .sessions
-        .get(&session)
-        .and_then(|record| record.progress.as_ref());
-    progress.is_some_and(|progress| progress.offsets.is_some())
+    let record = state.sessions.get(&session);
+    record.is_some_and(|record| record.offsets().is_some())
 }
 
 /// Takes entries until they need at least `bytes` of memory.

@@ -54,11 +54,6 @@ pub(crate) fn feed_entry(message: Message) -> PageEntry {
 
 /// Returns the changes that make these pages the first ones of a backlog.
 pub(crate) fn changes_to_prepend_pages(session: SessionId, pages: &[Page]) -> Vec<Change<'static>> {
-    let in_front = |page: &Page| Change::PageStored {
-        session,
-        replaced: 0..0,
-        from_tail: Vec::new(),
-        page: Some(page.clone()),
-    };
+    let in_front = |page: &Page| Change::page_inserted(session, 0, page);
     pages.iter().rev().map(in_front).collect()
 }

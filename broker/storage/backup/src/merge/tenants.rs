@@ -46,11 +46,7 @@ pub(super) fn find_tenants_with_queued_messages(
             add(message);
         }
         let mut files = PageFiles::new(&sources[session.source]);
-        for page in record
-            .backlog
-            .iter()
-            .flat_map(|backlog| backlog.pages.iter())
-        {
+        for page in record.pages() {
             for entry in files.read(page)?.iter().flatten() {
                 add(&entry.message);
             }

@@ -5,43 +5,10 @@ use dunlin_time::WallTime;
 
 use super::kind;
 use super::number::{RecordError, RecordReader, put_bytes, put_number};
-use super::parts::{put_entry, read_entry, read_message_id};
+use super::parts::{read_entry, read_message_id};
 use crate::{Change, LoadedPage, Page, PageDetails, QueueEntry};
 
 impl Change<'_> {
-    /// Writes the fields that follow the session in a change of a backlog.
-    pub(super) fn write_backlog_change(&self, out: &mut Vec<u8>) {
-        match self {
-            Change::PageStored {
-                replaced,
-                from_tail,
-                page,
-                ..
-            } => {
-                put_number(out, replaced.start as u64);
-                put_number(out, replaced.len() as u64);
-                put_ids(out, from_tail);
-                out.push(page.is_some().into());
-                if let Some(page) = page {
-                    put_page(out, page);
-                }
-            }
-            Change::PageLoaded {
-                loaded, entries, ..
-            } => {
-                put_page(out, &loaded.page);
-                put_number(out, loaded.first.get());
-                let ids: Vec<_> = entries.iter().filter_map(|entry| entry.message).collect();
-                put_ids(out, &ids);
-                for entry in entries {
-                    put_entry(out, entry);
-                }
-            }
-            Change::TailLoaded { messages, .. } => put_ids(out, messages),
-            _ => debug_assert!(false, "the change belongs to no backlog"),
-        }
-    }
-
     /// Reads a `PAGE_DETAILS` prefix and the change that follows it, which stores or loads a page. Returns that change,
     /// with the details (selected messages and bytes per tenant) attached to its page.
     pub(super) fn read_with_details(reader: &mut RecordReader<'_>) -> Result<Self, RecordError> {
@@ -133,7 +100,7 @@ pub(super) fn put_details(out: &mut Vec<u8>, page: &Page) {
     }
 }
 
-fn put_page(out: &mut Vec<u8>, page: &Page) {
+pub(super) fn put_page(out: &mut Vec<u8>, page: &Page) {
     put_number(out, page.file);
     let sizes = [page.messages, page.memory_bytes, page.file_bytes];
     for number in [page.offset, page.length].into_iter().chain(sizes) {

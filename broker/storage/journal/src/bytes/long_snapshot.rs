@@ -54,13 +54,7 @@ impl EncodedPages {
 fn encode_chunk(session: SessionId, pages: &VecDeque<Page>) -> Vec<u8> {
     let mut out = Vec::new();
     for page in pages.iter().rev() {
-        let stored = Change::PageStored {
-            session,
-            replaced: 0..0,
-            from_tail: Vec::new(),
-            page: Some(page.clone()),
-        };
-        stored.write(&mut out);
+        Change::page_inserted(session, 0, page).write(&mut out);
     }
     out.shrink_to_fit();
     out

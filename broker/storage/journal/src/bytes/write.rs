@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use dunlin_codec::PacketId;
 use dunlin_session::{Message, MessageId, SessionId};
 
-use super::backlog::put_details;
+use super::backlog::{put_details, put_ids, put_page};
 use super::groups::{groups_outside_backlogs, put_groups};
 use super::kind;
 use super::number::{put_bytes, put_number};
@@ -131,28 +131,29 @@ impl Change<'_> {
             }
             Change::SessionSnapshot { session, record } => {
                 put_snapshot_start(out, *session, record);
-                let pages = record
-                    .backlog
-                    .iter()
-                    .flat_map(|backlog| backlog.pages.iter());
-                for (at, page) in pages.enumerate() {
-                    let stored = Change::PageStored {
-                        session: *session,
-                        replaced: at..at,
-                        from_tail: Vec::new(),
-                        page: Some(page.clone()),
-                    };
-                    stored.write(out);
+                for (at, page) in record.pages().enumerate() {
+                    Change::page_inserted(*session, at, page).write(out);
                 }
                 put_snapshot_end(out, *session, record);
             }
             Change::Progressed { session, change } => change.write(*session, out),
-            Change::PageStored { session, page, .. } => {
+            Change::PageStored {
+                session,
+                replaced,
+                from_tail,
+                page,
+            } => {
                 if let Some(page) = page {
                     put_details(out, page);
                 }
                 put_session_change(out, kind::PAGE_STORED, *session, None);
-                self.write_backlog_change(out);
+                put_number(out, replaced.start as u64);
+                put_number(out, replaced.len() as u64);
+                put_ids(out, from_tail);
+                out.push(page.is_some().into());
+                if let Some(page) = page {
+                    put_page(out, page);
+                }
             }
             Change::PageLoaded {
                 session,
@@ -163,11 +164,17 @@ impl Change<'_> {
                 put_groups(out, entries.iter().filter_map(|entry| entry.group));
                 put_details(out, &loaded.page);
                 put_session_change(out, kind::PAGE_LOADED, *session, None);
-                self.write_backlog_change(out);
+                put_page(out, &loaded.page);
+                put_number(out, loaded.first.get());
+                let ids: Vec<_> = entries.iter().filter_map(|entry| entry.message).collect();
+                put_ids(out, &ids);
+                for entry in entries {
+                    put_entry(out, entry);
+                }
             }
-            Change::TailLoaded { session, .. } => {
+            Change::TailLoaded { session, messages } => {
                 put_session_change(out, kind::TAIL_LOADED, *session, None);
-                self.write_backlog_change(out);
+                put_ids(out, messages);
             }
             change => change.write_qos_flow_change(out),
         }

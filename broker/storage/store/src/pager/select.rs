@@ -88,7 +88,7 @@ impl Pager {
         let mut changes = vec![progress(ProgressChange::Consumed(ids))];
         changes.extend(prepend::changes_to_prepend_pages(session, &pages));
         let record = journal.state.sessions.get(&session);
-        if let Some(offsets) = record.and_then(|record| record.progress.as_ref()?.offsets) {
+        if let Some(offsets) = record.and_then(|record| record.offsets()) {
             changes.push(progress(ProgressChange::Numbered {
                 epoch: offsets.epoch,
                 first: offsets.first,

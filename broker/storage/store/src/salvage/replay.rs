@@ -264,12 +264,7 @@ impl<'a> Replay<'a> {
                 // This session's pages are tracked in `backlog`, not in the store's state. The caller applies
                 // `PageLoaded` to the state next, which requires the page to be in the session's backlog there, so
                 // insert it first.
-                let stored = Change::PageStored {
-                    session,
-                    replaced: 0..0,
-                    from_tail: Vec::new(),
-                    page: Some(loaded.page.clone()),
-                };
+                let stored = Change::page_inserted(session, 0, &loaded.page);
                 self.result.state.apply([stored], PLACEHOLDER_SEGMENT);
             }
             Change::Dequeued { entry, .. } => {
@@ -364,7 +359,7 @@ impl<'a> Replay<'a> {
             .filter(|copy| copy.client_id == record.client_id)
         {
             add_copied_state(record, copy);
-            let pages = copy.backlog.iter().flat_map(|backlog| backlog.pages.iter());
+            let pages = copy.pages();
             let exists = |page: &Page| {
                 self.log.attachment_segment_damage(page.file) != Some(DamagedPart::Missing)
             };

@@ -53,8 +53,7 @@ impl SessionCopy {
     }
 
     pub(super) fn pages(&self) -> impl Iterator<Item = &Page> {
-        let backlogs = self.0.sessions.values().flat_map(|record| &record.backlog);
-        backlogs.flat_map(|backlog| backlog.pages.iter())
+        self.0.sessions.values().flat_map(|record| record.pages())
     }
 }
 
