@@ -402,13 +402,7 @@ impl Store for DiskStore {
         max_bytes: usize,
     ) -> Option<Excerpt> {
         let max_bytes = max_bytes.min(MAX_STREAM_READ_BYTES);
-        let part = history::stream_messages_at_offset(
-            &self.journal.lock().state,
-            session,
-            offset,
-            max_bytes,
-        );
-        match part {
+        match history::part_at(&self.journal, session, offset, max_bytes) {
             HistoryPart::Memory(excerpt) => Some(excerpt),
             HistoryPart::Page(page, first) => {
                 let messages = self.page_cache.get(&page)?;
@@ -418,14 +412,7 @@ impl Store for DiskStore {
     }
 
     fn read_history(&self, session: SessionId, offset: u64) -> io::Result<Option<Excerpt>> {
-        let find = || {
-            history::stream_messages_at_offset(
-                &self.journal.lock().state,
-                session,
-                offset,
-                MAX_STREAM_READ_BYTES,
-            )
-        };
+        let find = || history::part_at(&self.journal, session, offset, MAX_STREAM_READ_BYTES);
         history::read(&self.damage, &self.page_cache, session, find)
     }
 

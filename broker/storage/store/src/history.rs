@@ -2,10 +2,11 @@
 
 use std::io;
 
-use dunlin_journal::{Excerpt, History, HistoryPart, Page, PageEntry, StoreState};
+use dunlin_journal::{Excerpt, History, HistoryPart, Page, PageEntry};
 use dunlin_session::{Message, SessionId};
 
 use crate::damage::Damage;
+use crate::journal::SharedJournal;
 use crate::page_cache::PageCache;
 use crate::page_reader::PageReader;
 
@@ -13,12 +14,13 @@ use crate::page_reader::PageReader;
 pub(crate) const MAX_STREAM_READ_BYTES: usize = 256 << 10;
 
 /// Returns the part of a session's history that contains `offset`. A session that has ended has no messages.
-pub(crate) fn stream_messages_at_offset(
-    state: &StoreState,
+pub(crate) fn part_at(
+    journal: &SharedJournal,
     session: SessionId,
     offset: u64,
     max_bytes: usize,
 ) -> HistoryPart {
+    let state = &journal.lock().state;
     let part = History::of(state, session).map(|history| history.part(offset, max_bytes));
     part.unwrap_or_else(|| HistoryPart::Memory(Excerpt::default()))
 }

@@ -49,7 +49,7 @@ use std::time::Duration;
 use dunlin_journal::{Amount, Page, PageEntry, StoreState};
 use dunlin_metrics::{Counter, Incident, Recipient, WorkerCounters};
 use dunlin_router::{MemoryPressure, Paging, QueueMemory, Router, Session};
-use dunlin_session::SessionId;
+use dunlin_session::{MessageId, SessionId};
 
 use self::budget_state::Budget;
 use self::erase_progress::RunningErasure;
@@ -339,6 +339,11 @@ fn take_bytes(entries: impl Iterator<Item = PageEntry>, bytes: usize) -> Vec<Pag
         had_room
     };
     entries.take_while(fits).collect()
+}
+
+fn ids_of(entries: &[PageEntry]) -> Vec<MessageId> {
+    let ids = entries.iter().filter_map(|paged| paged.entry.message);
+    ids.collect()
 }
 
 fn amount_of(entries: &[PageEntry]) -> Amount {

@@ -18,14 +18,14 @@ use std::time::Duration;
 use dunlin_router::admission::Shortage;
 use dunlin_router::admission::disk::{
     DiskBytesByCategory, DiskUsageCategory, category_exceeding_its_disk_share,
-    category_limited_with_over_quota, promised_to_tenants, tolerated_backlog_bytes,
+    category_limited_with_over_quota, tolerated_backlog_bytes,
 };
 use dunlin_router::{NODE_CLIENT_ID_PREFIX, Session, WhenFull};
 
 use super::Pager;
 use super::budget_state::BudgetCheck;
 use super::erase::TenantFilter;
-use super::owners::{BacklogOwner, Owners, queue_of_bridge};
+use super::owners::{BacklogOwner, Owners, promised_bytes, queue_of_bridge};
 use crate::BacklogSpace;
 use crate::discard::BacklogEnd;
 
@@ -64,13 +64,7 @@ impl Pager {
             return;
         }
         let space = self.budgeted_space();
-        let promised = promised_to_tenants(
-            self.router
-                .tenants()
-                .max_stored_bytes_of_all_tenants()
-                .into_iter(),
-            space.limit,
-        );
+        let promised = promised_bytes(&self.router, space);
         self.router
             .set_disk_is_reserved_for_tenant_quotas(promised > 0);
         // A queue that refuses new messages when it is full never drops old ones, so it must not take space that

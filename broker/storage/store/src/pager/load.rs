@@ -9,7 +9,7 @@ use dunlin_router::ports::{Store, Urgency};
 use dunlin_router::{OrphanedBacklog, Session};
 use dunlin_session::Delivery;
 
-use super::{NextStep, Pager, amount_of, take_bytes};
+use super::{NextStep, Pager, amount_of, ids_of, take_bytes};
 
 /// Maximum number of pages that one step loads.
 const MAX_LOADS: usize = 64;
@@ -133,10 +133,7 @@ impl Pager {
         let removal = Change::PageStored {
             session: orphan.session,
             replaced: 0..usize::from(page.is_some()),
-            from_tail: entries
-                .iter()
-                .filter_map(|paged| paged.entry.message)
-                .collect(),
+            from_tail: ids_of(&entries),
             page: None,
         };
         if let Some(page) = page {
@@ -197,10 +194,7 @@ impl Pager {
         let mut journal = self.store.journal.lock();
         let loaded = Change::TailLoaded {
             session: session.id,
-            messages: entries
-                .iter()
-                .filter_map(|paged| paged.entry.message)
-                .collect(),
+            messages: ids_of(&entries),
         };
         self.store
             .append(&mut journal, &[loaded], None, Urgency::Later);

@@ -5,7 +5,7 @@ use dunlin_log::Log;
 use dunlin_router::ports::Urgency;
 use dunlin_session::{MessageId, SessionId};
 
-use super::Pager;
+use super::{Pager, ids_of};
 
 /// Maximum number of places by which a page may have shifted in its backlog's list of pages while it was being copied
 /// to a new file. If the page isn't found within this distance, the backlog keeps the old page and ignores the copy.
@@ -92,10 +92,7 @@ impl Pager {
             session,
             pages: pages.into(),
             hint,
-            from_tail: tail
-                .iter()
-                .filter_map(|paged| paged.entry.message)
-                .collect(),
+            from_tail: ids_of(tail),
             index: file.writer.add(all),
         });
         true

@@ -61,13 +61,7 @@ impl Owners {
     /// Visits all sessions to collect their backlogs and sizes for a check of the disk budget. Also sets whether each
     /// session is exempt from the budget.
     pub fn find(store: &DiskStore, router: &Router, paging: &Paging, space: BacklogSpace) -> Self {
-        let promised = promised_to_tenants(
-            router
-                .tenants()
-                .max_stored_bytes_of_all_tenants()
-                .into_iter(),
-            space.limit,
-        );
+        let promised = promised_bytes(router, space);
         let mut quota_statuses = quota_statuses(store, router, promised > 0);
         let mut owners = Owners::default();
         let mut feeds = Vec::new();
@@ -311,6 +305,12 @@ impl Owners {
         self.add(router, session, part, group, rest);
         rest
     }
+}
+
+/// Returns the part of the budget that the quotas of tenants reserve.
+pub(super) fn promised_bytes(router: &Router, space: BacklogSpace) -> u64 {
+    let quotas = router.tenants().max_stored_bytes_of_all_tenants();
+    promised_to_tenants(quotas.into_iter(), space.limit)
 }
 
 /// Returns the queue of the bridge, webhook or connector whose dead letters `session` has, if it has such dead letters.

@@ -12,7 +12,7 @@ use dunlin_time::Now;
 
 use super::new_file::NewFile;
 use super::sweep_progress::Sweep;
-use super::{Pager, amount_of, is_stream_with_offsets};
+use super::{Pager, amount_of, ids_of, is_stream_with_offsets};
 
 /// Interval between sweeps. A file whose used bytes have changed within this time is probably being delivered, so it
 /// isn't rewritten.
@@ -191,11 +191,7 @@ impl Pager {
                 }
             });
             for (id, expired) in found {
-                let ids = expired
-                    .iter()
-                    .filter_map(|entry| entry.entry.message)
-                    .collect();
-                if self.replace_pages(id, 0, &[], ids, None) {
+                if self.replace_pages(id, 0, &[], ids_of(&expired), None) {
                     self.report_expired(id, amount_of(&expired));
                 }
             }
