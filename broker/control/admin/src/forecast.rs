@@ -64,7 +64,7 @@ impl DiskForecast {
         let disk = admin.storage.disk()?;
         let (space, now) = (disk.backlog_space(), admin.router.now().monotonic);
         let reserve = admin.config.running().at_start.config.limits.disk_reserve.0;
-        let free = disk.free_bytes().unwrap_or(u64::MAX);
+        let free = disk.log().free_bytes().unwrap_or(u64::MAX);
         let trend = admin.live_stats.trends.borrow().disk;
         Some(DiskForecast {
             space,

@@ -176,7 +176,7 @@ impl Storage {
                 sessions = restored.sessions,
                 queued = restored.queued,
                 retained = restored.retained,
-                records = disk.recovery_report().records,
+                records = disk.log().recovery_report().records,
                 "data_dir loaded"
             );
             if restored.damaged > 0 {
@@ -243,7 +243,7 @@ impl Storage {
 
     /// Returns why the disk counts as full, or `None` if there is space.
     pub fn full_reason(&self) -> Option<String> {
-        self.disk()?.low_space_reason()
+        self.disk()?.log().low_space_reason()
     }
 }
 

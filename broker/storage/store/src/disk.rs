@@ -13,10 +13,8 @@ use dunlin_journal::{
     SessionRecord, StoreState, StreamName,
 };
 use dunlin_log::{
-    CommitError, CommitStage, Disk, Log, LogStats, OpenError, Options, Position, RecoveryProgress,
-    RecoveryReport,
+    CommitError, CommitStage, Disk, Log, OpenError, Options, Position, RecoveryProgress,
 };
-use dunlin_metrics::HistogramSnapshot;
 use dunlin_router::ports::{Commit, Durability, Store, StoreError, Urgency};
 use dunlin_router::{EarlierMessages, Session};
 use dunlin_session::{Delivery, Provenance, SessionId};
@@ -175,12 +173,6 @@ impl DiskStore {
         self.journal.lock().record_clock(&self.log, reading);
     }
 
-    /// Returns why the disk is low on space, or `None` if there is enough. While it is low, the broker should accept no
-    /// more data.
-    pub fn low_space_reason(&self) -> Option<String> {
-        self.log.low_space_reason()
-    }
-
     /// Returns the total size of the files, and the size of the live data in them.
     pub fn bytes(&self) -> (u64, u64) {
         let state = &self.journal.lock().state;
@@ -218,26 +210,6 @@ impl DiskStore {
     /// Number of bytes written to the log's buffer but not committed yet.
     pub fn uncommitted_bytes(&self) -> u64 {
         self.log.buffered_bytes() as u64
-    }
-
-    /// Returns what was found on the disk when the store was opened.
-    pub fn recovery_report(&self) -> &RecoveryReport {
-        self.log.recovery_report()
-    }
-
-    /// Free space on the disk in bytes, or `None` if it is unknown.
-    pub fn free_bytes(&self) -> Option<u64> {
-        self.log.free_bytes()
-    }
-
-    /// Returns the durations of commits since the store was opened.
-    pub fn commit_times(&self) -> HistogramSnapshot {
-        self.log.commit_times()
-    }
-
-    /// Returns the number of syncs, batches, records and bytes written since the store was opened.
-    pub fn stats(&self) -> LogStats {
-        self.log.stats()
     }
 
     /// Writes changes to the log as one record, and applies them to the state in memory. If the first change queues a

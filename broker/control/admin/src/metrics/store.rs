@@ -11,7 +11,7 @@ pub fn counters(storage: &Storage) -> Vec<MetricSample> {
     let Storage::Disk(disk) = storage else {
         return Vec::new();
     };
-    let counts = disk.stats();
+    let counts = disk.log().stats();
     vec![
         MetricSample::new(
             "store_commits_total",
@@ -62,7 +62,7 @@ pub fn gauges(storage: &Storage, recovery_time: Duration) -> Vec<MetricSample> {
         MetricSample::new(
             "store_free_bytes",
             "Free bytes on the disk of data_dir.",
-            disk.free_bytes().unwrap_or_default(),
+            disk.log().free_bytes().unwrap_or_default(),
         ),
         MetricSample::new(
             "store_segments",

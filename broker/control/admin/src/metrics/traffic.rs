@@ -53,7 +53,7 @@ fn latency_families(admin: &Admin) -> Vec<MetricFamily> {
         families.push(histogram(
             "store_commit_seconds",
             "Duration of a commit.",
-            vec![histogram_metric(&disk.commit_times(), &[])],
+            vec![histogram_metric(&disk.log().commit_times(), &[])],
         ));
     }
     families

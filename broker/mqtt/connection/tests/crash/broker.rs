@@ -121,7 +121,7 @@ impl Broker {
 
     /// Yields a number of times, so that the tasks of the broker run.
     pub async fn run(&self, turns: u64) {
-        let is_full = self.store.low_space_reason().is_some();
+        let is_full = self.store.log().low_space_reason().is_some();
         self.router.set_storage_low(is_full);
         for _ in 0..turns {
             yield_now().await;

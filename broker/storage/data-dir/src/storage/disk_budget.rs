@@ -62,6 +62,7 @@ impl DiskBudget {
         let others =
             *(space.others).get_or_insert_with(|| bytes_in(&space.directory).saturating_sub(own));
         let total = store
+            .log()
             .free_bytes()
             .unwrap_or(u64::MAX)
             .saturating_add(own + others);

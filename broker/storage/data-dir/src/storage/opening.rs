@@ -93,7 +93,7 @@ fn open_and_recover_log_end(
             directory,
             &format!("{damage}. The changes from there on are lost."),
         );
-    } else if let Some(torn) = &store.recovery_report().torn_write {
+    } else if let Some(torn) = &store.log().recovery_report().torn_write {
         if end.state == EndState::Complete {
             tracing::warn!(
                 file = torn.file,

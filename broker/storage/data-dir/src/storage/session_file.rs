@@ -49,7 +49,7 @@ pub fn keep_updated(
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     loop {
         let position = Some(store.log().committed());
-        if budget > 0 && position != compared_at && store.low_space_reason().is_none() {
+        if budget > 0 && position != compared_at && store.log().low_space_reason().is_none() {
             compared_at = position;
             let current @ (bytes, _) = size_and_checksum(store);
             pause = MIN_PAUSE.max(Duration::from_micros(bytes));

@@ -34,7 +34,7 @@ fn a_long_queue_leaves_memory_and_is_not_read_at_the_start() {
     assert_eq!(broker.session("a").queue_len(), 5000);
     assert!(broker.store.message_count() < 100);
     let broker = Broker::start(disk.clone(), OPTIONS).unwrap();
-    assert!(broker.store.recovery_report().records < 500);
+    assert!(broker.store.log().recovery_report().records < 500);
     assert!(broker.store.message_count() < 100);
     assert_eq!(broker.session("a").queue_len(), 5000);
     assert_eq!(broker.receive("a", usize::MAX), Vec::from_iter(0..5000));

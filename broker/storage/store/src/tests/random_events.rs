@@ -211,7 +211,7 @@ proptest! {
         let before = snapshot(&disk);
         drop(disk);
         let disk = open_preloaded(&files, preload);
-        prop_assert!(!is_followed_to_the_end || disk.recovery_report().records == 0);
+        prop_assert!(!is_followed_to_the_end || disk.log().recovery_report().records == 0);
         prop_assert_eq!(&snapshot(&disk), &before);
         compact(&disk);
         drop(disk);

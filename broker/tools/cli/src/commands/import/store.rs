@@ -110,7 +110,7 @@ pub fn import(
     let directory = Directory::open(data_dir)?;
     let disk = DiskStore::open(Arc::new(directory), Options::default(), &mut |_| {});
     let disk = disk.context(data_dir.display())?;
-    if disk.recovery_report().records > 0 {
+    if disk.log().recovery_report().records > 0 {
         bail!(
             "{} already contains a store; move it away, or use a new directory with --data-dir",
             data_dir.display()
@@ -126,7 +126,7 @@ pub fn import(
 fn commit(disk: &DiskStore) -> Result<()> {
     while disk.uncommitted_bytes() > 0 {
         let is_written = disk.commit()?;
-        if let Some(why) = disk.low_space_reason().filter(|_| !is_written) {
+        if let Some(why) = disk.log().low_space_reason().filter(|_| !is_written) {
             bail!(
                 "cannot finish the import: {why}. When the disk has enough free space, run the import again with a \
                  new data directory"
