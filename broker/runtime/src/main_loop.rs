@@ -58,7 +58,7 @@ pub async fn run(
         .as_ref()
         .map(|parent| Instant::now() + parent.start.min_run_time);
     let ticks = broker.admin.router.ticks().clone();
-    loop {
+    let outcome = loop {
         let changed = config_changed(
             request,
             &mut watch,
@@ -88,10 +88,7 @@ pub async fn run(
                 let is_accepted = tokio::select! {
                     is_accepted = reload(&mut broker, wanted, trigger) => is_accepted,
                     // Don't let a reload that waits for a bridge delay the shutdown.
-                    () = signals.wait_for_stop() => {
-                        shut_down(broker, signals).await;
-                        return Ok(());
-                    }
+                    () = signals.wait_for_stop() => break Ok(()),
                 };
                 watch = FileWatch::new(&broker.loaded).with_baseline(&before);
                 if !is_accepted {
@@ -103,23 +100,16 @@ pub async fn run(
             Event::SettingsChanged => {
                 tokio::select! {
                     () = apply_managed_settings(&mut broker) => {}
-                    () = signals.wait_for_stop() => {
-                        shut_down(broker, signals).await;
-                        return Ok(());
-                    }
+                    () = signals.wait_for_stop() => break Ok(()),
                 }
                 watch = watch.merge(FileWatch::new(&broker.loaded));
             }
-            Event::Stop => {
-                shut_down(broker, signals).await;
-                return Ok(());
-            }
-            Event::Removed(error) => {
-                shut_down(broker, signals).await;
-                return Err(Error::Removed(error));
-            }
+            Event::Stop => break Ok(()),
+            Event::Removed(error) => break Err(Error::Removed(error)),
         }
-    }
+    };
+    shut_down(broker, signals).await;
+    outcome
 }
 
 /// Waits until the configuration must be reloaded. `is_invalid` is set if the last configuration could not be loaded.

@@ -103,9 +103,7 @@ impl Workers {
         // Sending fails only at shutdown, and then closes the connection.
         let _ = self.senders[self.next].send(connection).await;
     }
-}
 
-impl Workers {
     /// Assigns a connection to the worker thread with this number, modulo the number of worker threads. If that
     /// thread's queue is full, spawns a task that waits for room. The number of these tasks is bounded, because each
     /// connection already counts towards the connection limit.

@@ -16,20 +16,21 @@ use dunlin_topic::TopicName;
 use tokio::time::{Instant, sleep_until};
 
 /// Publishes changed values of the `$SYS` topics as retained messages.
+#[derive(Default)]
 pub struct SystemTopics {
     /// Last published value of each topic.
     published: HashMap<String, String>,
     /// Largest number of sessions since the broker started.
     clients_maximum: u64,
-    loads: Vec<Load>,
+    /// Averages for each entry of [`LOADS`].
+    loads: [Load; LOADS.len()],
     /// Time of the last update of `loads`.
     updated: Monotonic,
 }
 
 /// Growth of a counter per minute, averaged over one, five and fifteen minutes.
+#[derive(Default)]
 struct Load {
-    name: &'static str,
-    counters: &'static [Counter],
     before: u64,
     averages: [f64; 3],
 }
@@ -48,23 +49,6 @@ const LOADS: &[(&str, &[Counter])] = &[
     ("sockets", &[Counter::SocketsAccepted]),
     ("connections", &[Counter::ConnectionsOpened]),
 ];
-
-impl Default for SystemTopics {
-    fn default() -> Self {
-        let load = |(name, counters): &(&'static str, &'static [Counter])| Load {
-            name,
-            counters,
-            before: 0,
-            averages: [0.0; 3],
-        };
-        SystemTopics {
-            published: HashMap::new(),
-            clients_maximum: 0,
-            loads: LOADS.iter().map(load).collect(),
-            updated: Monotonic::default(),
-        }
-    }
-}
 
 impl SystemTopics {
     /// Publishes the `$SYS` topics at each `interval`, or never if it is zero. Never returns. Call this again to change
@@ -95,19 +79,11 @@ impl SystemTopics {
         let now = router.now().monotonic;
         let plugins = plugins.iter().flat_map(|plugin| {
             let faults: u64 = plugin.faults.iter().map(|(_, count)| count).sum();
+            let topic = |leaf: &str| format!("plugins/{}/{leaf}", plugin.name);
             [
-                (
-                    format!("plugins/{}/breaker", plugin.name),
-                    plugin.breaker.to_owned(),
-                ),
-                (
-                    format!("plugins/{}/calls", plugin.name),
-                    plugin.calls.to_string(),
-                ),
-                (
-                    format!("plugins/{}/faults", plugin.name),
-                    faults.to_string(),
-                ),
+                (topic("breaker"), plugin.breaker.to_owned()),
+                (topic("calls"), plugin.calls.to_string()),
+                (topic("faults"), faults.to_string()),
             ]
         });
         let values = self.values(router, now);
@@ -190,16 +166,10 @@ impl SystemTopics {
         let uptime = now.0 / 1000;
         values.push(("uptime".into(), format!("{uptime} seconds")));
         let passed = now - std::mem::replace(&mut self.updated, now);
-        for load in &mut self.loads {
-            load.update(
-                load.counters.iter().map(|counter| total(*counter)).sum(),
-                passed,
-            );
+        for (load, (name, counters)) in self.loads.iter_mut().zip(LOADS) {
+            load.update(counters.iter().map(|counter| total(*counter)).sum(), passed);
             for (average, (_, minutes)) in load.averages.iter().zip(MINUTES) {
-                values.push((
-                    format!("load/{}/{minutes}", load.name),
-                    format!("{average:.2}"),
-                ));
+                values.push((format!("load/{name}/{minutes}"), format!("{average:.2}")));
             }
         }
         values
@@ -227,12 +197,7 @@ mod tests {
 
     #[test]
     fn averages_converge_to_a_constant_load() {
-        let mut load = Load {
-            name: "x",
-            counters: &[],
-            before: 0,
-            averages: [0.0; 3],
-        };
+        let mut load = Load::default();
         for minute in 1..=30 {
             load.update(minute * 600, Duration::from_secs(60));
         }

@@ -44,7 +44,6 @@ pub async fn serve_clients(
         loaded,
         startup,
         listeners: StartingListeners::new(parts),
-        refuse_at: None,
     };
     start_node(&mut steps, options).await?;
     Ok(steps.listeners.pid_file)
@@ -55,8 +54,6 @@ struct Steps<'a> {
     loaded: &'a mut LoadedConfig,
     startup: &'a Startup,
     listeners: StartingListeners<'a>,
-    /// End of the [`CLUSTER_WAIT`], once the node has begun to wait.
-    refuse_at: Option<Instant>,
 }
 
 impl StartSteps for Steps<'_> {
@@ -94,13 +91,7 @@ impl StartSteps for Steps<'_> {
         let checked =
             core.cluster
                 .check_store(self.loaded, &core.storage, report_wait(self.startup));
-        wait_for_cluster(
-            &mut self.listeners,
-            self.loaded,
-            &mut self.refuse_at,
-            checked,
-        )
-        .await
+        wait_for_cluster(&mut self.listeners, self.loaded, checked).await
     }
 
     fn announce_node_as_up(&mut self) -> Result<(), Error> {
@@ -116,19 +107,13 @@ impl StartSteps for Steps<'_> {
         let cluster = &self.parts.core.cluster;
         let router = &self.parts.core.router;
         let ready = cluster.wait_until_ready(self.loaded, router, report_wait(self.startup));
-        wait_for_cluster(&mut self.listeners, self.loaded, &mut self.refuse_at, ready).await
+        wait_for_cluster(&mut self.listeners, self.loaded, ready).await
     }
 
     async fn wait_for_rest_of_backup(&mut self) -> Result<(), Error> {
         let cluster = &self.parts.core.cluster;
         let complete = cluster.wait_for_rest_of_backup(self.loaded, report_wait(self.startup));
-        wait_for_cluster(
-            &mut self.listeners,
-            self.loaded,
-            &mut self.refuse_at,
-            complete,
-        )
-        .await?;
+        wait_for_cluster(&mut self.listeners, self.loaded, complete).await?;
         self.startup.set_stage(StartupStage::Configuring);
         Ok(())
     }
@@ -163,10 +148,10 @@ fn report_wait(startup: &Startup) -> impl Fn(StartupWaitReason) {
 async fn wait_for_cluster(
     listeners: &mut StartingListeners<'_>,
     loaded: &LoadedConfig,
-    refuse_at: &mut Option<Instant>,
     step: impl Future<Output = Result<(), ClusterError>>,
 ) -> Result<(), Error> {
-    let refuse_at = *refuse_at.get_or_insert(Instant::now() + CLUSTER_WAIT);
+    let end_of_wait = Instant::now() + CLUSTER_WAIT;
+    let refuse_at = *listeners.refuse_at.get_or_insert(end_of_wait);
     let mut step = Box::pin(step);
     if let Ok(outcome) = timeout_at(refuse_at, &mut step).await {
         return Ok(outcome?);

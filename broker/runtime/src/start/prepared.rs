@@ -6,6 +6,7 @@ use dunlin_listeners::{AccessFiles, StagedListeners};
 use dunlin_plugin_loader::plugins::Plugins;
 use dunlin_preflight::load_referenced_files;
 use dunlin_process::pid_file::PidFile;
+use tokio::time::Instant;
 
 use super::parts::Parts;
 use crate::error::Error;
@@ -41,6 +42,8 @@ pub struct StartingListeners<'p> {
     pub parts: &'p Parts,
     staged: Option<(StagedListeners, Plugins, AccessFiles)>,
     pub pid_file: Option<PidFile>,
+    /// Time from which clients are refused, once the node has begun to wait for the cluster.
+    pub refuse_at: Option<Instant>,
 }
 
 impl<'p> StartingListeners<'p> {
@@ -49,6 +52,7 @@ impl<'p> StartingListeners<'p> {
             parts,
             staged: None,
             pid_file: None,
+            refuse_at: None,
         }
     }
 
