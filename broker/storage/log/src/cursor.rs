@@ -129,7 +129,8 @@ mod tests {
             ..Options::default()
         };
         let disk = Arc::new(disk.clone());
-        Log::open_skipping_replayed_records(disk, options, cursor, &mut collect(read), &mut |_| ())
+        let recovered = cursor.read_rest(&*disk, &mut collect(read), &mut |_| ())?;
+        Log::resume(disk, options, recovered)
     }
 
     fn collect(

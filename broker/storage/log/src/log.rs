@@ -77,21 +77,7 @@ impl Log {
         replay: ReplayFn<'_>,
         progress: &mut dyn FnMut(RecoveryProgress),
     ) -> Result<Log, OpenError> {
-        Log::open_skipping_replayed_records(disk, options, &LogCursor::default(), replay, progress)
-    }
-
-    /// Like [`Log::open`], but skips the records that `cursor` has already replayed.
-    ///
-    /// # Errors
-    /// Fails like [`Log::open`], and also if the log no longer contains the position of the cursor.
-    pub fn open_skipping_replayed_records(
-        disk: Arc<dyn Disk>,
-        options: Options,
-        cursor: &LogCursor,
-        replay: ReplayFn<'_>,
-        progress: &mut dyn FnMut(RecoveryProgress),
-    ) -> Result<Log, OpenError> {
-        let recovered = cursor.read_rest(&*disk, replay, progress)?;
+        let recovered = LogCursor::default().read_rest(&*disk, replay, progress)?;
         Log::resume(disk, options, recovered)
     }
 
@@ -116,7 +102,7 @@ impl Log {
         {
             queue.end_segment();
         }
-        let repairs = Repairs::new(disk.clone(), writer.segments().clone());
+        let repairs = Repairs::new(disk.clone(), writer.segments.clone());
         let log = Log {
             disk,
             low_space_bytes: options.low_space_bytes,
@@ -132,8 +118,8 @@ impl Log {
             stages: [(); 3].map(|()| Arc::new(Watermark::new(position))),
             space: SpaceStatus::default(),
             repairs,
-            segments: writer.segments().clone(),
-            newest: writer.newest().clone(),
+            segments: writer.segments.clone(),
+            newest: writer.newest.clone(),
             counters,
             committer: Mutex::new(Committer::new(writer)),
             drop_lock: Mutex::new(()),
@@ -383,7 +369,9 @@ impl Log {
     /// the replicator has confirmed them. Only the first call has an effect. If [`Log::run`] is already running, this
     /// call waits for the current commit.
     pub fn set_replicator(&self, replicator: Arc<dyn Replicator>) {
-        self.committer.lock().writer.replicator.set(replicator);
+        let writer = &mut self.committer.lock().writer;
+        // Only the first replicator is used.
+        writer.replicator.get_or_insert(replicator);
         self.repairs.set_replicated();
     }
 

@@ -1,6 +1,6 @@
 //! Interface to the replication of a log.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use crate::in_flight::CommitInFlight;
 
@@ -40,44 +40,4 @@ pub trait Replicator: Send + Sync + 'static {
     /// Returns `true` once everything up to `end` was replicated, or if the log should no longer wait for the replica.
     /// The log commits nothing until then. If it returns `false`, the next [commit](crate::Log::commit) calls it again.
     fn wait_replicated(&self, end: LogOffset) -> bool;
-}
-
-/// The replicator of a log, if one is set.
-#[derive(Default)]
-pub(crate) struct OptionalReplicator(OnceLock<Arc<dyn Replicator>>);
-
-impl OptionalReplicator {
-    pub fn set(&self, replicator: Arc<dyn Replicator>) {
-        // Only the first replicator is used.
-        let _ = self.0.set(replicator);
-    }
-
-    pub fn is_set(&self) -> bool {
-        self.0.get().is_some()
-    }
-
-    pub fn appended(&self, end: LogOffset) {
-        if let Some(replicator) = self.0.get() {
-            replicator.appended(end);
-        }
-    }
-
-    pub fn request_sync(&self, end: LogOffset) {
-        if let Some(replicator) = self.0.get() {
-            replicator.request_sync(end);
-        }
-    }
-
-    pub fn complete_when_replicated(&self, end: LogOffset, commit: Arc<CommitInFlight>) {
-        if let Some(replicator) = self.0.get() {
-            replicator.complete_when_replicated(end, commit);
-        }
-    }
-
-    pub fn wait_replicated(&self, end: LogOffset) -> bool {
-        self.request_sync(end);
-        self.0
-            .get()
-            .is_none_or(|replicator| replicator.wait_replicated(end))
-    }
 }

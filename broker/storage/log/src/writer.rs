@@ -13,7 +13,7 @@ use crate::format::{Frame, HEADER_BYTES, SegmentHeader, SegmentKind, file_name, 
 use crate::newest::{NewestSegment, SharedFile};
 use crate::options::{Durability, Options};
 use crate::recovery::{Recovered, Tail};
-use crate::replicator::{LogOffset, OptionalReplicator};
+use crate::replicator::{LogOffset, Replicator};
 use crate::segments::Segments;
 use crate::stats::Counters;
 
@@ -50,10 +50,10 @@ impl From<WriteError> for OpenError {
 pub(crate) struct Writer {
     disk: Arc<dyn Disk>,
     counters: Arc<Counters>,
-    segments: Arc<Segments>,
+    pub segments: Arc<Segments>,
     options: Options,
     current: CurrentSegment,
-    newest: Arc<NewestSegment>,
+    pub newest: Arc<NewestSegment>,
     end_mark: EndMarkWriter,
     /// Position of the last written batch.
     position: u64,
@@ -62,7 +62,7 @@ pub(crate) struct Writer {
     /// Number of records that were written since the last commit.
     uncommitted_records: u32,
     /// Copies the log to another machine, if replication is configured.
-    pub replicator: OptionalReplicator,
+    pub replicator: Option<Arc<dyn Replicator>>,
 }
 
 /// The segment that is being written.
@@ -122,7 +122,7 @@ impl Writer {
             position,
             oldest,
             uncommitted_records: 0,
-            replicator: OptionalReplicator::default(),
+            replicator: None,
         })
     }
 
@@ -130,14 +130,6 @@ impl Writer {
     /// reopened. The flag guarantees that copies of the segment can't diverge.
     pub fn ends_on_reopen(&self) -> bool {
         self.current.header.ends_on_reopen
-    }
-
-    pub fn segments(&self) -> &Arc<Segments> {
-        &self.segments
-    }
-
-    pub fn newest(&self) -> &Arc<NewestSegment> {
-        &self.newest
     }
 
     /// Position of the last written batch.
@@ -189,7 +181,9 @@ impl Writer {
 
     /// Syncs the segment after a batch was written, if the configured durability requires it.
     pub fn sync(&mut self) -> Result<(), WriteError> {
-        self.replicator.request_sync(self.offset_at_end());
+        if let Some(replicator) = &self.replicator {
+            replicator.request_sync(self.offset_at_end());
+        }
         if self.options.durability == Durability::Fsync {
             self.current.sync(SyncPoint::Batch, &self.counters)?;
         }
@@ -219,7 +213,11 @@ impl Writer {
 
     /// Waits until everything that was written is replicated. If it returns `false`, the call has to be repeated.
     pub fn wait_replicated(&self) -> bool {
-        self.replicator.wait_replicated(self.offset_at_end())
+        let Some(replicator) = &self.replicator else {
+            return true;
+        };
+        replicator.request_sync(self.offset_at_end());
+        replicator.wait_replicated(self.offset_at_end())
     }
 
     /// Writes and syncs a marker that segments before `oldest` are dropped. If the marker is not replicated yet, the
@@ -285,11 +283,13 @@ impl Writer {
             "the length of a segment differs from its file"
         );
         self.counters.wrote(bytes);
-        if !is_deferred {
-            // The sync is requested first, so that the request is sent to the replica together with the data.
-            self.replicator.request_sync(self.offset_at_end());
+        if let Some(replicator) = &self.replicator {
+            if !is_deferred {
+                // The sync is requested first, so that the request is sent to the replica together with the data.
+                replicator.request_sync(self.offset_at_end());
+            }
+            replicator.appended(self.offset_at_end());
         }
-        self.replicator.appended(self.offset_at_end());
         Ok(())
     }
 

@@ -60,7 +60,7 @@ impl Log {
             if may_defer && self.try_defer_sync(&mut committer) {
                 return Ok(CommitOutcome::Deferred);
             }
-            if committer.writer.replicator.is_set() {
+            if committer.writer.replicator.is_some() {
                 self.add_small_queued_segments_to_commit(&mut committer)?;
             }
             // Deferred batches are also committed on a full disk, because compaction may wait for them to free space.
@@ -177,10 +177,9 @@ impl Log {
 
     /// Lets the replicator complete a commit, so that the replica's response needn't wake the committer thread.
     fn try_hand_over(&self, committer: &Committer, commit: Arc<CommitInFlight>) -> bool {
-        let replicator = &committer.writer.replicator;
-        if !replicator.is_set() {
+        let Some(replicator) = &committer.writer.replicator else {
             return false;
-        }
+        };
         replicator.complete_when_replicated(committer.writer.offset_at_end(), commit);
         true
     }

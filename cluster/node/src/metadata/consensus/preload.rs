@@ -44,13 +44,12 @@ impl MetadataPreload {
         options: Options,
     ) -> Result<(Log, RestoredRaftLog), OpenError> {
         let mut restored = self.restored;
-        let log = Log::open_skipping_replayed_records(
-            disk,
-            options,
-            &self.cursor,
+        let recovered = self.cursor.read_rest(
+            &*disk,
             &mut |_, record| Ok(restored.read(record)?),
             &mut |_| (),
         )?;
+        let log = Log::resume(disk, options, recovered)?;
         Ok((log, restored))
     }
 
