@@ -242,17 +242,22 @@ impl FeedIndex {
     }
 
     fn count(&mut self, name: &str, bytes: i64) {
-        let total = add(self.tenants.get(name).copied().unwrap_or(0), bytes);
-        if total == 0 {
-            self.tenants.remove(name);
-        } else if let Some(known) = self.tenants.get_mut(name) {
-            *known = total;
-        } else {
-            self.tenants.insert(name.into(), total);
-        }
+        count_for_tenant(&mut self.tenants, name, bytes);
         if let Some(meter) = &self.meter {
             meter.add(&self.client_id, name, bytes);
         }
+    }
+}
+
+/// Changes the bytes of a tenant. Only tenants with bytes have an entry.
+pub(crate) fn count_for_tenant(tenants: &mut BTreeMap<Box<str>, u64>, name: &str, bytes: i64) {
+    let total = add(tenants.get(name).copied().unwrap_or(0), bytes);
+    if total == 0 {
+        tenants.remove(name);
+    } else if let Some(known) = tenants.get_mut(name) {
+        *known = total;
+    } else {
+        tenants.insert(name.into(), total);
     }
 }
 

@@ -35,10 +35,10 @@ impl<'a> Arrivals<'a> {
     pub fn new(scans: &'a [Scan], sessions: &Sessions<'_>) -> Self {
         let in_transit = scans.iter().flat_map(|scan| {
             let messages = scan.in_transit.iter();
-            messages.filter_map(|it| global_id(scan.state.message(it.message)?))
+            messages.filter_map(|it| global_id_in(scan, it.message))
         });
         let shared = sessions.shared_messages_in_duplicates();
-        let shared = shared.filter_map(|(source, id)| global_id(scans[source].state.message(id)?));
+        let shared = shared.filter_map(|(source, id)| global_id_in(&scans[source], id));
         Arrivals {
             scans,
             in_transit: in_transit.chain(shared).collect(),
@@ -54,10 +54,7 @@ impl<'a> Arrivals<'a> {
         sessions: &Sessions<'_>,
     ) {
         let mut add = |message: MessageId, session: SessionId, entry: &QueueEntry| {
-            let id = self.scans[source]
-                .state
-                .message(message)
-                .and_then(global_id);
+            let id = global_id_in(&self.scans[source], message);
             if let Some(id) = id.filter(|id| self.in_transit.contains(id))
                 && let Some(position) = sessions.position(source, session)
                 && !may_be_retained_message_for_new_subscription(entry)
@@ -137,10 +134,7 @@ pub(super) fn add_shared_messages_from_duplicate_sessions(
             let Some(message) = entry.message else {
                 continue;
             };
-            let id = arrivals.scans[source]
-                .state
-                .message(message)
-                .and_then(global_id);
+            let id = global_id_in(&arrivals.scans[source], message);
             // Add the message unless the session already has it, with or without its shared subscription. A move between
             // stores clears that field in the messages that it transfers.
             if !arrivals.contains(id, position, entry.group)
@@ -319,6 +313,10 @@ fn unreleased_packets(scans: &[Scan]) -> HashSet<(u16, u16, PacketId)> {
 /// Returns the identifier of the shared subscription for which a message was queued.
 fn group_of(transit: &InTransit) -> Option<NonZeroU32> {
     Recipients::of_queued(&transit.entry.identifiers).group()
+}
+
+fn global_id_in(scan: &Scan, message: MessageId) -> Option<GlobalId> {
+    global_id(scan.state.message(message)?)
 }
 
 fn global_id(message: &Message) -> Option<GlobalId> {

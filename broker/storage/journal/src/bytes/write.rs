@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 
-use dunlin_codec::PacketId;
 use dunlin_session::{Message, MessageId, SessionId};
 
 use super::backlog::{put_details, put_ids, put_page};
@@ -12,18 +11,10 @@ use super::number::{put_bytes, put_number};
 use super::parts::*;
 use crate::{Change, DeliveryState, QueuedDelivery, SessionRecord};
 
-/// Writes the kind and session of a change, and the packet ID if there is one.
-fn put_session_change(
-    out: &mut Vec<u8>,
-    kind: u8,
-    session: SessionId,
-    packet_id: Option<PacketId>,
-) {
+/// Writes the kind and session of a change.
+fn put_session_change(out: &mut Vec<u8>, kind: u8, session: SessionId) {
     out.push(kind);
     put_number(out, session.get());
-    if let Some(packet_id) = packet_id {
-        put_number(out, packet_id.get().into());
-    }
 }
 
 impl Change<'_> {
@@ -82,7 +73,7 @@ impl Change<'_> {
                 expiry,
                 will,
             } => {
-                put_session_change(out, kind::SESSION_CREATED, *session, None);
+                put_session_change(out, kind::SESSION_CREATED, *session);
                 put_bytes(out, client_id.as_bytes());
                 put_expiry_and_will(out, *expiry, will.as_deref());
             }
@@ -91,7 +82,7 @@ impl Change<'_> {
                 expiry,
                 will,
             } => {
-                put_session_change(out, kind::SESSION_RESUMED, *session, None);
+                put_session_change(out, kind::SESSION_RESUMED, *session);
                 put_expiry_and_will(out, *expiry, will.as_deref());
             }
             Change::SessionDisconnected {
@@ -100,34 +91,34 @@ impl Change<'_> {
                 expiry,
                 will,
             } => {
-                put_session_change(out, kind::SESSION_DISCONNECTED, *session, None);
+                put_session_change(out, kind::SESSION_DISCONNECTED, *session);
                 put_number(out, at.0);
                 put_number(out, (*expiry).into());
                 out.push((*will).into());
             }
             Change::SessionEnded { session } => {
-                put_session_change(out, kind::SESSION_ENDED, *session, None)
+                put_session_change(out, kind::SESSION_ENDED, *session)
             }
             Change::Subscribed {
                 session,
                 filter,
                 subscription,
             } => {
-                put_session_change(out, kind::SUBSCRIBED, *session, None);
+                put_session_change(out, kind::SUBSCRIBED, *session);
                 put_subscription(out, filter, subscription);
             }
             Change::Identified { session, identity } => {
                 put_client_identity_change(out, *session, identity);
             }
             Change::Unsubscribed { session, filter } => {
-                put_session_change(out, kind::UNSUBSCRIBED, *session, None);
+                put_session_change(out, kind::UNSUBSCRIBED, *session);
                 put_bytes(out, filter.as_bytes());
             }
             Change::WillCleared { session } => {
-                put_session_change(out, kind::WILL_CLEARED, *session, None)
+                put_session_change(out, kind::WILL_CLEARED, *session)
             }
             Change::PacketIdsLost { session } => {
-                put_session_change(out, kind::PACKET_IDS_LOST, *session, None)
+                put_session_change(out, kind::PACKET_IDS_LOST, *session)
             }
             Change::SessionSnapshot { session, record } => {
                 put_snapshot_start(out, *session, record);
@@ -146,7 +137,7 @@ impl Change<'_> {
                 if let Some(page) = page {
                     put_details(out, page);
                 }
-                put_session_change(out, kind::PAGE_STORED, *session, None);
+                put_session_change(out, kind::PAGE_STORED, *session);
                 put_number(out, replaced.start as u64);
                 put_number(out, replaced.len() as u64);
                 put_ids(out, from_tail);
@@ -163,7 +154,7 @@ impl Change<'_> {
             } => {
                 put_groups(out, entries.iter().filter_map(|entry| entry.group));
                 put_details(out, &loaded.page);
-                put_session_change(out, kind::PAGE_LOADED, *session, None);
+                put_session_change(out, kind::PAGE_LOADED, *session);
                 put_page(out, &loaded.page);
                 put_number(out, loaded.first.get());
                 let ids: Vec<_> = entries.iter().filter_map(|entry| entry.message).collect();
@@ -173,7 +164,7 @@ impl Change<'_> {
                 }
             }
             Change::TailLoaded { session, messages } => {
-                put_session_change(out, kind::TAIL_LOADED, *session, None);
+                put_session_change(out, kind::TAIL_LOADED, *session);
                 put_ids(out, messages);
             }
             change => change.write_qos_flow_change(out),
@@ -207,7 +198,10 @@ impl Change<'_> {
             _ => None,
         };
         put_groups(out, key.iter().filter_map(|key| key.group));
-        put_session_change(out, kind, *session, packet_id);
+        put_session_change(out, kind, *session);
+        if let Some(packet_id) = packet_id {
+            put_number(out, packet_id.get().into());
+        }
         if let Some(key) = key {
             put_entry_key(out, key);
         }
@@ -218,7 +212,7 @@ impl Change<'_> {
 pub(super) fn put_snapshot_start(out: &mut Vec<u8>, session: SessionId, record: &SessionRecord) {
     let groups = record.queue.iter().filter_map(|entry| entry.group);
     put_groups(out, groups);
-    put_session_change(out, kind::SESSION_SNAPSHOT, session, None);
+    put_session_change(out, kind::SESSION_SNAPSHOT, session);
     put_record(out, record);
     if let Some(identity) = &record.identity {
         put_client_identity_change(out, session, identity);
@@ -248,7 +242,7 @@ pub(super) fn put_snapshot_end(out: &mut Vec<u8>, session: SessionId, record: &S
 }
 
 fn put_client_identity_change(out: &mut Vec<u8>, session: SessionId, identity: &str) {
-    put_session_change(out, kind::IDENTIFIED, session, None);
+    put_session_change(out, kind::IDENTIFIED, session);
     put_bytes(out, identity.as_bytes());
 }
 

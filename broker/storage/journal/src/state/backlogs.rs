@@ -286,6 +286,7 @@ impl StoreState {
         };
         let mut messages = 0;
         let before = record.bytes;
+        let has_offsets = record.offsets().is_some();
         let pages = &mut record.backlog.get_or_insert_default().pages;
         debug_assert!(
             replaced.end <= pages.len(),
@@ -312,10 +313,6 @@ impl StoreState {
             record.bytes += Page::RECORD_BYTES;
             pages.insert(start, page);
         }
-        let has_offsets = record
-            .progress
-            .as_ref()
-            .is_some_and(|progress| progress.offsets.is_some());
         if has_offsets && let Some(index) = self.feeds.get_mut(session) {
             index.update_times(pages, start);
         }

@@ -6,6 +6,7 @@ use dunlin_session::{Message, MessageId, SessionId};
 use dunlin_topic::tenant;
 
 use super::stored_message::StoredMessage;
+use crate::feed_index::count_for_tenant;
 use crate::{IdMap, Page, SessionRecord};
 
 /// Prefix of the client ID of the session that queues messages for another node.
@@ -86,15 +87,8 @@ impl NodeQueues {
     }
 
     fn count(&mut self, session: SessionId, name: &str, bytes: i64) {
-        let Some(shares) = self.0.get_mut(&session) else {
-            return;
-        };
-        let total = shares.get(name).unwrap_or(&0).checked_add_signed(bytes);
-        debug_assert!(total.is_some(), "more bytes leave than have entered");
-        match (total.unwrap_or(0), shares.get_mut(name)) {
-            (0, _) => drop(shares.remove(name)),
-            (total, Some(known)) => *known = total,
-            (total, None) => drop(shares.insert(name.into(), total)),
+        if let Some(shares) = self.0.get_mut(&session) {
+            count_for_tenant(shares, name, bytes);
         }
     }
 }

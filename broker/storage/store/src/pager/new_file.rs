@@ -121,21 +121,9 @@ impl Pager {
                 .writer
                 .finish(|content| self.store.log.append_attachment(content));
         }
-        for replacement in file.replacements {
-            let Replacement {
-                session,
-                pages,
-                hint,
-                from_tail,
-                index,
-            } = replacement;
-            self.replace_pages(
-                session,
-                hint,
-                &pages,
-                from_tail,
-                Some(written[index].clone()),
-            );
+        for new in file.replacements {
+            let page = Some(written[new.index].clone());
+            self.replace_pages(new.session, new.hint, &new.pages, new.from_tail, page);
         }
         let number = written.first()?.file;
         self.store.journal.lock().state.files.add_file(number);
