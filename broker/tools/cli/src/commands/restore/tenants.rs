@@ -34,7 +34,7 @@ pub fn record_tenants(catalog: &mut Catalog, merged: &MergeSummary, began_at: u6
         .values()
         .any(|rule| rule.topic.starts_with(tenant::PREFIX));
     let had_tenants = !known.is_empty() || merged.has_tenant_feeds || has_tenant_rules;
-    if had_tenants && recorded.is_empty() {
+    if had_tenants && recorded.names.is_empty() {
         // Treat the `NAME` of each user `USER@NAME` as a tenant, and add it to `unrecorded`, the tenants to write into
         // the catalog. These users can log in as before, because a broker with tenants only ever admitted them as
         // clients of the tenant `NAME`.

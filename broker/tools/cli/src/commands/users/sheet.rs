@@ -22,7 +22,7 @@ use self::secret::{hash, is_digest, password, suggest_options};
 use super::csv::{Cell, Record, Records, unescape_formula};
 use super::problems::{Column, Places, Problems};
 use crate::arguments::EmqxHashOptions;
-use crate::error::{Context, Error, Result, bail, format_err};
+use crate::error::{Error, Result, bail, format_err};
 
 /// Texts that spreadsheets save for a formula that has failed.
 const FORMULA_ERRORS: [&str; 5] = ["#NAME?", "#REF!", "#VALUE!", "#N/A", "#DIV/0!"];
