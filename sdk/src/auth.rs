@@ -221,7 +221,7 @@ impl Grant {
 
     /// Makes the broker call [`Auth::resume`] at this interval while the client is connected, with the
     /// granted user name and without password and method. [`Denial::BadCredentials`] and
-    /// [`Denial::NotAuthorized`] then disconnect the client. 0 has no effect. Requires Dunlin 0.3.0.
+    /// [`Denial::NotAuthorized`] then disconnect the client. 0 has no effect.
     #[must_use]
     pub fn recheck_every(mut self, seconds: u32) -> Self {
         if seconds > 0 {

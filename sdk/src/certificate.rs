@@ -1,6 +1,6 @@
 //! Details of the client certificate in the running call of an [`Auth`](crate::Auth) plugin.
 //!
-//! A plugin that calls these functions requires Dunlin 0.4.0. The subject is in
+//! The subject is in
 //! [`Request::certificate`](crate::Request::certificate).
 //!
 //! ```

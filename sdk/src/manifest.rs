@@ -66,7 +66,7 @@ impl Manifest {
     }
 
     /// Declares that [`Filter::configured_topics`](crate::Filter::configured_topics) replaces the topics of the
-    /// manifest. Requires Dunlin 0.4.0.
+    /// manifest.
     #[must_use]
     pub fn configures_topics(mut self) -> Self {
         self.flags.insert("configures_topics");
@@ -90,7 +90,7 @@ impl Manifest {
     }
 
     /// Declares that a [`Filter`](crate::Filter) plugin drops messages because of their payloads. Publishers then
-    /// receive "Payload format invalid" instead of "Not authorized". Requires Dunlin 0.3.0.
+    /// receive "Payload format invalid" instead of "Not authorized".
     #[must_use]
     pub fn checks_payloads(mut self) -> Self {
         self.flags.insert("checks_payloads");
@@ -98,7 +98,7 @@ impl Manifest {
     }
 
     /// Declares that MQTT 5 publishers may receive the reason in [`Verdict::Drop`](crate::Verdict::Drop) as Reason
-    /// String. Requires Dunlin 0.3.0.
+    /// String.
     #[must_use]
     pub fn explains_drops(mut self) -> Self {
         self.flags.insert("explains_drops");
@@ -106,7 +106,7 @@ impl Manifest {
     }
 
     /// Declares that a [`Filter`](crate::Filter) plugin sees and sets topics without the publisher's mount point, so
-    /// that one configuration serves all tenants. Requires Dunlin 0.3.0.
+    /// that one configuration serves all tenants.
     #[must_use]
     pub fn uses_client_topics(mut self) -> Self {
         self.flags.insert("uses_client_topics");
@@ -116,7 +116,7 @@ impl Manifest {
     /// Declares that the messages that a [`Filter`](crate::Filter) plugin
     /// [publishes](crate::broker::publish) are derived from the filtered message. They have no rate
     /// limit, stay within the publisher's mount point, and are only published if the filtered
-    /// message is accepted. The publisher's acknowledgement waits for them. Requires Dunlin 0.3.0.
+    /// message is accepted. The publisher's acknowledgement waits for them.
     #[must_use]
     pub fn derives_messages(mut self) -> Self {
         self.flags.insert("derives_messages");

@@ -65,8 +65,7 @@ pub fn cluster_of<const N: usize>(binaries: [&Path; N], port: u16, settings: &st
     let mut founder = Some(start(binaries[0], directory, &node(port, settings)));
     let token = |founder: &Daemon, place: NodeIndex| match place {
         1 => token.clone(),
-        // Each further node needs its own token, because join tokens of the earlier release are valid for only one
-        // node.
+        // A join token admits only one node.
         _ => cluster_command(founder, &["token"]).trim().to_owned(),
     };
     let mut others = Vec::new();

@@ -228,7 +228,7 @@ pub mod dunlin {
             impl ::core::error::Error for TokenError {}
             #[allow(unused_unsafe, clippy::all)]
             /// Verifies a password against a hash created by `dunlin passwd` or `mosquitto_passwd`.
-            /// Since Dunlin 0.3.0, it may also be `PBKDF2$ALGORITHM$ROUNDS$SALT$DIGEST`, with `sha256` or
+            /// It may also be `PBKDF2$ALGORITHM$ROUNDS$SALT$DIGEST`, with `sha256` or
             /// `sha512`, and with salt and digest in base64.
             ///
             /// Slow hashes (PBKDF2, Argon2) return an error except in the worlds `auth-plugin` and
@@ -811,7 +811,7 @@ pub mod dunlin {
         }
         /// TCP connections to the addresses in the plugin's grants. Needs the grant `tcp`.
         ///
-        /// Only available in the world `connector-plugin`, and since Dunlin 0.3.0 in `auth-plugin`. Timeouts
+        /// Only available in the worlds `connector-plugin` and `auth-plugin`. Timeouts
         /// never exceed the remaining time of the plugin's deadline, less a margin for processing the error.
         #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
         pub mod tcp {
@@ -1414,8 +1414,7 @@ pub mod dunlin {
                 }
             }
         }
-        /// Details of the client certificate in the running call of `authenticate` or `resume`. Available
-        /// since Dunlin 0.4.0.
+        /// Details of the client certificate in the running call of `authenticate` or `resume`.
         #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
         pub mod client_certificate {
             use super::super::super::_rt;
@@ -1568,7 +1567,7 @@ pub mod dunlin {
                 }
             }
         }
-        /// Sparkplug B payloads, completed from their birth certificates. Available since Dunlin 0.3.0.
+        /// Sparkplug B payloads, completed from their birth certificates.
         #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
         pub mod sparkplug {
             use super::super::super::_rt;
@@ -1644,7 +1643,7 @@ pub mod dunlin {
                 }
             }
         }
-        /// Identity and publisher of the messages that a connector delivers. Available since Dunlin 0.3.0.
+        /// Identity and publisher of the messages that a connector delivers.
         #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
         pub mod metadata {
             use super::super::super::_rt;
@@ -1841,20 +1840,20 @@ pub mod exports {
                     ///   and `broker`. May be omitted if there are none.
                     /// - `topics`: topic filters that select the messages for a filter plugin.
                     /// - `checks_payloads`: `true` if a filter plugin drops messages because of their payloads. May be
-                    ///   omitted. Requires Dunlin 0.3.0.
+                    ///   omitted.
                     /// - `explains_drops`: `true` if MQTT 5 publishers receive a filter's reason for dropping their
-                    ///   message as Reason String. May be omitted. Requires Dunlin 0.3.0.
+                    ///   message as Reason String. May be omitted.
                     /// - `uses_client_topics`: `true` if a filter sees and sets topics without the publisher's mount
-                    ///   point. May be omitted. Requires Dunlin 0.3.0.
+                    ///   point. May be omitted.
                     /// - `derives_messages`: `true` if the messages that a filter publishes belong to the filtered
-                    ///   message, see `broker.publish`. May be omitted. Requires Dunlin 0.3.0.
+                    ///   message, see `broker.publish`. May be omitted.
                     /// - `configures_topics`: `true` if the `topics` of a filter depend on its configuration. The
                     ///   broker then calls this function again after `configure`, and uses the `topics` of that
-                    ///   answer, which may be empty. May be omitted. Requires Dunlin 0.4.0.
+                    ///   answer, which may be empty. May be omitted.
                     /// - `observed_topics`: topic filters for the messages that a filter neither changes nor drops.
                     ///   By default, they pass if the filter fails; with `derives_messages`, only wills and
                     ///   messages with QoS 0 do. With `$SYS/#`, its `topics` can select client
-                    ///   events. May be omitted. Requires Dunlin 0.4.0.
+                    ///   events. May be omitted.
                     /// - `limits`: object with the optional numbers `memory_bytes` and `deadline_ms`. They raise the
                     ///   default limits, up to 64 MiB, and up to 10 ms for ACL and filter plugins. Limits in the
                     ///   broker's configuration take precedence. May be omitted. Requires Dunlin 0.5.0.
@@ -3428,7 +3427,7 @@ pub mod exports {
                     /// `state` is the state from the previous `continue`. The call may go to another instance of
                     /// the plugin. An exchange has at most 8 steps.
                     ///
-                    /// Since Dunlin 0.3.0, a grant may have the attribute `$recheck` with a number of seconds. The
+                    /// A grant may have the attribute `$recheck` with a number of seconds. The
                     /// broker then calls this function at that interval while the client is connected, with the
                     /// granted user name and without password, method, state and data. The denials `bad-credentials`
                     /// and `not-authorized` disconnect the client. Other outcomes change nothing.

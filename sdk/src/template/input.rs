@@ -174,7 +174,7 @@ impl<'a> Input<'a> {
 
     /// Like [`Input::with_birth`], with the Sparkplug birth certificate (NBIRTH or DBIRTH message)
     /// that the broker has retained. `index` is the position of this input's message in the batch
-    /// that the plugin is handling; a filter plugin passes 0. Requires Dunlin 0.3.0. In native
+    /// that the plugin is handling; a filter plugin passes 0. In native
     /// tests, no birth certificate is found.
     #[must_use]
     pub fn with_retained_birth(self, index: usize) -> Self {

@@ -74,7 +74,7 @@ pub struct Certificate {
     pub common_name: Option<String>,
     /// Complete subject of the certificate in RFC 2253 format.
     pub subject: String,
-    /// Alternative names and fingerprint. `None` if a proxy or a node of release 0.3.0 has not reported them.
+    /// Alternative names and fingerprint. `None` if a proxy has not reported them.
     pub details: Option<Arc<CertificateDetails>>,
 }
 

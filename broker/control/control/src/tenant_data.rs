@@ -31,7 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// Interval of the checks whether all sessions have ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Name of the entry in `queues_and_streams` with which a node reports that it still has messages for other nodes.
-/// Unlike a new field, an entry also makes a requesting node of release 0.4.0 repeat the pass.
+/// Unlike a new field, an entry also makes a requesting node of the previous release repeat the pass.
 const UNDELIVERED: &str = "the queues between nodes";
 
 /// The data of a tenant that is no longer configured, as one node reaches it.

@@ -38,7 +38,7 @@ mod tests {
             split("0.2.0 (5baadb12ac2c)"),
             ("0.2.0", Some("5baadb12ac2c"))
         );
-        // Nodes with version 0.1.0 send only the number.
+        // A build from an unknown commit has only the number.
         assert_eq!(split("0.1.0"), ("0.1.0", None));
         assert_eq!(split(TEXT).0, NUMBER);
     }

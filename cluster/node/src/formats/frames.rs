@@ -51,7 +51,6 @@ fn control_frames_have_the_bytes_of_version_1() {
         ),
         (ControlFrame::Clock { unix_ms: 300 }, "0a ac 02"),
         (ControlFrame::Member { node, addresses }, "0b 02 01 'a:1'"),
-        // Since version 2.
         (
             ControlFrame::Condition {
                 condition: NodeCondition {
@@ -64,7 +63,6 @@ fn control_frames_have_the_bytes_of_version_1() {
             },
             "28 'm' 'h' 'full' 01 'typo'",
         ),
-        // Since version 4.
         (
             ControlFrame::LeaderSilence {
                 term: 7,
@@ -82,7 +80,6 @@ fn control_frames_have_the_bytes_of_version_1() {
             },
             "3d 07 05 ac 02",
         ),
-        // Since version 5.
         (
             ControlFrame::Disk {
                 is_slow: true,
@@ -126,7 +123,6 @@ fn bulk_frames_have_fixed_bytes() {
         ),
         (BulkFrame::SnapshotEnd { message: vec![9] }, "02 01 09"),
         (BulkFrame::MissedRetained {}, "06"),
-        // Only from version 5.
         (
             BulkFrame::PushRetained {
                 number: 3,
@@ -136,7 +132,6 @@ fn bulk_frames_have_fixed_bytes() {
             "08 03 01 07 00",
         ),
         (BulkFrame::ConfirmRetained { number: 3 }, "09 03"),
-        // Only from version 6.
         (
             BulkFrame::CompareRetained {
                 request: RetainedDigests {

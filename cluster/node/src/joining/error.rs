@@ -1,7 +1,7 @@
 //! Reasons why a member does not admit a node or issue a certificate.
 
-use dunlin_meta::{Refusal, Versions};
 use dunlin_meta::wire::DecodeError;
+use dunlin_meta::{Refusal, Versions};
 
 use crate::metadata::handle::ProposeError;
 

@@ -133,7 +133,7 @@ fn missing_replicas(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
     }
     let is_present = |node: &NodeId| state.is_up(*node) || health.is_reachable(*node);
     let missing = state.stores().filter_map(|(id, store)| {
-        // Before cluster version 5, only the placement shows that a store should have replicas.
+        // In an old log, only the placement shows that a store should have replicas.
         let needs_replica = store.wanted_copies.map_or(!store.placement.is_empty(), |count| count > 1);
         let machine = state.machine_of(store.owner);
         if !needs_replica || !is_present(&machine) || store.followers.iter().any(is_present) {

@@ -1,4 +1,4 @@
-//! Warnings about changes of the plugins that restrict access. Release 0.4.0 asked for no confirmation, so scripts give none.
+//! Warnings about changes of the plugins that restrict access. They need no confirmation, which scripts don't give.
 
 use dunlin_config::managed::{ManagedSettings, SettingKey};
 use dunlin_plugin_loader::plugins::Plugins;

@@ -73,7 +73,7 @@ macro_rules! with_type {
 }
 
 impl EmqxScheme {
-    /// Beginning of all hashes with these schemes. Release 0.3.0 cannot read them.
+    /// Beginning of all hashes with these schemes.
     pub const PREFIX: &str = "$emqx$";
 
     /// Returns the text for [`PasswordHash::parse`](crate::PasswordHash::parse), which validates it.

@@ -99,7 +99,7 @@ fn from_raw<T: Scalar>(text: &str) -> Option<T> {
 }
 
 /// Returns advice for a value such as `1.5GiB`, which is invalid only because of its fraction. Fractions can't simply be
-/// accepted, because nodes of release 0.4.0 must be able to read all managed settings and queues.
+/// accepted, because nodes of the previous release must be able to read all managed settings and queues.
 fn advice_for_fraction<T: Scalar>(text: &str) -> Option<String> {
     let (before, after) = text.split_once(['.', ','])?;
     let digits = after.bytes().take_while(u8::is_ascii_digit).count();

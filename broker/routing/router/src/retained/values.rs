@@ -522,7 +522,7 @@ fn tombstone_entry(message: &Message) -> (u64, Box<str>) {
 /// Returns the key by which retained messages of a topic are compared: the greatest one is the newest. Payload and
 /// properties decide between equal stamps of two nodes, so that all nodes choose the same message.
 pub(crate) fn order_key(message: &Message) -> (u64, &[u8], Cow<'_, [u8]>) {
-    // The tombstones of release 0.4.0 still have their properties.
+    // A tombstone from an old store can still have its properties.
     let properties = if message.payload().is_empty() {
         Cow::default()
     } else {
