@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use dunlin_bridge_runner::BridgeError;
 use dunlin_cluster_runtime::ClusterError;
 use dunlin_config::{FallbackError, InvalidConfig};
-use dunlin_control::partitions::PartitioningChange;
+use dunlin_reconciler::partitions::PartitioningChange;
 use dunlin_data_dir::storage::error::StorageError;
 use dunlin_listeners::{AdminTlsError, ListenerError};
 use dunlin_managed::bans::file::BansError;

@@ -4,7 +4,7 @@ use dunlin_admin::{Admin, ReloadError, ReloadRequest, Reloaded};
 use dunlin_config::managed::ManagedSettings;
 use dunlin_config::wiring::configure_tenants;
 use dunlin_config::{AcceptedConfig, LoadedConfig};
-use dunlin_control::{ReviewCompletion, partitions};
+use dunlin_reconciler::{ReviewCompletion, partitions};
 use dunlin_listeners::load_admin_tls;
 use dunlin_managed::catalog::leftovers;
 use dunlin_managed::feeds::wait_for_feeds;

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use dunlin_admin::{ActiveConfig, Admin, AdminTokens, Startup, StartupStage};
 use dunlin_cluster_runtime::prepare_data_dir;
 use dunlin_config::{Config, ConfigRequest};
-use dunlin_control::sessions::load_before_expiry;
+use dunlin_reconciler::sessions::load_before_expiry;
 use dunlin_data_dir::storage::restore::{load_remaining_sessions, prepare_files};
 use dunlin_listeners::{InheritedSockets, load_admin_tls};
 use dunlin_process::logging::LogHandle;

@@ -442,7 +442,7 @@ pub fn mark_as_original(directory: &Path) {
         if path.is_dir() {
             mark_as_original(&path);
         } else if path.ends_with("end") {
-            // `broker/storage/log/src/end_mark.rs` describes the two slots of this file.
+            // `broker/base/log/src/end_mark.rs` describes the two slots of this file.
             let identity = dunlin_os::file::identity(&File::open(&path).expect("a file"));
             let identity = identity.expect("metadata");
             let mut mark = std::fs::read(&path).expect("a file");

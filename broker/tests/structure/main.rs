@@ -130,7 +130,7 @@ fn a_single_broker_uses_unix_interfaces_only_through_one_crate(crates: &[Crate])
         "broker/base/os/",
         "broker/tools/cli/src/commands/import/install/",
         "broker/tools/load/",
-        "broker/storage/log/src/mapped_tail.rs",
+        "broker/base/log/src/mapped_tail.rs",
         "broker/tests/testkit/",
         "benches/",
         "cluster/",

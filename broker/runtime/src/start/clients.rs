@@ -7,7 +7,7 @@ use dunlin_cluster_runtime::{ClusterError, StartupWaitReason};
 use dunlin_config::LoadedConfig;
 use dunlin_config::managed::ManagedSettings;
 use dunlin_config::wiring::configure_tenants;
-use dunlin_control::{StartOptions, StartSteps, partitions, start_node};
+use dunlin_reconciler::{StartOptions, StartSteps, partitions, start_node};
 use dunlin_managed::catalog::deletions;
 use dunlin_managed::feeds::wait_for_feeds;
 use dunlin_process::pid_file::PidFile;

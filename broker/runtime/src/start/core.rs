@@ -10,7 +10,7 @@ use dunlin_cluster_runtime::{Cluster, MetadataPreload};
 use dunlin_config::LoadedConfig;
 use dunlin_connection::topic_history::TopicHistory;
 use dunlin_connection::{SessionLocator, Traces};
-use dunlin_control::ClientGate;
+use dunlin_reconciler::ClientGate;
 use dunlin_data_dir::storage::restore::{Restored, restore};
 use dunlin_data_dir::storage::{Storage, StoreThreads};
 use dunlin_managed::feeds::Declarations;

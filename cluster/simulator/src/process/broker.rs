@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 use dunlin_catalog::CatalogStore;
 use dunlin_config::managed::ManagedSettings;
 use dunlin_connection::{SessionLocator, Worker, WorkerSettings};
-use dunlin_control::ClientGate;
+use dunlin_reconciler::ClientGate;
 use dunlin_failover::FailoverCoordinator;
 use dunlin_log::Options;
 use dunlin_meta::{ClusterIdentity, NodeId};

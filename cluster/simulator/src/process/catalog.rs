@@ -10,7 +10,7 @@ use dunlin_auth::{HashingPool, ManagedAccess};
 use dunlin_catalog::files::CatalogFiles;
 use dunlin_catalog::{Catalog, CatalogStore, Kind, LocalLog, StoreOptions};
 use dunlin_connection::apply_read_permissions;
-use dunlin_control::{ManagedPolicies, SessionReview, SessionTerms};
+use dunlin_reconciler::{ManagedPolicies, SessionReview, SessionTerms};
 use dunlin_entries::LocalFuture;
 use dunlin_log::FaultyDisk;
 use dunlin_node::Node;

@@ -4,7 +4,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use dunlin_control::{Readiness, keep_checking};
+use dunlin_reconciler::{Readiness, keep_checking};
 use dunlin_failover::{
     CheckDepth, ReturnStep, Returning, StandbyState, StoreCheck, repair_returned_log,
 };

@@ -10,7 +10,7 @@ use std::time::Duration;
 use dunlin_catalog::Catalog;
 use dunlin_catalog::files::{CatalogFiles, Selection};
 use dunlin_config::managed::ManagedSettings;
-use dunlin_control::{LOST_NODES_DELAY, ReadinessChecks, StartOptions, StartSteps, start_node};
+use dunlin_reconciler::{LOST_NODES_DELAY, ReadinessChecks, StartOptions, StartSteps, start_node};
 use dunlin_failover::{CheckDepth, StoreCheck, fail_back_unless_ready};
 use tokio::time::{Instant, sleep};
 

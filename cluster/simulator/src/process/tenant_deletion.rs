@@ -1,7 +1,7 @@
 //! The steps of the deletion of a tenant in a simulated process.
 
 use dunlin_api::tenants::TenantDeleted;
-use dunlin_control::{EraseError, TenantData};
+use dunlin_reconciler::{EraseError, TenantData};
 use dunlin_topic::{TopicFilter, tenant};
 
 use super::broker::Broker;

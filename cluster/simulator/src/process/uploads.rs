@@ -4,7 +4,7 @@ use std::io;
 
 use dunlin_config::Sha256Digest;
 use dunlin_config::managed::ManagedSettings;
-use dunlin_control::{Peers, UploadStore, fetch_uploads, serve_uploads};
+use dunlin_reconciler::{Peers, UploadStore, fetch_uploads, serve_uploads};
 use dunlin_meta::NodeId;
 use dunlin_service::{Call, Request};
 

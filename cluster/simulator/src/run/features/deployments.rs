@@ -7,7 +7,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use dunlin_catalog::Catalog;
-use dunlin_control::files_lack_majority;
+use dunlin_reconciler::files_lack_majority;
 use dunlin_meta::StoreId;
 
 use super::workload::Workload;

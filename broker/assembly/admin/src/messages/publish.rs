@@ -1,0 +1,166 @@
+//! `publish`: publishes a message for an operator.
+
+use std::time::Duration;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use dunlin_api::ErrorCode;
+use dunlin_api::messages::{MAX_REPLY_TIMEOUT_MS, Publish, Published};
+use dunlin_codec::{PropertiesBuf, Property, Qos, ReasonCode};
+use dunlin_config::wiring::tenant_quotas;
+use dunlin_connection::PublishRefusal;
+use dunlin_reconciler::message_limits::{MessageLimits, refusal_on_full_disk};
+use dunlin_metrics::Counter;
+use dunlin_router::Publication;
+use dunlin_session::MessageParts;
+
+use super::publisher::publish_as_operator;
+use super::request_reply;
+use crate::call::Call;
+use crate::http::reply::{self, Answer};
+use crate::tenant_scope;
+
+/// Takes the payload out of a request, which may wait long for its reply.
+fn take_payload(request: &mut Publish) -> Result<Vec<u8>, String> {
+    match (request.payload.take(), request.payload_base64.take()) {
+        (Some(_), Some(_)) => Err("use either payload or payload_base64, not both".into()),
+        (Some(text), None) => Ok(text.into_bytes()),
+        (None, Some(text)) => BASE64_STANDARD
+            .decode(text)
+            .map_err(|error| format!("payload_base64: {error}")),
+        (None, None) => Ok(Vec::new()),
+    }
+}
+
+fn properties(request: &Publish, limits: &MessageLimits) -> Result<PropertiesBuf, String> {
+    let mut properties = PropertiesBuf::new();
+    if let Some(topic) = &request.response_topic {
+        if topic.starts_with('$') {
+            return Err("response_topic: must not start with $, not even for a tenant".into());
+        }
+        // The error starts with `topic:`.
+        let checked = limits.check(topic, &[], Qos::AtMostOnce);
+        checked.map_err(|error| format!("response_{error}"))?;
+        let added = properties.push(Property::ResponseTopic(topic));
+        added.map_err(|error| format!("response_topic: {error}"))?;
+    }
+    if let Some(data) = &request.correlation_data {
+        let added = properties.push(Property::CorrelationData(data.as_bytes()));
+        added.map_err(|_| "correlation_data: must have at most 65,535 bytes")?;
+    }
+    if let Some(kind) = &request.content_type {
+        // Clients may disconnect if a string has control characters.
+        if !kind.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+            return Err("content_type: must be printable ASCII".into());
+        }
+        let added = properties.push(Property::ContentType(kind));
+        added.map_err(|error| format!("content_type: {error}"))?;
+    }
+    Ok(properties)
+}
+
+pub async fn publish(call: &Call, mut request: Publish) -> Answer<Published> {
+    tenant_scope::check_name(&call.caller, &request.topic)?;
+    if let Some(milliseconds) = request.reply_timeout_ms {
+        if !(1..=MAX_REPLY_TIMEOUT_MS).contains(&milliseconds) {
+            let what = format!("reply_timeout_ms: must be from 1 to {MAX_REPLY_TIMEOUT_MS}");
+            return Err(reply::bad_request(&what));
+        }
+        request_reply::add_defaults(&mut request)?;
+    }
+    let payload = take_payload(&mut request).map_err(|what| reply::bad_request(&what))?;
+    let Some(qos) = Qos::from_u8(request.qos) else {
+        return Err(reply::bad_request("qos: must be 0, 1 or 2"));
+    };
+    let limits = MessageLimits::new(&call.admin.config.running().current.config);
+    let topic = limits.check(&request.topic, &payload, qos);
+    let topic = topic.map_err(|error| reply::bad_request(&error.to_string()))?;
+    let properties = properties(&request, &limits).map_err(|what| reply::bad_request(&what))?;
+    let now = call.admin.router.now().wall;
+    let expiry = request.expiry_seconds;
+    let message = Publication {
+        expires: expiry.map(|seconds| MessageParts::expires_at(seconds, now)),
+        forwarded: properties.as_properties().as_bytes(),
+        ..Publication::from_server(topic, qos, request.retain, &payload)
+    };
+    let Some(milliseconds) = request.reply_timeout_ms else {
+        return send(call, message).await;
+    };
+    let timeout = Duration::from_millis(milliseconds.into());
+    request_reply::publish_and_wait(call, &request, timeout, send(call, message)).await
+}
+
+/// Publishes a valid message, if the broker has room for it.
+async fn send(call: &Call, message: Publication<'_>) -> Answer<Published> {
+    let router = &call.admin.router;
+    let is_storage_low =
+        router.is_storage_low_for(message.topic.as_str(), message.retain, message.payload);
+    if let Some(cause) = refusal_on_full_disk(is_storage_low, message.qos, message.retain) {
+        return Ok(quota_exceeded(call, Counter::PublishesStorageFull, cause));
+    }
+    if let Some(tenant) = &call.caller.tenant
+        && let Some(refused) = apply_quotas(call, tenant, &message)?
+    {
+        return Ok(refused);
+    }
+    if message.retain
+        && let Err(limit) = call.admin.router.check_retained(&message.parts())
+    {
+        call.admin
+            .router
+            .count_refusal_for_tenant(message.topic.as_str(), limit);
+        let cause = limit.as_str();
+        return Ok(quota_exceeded(call, Counter::RetainedRefused, cause));
+    }
+    let published = publish_as_operator(&call.admin, message).await?;
+    Ok(Published {
+        matched: published.matched,
+        dropped: published.full,
+        reason_code: published.reason() as u8,
+        ..Published::default()
+    })
+}
+
+/// Counts a message towards the quotas of the caller's tenant. Returns the response if the tenant has no room for it.
+fn apply_quotas(call: &Call, tenant: &str, message: &Publication<'_>) -> Answer<Option<Published>> {
+    let admin = &call.admin;
+    let account = admin.router.tenants().account(tenant);
+    let bytes =
+        (message.topic.as_str().len() + message.forwarded.len() + message.payload.len()) as u64;
+    let quotas = tenant_quotas(&admin.config.running().current.config);
+    let now = admin.router.now().monotonic;
+    if let Some(quotas) = quotas.get(tenant)
+        && !admin
+            .admissions
+            .try_charge_tenant(tenant, quotas, bytes, now)
+    {
+        account.throttled.add(1);
+        let what = "nothing was published: the tenant has reached its messages_per_second or bytes_per_second";
+        return Err(reply::error(ErrorCode::RateLimited, what));
+    }
+    account.received.add(1);
+    account.received_bytes.add(bytes);
+    // Clearing a retained message frees space.
+    let may_take_space = if message.retain {
+        !message.payload.is_empty()
+    } else {
+        message.qos != Qos::AtMostOnce
+    };
+    if may_take_space && account.is_full() {
+        account.refused_messages.add(1);
+        let refusal = PublishRefusal::TenantFull;
+        let cause = refusal.cause().unwrap_or_default();
+        return Ok(Some(quota_exceeded(call, refusal.counter(), cause)));
+    }
+    Ok(None)
+}
+
+/// Counts a message that the broker has no room for, and answers with the reason code that a client would get.
+fn quota_exceeded(call: &Call, counter: Counter, cause: &str) -> Published {
+    call.admin.dispatch.borrow().counters().add(counter, 1);
+    Published {
+        reason_code: ReasonCode::QuotaExceeded as u8,
+        reason: Some(cause.into()),
+        ..Published::default()
+    }
+}
