@@ -7,7 +7,6 @@ use std::path::PathBuf;
 use dunlin_bridge_runner::BridgeError;
 use dunlin_cluster_runtime::ClusterError;
 use dunlin_config::{FallbackError, InvalidConfig};
-use dunlin_reconciler::partitions::PartitioningChange;
 use dunlin_data_dir::storage::error::StorageError;
 use dunlin_listeners::{AdminTlsError, ListenerError};
 use dunlin_managed::bans::file::BansError;
@@ -15,6 +14,7 @@ use dunlin_managed::catalog::file::CatalogError;
 use dunlin_plugin_loader::plugins::PluginError;
 use dunlin_preflight::SetupError;
 use dunlin_process::logging::LogError;
+use dunlin_reconciler::partitions::PartitioningChange;
 use dunlin_telemetry::TelemetryError;
 
 /// Reason why a broker cannot start, refuses a reload, or has ended. The message is meant for operators.

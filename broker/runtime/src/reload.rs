@@ -4,12 +4,12 @@ use dunlin_admin::{Admin, ReloadError, ReloadRequest, Reloaded};
 use dunlin_config::managed::ManagedSettings;
 use dunlin_config::wiring::configure_tenants;
 use dunlin_config::{AcceptedConfig, LoadedConfig};
-use dunlin_reconciler::{ReviewCompletion, partitions};
 use dunlin_listeners::load_admin_tls;
 use dunlin_managed::catalog::leftovers;
 use dunlin_managed::feeds::wait_for_feeds;
 use dunlin_preflight::load_referenced_files;
 use dunlin_process::logging::LogHandle;
+use dunlin_reconciler::{ReviewCompletion, partitions};
 use tokio::task::spawn_local;
 
 use crate::broker::{Broker, READY_STATUS};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use dunlin_admin::{Admin, close_audit_trail};
 use dunlin_codec::ReasonCode;
-use dunlin_reconciler::drain;
 use dunlin_process::signals::Signals;
+use dunlin_reconciler::drain;
 use dunlin_router::Router;
 use tokio::time::{Instant, timeout, timeout_at};
 

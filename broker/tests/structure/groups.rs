@@ -1,7 +1,7 @@
-//! The README of each folder of crates lists these crates and what they may use.
+//! The folders of crates stand on each other, on the floors that `broker/README.md` gives them.
 //!
-//! A sentence with "may use" applies to all crates of the folder, and one that starts with "`NAME` may also use" to one of
-//! them. Both name folders from the root of the repository. Crates of one folder may use each other, and tests anything.
+//! A crate may use those in its own folder and on lower floors, and its tests may use any. The README of each folder
+//! lists its crates.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -16,14 +16,6 @@ pub struct Package {
     uses: BTreeSet<PathBuf>,
     /// Names of its other dependencies.
     libraries: BTreeSet<String>,
-}
-
-/// Permission to use the crates in a folder.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Permission {
-    /// Name of the only crate that has the permission.
-    only_for: Option<String>,
-    folder: PathBuf,
 }
 
 pub fn packages() -> Vec<Package> {
@@ -62,81 +54,97 @@ pub fn packages() -> Vec<Package> {
     packages.iter().map(package).collect()
 }
 
-/// Returns the differences between a README and the crates in its folder.
-fn violations(readme: &str, members: &[&Package]) -> Vec<String> {
-    let permissions = permissions(readme);
-    let mut unused: BTreeSet<&Permission> = permissions.iter().collect();
-    let mut found = Vec::new();
-    for member in members {
-        let name = member.folder.file_name().expect("a name").to_string_lossy();
-        if !readme.contains(&format!("\n| [`{name}`]({name}/src) |")) {
-            found.push(format!("{name} is not in the table"));
-        }
-        let is_outside = |used: &&PathBuf| used.parent() != member.folder.parent();
-        for used in member.uses.iter().filter(is_outside) {
-            let permission = permissions.iter().find(|permission| {
-                let is_for_member = permission
-                    .only_for
-                    .as_deref()
-                    .is_none_or(|only| only == name);
-                is_for_member && used.starts_with(&permission.folder)
-            });
-            match permission {
-                Some(permission) => _ = unused.remove(permission),
-                None => found.push(format!("{name} may not use {}", used.display())),
-            }
-        }
+/// Returns the folder whose floor a crate is on.
+fn group(package: &Path) -> &Path {
+    let parent = package.parent().expect("a folder");
+    if parent.as_os_str().is_empty() {
+        package
+    } else {
+        parent
     }
-    let unused = unused.iter().map(|permission| permission.folder.display());
-    found.extend(unused.map(|folder| format!("the permission for {folder} is unused")));
-    found
 }
 
-fn permissions(readme: &str) -> Vec<Permission> {
-    let text = readme.replace('\n', " ");
-    let mut permissions = Vec::new();
-    for sentence in text.split(". ") {
-        let (only_for, folders) =
-            if let Some((name, folders)) = sentence.split_once(" may also use ") {
-                (name.rsplit('`').nth(1), folders)
-            } else if let Some((_, folders)) = sentence.split_once(" may use ") {
-                (None, folders)
-            } else {
-                continue;
-            };
-        let folders = folders.split('`').skip(1).step_by(2);
-        permissions.extend(folders.map(|folder| Permission {
-            only_for: only_for.map(str::to_owned),
-            folder: folder.into(),
-        }));
-    }
-    permissions
+/// Reads the rows "| FLOOR | [`FOLDER`]" of a table.
+fn floors(readme: &str) -> BTreeMap<&Path, u8> {
+    let rows = readme.lines().filter_map(|line| {
+        let (floor, rest) = line.strip_prefix("| ")?.split_once(" | [`")?;
+        let (folder, _) = rest.split_once('`')?;
+        Some((Path::new(folder), floor.parse().ok()?))
+    });
+    rows.collect()
+}
+
+fn violations(floors: &BTreeMap<&Path, u8>, package: &Package) -> Vec<String> {
+    let name = package.folder.display();
+    let own_group = group(&package.folder);
+    let Some(own_floor) = floors.get(own_group) else {
+        return vec![format!("{name} is on no floor")];
+    };
+    let is_allowed = |used: &Path| {
+        let is_lower = floors
+            .get(group(used))
+            .is_some_and(|floor| floor < own_floor);
+        is_lower || group(used) == own_group
+    };
+    let forbidden = package.uses.iter().filter(|used| !is_allowed(used));
+    forbidden
+        .map(|used| format!("{name} may not use {}", used.display()))
+        .collect()
+}
+
+/// Returns all crates except the benchmarks, which are no part of the program.
+fn product() -> Vec<Package> {
+    let mut packages = packages();
+    packages.retain(|package| !package.folder.starts_with("benches"));
+    assert!(packages.len() >= 70, "only {} crates", packages.len());
+    packages
+}
+
+fn readme(folder: &Path) -> String {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    std::fs::read_to_string(root.join(folder).join("README.md")).expect("a README")
 }
 
 #[test]
-fn each_folder_lists_its_crates_and_what_they_use() {
-    let packages = packages();
-    let mut groups: BTreeMap<&Path, Vec<&Package>> = BTreeMap::new();
-    for package in &packages {
-        let group = package.folder.parent().expect("a folder");
-        if ["broker", "cluster", "plugins"]
+fn no_crate_uses_a_higher_floor() {
+    let readme = readme(Path::new("broker"));
+    let floors = floors(&readme);
+    let packages = product();
+    let found = packages
+        .iter()
+        .flat_map(|package| violations(&floors, package));
+    assert_eq!(Vec::from_iter(found), [""; 0]);
+}
+
+#[test]
+fn plugins_use_nothing_of_the_broker() {
+    let is_for_guests = |folder: &Path| {
+        ["plugins/builtin", "plugins/lib", "sdk"]
             .iter()
-            .any(|top| group.starts_with(top))
-        {
-            groups.entry(group).or_default().push(package);
+            .any(|guests| folder.starts_with(guests))
+    };
+    for package in product() {
+        if is_for_guests(&package.folder) {
+            let uses = &package.uses;
+            let name = package.folder.display();
+            assert!(
+                uses.iter().all(|used| is_for_guests(used)),
+                "{name}: {uses:?}"
+            );
         }
     }
-    assert!(groups.len() >= 10, "only {:?} found", groups.keys());
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let mut report = String::new();
-    for (group, members) in groups {
-        let file = group.join("README.md");
-        let readme = std::fs::read_to_string(root.join(&file)).unwrap_or_default();
-        for violation in violations(&readme, &members) {
-            report += &format!("\n{}: {violation}", file.display());
+}
+
+#[test]
+fn each_folder_lists_its_crates() {
+    for package in product() {
+        let group = group(&package.folder);
+        if group != package.folder {
+            let name = package.folder.file_name().expect("a name").display();
+            let row = format!("\n| [`{name}`]({name}/src) |");
+            assert!(readme(group).contains(&row), "{}: {name}", group.display());
         }
     }
-    assert!(report.is_empty(), "{report}");
 }
 
 #[test]
@@ -153,18 +161,26 @@ fn large_libraries_stay_in_one_crate() {
 
 #[test]
 fn planted_violations_are_found() {
-    let readme = "They may use `low` and\n`spare`.\n\n`a` may also use `high/x`.\n\n| [`a`](a/src) | Listed |\n";
+    let readme =
+        "| 3 | [`high`](a) |\n| 2 | [`own`](b) |\n| 2 | [`beside`](c) |\n| 1 | [`low`](d) |\n";
+    let floors = floors(readme);
     let package = |folder: &str| Package {
         folder: folder.into(),
-        uses: ["low/y", "high/x", "group/c"].map(PathBuf::from).into(),
+        uses: ["low", "own/b", "beside/c", "high/d", "new/e"]
+            .map(PathBuf::from)
+            .into(),
         libraries: BTreeSet::new(),
     };
     assert_eq!(
-        violations(readme, &[&package("group/a"), &package("group/b")]),
+        violations(&floors, &package("own/a")),
         [
-            "b is not in the table",
-            "b may not use high/x",
-            "the permission for spare is unused"
+            "own/a may not use beside/c",
+            "own/a may not use high/d",
+            "own/a may not use new/e"
         ]
+    );
+    assert_eq!(
+        violations(&floors, &package("new/a")),
+        ["new/a is on no floor"]
     );
 }

@@ -1,4 +1,4 @@
-//! Rules for the structure of the source code: crates use only what their folder allows, the files of a crate never
+//! Rules for the structure of the source code: crates use only those on lower floors, the files of a crate never
 //! import each other in a cycle, and some names stay in their own files.
 
 mod groups;

@@ -3,8 +3,8 @@
 use std::io;
 
 use dunlin_config::managed::ManagedSettings;
-use dunlin_reconciler::{Peers, fetch_uploads, serve_uploads};
 use dunlin_managed::uploads::{UploadError, Uploads};
+use dunlin_reconciler::{Peers, fetch_uploads, serve_uploads};
 use dunlin_service::{Call, Request};
 
 use crate::{Cluster, Member};

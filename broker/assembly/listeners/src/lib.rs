@@ -35,9 +35,9 @@ use dunlin_auth::{AccessPolicy, HashingPool, ManagedAccess};
 use dunlin_catalog::{Kind, Kinds};
 use dunlin_config::Config;
 use dunlin_connection::{ListenerContext, PreAuthenticated};
-use dunlin_reconciler::{ManagedPolicies, ReviewCompletion, SessionReview, SessionTerms};
 use dunlin_net::{AcceptedConnection, QuicPort};
 use dunlin_plugin_loader::plugins::Plugins;
+use dunlin_reconciler::{ManagedPolicies, ReviewCompletion, SessionReview, SessionTerms};
 use dunlin_topic::tenant;
 
 pub use acceptor::{AcceptError, AcceptLimits, AcceptorState, HandshakeLimiter};

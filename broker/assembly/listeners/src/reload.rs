@@ -12,10 +12,10 @@ use dunlin_config::{Config, ListenerConfig, wiring};
 use dunlin_connection::{
     ConnectEventNodeAndPort, ConnectionLimits, EventFilters, ListenerContext, WillRules,
 };
-use dunlin_reconciler::SessionTerms;
 use dunlin_net::{ListenAddress, RevocationLists};
 use dunlin_plugin_loader::plugins::Plugins;
 use dunlin_process::node_identity::node_name;
+use dunlin_reconciler::SessionTerms;
 use dunlin_router::Presence;
 use tokio::task::JoinHandle;
 

@@ -7,10 +7,10 @@ use dunlin_cluster_runtime::{ClusterError, StartupWaitReason};
 use dunlin_config::LoadedConfig;
 use dunlin_config::managed::ManagedSettings;
 use dunlin_config::wiring::configure_tenants;
-use dunlin_reconciler::{StartOptions, StartSteps, partitions, start_node};
 use dunlin_managed::catalog::deletions;
 use dunlin_managed::feeds::wait_for_feeds;
 use dunlin_process::pid_file::PidFile;
+use dunlin_reconciler::{StartOptions, StartSteps, partitions, start_node};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, timeout_at};
 

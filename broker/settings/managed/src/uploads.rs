@@ -9,9 +9,9 @@ use dunlin_backup::UPLOADS_DIRECTORY;
 use dunlin_config::Sha256Digest;
 use dunlin_config::schema::scalar::Scalar;
 
+use dunlin_log::{create_private_directory, replace_file};
 pub use dunlin_reconciler::MAX_UPLOAD_BYTES;
 use dunlin_reconciler::UploadStore;
-use dunlin_log::{create_private_directory, replace_file};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 

@@ -12,7 +12,6 @@ use std::time::{Duration, SystemTime};
 use dunlin_catalog::CatalogStore;
 use dunlin_config::managed::ManagedSettings;
 use dunlin_connection::{SessionLocator, Worker, WorkerSettings};
-use dunlin_reconciler::ClientGate;
 use dunlin_failover::FailoverCoordinator;
 use dunlin_log::Options;
 use dunlin_meta::{ClusterIdentity, NodeId};
@@ -24,6 +23,7 @@ use dunlin_node::{
 use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_peer::{Identity, MIN_SECRET_BYTES, derive_authority};
 use dunlin_queues::Feeds;
+use dunlin_reconciler::ClientGate;
 use dunlin_router::ports::{NoStore, Store};
 use dunlin_router::{Dispatch, Presence, Router, Settings, WhenFull};
 use dunlin_store::{DiskStore, NextStep, Pager, PagerOptions, Preload};

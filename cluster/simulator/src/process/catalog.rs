@@ -10,10 +10,10 @@ use dunlin_auth::{HashingPool, ManagedAccess};
 use dunlin_catalog::files::CatalogFiles;
 use dunlin_catalog::{Catalog, CatalogStore, Kind, LocalLog, StoreOptions};
 use dunlin_connection::apply_read_permissions;
-use dunlin_reconciler::{ManagedPolicies, SessionReview, SessionTerms};
 use dunlin_entries::LocalFuture;
 use dunlin_log::FaultyDisk;
 use dunlin_node::Node;
+use dunlin_reconciler::{ManagedPolicies, SessionReview, SessionTerms};
 use dunlin_router::{Router, Session};
 use tokio::time::sleep;
 

@@ -4,12 +4,12 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use dunlin_reconciler::{Readiness, keep_checking};
 use dunlin_failover::{
     CheckDepth, ReturnStep, Returning, StandbyState, StoreCheck, repair_returned_log,
 };
 use dunlin_log::{FaultyDisk, trim_replica};
 use dunlin_node::{FailoverRecord, NodeCondition};
+use dunlin_reconciler::{Readiness, keep_checking};
 use tokio::sync::watch;
 use tokio::time::sleep;
 

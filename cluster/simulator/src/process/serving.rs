@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_connection::serve;
-use dunlin_reconciler::sessions::load_before_expiry;
 use dunlin_failover::{Failback, replicate};
 use dunlin_node::{exchange_queues, run_evictions, serve_moves, serve_peers};
+use dunlin_reconciler::sessions::load_before_expiry;
 use dunlin_replication::Replication;
 use dunlin_router::Router;
 use tokio::task::spawn_local;

@@ -10,8 +10,8 @@ use std::time::Duration;
 use dunlin_catalog::Catalog;
 use dunlin_catalog::files::{CatalogFiles, Selection};
 use dunlin_config::managed::ManagedSettings;
-use dunlin_reconciler::{LOST_NODES_DELAY, ReadinessChecks, StartOptions, StartSteps, start_node};
 use dunlin_failover::{CheckDepth, StoreCheck, fail_back_unless_ready};
+use dunlin_reconciler::{LOST_NODES_DELAY, ReadinessChecks, StartOptions, StartSteps, start_node};
 use tokio::time::{Instant, sleep};
 
 use super::broker::{Broker, Exit, Role};

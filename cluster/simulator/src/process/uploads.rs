@@ -4,8 +4,8 @@ use std::io;
 
 use dunlin_config::Sha256Digest;
 use dunlin_config::managed::ManagedSettings;
-use dunlin_reconciler::{Peers, UploadStore, fetch_uploads, serve_uploads};
 use dunlin_meta::NodeId;
+use dunlin_reconciler::{Peers, UploadStore, fetch_uploads, serve_uploads};
 use dunlin_service::{Call, Request};
 
 use super::broker::{Broker, Role};

@@ -2,10 +2,10 @@
 
 use dunlin_config::managed::ManagedSettings;
 use dunlin_config::{LoadedConfig, PluginSchemas};
-use dunlin_reconciler::partitions;
 use dunlin_os::blocking::in_background;
 use dunlin_plugin_loader::plugins::Plugins;
 use dunlin_preflight::{check_loaded_files, review_referenced_files};
+use dunlin_reconciler::partitions;
 
 use super::broker::Admin;
 use crate::peers::request::BoxError;

@@ -8,8 +8,8 @@ use dunlin_api::ErrorCode;
 use dunlin_api::feeds::{CONFIRM, ChangedSetting, Unconfirmed};
 use dunlin_catalog::Catalog;
 use dunlin_catalog::edit::Edit;
-use dunlin_reconciler::partitions;
 use dunlin_queues::{Definition, FeedId, ManageError, Settings};
+use dunlin_reconciler::partitions;
 use dunlin_router::{Retention, WhenFull};
 use serde_json::Value;
 

@@ -9,8 +9,8 @@ use dunlin_api::messages::{MAX_REPLY_TIMEOUT_MS, Publish, Published};
 use dunlin_codec::{PropertiesBuf, Property, Qos, ReasonCode};
 use dunlin_config::wiring::tenant_quotas;
 use dunlin_connection::PublishRefusal;
-use dunlin_reconciler::message_limits::{MessageLimits, refusal_on_full_disk};
 use dunlin_metrics::Counter;
+use dunlin_reconciler::message_limits::{MessageLimits, refusal_on_full_disk};
 use dunlin_router::Publication;
 use dunlin_session::MessageParts;
 

@@ -2,8 +2,8 @@
 
 use dunlin_api::overview::Problem;
 use dunlin_codec::Qos;
-use dunlin_reconciler::partitions;
 use dunlin_queues::{FeedKind, FeedStatus, QueueSettings, Settings};
+use dunlin_reconciler::partitions;
 use dunlin_router::admission::{Shortage, Verdict};
 use dunlin_text::display::{capitalize, format_thousands};
 

@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_config::{ByteSize, Config, ConfigSnapshot, LoadedConfig, StoreKind};
-use dunlin_reconciler::{Readiness, keep_checking};
 use dunlin_data_dir::disk_watch::DiskWatch;
 use dunlin_data_dir::storage::restore::restore;
 use dunlin_failover::{
@@ -27,6 +26,7 @@ use dunlin_os::machine;
 use dunlin_process::instance_channel::{COPIER_VARIABLE, LOADED};
 use dunlin_process::node_identity::directory;
 use dunlin_process::signals::Signals;
+use dunlin_reconciler::{Readiness, keep_checking};
 use dunlin_store::Preload;
 use rustix::process::{Signal, set_parent_process_death_signal};
 use serde::{Deserialize, Serialize};

@@ -7,12 +7,12 @@ use dunlin_catalog::Catalog;
 use dunlin_catalog::files::{FILE, Selection};
 use dunlin_config::managed::ManagedSettings;
 use dunlin_config::{Config, ConfigSnapshot, LoadedConfig};
-use dunlin_reconciler::ReadinessChecks;
 use dunlin_managed::catalog::file::{self, CatalogError};
 use dunlin_managed::uploads::Uploads;
 use dunlin_node::Node;
 use dunlin_os::blocking::in_background;
 use dunlin_preflight::{SetupError, check_referenced_files};
+use dunlin_reconciler::ReadinessChecks;
 
 use super::instances::Instances;
 use super::membership::Cluster;

@@ -4,12 +4,12 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use dunlin_config::LoadedConfig;
-use dunlin_reconciler::LOST_NODES_DELAY;
 use dunlin_failover::{CheckDepth, StoreCheck};
 use dunlin_net::with_ipv4_fallback;
 use dunlin_node::{MetadataPreload, Node, Settings, record_instance};
 use dunlin_process::node_identity::{directory, node_name};
 use dunlin_process::version;
+use dunlin_reconciler::LOST_NODES_DELAY;
 use dunlin_router::Router;
 use dunlin_time::Clock;
 use tokio::task::spawn_local;

@@ -7,8 +7,8 @@ use std::task::Poll;
 use std::time::Duration;
 
 use dunlin_catalog::Catalog;
-use dunlin_reconciler::files_lack_majority;
 use dunlin_meta::StoreId;
+use dunlin_reconciler::files_lack_majority;
 
 use super::workload::Workload;
 use crate::incidents::{MachineIndex, NodeIndex};
