@@ -4,7 +4,7 @@ mod chunks;
 
 use std::cmp::Ordering;
 
-use self::chunks::{Chunks, SEPARATOR, compare, key, key_in};
+use self::chunks::{Chunks, SEPARATOR, key, key_in};
 pub use self::chunks::{Named, compare_names};
 use crate::filter::{MULTI_LEVEL, SINGLE_LEVEL};
 use crate::{TopicFilter, TopicName};
@@ -88,22 +88,11 @@ impl<V: Named + Clone> NameTree<V> {
         self.values.get(&key(name.as_str()))
     }
 
-    /// Returns the values of all topic names after `after`, up to and including `last`, ordered by level. If `after` or
-    /// `last` is `None`, the range has no limit on that side.
-    pub fn between(
-        &self,
-        after: Option<TopicName<'_>>,
-        last: Option<TopicName<'_>>,
-    ) -> impl Iterator<Item = &V> {
-        let from = after.map(Cursor::after);
-        let last = last.map(|last| key(last.as_str()));
-        let values = self
-            .values
-            .starting_at(from.as_ref().map_or("", |cursor| &cursor.0));
-        values.take_while(move |value| {
-            last.as_deref()
-                .is_none_or(|last| compare(*value, last).is_le())
-        })
+    /// Returns the values of all topic names after `name`, or of all names without one, ordered by level.
+    pub fn after(&self, name: Option<TopicName<'_>>) -> impl Iterator<Item = &V> {
+        let from = name.map(Cursor::after);
+        self.values
+            .starting_at(from.as_ref().map_or("", |cursor| &cursor.0))
     }
 
     /// Returns the number of topic names.
@@ -331,17 +320,14 @@ mod tests {
     #[test]
     fn range_has_scan_order() {
         let tree = tree(&["b", "a/b", "a b", "$a", "a"]);
-        let name = |name| TopicName::new(name).ok();
-        let between = |after, last| {
-            tree.between(name(after), name(last))
-                .map(|value| value.1)
-                .collect()
+        let after = |name| -> Vec<usize> {
+            let values = tree.after(TopicName::new(name).ok());
+            values.map(|value| value.1).collect()
         };
-        let all: Vec<usize> = between("", "");
-        assert_eq!(all, [3, 4, 1, 2, 0]);
-        assert_eq!(between("a", "a b"), [1, 2]);
-        assert_eq!(between("a/a", "a/c"), [1]);
-        assert!(between("b", "a").is_empty());
+        assert_eq!(after(""), [3, 4, 1, 2, 0]);
+        assert_eq!(after("a"), [1, 2, 0]);
+        assert_eq!(after("a/c"), [2, 0]);
+        assert!(after("b").is_empty());
     }
 
     #[test]

@@ -134,7 +134,7 @@ pub(super) fn key_in<'b>(name: &str, buffer: &'b mut Vec<u8>) -> &'b str {
 }
 
 /// Compares the key of a value with `key`, without an allocation.
-pub(super) fn compare(value: &impl Named, key: &str) -> Ordering {
+fn compare(value: &impl Named, key: &str) -> Ordering {
     let name = value.name_bytes();
     let key = key.as_bytes();
     // Neighbouring names often have a long common prefix.

@@ -35,7 +35,7 @@ impl Retained {
     /// tombstone: the retained message of its topic was cleared.
     pub fn page_after(&self, after: &str, bytes: usize) -> Vec<RetainedCopy> {
         let retained = self.lock();
-        let all = retained.copies_between(topic_name(after), None);
+        let all = retained.copies_after(topic_name(after));
         let mut size = 0;
         all.filter(|copy| is_synchronized(&copy.message))
             .take_while(|copy| {

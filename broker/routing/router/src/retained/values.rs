@@ -115,7 +115,7 @@ impl RetainedMessages {
     pub fn join_cluster(&mut self) {
         self.synchronized_until = Some(0);
         self.newest = self.newest.max(1);
-        let values = self.between(None, None);
+        let values = self.values.after(None).map(|entry| &entry.message);
         let unstamped = values.filter(|message| message.stamp() == 0);
         for message in unstamped {
             message.set_stamp(1);
@@ -375,16 +375,6 @@ impl RetainedMessages {
                         }
                     })
         })
-    }
-
-    /// Returns all retained messages and tombstones with topics after `after` up to `last`, sorted by topic level.
-    pub fn between(
-        &self,
-        after: Option<TopicName<'_>>,
-        last: Option<TopicName<'_>>,
-    ) -> impl Iterator<Item = &Message> {
-        let entries = self.values.between(after, last);
-        entries.map(|entry| &entry.message)
     }
 
     /// Makes [`Self::sweep`] count `downtime` towards the age of the messages with IDs up to `last_message`. It is the

@@ -15,13 +15,9 @@ impl RetainedMessages {
         self.remote_stores = stores.to_vec();
     }
 
-    /// Like [`between`](Self::between), but with the store of each message.
-    pub fn copies_between(
-        &self,
-        after: Option<TopicName<'_>>,
-        last: Option<TopicName<'_>>,
-    ) -> impl Iterator<Item = RetainedCopy> {
-        self.values.between(after, last).map(|entry| RetainedCopy {
+    /// Returns all retained messages and tombstones with topics after `topic`, sorted by topic level.
+    pub fn copies_after(&self, topic: Option<TopicName<'_>>) -> impl Iterator<Item = RetainedCopy> {
+        self.values.after(topic).map(|entry| RetainedCopy {
             message: entry.message.clone(),
             stored_in: entry.storage.remote_store(),
         })

@@ -103,7 +103,7 @@ fn tombstones_are_purged_when_all_nodes_have_them() {
     let mut removed = Vec::new();
     assert!(!retained.purge_tombstones(4, |topic| removed.push(topic.to_owned())));
     assert_eq!(removed, ["b"]);
-    assert_eq!(retained.between(None, None).count(), 2);
+    assert_eq!(retained.copies_after(None).count(), 2);
     // A message that arrives late is ignored if it is older than the tombstone of its topic.
     assert_eq!(
         set(&mut retained, &message("c", "1", 4)),
@@ -381,14 +381,7 @@ fn a_message_of_a_lost_store_is_recorded_once_and_stays_here() {
     assert_eq!(retained.relocate(topic, &copy).unwrap().stamp(), 3);
     retained.set_remote_stores(&[OTHER_STORE]);
     assert!(retained.relocate(topic, &copy).is_none());
-    assert_eq!(
-        retained
-            .copies_between(None, None)
-            .next()
-            .unwrap()
-            .stored_in,
-        None
-    );
+    assert_eq!(retained.copies_after(None).next().unwrap().stored_in, None);
 }
 
 #[test]
