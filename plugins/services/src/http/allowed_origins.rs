@@ -62,6 +62,10 @@ impl AllowedOrigins {
             .map(Self)
     }
 
+    pub(super) fn count(&self) -> usize {
+        self.0.len()
+    }
+
     #[cfg(test)]
     pub(super) fn origins(&self) -> impl Iterator<Item = &Origin> {
         self.0.iter().map(|grant| &grant.origin)

@@ -17,6 +17,9 @@ use crate::net::tls::ClientTls;
 /// Maximum number of redirects per request.
 pub(super) const MAX_REDIRECTS: usize = 5;
 
+/// Number of idle connections that the origins of one plugin share. The pool only has a limit per origin.
+const MAX_IDLE_CONNECTIONS: usize = 32;
+
 /// Maximum number of idle connections to one origin.
 const MAX_IDLE_PER_ORIGIN: usize = 16;
 
@@ -59,7 +62,7 @@ impl Sender {
             proxy: proxy.cloned(),
             address_check: Some(Arc::new(guard)),
             names,
-            max_idle_per_origin: MAX_IDLE_PER_ORIGIN,
+            max_idle_per_origin: idle_per_origin(grants.count()),
             ..ClientSettings::default()
         });
         Self {
@@ -143,6 +146,11 @@ impl Sender {
     }
 }
 
+/// Returns the share of an origin in the idle connections. It is at least one, so that each origin can reuse a connection.
+fn idle_per_origin(origins: usize) -> usize {
+    (MAX_IDLE_CONNECTIONS / origins.max(1)).clamp(1, MAX_IDLE_PER_ORIGIN)
+}
+
 /// Converts the header fields of a response, and returns an error if they exceed a limit.
 fn header_fields(headers: &http::HeaderMap) -> Result<Vec<(String, String)>, Error> {
     let count = headers.len();
@@ -166,4 +174,15 @@ fn header_fields(headers: &http::HeaderMap) -> Result<Vec<(String, String)>, Err
 
 fn is_empty_success(response: &Response) -> bool {
     (200..300).contains(&response.status) && response.body.trim_ascii().is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn origins_share_the_idle_connections() {
+        let shares = [0, 1, 2, 3, 32, 256].map(idle_per_origin);
+        assert_eq!(shares, [16, 16, 16, 10, 1, 1]);
+    }
 }
