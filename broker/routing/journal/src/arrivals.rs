@@ -10,8 +10,7 @@
 //!
 //! With correct clocks, one span describes all messages. If the age of a message is uncertain, the younger age is used.
 //!
-//! The spans follow from the log, so they need no writes. Before cluster version 5, they are not stored, so a restart
-//! reads all acceptance times by the last recorded system clock.
+//! The spans follow from the log, so they need no writes.
 
 use std::time::Duration;
 

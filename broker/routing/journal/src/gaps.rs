@@ -9,8 +9,7 @@
 //! ```
 //!
 //! The next offset is the time in microseconds, which lost messages can't have reached. Only the stream's host applies
-//! gaps. Moves and restores also leave gaps for damaged messages. Before cluster version 5, the stream is renumbered
-//! instead.
+//! gaps. Moves and restores also leave gaps for damaged messages.
 
 use std::ops::Range;
 
