@@ -10,19 +10,23 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use dunlin_auth::AccessPolicy;
-use dunlin_config::{ConfigRequest, ConfigSource, machine};
+use dunlin_config::schema::text_file::read_text;
+use dunlin_config::{ConfigRequest, ConfigSource, LoadedConfig, machine};
 use dunlin_managed::catalog;
 use dunlin_preflight::check_referenced_files;
 use dunlin_process::logging::log_warnings_to_stderr;
-use dunlin_process::node_identity::is_clustered;
 
 use crate::arguments::ServeOptions;
 use crate::commands::api_lookup::installed_config;
 use crate::commands::output::{print, print_and_continue};
 use crate::commands::owner::become_owner;
-use crate::error::{Context, Result, bail};
+use crate::error::{Context, Result, bail, format_err};
 
 pub use report::{Findings, describe_limits, report};
+
+/// An upload is named after its digest, so a conversion in place would damage it.
+const UPLOAD_ADVICE: &str = "If this is an uploaded file, don't edit it. Upload a corrected copy with \
+    `dunlin config set KEY=upload:NEW`; `dunlin config get` shows the key with its digest.";
 
 /// Runs `dunlin check`. Without options, it checks the configuration of the installed service, if
 /// there is one.
@@ -55,21 +59,33 @@ fn check_configuration(options: ServeOptions) -> Result<()> {
             directory.display()
         ));
     }
-    let mut loaded = dunlin_config::load(&request)?;
-    // A node's copy of the managed settings may be outdated, and doesn't prevent its start.
-    if !is_clustered(&loaded.config) {
-        loaded = catalog::file::with_stored_settings(&loaded).context("managed settings")?;
-    }
+    let local = dunlin_config::load(&request)?;
+    let loaded = catalog::file::with_stored_settings(&local).context("managed settings")?;
+    let findings = read_files(&loaded).map_err(|error| {
+        if loaded.managed.uploads().is_empty() {
+            return error;
+        }
+        format_err!("{error}\n{UPLOAD_ADVICE}")
+    })?;
+    print(&report(&loaded, &findings, &machine::detect()))
+}
+
+/// Reads the files that a configuration refers to, and the managed users and rules.
+fn read_files(loaded: &LoadedConfig) -> Result<Findings> {
     let (plugins, rules) = check_referenced_files(&loaded.config)?;
+    // If these are managed, nothing else reads them before somebody signs in.
+    let oidc = loaded.config.admin.oidc.as_ref();
+    for file in oidc.iter().flat_map(|oidc| &oidc.authorities) {
+        read_text(file).context(file.display())?;
+    }
     let managed = catalog::file::check(&loaded.config)?;
     let rules: Vec<_> = rules.iter().map(|it| it.with_managed(&managed)).collect();
-    let findings = Findings {
+    Ok(Findings {
         plugins: plugins.describe(),
         schemas: plugins.schemas(),
         anonymous: rules.iter().map(AccessPolicy::anonymous).collect(),
         has_managed_users: managed.has_users(),
-    };
-    print(&report(&loaded, &findings, &machine::detect()))
+    })
 }
 
 /// Whether the command line contains no options that select or change the configuration.
