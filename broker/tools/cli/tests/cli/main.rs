@@ -1,5 +1,4 @@
 //! Tests of the command line that need no process.
 
 mod check;
-#[cfg(feature = "cluster")]
 mod corpus;
