@@ -8,7 +8,7 @@ use dunlin_config::schema::text_file::read_text;
 
 use super::project::Project;
 use super::tool::{self, Requirement};
-use crate::error::{Context, Result};
+use crate::error::{Context, Result, bail};
 
 /// Script that installs the pinned componentize-py and the project's dependencies.
 const INSTALLER: &str = include_str!("../../../../../../../sdk/python/install.py");
@@ -42,6 +42,7 @@ const VENV_PYTHON: &str = if cfg!(windows) {
 /// # Errors
 /// Python is missing, a package cannot be installed, or importing the plugin fails.
 pub(super) fn compile(project: &Project) -> Result<Vec<u8>> {
+    check_sdk(&project.directory)?;
     let venv = project.directory.join(".venv");
     create_venv(&project.directory, &venv)?;
     install_packages(project, &venv)?;
@@ -59,6 +60,19 @@ pub(super) fn compile(project: &Project) -> Result<Vec<u8>> {
     compiler.env("RUST_LIB_BACKTRACE", "0");
     tool::run(&mut compiler).context("cannot compile the plugin")?;
     fs::read(&output).with_context(|| format!("cannot read {}", output.display()))
+}
+
+/// Refuses a copy of the SDK that imports bindings which the pinned componentize-py doesn't generate.
+fn check_sdk(directory: &Path) -> Result<()> {
+    let host = fs::read_to_string(directory.join("sdk/dunlin/_component/host.py"));
+    if host.is_ok_and(|source| source.contains("wit_world")) {
+        bail!(
+            "{}: the directory sdk is from an older release; replace it with that of a new project from `dunlin plugin new \
+             --language python`",
+            directory.display()
+        );
+    }
+    Ok(())
 }
 
 /// Creates the virtual environment, unless it has an interpreter.
@@ -109,4 +123,21 @@ fn python_in(venv: &Path, directory: &Path) -> Command {
 
 fn write(path: &Path, text: &str) -> Result<()> {
     fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_outdated_sdk_is_refused() {
+        let current = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../sdk/python");
+        assert_eq!(check_sdk(&current), Ok(()));
+        let project = tempfile::tempdir().expect("temporary directory");
+        let package = project.path().join("sdk/dunlin/_component");
+        fs::create_dir_all(&package).expect("a directory");
+        fs::write(package.join("host.py"), "from wit_world import imports").expect("a file");
+        let error = check_sdk(project.path()).expect_err("outdated");
+        assert!(error.to_string().contains("replace it"), "{error}");
+    }
 }
