@@ -16,8 +16,8 @@ fn unknown_paths_and_methods_are_rejected() {
         let head = "Content-Type: application/json\r\n";
         daemon.http_with(method, &format!("/api/v1/{path}"), head, "")
     };
-    // Unknown query parameters are ignored, because some HTTP clients add their own, such as `_=1` to bypass caches.
-    assert_eq!(ask("GET", "clients?colour=red").0, 200);
+    assert_eq!(ask("GET", "clients?connected=false").0, 400);
+    // Some HTTP clients add `_=1` to bypass caches.
     assert_eq!(ask("GET", "stats?_=1").0, 200);
     assert_eq!(ask("GET", "nothing").0, 404);
     let (status, head, _) = ask("PUT", "clients/x");

@@ -5,11 +5,13 @@ use dunlin_queues::{Start, Starts};
 use dunlin_text::percent;
 use dunlin_topic::{TopicFilter, TopicName};
 
-/// Parses a query string. Unknown parameters are ignored, because some API clients add their own, such as `_=1` to
-/// bypass caches.
+/// Parameter that some API clients add to bypass caches.
+const CACHE_BYPASS: &str = "_";
+
+/// Parses a query string.
 ///
 /// # Errors
-/// A known parameter occurs twice or has an invalid value, or a required one is missing.
+/// A parameter is unknown, occurs twice or has an invalid value, or a required one is missing.
 pub fn parse(
     query: Option<&str>,
     known: &'static [Parameter],
@@ -20,8 +22,12 @@ pub fn parse(
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let decoded = |text: &str| percent::decode(&text.replace('+', " "));
         let name = decoded(name).unwrap_or_default();
-        let Some(parameter) = known.iter().find(|parameter| parameter.name == name) else {
+        if name == CACHE_BYPASS {
             continue;
+        }
+        // Without a filter that the caller relies on, a list would have too many entries.
+        let Some(parameter) = known.iter().find(|parameter| parameter.name == name) else {
+            return Err(format!("unknown parameter {name:?}"));
         };
         if given.iter().any(|(earlier, _)| earlier.name == name) {
             return Err(format!("{name} occurs twice"));
@@ -92,7 +98,7 @@ mod tests {
             Ok(vec![("limit", "10".into()), ("after", "a +".into())])
         );
         assert_eq!(parse(None, KNOWN), Ok(vec![]));
-        for blank in ["x=1", "_", "%ff=%ff&x=1&x=2", "after=", "after"] {
+        for blank in ["_", "_=1&_=2", "after=", "after"] {
             assert_eq!(parse(Some(blank), KNOWN), Ok(vec![]), "{blank}");
         }
         for bad in [
@@ -104,6 +110,8 @@ mod tests {
             "after=&after=1",
             "after=%ff",
             "state=gone",
+            "connected=true",
+            "%ff=1",
         ] {
             assert!(parse(Some(bad), KNOWN).is_err(), "{bad}");
         }

@@ -269,7 +269,7 @@ mod tests {
     use crate::http::query;
 
     #[test]
-    fn other_nodes_get_no_unknown_or_empty_parameters() {
+    fn other_nodes_get_no_local_or_empty_parameters() {
         const KNOWN: &[Parameter] = &[
             NODE,
             AFTER,
@@ -283,7 +283,7 @@ mod tests {
         };
         assert_eq!(target("/clients?_=1&node=a&after="), "/clients");
         assert_eq!(
-            target("/clients/a%2Fb?state=connected&x&after=%2B+1"),
+            target("/clients/a%2Fb?state=connected&_&after=%2B+1"),
             "/clients/a%2Fb?state=connected&after=%2B%201"
         );
     }
