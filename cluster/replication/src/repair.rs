@@ -5,10 +5,10 @@
 //!
 //! An outdated copy may have another history, so it is only used up to the last common header or batch. Each opening of
 //! a log starts a marked segment, inside which histories can't fork, so a segment with the same header is used if it
-//! closes each gap. The file `headers` keeps this evidence for backlog files through compaction. Without it, a backlog
-//! file from before the copy's oldest segment is still used, because it was committed, unless a header shows a fork. If
-//! the local header is lost, the next one identifies the segment, provided that the same opening has created both:
-//! their tags then come from the same seed.
+//! closes each gap, or is still being written. The file `headers` keeps this evidence for backlog files through
+//! compaction. Without it, a backlog file from before the copy's oldest segment is still used, because it was
+//! committed, unless a header shows a fork. If the local header is lost, the next one identifies the segment, provided
+//! that the same opening has created both: their tags then come from the same seed.
 //!
 //! Lost data is never replaced by zeros, because they look like unused space. Read errors may be temporary, so a copy
 //! that is not in use only overwrites a block that it can restore completely. Bytes behind the local mark and the known

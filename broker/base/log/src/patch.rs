@@ -20,7 +20,7 @@ impl LogPatcher<'_> {
     ///
     /// If `is_same_history` is set, the caller guarantees that the two logs have not diverged. Otherwise, `other` is
     /// only used as far as it provably has not diverged from this log. Valid batches never change, so a writer may
-    /// append to the segment after `limit` meanwhile.
+    /// append to the segment after `limit` meanwhile. `limit` is the end of what it has written, or else `u64::MAX`.
     ///
     /// Unreadable bytes before the log offset `kept_until` may be the only copy of acknowledged changes, and the read
     /// error may be temporary. So a block with such bytes is only overwritten if `other` supplies all of them. If it
@@ -47,7 +47,9 @@ impl LogPatcher<'_> {
             is_same_segment && (header.ends_on_reopen || header.kind == SegmentKind::Attachment)
         });
         let closes_gaps = next.is_some_and(|next| comparison.has_all_batches_before_position(next));
-        let trusted = if is_same_history || cannot_fork && closes_gaps {
+        // The newest segment of an open log has no next header, but each batch up to its end belongs to the log.
+        let has_known_end = limit != u64::MAX;
+        let trusted = if is_same_history || cannot_fork && (closes_gaps || has_known_end) {
             limit
         } else {
             limit.min(comparison.shared_bytes)

@@ -165,6 +165,44 @@ async fn the_last_batch_of_an_outdated_copy_needs_no_remains_unless_it_is_from_a
 }
 
 #[tokio::test]
+async fn an_outdated_copy_repairs_the_segment_that_is_being_written() {
+    let options = Options {
+        segment_bytes: 4096,
+        has_copies: true,
+        ..Options::default()
+    };
+    let own = MemoryDisk::default();
+    let shared = Arc::new(own.clone());
+    let log = Log::open(shared, options, &mut |_, _| Ok(()), &mut |_| ()).expect("a log");
+    let copies = Vec::from_iter((1..6_u8).map(|record| {
+        log.append(&[record; 600], Urgency::Now);
+        log.commit_all().expect("it is written");
+        own.copy()
+    }));
+    let end = log.end();
+    change(&own, end.segment, |file| {
+        file[48 + 2 * 652..][..652].fill(0);
+    });
+
+    for (outdated, has_the_batch) in [(&copies[1], false), (&copies[2], true)] {
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let repaired = async {
+            let store = StoreId::new(1).expect("not 0");
+            let mut repair = Repair::of_open_log(&own, true);
+            let source = RemoteCopy::open(near, store, false).await?;
+            repair.sources.insert(NodeId(NonZeroU64::MIN), source);
+            repair.repair_segment(end.segment, end.offset).await
+        };
+        let other: Arc<dyn Disk> = Arc::new(outdated.clone());
+        let (is_intact, served) =
+            tokio::join!(repaired, serve_copy(far, async |_| Ok(Some(other))));
+        served.expect("it is readable");
+        assert_eq!(is_intact.expect("it is written"), has_the_batch);
+    }
+    assert_eq!(records(&own), Vec::from_iter(1..6));
+}
+
+#[tokio::test]
 async fn an_unreadable_sector_is_kept_behind_the_end_of_an_outdated_copy() {
     let content = filled();
     let outdated = content.copy();
