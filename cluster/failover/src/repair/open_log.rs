@@ -9,7 +9,7 @@ use std::time::Duration;
 use dunlin_log::{Log, LogReplica, RepairState, segment_name};
 use dunlin_node::Node;
 use dunlin_replication::Repair;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::holders::{ANSWER_TIMEOUT, NodesWithCopy, absent};
 
@@ -17,6 +17,8 @@ use super::holders::{ANSWER_TIMEOUT, NodesWithCopy, absent};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Pause after the disk has failed during a repair.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// Time for the log to start a new segment. It can't while a commit waits for a replica, which may wait for the repair.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves the requests in [`Log::repairs`] until the node stops.
 pub(crate) async fn serve_repair_requests(node: Arc<Node>, log: Arc<Log>) {
@@ -54,6 +56,16 @@ async fn wait_for_request(log: &Log) {
     .await;
 }
 
+/// Waits until the log has started a segment after this one. Returns `false` if that takes too long.
+async fn closes_in_time(log: &Log, segment: u64) -> bool {
+    let closed = async {
+        while log.end().segment == segment {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    timeout(CLOSE_TIMEOUT, closed).await.is_ok()
+}
+
 /// Repairs segments. If that needs a node that is absent, waits until another attempt is worthwhile.
 async fn repair(node: &Node, log: &Log, segments: &[u64]) -> io::Result<()> {
     // The open file has batches that the other copies may lack.
@@ -84,11 +96,8 @@ async fn repair(node: &Node, log: &Log, segments: &[u64]) -> io::Result<()> {
         }
         let state = if is_intact {
             RepairState::Repaired
-        } else if segment == end.segment {
-            // An outdated copy is only used if it closes each gap, which takes the header of the next segment to tell.
-            while log.end().segment == segment && !node.has_ended() {
-                sleep(POLL_INTERVAL).await;
-            }
+        } else if segment == end.segment && closes_in_time(log, segment).await {
+            // If nothing is left of the file, only the header of the next segment identifies an outdated copy of it.
             RepairState::Pending
         } else if absent(&repair, &nodes).is_empty() {
             tracing::error!(
@@ -124,4 +133,25 @@ async fn repair(node: &Node, log: &Log, segments: &[u64]) -> io::Result<()> {
         .wait_for_any(&absent, || log.repairs().pending() != waiting)
         .await;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_log::{MemoryDisk, Options, Urgency};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_repair_does_not_wait_forever_for_a_log_that_cannot_commit() {
+        let disk = Arc::new(MemoryDisk::default());
+        let log = Log::open(disk, Options::default(), &mut |_, _| Ok(()), &mut |_| ());
+        let log = log.expect("an empty disk");
+        log.append(b"record", Urgency::Now);
+        log.commit_all().expect("it is written");
+        let segment = log.end().segment;
+        log.start_segment();
+        assert!(!closes_in_time(&log, segment).await);
+        log.commit_all().expect("it is written");
+        assert!(closes_in_time(&log, segment).await);
+    }
 }
