@@ -124,7 +124,7 @@ impl Manifest {
     }
 
     /// Asks for more memory per instance than the default of 16 MiB, up to 64 MiB. `limits.memory` in the broker's
-    /// configuration takes precedence. Requires Dunlin 0.5.0.
+    /// configuration takes precedence.
     #[must_use]
     pub fn memory_bytes(mut self, bytes: usize) -> Self {
         self.limits.insert("memory_bytes".into(), json!(bytes));
@@ -132,7 +132,7 @@ impl Manifest {
     }
 
     /// Asks for more time per call of an [`Acl`](crate::Acl) or [`Filter`](crate::Filter) plugin than the default of
-    /// 1 ms, up to 10 ms. `limits.deadline` in the broker's configuration takes precedence. Requires Dunlin 0.5.0.
+    /// 1 ms, up to 10 ms. `limits.deadline` in the broker's configuration takes precedence.
     #[must_use]
     pub fn deadline(mut self, deadline: Duration) -> Self {
         let ms = u32::try_from(deadline.as_micros().div_ceil(1_000)).unwrap_or(u32::MAX);

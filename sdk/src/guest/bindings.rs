@@ -1856,7 +1856,7 @@ pub mod exports {
                     ///   events. May be omitted.
                     /// - `limits`: object with the optional numbers `memory_bytes` and `deadline_ms`. They raise the
                     ///   default limits, up to 64 MiB, and up to 10 ms for ACL and filter plugins. Limits in the
-                    ///   broker's configuration take precedence. May be omitted. Requires Dunlin 0.5.0.
+                    ///   broker's configuration take precedence. May be omitted.
                     /// - `schema`: JSON Schema of the configuration. Without a schema, only `{}` is accepted.
                     ///
                     /// Unknown keys are rejected. The broker calls this function once in a separate instance, before
