@@ -58,7 +58,7 @@
 {{- $admin := include "dunlin.admin" . | quote }}
 # Set as a variable, so that commands in the pod use the same configuration.
 - { name: DUNLIN_CONFIG, value: /etc/dunlin/config/dunlin.toml }
-# Equivalent to --fallback-config, but ignored by older images, which would reject the option.
+# Equivalent to --fallback-config.
 - { name: DUNLIN_FALLBACK_CONFIG, value: "true" }
 - name: DUNLIN__CLUSTER__NAME
   valueFrom: { fieldRef: { fieldPath: metadata.name } }

@@ -102,7 +102,7 @@
 {{- $env = append $env (dict "name" "DUNLIN_CHECK_AWAITED_DIRS" "value" (join ":" $awaited)) }}
 
 {{- /* Kubernetes restarts pods from the last one, even if an earlier one is down. So the nodes that stay must be ready,
-       unless their pods don't change. Older images ignore these variables. */}}
+       unless their pods don't change. */}}
 {{- $pods := include "dunlin.pods-checksum" . }}
 {{- if not (has $pods (list (dig "metadata" "annotations" "checksum/pods" "" $existing) (.Values.configCheck).allowRestart)) }}
 {{- $nodes := list }}

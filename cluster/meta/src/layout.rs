@@ -18,9 +18,7 @@
 //! # Versions
 //!
 //! A node can't join or come up if its supported versions exclude the cluster's, and the software version in the hello
-//! refuses links to earlier releases. A new cluster starts with the newest version, and a broker without a cluster
-//! writes the newest format. A store keeps its format until its node knows the cluster version, so a refused node can
-//! go back to an earlier release.
+//! refuses links to releases before the previous one. A new cluster starts with the newest version.
 
 use crate::ids::ClusterIdentity;
 use crate::proposal::{Command, MAX_BATCH_BYTES, Proposal};

@@ -60,8 +60,8 @@ pub enum Proposal {
     },
     /// Removes or replaces a member that is down. Unlike [`Proposal::Batch`], this entry is accepted from a node that
     /// is not up, because the proposing node may be unable to finish starting until the down member is removed.
-    /// From cluster version 6, it can also start a failover instance, which returning nodes need if they have the only
-    /// copies of each other's session stores.
+    /// It can also start a failover instance, which returning nodes need if they have the only copies of each other's
+    /// session stores.
     RemoveLost {
         /// ID of the proposing node.
         node: NodeId,

@@ -52,8 +52,7 @@ pub struct PreAuthenticated {
     pub tenant: Option<String>,
 }
 
-/// Value of [`PreAuthenticated::address`] for a remote client without a known address. `None` means a unix socket, for
-/// compatibility with earlier versions.
+/// Value of [`PreAuthenticated::address`] for a remote client without a known address. `None` means a unix socket.
 const UNKNOWN_REMOTE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
 impl PreAuthenticated {

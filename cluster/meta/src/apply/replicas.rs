@@ -94,8 +94,7 @@ impl Transition<'_> {
         let before = self.state.stores.get_mut(id)?.owner;
         let parent = self.state.failover_parent(before);
         let store = self.state.stores.get_mut(id)?;
-        // End the store's clean sessions, and mark its retained messages as incomplete. Release 0.1.0 skips this step,
-        // but still reaches the same state: a failover is only proposed for stores to which both already apply.
+        // End the store's clean sessions, and mark its retained messages as incomplete.
         self.made
             .extend(Change::record_owner_stopped_serving(id, store));
         store.owner = to;

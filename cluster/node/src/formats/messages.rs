@@ -45,7 +45,6 @@ fn messages() -> [(MessageParts<'static>, Envelope<'static>, &'static str); 7] {
     let none = Envelope::default();
     [
         (plain, none, "00 03 't/1' 00 'on'"),
-        // Only from version 4.
         (
             MessageParts {
                 provenance: b"abc",
@@ -54,7 +53,6 @@ fn messages() -> [(MessageParts<'static>, Envelope<'static>, &'static str); 7] {
             none,
             "20 03 'abc' 't/1' 00 'on'",
         ),
-        // Only from version 4.
         (retained, none, "89 03 ac 02 't/1' 02 01 01 'on'"),
         (
             retained,
@@ -73,7 +71,6 @@ fn messages() -> [(MessageParts<'static>, Envelope<'static>, &'static str); 7] {
             },
             "4d 03 ac 02 ac 02 't/1' 02 01 01 'on'",
         ),
-        // Only from version 5.
         (
             retained,
             Envelope {

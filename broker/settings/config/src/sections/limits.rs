@@ -353,8 +353,7 @@ mod tests {
         assert_eq!(connections(files(10_000)), Some(7_952));
         assert_eq!(connections(files(1_024)), Some(512));
 
-        // The minimums of `"auto"` limits match the fixed limits of earlier versions, so that
-        // existing stores do not exceed them.
+        // The minimums of `"auto"` limits must not fall, because existing stores could exceed them.
         let smallest = LimitsConfig::default().resolve(&MachineResources {
             memory_bytes: 32 << 20,
             ..small

@@ -379,7 +379,7 @@ proptest! {
             return Ok(());
         };
         let reference = Reference { rules: &rules, client_id: &client_id, x: &x, no_match };
-        // Nodes of 0.4.0 don't know conditions, and those of 0.3.0 don't know the order either.
+        // A broker may not know the markers of conditions, or those of the order either.
         for unknown in [&[][..], &["$ordered/allow", "$ordered/deny"], &["$ordered/"]] {
             let client = client(&client_id, &without_markers(&translated, unknown));
             for (topic, (qos, retain)) in topics.iter().zip(FLAGS.into_iter().cycle()) {
