@@ -90,7 +90,7 @@ export function addRule(editor) {
     title: "Add rule", verb: "Add", done: "Rule added.",
     fields: [field("Clients", clients), user, field("Access", access), field("Topic filter", textInput("topic")), hint],
     effects: (access) => [access.first_rule_effect],
-    send: (rule, parameters) => post("acl" + parameters, rule),
+    send: (rule, parameters) => post(`acl${parameters}&confirm=true`, rule),
   });
 }
 
@@ -98,7 +98,7 @@ export function addRule(editor) {
 export const deleteRule = (editor, rule) => open(editor, {
   title: `Delete rule ${rule.id}?`, verb: "Delete", done: "Rule deleted.",
   effects: (access) => [`${describeClients(rule)}: ${rule.access} ${rule.topic}`, access.last_rule_effect],
-  send: (_, parameters) => remove(`acl/${rule.id}${parameters}`),
+  send: (_, parameters) => remove(`acl/${rule.id}${parameters}&confirm=true`),
 });
 
 /**
@@ -118,7 +118,7 @@ function open(editor, { title, fields = [], effects, verb, send, done }) {
   formDialog({
     title, verb, content: [fields, consequences], refresh: () => editor.refresh().finally(showEffects),
     async send(values) {
-      const { missing, warnings = [] } = await send(values, query({ version: String(version), confirm: "true" }));
+      const { missing, warnings = [] } = await send(values, query({ version: String(version) }));
       const pending = missing.length ? [`Not yet in effect on ${joinNames(missing)}.`] : [];
       return [done, ...warnings, ...pending].join(" ");
     },
