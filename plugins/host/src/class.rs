@@ -1,9 +1,10 @@
 //! Plugin classes.
 
-use std::fmt;
+use strum::{Display, IntoStaticStr, VariantArray};
 
 /// Class of a plugin. Determines when and how it is called.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Display, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "lowercase")]
 pub enum PluginClass {
     /// Authenticates clients. Runs on blocking threads and may wait for the network.
     Auth,
@@ -20,23 +21,11 @@ pub enum PluginClass {
 
 impl PluginClass {
     /// All plugin classes.
-    pub const ALL: [PluginClass; 5] = [
-        Self::Auth,
-        Self::Acl,
-        Self::Filter,
-        Self::Bridge,
-        Self::Connector,
-    ];
+    pub const ALL: &'static [Self] = Self::VARIANTS;
 
     /// Returns the name for logs and metrics, which is also the name of the exported interface.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Auth => "auth",
-            Self::Acl => "acl",
-            Self::Filter => "filter",
-            Self::Bridge => "bridge",
-            Self::Connector => "connector",
-        }
+        self.into()
     }
 
     /// Returns the name of the plugin class's WIT world in `sdk/wit`.
@@ -66,11 +55,5 @@ impl PluginClass {
             "sparkplug" => matches!(self, Self::Filter | Self::Bridge | Self::Connector),
             _ => false,
         }
-    }
-}
-
-impl fmt::Display for PluginClass {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
     }
 }

@@ -1,16 +1,15 @@
 //! Failures of plugin calls, and counters for them.
 
-use std::{
-    fmt,
-    sync::atomic::{AtomicU64, Ordering},
-};
+use std::sync::atomic::{AtomicU64, Ordering};
 
+use strum::{Display, IntoStaticStr, VariantArray};
 use wasmtime::Trap;
 
 use crate::settings::Limits;
 
 /// Kind of failure that prevented a plugin from answering.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Display, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "lowercase")]
 pub enum FaultKind {
     /// The plugin trapped, or called a host function in a way that the plugin API forbids.
     Trap,
@@ -19,6 +18,7 @@ pub enum FaultKind {
     /// The plugin failed after it was denied more memory.
     Memory,
     /// The plugin's answer, or its arguments to a host function, were too large or invalid.
+    #[strum(serialize = "answer")]
     InvalidAnswer,
     /// A new instance of the plugin could not be created or rejected its configuration.
     Configure,
@@ -35,35 +35,11 @@ pub enum FaultKind {
 
 impl FaultKind {
     /// All kinds of faults.
-    pub const ALL: [FaultKind; 8] = [
-        Self::Trap,
-        Self::Deadline,
-        Self::Memory,
-        Self::InvalidAnswer,
-        Self::Configure,
-        Self::Busy,
-        Self::Oversized,
-        Self::Paused,
-    ];
+    pub const ALL: &'static [Self] = Self::VARIANTS;
 
     /// Returns the value of the `kind` label in metrics.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Trap => "trap",
-            Self::Deadline => "deadline",
-            Self::Memory => "memory",
-            Self::InvalidAnswer => "answer",
-            Self::Configure => "configure",
-            Self::Busy => "busy",
-            Self::Oversized => "oversized",
-            Self::Paused => "paused",
-        }
-    }
-}
-
-impl fmt::Display for FaultKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
+        self.into()
     }
 }
 
@@ -190,8 +166,8 @@ impl FaultCounts {
 
     pub(crate) fn read(&self) -> Vec<(FaultKind, u64)> {
         FaultKind::ALL
-            .into_iter()
-            .map(|kind| (kind, self.0[kind as usize].load(Ordering::Relaxed)))
+            .iter()
+            .map(|&kind| (kind, self.0[kind as usize].load(Ordering::Relaxed)))
             .collect()
     }
 }
@@ -247,7 +223,7 @@ mod tests {
     #[test]
     fn faults_are_counted_by_kind() {
         let counts = FaultCounts::default();
-        for (n, kind) in FaultKind::ALL.into_iter().enumerate() {
+        for (n, &kind) in FaultKind::ALL.iter().enumerate() {
             for _ in 0..n {
                 counts.add(kind);
             }

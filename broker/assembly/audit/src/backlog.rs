@@ -46,7 +46,7 @@ impl Backlog {
 
     /// Queues the entries for the requests that were only counted.
     pub fn end_period(&mut self) {
-        for budget in Budget::ALL {
+        for &budget in Budget::ALL {
             for entry in self.repeats[budget as usize].end_period() {
                 self.push(budget, entry);
             }

@@ -4,11 +4,14 @@ use std::fmt;
 
 use dunlin_api::audit::AuditEntry;
 use serde::{Deserialize, Serialize};
+use strum::VariantArray;
 
 use crate::entry::{CHANGE, EXPORT, REFUSED};
 
 /// Part of the audit trail.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, VariantArray,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum Budget {
     /// Changes, backups and exports of users by operators.
@@ -35,15 +38,7 @@ impl fmt::Display for Budget {
 }
 
 impl Budget {
-    pub const ALL: [Budget; 7] = [
-        Budget::Changes,
-        Budget::Tenants,
-        Budget::Exports,
-        Budget::Publishes,
-        Budget::Traffic,
-        Budget::Failures,
-        Budget::Anonymous,
-    ];
+    pub const ALL: &'static [Self] = Self::VARIANTS;
 
     /// Returns the budget that an entry belongs to.
     pub fn of(entry: &AuditEntry) -> Budget {

@@ -175,7 +175,7 @@ impl AuditTrail {
         let shared = self.0.clone();
         let written = self.write(move |store, max_bytes| {
             let mut outcome = Ok(());
-            for budget in Budget::ALL {
+            for &budget in Budget::ALL {
                 let entries = shared.backlog.lock().peek(budget);
                 match store.append(budget, &entries, max_bytes) {
                     Ok(()) => shared.backlog.lock().remove(budget, entries.len()),

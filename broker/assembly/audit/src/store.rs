@@ -78,7 +78,7 @@ impl Store {
             parts: Default::default(),
             deletions: Deletions::from_files(&names),
         };
-        for budget in Budget::ALL {
+        for &budget in Budget::ALL {
             let mut numbers = Vec::from_iter(
                 names
                     .iter()
@@ -145,8 +145,9 @@ impl Store {
 
     pub fn progress(&self) -> Progress {
         Budget::ALL
-            .map(|budget| (budget, self.parts[budget as usize].known.clone()))
-            .into()
+            .iter()
+            .map(|&budget| (budget, self.parts[budget as usize].known.clone()))
+            .collect()
     }
 
     /// Returns the oldest entries that a node with this progress lacks.

@@ -1,12 +1,12 @@
 //! Turns an accepted socket into a stream of MQTT bytes.
 
-use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Once;
 use std::time::Duration;
 
 use dunlin_os::socket::AsyncLocalStream;
+use strum::{Display, IntoStaticStr};
 use tokio::net::TcpStream;
 
 use crate::certificate::ClientCertificate;
@@ -114,7 +114,8 @@ pub struct Peer {
 }
 
 /// Protocol that carries the MQTT packets of a connection, for logs and metrics.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Display, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum Protocol {
     /// Plain TCP.
     Tcp,
@@ -134,20 +135,7 @@ pub enum Protocol {
 impl Protocol {
     /// Returns the metric label: `tcp`, `tls`, `ws`, `wss`, `quic` or `unix`.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Tcp => "tcp",
-            Self::Tls => "tls",
-            Self::Ws => "ws",
-            Self::Wss => "wss",
-            Self::Quic => "quic",
-            Self::Unix => "unix",
-        }
-    }
-}
-
-impl fmt::Display for Protocol {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
+        self.into()
     }
 }
 

@@ -7,8 +7,10 @@
 use std::fmt;
 use std::sync::atomic::{AtomicU8, Ordering};
 
+use strum::VariantArray;
+
 /// Stage of memory shortage. Each stage includes the restrictions of the stages before it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, VariantArray)]
 #[repr(u8)]
 pub enum MemoryPressure {
     /// Below 75 % of the memory budget: no restrictions.
@@ -27,14 +29,6 @@ pub enum MemoryPressure {
 }
 
 impl MemoryPressure {
-    const BY_NUMBER: [MemoryPressure; 5] = [
-        MemoryPressure::Normal,
-        MemoryPressure::Elevated,
-        MemoryPressure::High,
-        MemoryPressure::Over,
-        MemoryPressure::Exhausted,
-    ];
-
     /// Returns the memory use above which the pressure is [`MemoryPressure::High`].
     pub(crate) fn high_pressure_bytes(limit: u64) -> u64 {
         limit / 100 * 85
@@ -83,7 +77,7 @@ impl MemoryBudget {
             return MemoryPressure::Normal;
         };
         let margin = |stage| if stage <= before { limit / 32 } else { 0 };
-        let mut stages = MemoryPressure::BY_NUMBER.into_iter().skip(1).rev();
+        let mut stages = MemoryPressure::VARIANTS.iter().copied().skip(1).rev();
         let reached = stages
             .find(|stage| used > self.threshold(*stage, limit).saturating_sub(margin(*stage)));
         reached.unwrap_or_default()
@@ -112,7 +106,7 @@ impl CurrentPressure {
     #[inline]
     pub fn get(&self) -> MemoryPressure {
         let number = self.0.load(Ordering::Relaxed);
-        MemoryPressure::BY_NUMBER[usize::from(number)]
+        MemoryPressure::VARIANTS[usize::from(number)]
     }
 
     /// Returns whether the process is over its memory budget.
@@ -188,7 +182,7 @@ mod tests {
 
     #[test]
     fn stages_are_numbered_in_their_order() {
-        for (number, stage) in MemoryPressure::BY_NUMBER.into_iter().enumerate() {
+        for (number, stage) in MemoryPressure::VARIANTS.iter().copied().enumerate() {
             assert_eq!(stage as usize, number);
         }
     }

@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use dunlin_framing::Frame;
 use dunlin_wire::{wire_enum, wire_struct};
+use strum::IntoStaticStr;
 
 use crate::client::{RelayedClient, Serial};
 
 /// Job that one node asks of another. Each variant names what follows on the stream.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Request {
     /// Serves an MQTT client whose session is on the called node. After a [`Confirmation`](crate::Confirmation), the
     /// stream carries the client's packets, starting with CONNECT.
@@ -22,6 +24,7 @@ pub enum Request {
     /// Exchanges the messages that both nodes have queued for each other. The stream carries MQTT.
     QueuedMessages {},
     /// Serves a consumer or another user of a queue or stream, with the frames of `dunlin-queues`.
+    #[strum(serialize = "queue_or_stream")]
     Feed {},
     /// Takes part in a move of sessions to the calling node, with the frames of `dunlin-node`.
     Move {},
@@ -83,18 +86,6 @@ impl Request {
 
     /// Returns the name of the request for logs, which must not contain a client's credentials.
     pub(crate) fn name(&self) -> &'static str {
-        match self {
-            Request::Relay { .. } => "relay",
-            Request::Revocation { .. } => "revocation",
-            Request::Api { .. } => "api",
-            Request::QueuedMessages {} => "queued_messages",
-            Request::Feed {} => "queue_or_stream",
-            Request::Move {} => "move",
-            Request::Replica {} => "replica",
-            Request::Repair {} => "repair",
-            Request::Handover {} => "handover",
-            Request::Backup {} => "backup",
-            Request::Upload { .. } => "upload",
-        }
+        self.into()
     }
 }

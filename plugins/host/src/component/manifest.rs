@@ -3,6 +3,7 @@
 use dunlin_topic::{TopicFilterBuf, TopicName};
 use serde::Deserialize;
 use serde_json::Value;
+use strum::IntoStaticStr;
 
 use crate::{PluginClass, component::requested_limits::RequestedLimits};
 
@@ -57,8 +58,9 @@ pub struct Manifest {
 
 /// Permission to use one of the plugin API's interfaces. The configuration must grant it to the
 /// plugin.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, IntoStaticStr)]
 #[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
 pub enum GrantName {
     /// The plugin may generate random bytes.
     Random,
@@ -75,13 +77,7 @@ pub enum GrantName {
 impl GrantName {
     /// Returns the name of the interface, which is also the configuration key.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Random => "random",
-            Self::Crypto => "crypto",
-            Self::Http => "http",
-            Self::Tcp => "tcp",
-            Self::Broker => "broker",
-        }
+        self.into()
     }
 
     /// Returns the grant that a plugin needs to import an interface, or `None` if it needs none.

@@ -107,7 +107,7 @@ mod tests {
             .expect("permitted");
         assert_eq!(limits.memory_bytes, 64 << 20);
         assert_eq!(limits.deadline, Duration::from_millis(10) * SLOWDOWN);
-        for class in PluginClass::ALL {
+        for &class in PluginClass::ALL {
             assert_eq!(
                 request(1, 0).resolve(class, &settings),
                 Ok(Limits::for_class(class))

@@ -68,7 +68,8 @@ fn class(exports: &[&str]) -> Result<PluginClass, String> {
         }
     }
     let classes: Vec<PluginClass> = PluginClass::ALL
-        .into_iter()
+        .iter()
+        .copied()
         .filter(|class| interfaces.contains(&class.as_str()))
         .collect();
     let class = match *classes {

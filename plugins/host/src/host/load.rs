@@ -297,7 +297,7 @@ mod tests {
     #[test]
     fn only_the_settings_are_advised_for_the_memory_of_a_connector() {
         let fault = Fault::new(FaultKind::Memory, "too large");
-        for class in PluginClass::ALL {
+        for &class in PluginClass::ALL {
             let advice = cannot_start(class, &fault, &Limits::for_class(class));
             assert_eq!(
                 advice.contains("manifest"),

@@ -34,7 +34,8 @@ const MAX_PAUSE: Duration = Duration::from_secs(60);
 pub(crate) const BREAKER_LIFETIME_AFTER_LAST_FAULT: Duration = MAX_PAUSE.saturating_mul(2);
 
 /// State of a plugin's circuit breaker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum BreakerState {
     /// Normal state: calls reach the plugin.
     Closed,

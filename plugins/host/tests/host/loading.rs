@@ -104,7 +104,7 @@ fn all_worlds_are_supported() {
     let (package, _) = resolve
         .push_dir(crate::common::wit_directory())
         .expect("valid");
-    for class in PluginClass::ALL {
+    for &class in PluginClass::ALL {
         let world = resolve
             .select_world(&[package], Some(class.world()))
             .expect("a world");

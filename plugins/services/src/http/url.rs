@@ -13,7 +13,8 @@ use dunlin_net::client::Host;
 pub(super) const MAX_URL_BYTES: usize = 8 << 10;
 
 /// URL scheme.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]
+#[strum(serialize_all = "lowercase")]
 pub(super) enum Scheme {
     Http,
     Https,
@@ -196,15 +197,6 @@ fn remove_dot_segments(target: &str) -> String {
         }
     }
     format!("/{}{query}", segments.join("/"))
-}
-
-impl fmt::Display for Scheme {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(match self {
-            Self::Http => "http",
-            Self::Https => "https",
-        })
-    }
 }
 
 impl fmt::Display for Origin {

@@ -14,8 +14,7 @@ use dunlin_config::remote_systems::{ConnectorPlugins, SystemConfig, SystemError}
 use dunlin_config::{Config, ListenerConfig, LoadedConfig, PluginSchemas, StoreKind};
 use dunlin_managed::uploads::Uploads;
 use dunlin_plugins::{
-    BreakerState, ConnectorDirection, Host, HostSettings, MetricValue, Plugin, PluginClass,
-    PluginSettings,
+    ConnectorDirection, Host, HostSettings, MetricValue, Plugin, PluginClass, PluginSettings,
 };
 use dunlin_router::{Dispatch, Router};
 use tokio::task::spawn_local;
@@ -502,11 +501,7 @@ fn stats_of(
         is_shadow: settings.is_shadow,
         version: status.version,
         sha256: HEXLOWER.encode(&status.sha256),
-        breaker: match status.breaker_state {
-            BreakerState::Closed => "closed",
-            BreakerState::Open => "open",
-            BreakerState::HalfOpen => "half-open",
-        },
+        breaker: status.breaker_state.into(),
         paused_tenants: status.paused_tenants,
         is_paused_outside_tenants: status.is_paused_outside_tenants,
         key_set_failure: status.key_set_failure,

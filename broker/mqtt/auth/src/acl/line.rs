@@ -64,7 +64,7 @@ fn parse_rule<'a>(
     directive: fn(RuleAccess, &'a str) -> Directive<'a>,
 ) -> Result<Directive<'a>, String> {
     let (word, topic) = split_word(rest);
-    match (parse_access_mode(word), topic) {
+    match (word.parse::<RuleAccess>().ok(), topic) {
         (_, "") if word.is_empty() => Err("the topic is missing".into()),
         (None, "") => Ok(directive(RuleAccess::ReadWrite, word)),
         // Mosquitto interprets `topic deny` as access to a topic named "deny". Dunlin reports an error instead.
@@ -77,18 +77,6 @@ fn parse_rule<'a>(
              (required if the topic contains spaces)",
             quote(word)
         )),
-    }
-}
-
-fn parse_access_mode(word: &str) -> Option<RuleAccess> {
-    match word {
-        "read" => Some(RuleAccess::Read),
-        "write" => Some(RuleAccess::Write),
-        "readwrite" => Some(RuleAccess::ReadWrite),
-        "deny" => Some(RuleAccess::Deny),
-        "deny-read" => Some(RuleAccess::DenyRead),
-        "deny-write" => Some(RuleAccess::DenyWrite),
-        _ => None,
     }
 }
 

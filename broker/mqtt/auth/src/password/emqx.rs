@@ -17,6 +17,7 @@ use md5::Md5;
 use ripemd::Ripemd160;
 use sha1::Sha1;
 use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
+use strum::{Display, EnumString, VariantNames};
 
 use super::fields::{BASE64, InvalidHash, MAX_DIGEST_BYTES, MAX_PBKDF2_ROUNDS, parse_bounded};
 
@@ -35,12 +36,14 @@ pub enum EmqxScheme {
     },
 }
 
-/// Hash function, alone or in the HMAC of PBKDF2.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Hash function, alone or in the HMAC of PBKDF2. The names are those in EMQX's configuration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Display, EnumString, VariantNames)]
+#[strum(serialize_all = "lowercase")]
 pub enum HashFunction {
     Md4,
     Md5,
     Ripemd160,
+    #[strum(serialize = "sha")]
     Sha1,
     Sha224,
     Sha256,
@@ -48,8 +51,9 @@ pub enum HashFunction {
     Sha512,
 }
 
-/// Position of the salt relative to the password.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Position of the salt relative to the password. The names are those in EMQX's configuration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Display, EnumString, VariantNames)]
+#[strum(serialize_all = "lowercase")]
 pub enum SaltPosition {
     Prefix,
     Suffix,
@@ -79,8 +83,8 @@ impl EmqxScheme {
     /// Returns the text for [`PasswordHash::parse`](crate::PasswordHash::parse), which validates it.
     pub fn format(self, salt: &[u8], hex_digest: &str) -> String {
         let parameters = match self {
-            Self::Digest(function, position) => format!("{}${}", function.name(), position.name()),
-            Self::Pbkdf2 { function, rounds } => format!("pbkdf2-{}${rounds}", function.name()),
+            Self::Digest(function, position) => format!("{function}${position}"),
+            Self::Pbkdf2 { function, rounds } => format!("pbkdf2-{function}${rounds}"),
         };
         let salt = BASE64.encode(salt);
         let digest = hex_digest.to_ascii_lowercase();
@@ -89,9 +93,9 @@ impl EmqxScheme {
 
     /// Parses the two fields after the prefix.
     pub(super) fn parse(algorithm: &str, parameter: &str) -> Result<Self, InvalidHash> {
-        let function = |name| {
-            HashFunction::from_name(name)
-                .ok_or_else(|| InvalidHash::new("the hash function is unknown"))
+        let function = |name: &str| {
+            name.parse::<HashFunction>()
+                .map_err(|_| InvalidHash::new("the hash function is unknown"))
         };
         if let Some(name) = algorithm.strip_prefix("pbkdf2-") {
             return Ok(Self::Pbkdf2 {
@@ -99,7 +103,7 @@ impl EmqxScheme {
                 rounds: parse_bounded("PBKDF2 rounds", parameter, MAX_PBKDF2_ROUNDS)?,
             });
         }
-        let position = SaltPosition::from_name(parameter).ok_or_else(|| {
+        let position = parameter.parse().map_err(|_| {
             InvalidHash::new("the position of the salt is not prefix, suffix or disable")
         })?;
         Ok(Self::Digest(function(algorithm)?, position))
@@ -168,59 +172,9 @@ impl EmqxScheme {
 }
 
 impl HashFunction {
-    /// All functions that EMQX supports.
-    pub const ALL: [Self; 8] = [
-        Self::Md4,
-        Self::Md5,
-        Self::Ripemd160,
-        Self::Sha1,
-        Self::Sha224,
-        Self::Sha256,
-        Self::Sha384,
-        Self::Sha512,
-    ];
-
-    /// Returns the function with this [name](Self::name).
-    pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|known| known.name() == name)
-    }
-
-    /// Returns the name in EMQX's configuration.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Md4 => "md4",
-            Self::Md5 => "md5",
-            Self::Ripemd160 => "ripemd160",
-            Self::Sha1 => "sha",
-            Self::Sha224 => "sha224",
-            Self::Sha256 => "sha256",
-            Self::Sha384 => "sha384",
-            Self::Sha512 => "sha512",
-        }
-    }
-
     /// Returns the length of a digest, which is also EMQX's default length of a PBKDF2 key.
     pub fn output_bytes(self) -> usize {
         with_type!(self, Function => <Function as Digest>::output_size())
-    }
-}
-
-impl SaltPosition {
-    /// All positions that EMQX supports.
-    pub const ALL: [Self; 3] = [Self::Prefix, Self::Suffix, Self::Disable];
-
-    /// Returns the position with this [name](Self::name).
-    pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|known| known.name() == name)
-    }
-
-    /// Returns the name in EMQX's configuration.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Prefix => "prefix",
-            Self::Suffix => "suffix",
-            Self::Disable => "disable",
-        }
     }
 }
 

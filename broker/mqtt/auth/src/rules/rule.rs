@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use dunlin_topic::{TopicError, TopicFilter, TopicName};
+use strum::{EnumString, IntoStaticStr};
 use tracing::debug;
 
 use super::kind::RuleKind;
@@ -18,13 +19,15 @@ pub struct InvalidFilter {
 }
 
 /// Access that a rule gives to matching topics.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, EnumString, IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum RuleAccess {
     /// Clients may receive messages.
     Read,
     /// Clients may publish messages.
     Write,
     /// Clients may receive and publish messages.
+    #[strum(serialize = "readwrite")]
     ReadWrite,
     /// Clients may neither receive nor publish messages.
     Deny,
@@ -43,14 +46,7 @@ impl RuleAccess {
 
     /// Returns the keyword for this access type in ACL files, such as `readwrite`.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Read => "read",
-            Self::Write => "write",
-            Self::ReadWrite => "readwrite",
-            Self::Deny => "deny",
-            Self::DenyRead => "deny-read",
-            Self::DenyWrite => "deny-write",
-        }
+        self.into()
     }
 
     pub(crate) fn denies(self) -> bool {

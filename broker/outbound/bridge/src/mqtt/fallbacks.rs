@@ -41,12 +41,10 @@ impl Fallbacks {
 
     /// Returns the features that are turned off.
     pub fn turned_off_features(&self, now: Monotonic) -> Features {
-        Feature::ALL
-            .into_iter()
-            .fold(Features::NONE, |all, feature| {
-                let fallback = self.0[feature as usize];
-                all.with_if(feature, fallback.is_some_and(|it| now < it.until))
-            })
+        Feature::ALL.iter().fold(Features::NONE, |all, &feature| {
+            let fallback = self.0[feature as usize];
+            all.with_if(feature, fallback.is_some_and(|it| now < it.until))
+        })
     }
 }
 

@@ -1,7 +1,9 @@
 //! MQTT features that some brokers reject without naming them, and that a bridge can do without.
 
+use strum::VariantArray;
+
 /// An optional MQTT feature that a bridge stops using if the remote broker rejects it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, VariantArray)]
 pub(crate) enum Feature {
     /// The RETAIN flag of messages and of the will.
     Retain,
@@ -18,14 +20,7 @@ pub(crate) enum Feature {
 }
 
 impl Feature {
-    pub const ALL: [Feature; 6] = [
-        Feature::Retain,
-        Feature::Qos2,
-        Feature::LoopMarks,
-        Feature::ConnectProperty,
-        Feature::BridgeBit,
-        Feature::Status,
-    ];
+    pub const ALL: &'static [Self] = Self::VARIANTS;
 
     /// Returns the name of the feature in the log and the API.
     pub fn name(self) -> &'static str {
@@ -102,7 +97,7 @@ impl Features {
     }
 
     pub fn iter(self) -> impl Iterator<Item = Feature> {
-        let all = Feature::ALL.into_iter();
+        let all = Feature::ALL.iter().copied();
         all.filter(move |feature| self.contains(*feature))
     }
 

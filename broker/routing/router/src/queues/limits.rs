@@ -2,6 +2,7 @@
 
 use dunlin_codec::Qos;
 use dunlin_journal::Amount;
+use strum::IntoStaticStr;
 
 /// Limits of one session's queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +27,8 @@ pub struct QueueLimits {
 }
 
 /// Behaviour of a queue that has no room for a message whose publisher doesn't wait.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum WhenFull {
     /// The queue doesn't get the new message.
     DropNew,
@@ -43,12 +45,7 @@ pub enum WhenFull {
 impl WhenFull {
     /// Returns the value of `when_full` in the API.
     pub fn as_str(self) -> &'static str {
-        match self {
-            WhenFull::DropNew => "drop_new",
-            WhenFull::DropOldest => "drop_oldest",
-            WhenFull::Refuse => "refuse",
-            WhenFull::Disconnect => "disconnect",
-        }
+        self.into()
     }
 
     /// Returns whether no message above QoS 0 may be missing from the queue while its session continues.

@@ -2,9 +2,11 @@
 
 use std::path::PathBuf;
 
+use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
 use dunlin_auth::{HashFunction, SaltPosition};
 use dunlin_text::decode::Encoding;
+use strum::VariantNames;
 
 use super::api::ApiOptions;
 use super::confirmation::Confirmation;
@@ -160,10 +162,10 @@ pub struct EmqxHashOptions {
     #[arg(long, value_name = "NAME", value_parser = ["plain", "md5", "sha", "sha256", "sha512", "pbkdf2", "bcrypt"])]
     pub hash_algorithm: Option<String>,
     /// Position of the salt for plain, md5, sha, sha256 and sha512
-    #[arg(long, value_name = "POSITION", value_parser = SaltPosition::ALL.map(SaltPosition::name))]
+    #[arg(long, value_name = "POSITION", value_parser = PossibleValuesParser::new(SaltPosition::VARIANTS))]
     pub salt_position: Option<String>,
     /// Hash function of pbkdf2
-    #[arg(long, value_name = "NAME", value_parser = HashFunction::ALL.map(HashFunction::name))]
+    #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(HashFunction::VARIANTS))]
     pub mac_fun: Option<String>,
     /// Number of iterations of pbkdf2
     #[arg(long, value_name = "COUNT")]

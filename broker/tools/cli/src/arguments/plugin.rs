@@ -70,7 +70,8 @@ pub enum PluginCommand {
 }
 
 /// Kind of plugin.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, strum::IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum PluginKind {
     /// Authorize publishing and subscribing
     Acl,

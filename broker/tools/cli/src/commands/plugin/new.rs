@@ -70,13 +70,7 @@ struct Sources {
 /// The language doesn't support the kind, the name of the directory is invalid, or the directory is
 /// not empty or cannot be written to.
 pub fn create(kind: PluginKind, language: PluginLanguage, directory: &Path) -> Result<()> {
-    let kind = match kind {
-        PluginKind::Acl => "acl",
-        PluginKind::Auth => "auth",
-        PluginKind::Bridge => "bridge",
-        PluginKind::Connector => "connector",
-        PluginKind::Filter => "filter",
-    };
+    let kind: &str = kind.into();
     let sources = match language {
         PluginLanguage::Rust => &RUST,
         PluginLanguage::Go => &GO,

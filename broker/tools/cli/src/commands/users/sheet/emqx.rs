@@ -1,5 +1,7 @@
 //! Reads the password hashes of EMQX, whose algorithm only the options of the command can name.
 
+use std::str::FromStr;
+
 use dunlin_auth::{EmqxScheme, HashFunction, SaltPosition};
 use dunlin_catalog::edit::check_hash;
 
@@ -28,8 +30,12 @@ impl Algorithm {
     /// An option is missing, or doesn't belong to the algorithm.
     pub fn from_options(options: &EmqxHashOptions) -> Result<Option<Algorithm>> {
         let name = options.hash_algorithm.as_deref();
-        let position = (options.salt_position.as_deref()).and_then(SaltPosition::from_name);
-        let function = options.mac_fun.as_deref().and_then(HashFunction::from_name);
+        let position =
+            (options.salt_position.as_deref()).and_then(|it| SaltPosition::from_str(it).ok());
+        let function = options
+            .mac_fun
+            .as_deref()
+            .and_then(|it| HashFunction::from_str(it).ok());
         if position.is_some() && matches!(name, None | Some("pbkdf2" | "bcrypt")) {
             bail!("--salt-position needs --hash-algorithm plain, md5, sha, sha256 or sha512");
         }
@@ -54,7 +60,9 @@ impl Algorithm {
                 })
             }
             Some(name) => {
-                let function = HashFunction::from_name(name).context("unknown --hash-algorithm")?;
+                let function = HashFunction::from_str(name)
+                    .ok()
+                    .context("unknown --hash-algorithm")?;
                 Some(Algorithm::Digest(function, position))
             }
         })
