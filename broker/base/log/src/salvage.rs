@@ -4,7 +4,7 @@ mod remains;
 mod replacement;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::{fmt, io};
+use std::io;
 
 use self::remains::ValidParts;
 pub use self::replacement::{RepairedLogRank, ReplacementLog};
@@ -46,25 +46,16 @@ pub enum Salvaged<'a> {
 }
 
 /// The first damage that was found in a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DamagedPart {
+    #[error("the file is missing")]
     Missing,
+    #[error("the header is invalid")]
     Header,
+    #[error("{bytes} bytes are invalid, starting at byte {offset}")]
     Invalid { offset: u64, bytes: u64 },
+    #[error("the end is missing")]
     Truncated,
-}
-
-impl fmt::Display for DamagedPart {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            DamagedPart::Missing => f.write_str("the file is missing"),
-            DamagedPart::Header => f.write_str("the header is invalid"),
-            DamagedPart::Invalid { offset, bytes } => {
-                write!(f, "{bytes} bytes are invalid, starting at byte {offset}")
-            }
-            DamagedPart::Truncated => f.write_str("the end is missing"),
-        }
-    }
 }
 
 impl<'a> LogSalvage<'a> {

@@ -1,11 +1,11 @@
 use std::borrow::Cow;
-use std::fmt;
 
 use dunlin_codec::{DecodeError, ReasonCode};
 use dunlin_topic::TopicError;
 
 /// Error that ends a connection. Its reason code tells which side is at fault; see [`Failure::is_peer_fault`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{} (0x{:02x})", self.message, self.reason as u8)]
 pub struct Failure {
     /// Reason code for DISCONNECT or CONNACK.
     pub reason: ReasonCode,
@@ -62,14 +62,6 @@ impl From<DecodeError> for Failure {
         Failure::new(error.reason, error.message)
     }
 }
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} (0x{:02x})", self.message, self.reason as u8)
-    }
-}
-
-impl std::error::Error for Failure {}
 
 #[cfg(test)]
 mod tests {

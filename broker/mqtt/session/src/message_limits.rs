@@ -1,7 +1,5 @@
 //! Limits of a listener for the messages that its clients publish.
 
-use std::fmt;
-
 use dunlin_codec::ReasonCode;
 use dunlin_topic::{TopicError, TopicName};
 
@@ -9,15 +7,19 @@ use crate::Failure;
 
 /// Reason why a listener's [`ServerOptions`](crate::ServerOptions) don't allow a message. The server closes the
 /// connection of a client that sends such a message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageLimit {
     /// The QoS is above the listener's Maximum QoS.
+    #[error("QoS above Maximum QoS [MQTT-3.2.2-11]")]
     Qos,
     /// The message has the RETAIN flag, but the listener doesn't support retained messages.
+    #[error("retained messages are not supported [MQTT-3.2.2-14]")]
     Retain,
     /// The topic name is longer than the listener allows.
+    #[error("the topic name exceeds the maximum length")]
     TopicLength,
     /// The topic name is invalid, or has more levels than the listener allows.
+    #[error(transparent)]
     Topic(TopicError),
 }
 
@@ -30,17 +32,6 @@ impl From<MessageLimit> for Failure {
             MessageLimit::Topic(error) => return Failure::topic_name(error),
         };
         Failure::new(reason, limit.to_string())
-    }
-}
-
-impl fmt::Display for MessageLimit {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            MessageLimit::Qos => "QoS above Maximum QoS [MQTT-3.2.2-11]",
-            MessageLimit::Retain => "retained messages are not supported [MQTT-3.2.2-14]",
-            MessageLimit::TopicLength => "the topic name exceeds the maximum length",
-            MessageLimit::Topic(error) => return error.fmt(f),
-        })
     }
 }
 

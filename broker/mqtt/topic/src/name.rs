@@ -16,45 +16,36 @@ pub const MAX_LEVELS: usize = 128;
 pub const LEVELS_CEILING: usize = 1_000;
 
 /// Reason why a topic name, topic filter or subscription is invalid.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum TopicError {
     /// The text is empty \[MQTT-4.7.3-1\].
+    #[error("the topic is empty")]
     Empty,
     /// The text contains U+0000 \[MQTT-4.7.3-2\].
+    #[error("the topic contains U+0000")]
     Nul,
     /// The text is longer than [`MAX_TOPIC_BYTES`] \[MQTT-4.7.3-3\].
+    #[error("the topic is longer than 65535 bytes")]
     TooLong,
     /// The text has more levels than allowed.
+    #[error("the topic has too many levels")]
     TooDeep,
     /// A topic name contains `+` or `#` \[MQTT-3.3.2-2\].
+    #[error("a topic name may not contain + or #")]
     WildcardInName,
     /// `#` is not a whole level, or is not the last one \[MQTT-4.7.1-1\].
+    #[error("# must be the entire last level")]
     MisplacedMultiLevelWildcard,
     /// `+` is not a whole level \[MQTT-4.7.1-2\].
+    #[error("+ must be an entire level")]
     MisplacedSingleLevelWildcard,
     /// The share name after `$share/` is empty or contains a wildcard \[MQTT-4.8.2-1\].
+    #[error("the share name is empty or contains a wildcard")]
     InvalidShareName,
     /// The share name is not followed by `/` and a topic filter \[MQTT-4.8.2-2\].
+    #[error("the share name is not followed by a topic filter")]
     ShareWithoutFilter,
 }
-
-impl fmt::Display for TopicError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Empty => "the topic is empty",
-            Self::Nul => "the topic contains U+0000",
-            Self::TooLong => "the topic is longer than 65535 bytes",
-            Self::TooDeep => "the topic has too many levels",
-            Self::WildcardInName => "a topic name may not contain + or #",
-            Self::MisplacedMultiLevelWildcard => "# must be the entire last level",
-            Self::MisplacedSingleLevelWildcard => "+ must be an entire level",
-            Self::InvalidShareName => "the share name is empty or contains a wildcard",
-            Self::ShareWithoutFilter => "the share name is not followed by a topic filter",
-        })
-    }
-}
-
-impl std::error::Error for TopicError {}
 
 /// Topic name of a message. Consists of levels separated by `/`, without wildcards.
 ///
