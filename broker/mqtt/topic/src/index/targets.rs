@@ -47,6 +47,7 @@ const MIN_GROUP_TARGETS: usize = 8;
 ///
 /// Immutable except for `Many`, whose members change in place. Adding a target to a million others would otherwise copy
 /// all of them.
+#[derive(Clone)]
 pub(crate) enum Targets<T: Target> {
     One(T),
     Few(Arc<[T]>),
@@ -148,16 +149,6 @@ impl<T: Target> Targets<T> {
         match targets.pop() {
             Some(only) if targets.is_empty() => Self::One(only),
             last => Self::Few(targets.into_iter().chain(last).collect()),
-        }
-    }
-}
-
-impl<T: Target> Clone for Targets<T> {
-    fn clone(&self) -> Self {
-        match self {
-            Self::One(target) => Self::One(target.clone()),
-            Self::Few(targets) => Self::Few(Arc::clone(targets)),
-            Self::Many(group) => Self::Many(Arc::clone(group)),
         }
     }
 }

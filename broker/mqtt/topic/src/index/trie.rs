@@ -30,6 +30,7 @@ pub(crate) struct Trie<T: Target> {
 /// Node whose label consists of one or more levels of a filter.
 type Node<T> = Entry<NodeValue<T>>;
 
+#[derive(Clone)]
 struct NodeValue<T: Target> {
     /// Targets of the topic filter that ends at this node. A node without targets has at least two children.
     targets: Option<Targets<T>>,
@@ -284,15 +285,6 @@ impl<T: Target> Default for Trie<T> {
             literal: LevelMap::default(),
             single_level: LevelMap::default(),
             multi_level: LevelMap::default(),
-        }
-    }
-}
-
-impl<T: Target> Clone for NodeValue<T> {
-    fn clone(&self) -> Self {
-        Self {
-            targets: self.targets.clone(),
-            below: self.below.clone(),
         }
     }
 }
