@@ -19,7 +19,7 @@ use hashbrown::HashSet;
 pub use cache::{CacheLimits, MatchCache};
 pub use matches::Matches;
 pub use pages::{ListLimit, Page};
-pub use targets::{Inserted, Removed, Target};
+pub use targets::Target;
 
 use crate::{TopicFilter, TopicName};
 use cache::CacheEntry;
@@ -74,25 +74,25 @@ impl<T: Target> SubscriptionIndex<T> {
         }
     }
 
-    /// Adds `target` to `filter`. Replaces an existing target with the same key.
-    pub fn insert(&self, filter: TopicFilter<'_>, target: T) -> Inserted<T> {
+    /// Adds `target` to `filter`. Replaces and returns an existing target with the same key.
+    pub fn insert(&self, filter: TopicFilter<'_>, target: T) -> Option<T> {
         // Counted before the target becomes visible, so that a concurrent removal never makes the count negative.
         self.len.fetch_add(1, Ordering::Relaxed);
-        let inserted = if filter.has_wildcards() {
+        let replaced = if filter.has_wildcards() {
             self.shards.insert(filter, target)
         } else {
-            let inserted = self.exact.insert(filter.as_str(), target);
+            let replaced = self.exact.insert(filter.as_str(), target);
             self.shards.invalidate_cached_lookups(filter);
-            inserted
+            replaced
         };
-        if inserted.replaced.is_some() {
+        if replaced.is_some() {
             self.decrement_subscription_count();
         }
-        inserted
+        replaced
     }
 
-    /// Removes the target with this key from `filter`. Returns `None` if it doesn't exist.
-    pub fn remove(&self, filter: TopicFilter<'_>, key: &T::Key) -> Option<Removed<T>> {
+    /// Removes the target with this key from `filter`, and returns it. Returns `None` if it doesn't exist.
+    pub fn remove(&self, filter: TopicFilter<'_>, key: &T::Key) -> Option<T> {
         let removed = if filter.has_wildcards() {
             self.shards.remove(filter, key)?
         } else {

@@ -23,9 +23,7 @@ mod sync;
 pub mod tenant;
 
 pub use filter::{TopicFilter, TopicFilterBuf};
-pub use index::{
-    CacheLimits, Inserted, ListLimit, MatchCache, Matches, Page, Removed, SubscriptionIndex, Target,
-};
+pub use index::{CacheLimits, ListLimit, MatchCache, Matches, Page, SubscriptionIndex, Target};
 pub use mount_point::MountPoint;
 pub use name::{LEVELS_CEILING, MAX_LEVELS, MAX_TOPIC_BYTES, TopicError, TopicName};
 pub use name_tree::{Cursor, NameTree, Named, ScanPage, compare_names};

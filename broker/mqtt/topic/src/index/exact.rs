@@ -7,7 +7,7 @@ use hashbrown::HashTable;
 use parking_lot::RwLock;
 use triomphe::ThinArc;
 
-use super::targets::{Inserted, Removed, Target, Targets};
+use super::targets::{Target, Targets};
 
 /// Number of shards, which must be a power of two. Large enough to make lock contention rare, and to let a shard of an
 /// index with a million filters grow in well under a millisecond.
@@ -41,27 +41,21 @@ impl<T: Target> ExactFilters<T> {
             .map(|filter| filter.targets().clone())
     }
 
-    pub(crate) fn insert(&self, name: &str, target: T) -> Inserted<T> {
+    pub(crate) fn insert(&self, name: &str, target: T) -> Option<T> {
         let name = name.as_bytes();
         let hash = self.hashing.hash_one(name);
         let mut shard = self.shard(hash).write();
         if let Some(filter) = shard.find_mut(hash, |filter| filter.name() == name) {
             let (targets, replaced) = filter.targets().add_or_replace(target);
             filter.set_targets(targets);
-            return Inserted {
-                is_first: false,
-                replaced,
-            };
+            return replaced;
         }
         let filter = Filter::new(name, Targets::One(target));
         shard.insert_unique(hash, filter, |filter| self.hashing.hash_one(filter.name()));
-        Inserted {
-            is_first: true,
-            replaced: None,
-        }
+        None
     }
 
-    pub(crate) fn remove(&self, name: &str, key: &T::Key) -> Option<Removed<T>> {
+    pub(crate) fn remove(&self, name: &str, key: &T::Key) -> Option<T> {
         let name = name.as_bytes();
         let hash = self.hashing.hash_one(name);
         let mut shard = self.shard(hash).write();
@@ -69,7 +63,6 @@ impl<T: Target> ExactFilters<T> {
             .find_entry(hash, |filter| filter.name() == name)
             .ok()?;
         let (left, target) = entry.get().targets().without(key)?;
-        let last = left.is_none();
         match left {
             Some(targets) => entry.get_mut().set_targets(targets),
             None => {
@@ -77,10 +70,7 @@ impl<T: Target> ExactFilters<T> {
                 self.shrink(&mut shard);
             }
         }
-        Some(Removed {
-            target,
-            is_last: last,
-        })
+        Some(target)
     }
 
     /// Shrinks the hash table of a shard if it is mostly empty. This is rare enough to keep the cost per removal low.
@@ -133,14 +123,11 @@ mod tests {
         let exact = ExactFilters::new();
         let names: Vec<_> = (0..SHARDS * 40).map(|n| format!("device/{n}")).collect();
         for name in &names {
-            assert!(exact.insert(name, (7, 'a')).is_first);
+            assert_eq!(exact.insert(name, (7, 'a')), None);
         }
         for name in &names {
-            assert!(
-                exact
-                    .remove(name, &7)
-                    .is_some_and(|removed| removed.is_last)
-            );
+            assert_eq!(exact.remove(name, &7), Some((7, 'a')));
+            assert!(exact.get(name).is_none());
             let shard = exact.shard(exact.hashing.hash_one(name.as_bytes())).read();
             assert!(shard.len() >= shard.capacity() / 8);
         }

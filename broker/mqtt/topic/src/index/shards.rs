@@ -6,7 +6,7 @@ use foldhash::quality::RandomState;
 use parking_lot::Mutex;
 
 use super::generation::Generation;
-use super::targets::{Inserted, Removed, Target, Targets};
+use super::targets::{Target, Targets};
 use super::trie::Trie;
 use crate::{TopicFilter, TopicName};
 
@@ -112,34 +112,24 @@ impl<T: Target> Shards<T> {
         }
     }
 
-    pub(crate) fn insert(&self, filter: TopicFilter<'_>, target: T) -> Inserted<T> {
-        let mut inserted = Inserted {
-            is_first: true,
-            replaced: None,
-        };
+    pub(crate) fn insert(&self, filter: TopicFilter<'_>, target: T) -> Option<T> {
+        let mut replaced = None;
         self.update_filter_targets(filter, |present| {
             let Some(present) = present else {
                 return Some(Targets::One(target));
             };
-            let (targets, replaced) = present.add_or_replace(target);
-            inserted = Inserted {
-                is_first: false,
-                replaced,
-            };
+            let (targets, previous) = present.add_or_replace(target);
+            replaced = previous;
             Some(targets)
         });
-        inserted
+        replaced
     }
 
-    pub(crate) fn remove(&self, filter: TopicFilter<'_>, key: &T::Key) -> Option<Removed<T>> {
+    pub(crate) fn remove(&self, filter: TopicFilter<'_>, key: &T::Key) -> Option<T> {
         let mut removed = None;
         self.update_filter_targets(filter, |present| match present?.without(key) {
             Some((left, target)) => {
-                let last = left.is_none();
-                removed = Some(Removed {
-                    target,
-                    is_last: last,
-                });
+                removed = Some(target);
                 left
             }
             None => present.cloned(),

@@ -55,7 +55,7 @@ fn threads_see_their_own_changes() {
                 for round in 0..ROUNDS {
                     let filter = filter(filters[(round + id) as usize % filters.len()]);
                     assert!(!finds(index, &mut cache, "device/7/state", id));
-                    assert!(index.insert(filter, Client(id)).replaced.is_none());
+                    assert!(index.insert(filter, Client(id)).is_none());
                     assert!(finds(index, &mut cache, "device/7/state", id), "{filter}");
                     assert!(index.remove(filter, &id).is_some());
                 }
@@ -126,7 +126,7 @@ fn targets_grow_and_shrink_during_reads() {
         scope.spawn(|| {
             for _ in 0..ROUNDS / 40 {
                 (1..40)
-                    .for_each(|id| assert!(!index.insert(filter("news/#"), Client(id)).is_first));
+                    .for_each(|id| assert!(index.insert(filter("news/#"), Client(id)).is_none()));
                 (1..40).for_each(|id| assert!(index.remove(filter("news/#"), &id).is_some()));
             }
             stop.store(true, Ordering::Relaxed);

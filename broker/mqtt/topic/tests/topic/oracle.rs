@@ -76,10 +76,6 @@ fn step(clients: u8) -> impl Strategy<Value = Step> {
 struct NaiveIndex(BTreeMap<(String, u8), Client>);
 
 impl NaiveIndex {
-    fn has(&self, filter: &str) -> bool {
-        self.0.keys().any(|(present, _)| present == filter)
-    }
-
     fn matching(&self, topic: TopicName<'_>, wildcards: bool) -> Vec<Client> {
         let mut matching: Vec<_> = self
             .0
@@ -108,21 +104,15 @@ fn run(steps: Vec<Step>, limits: CacheLimits) -> Result<(), TestCaseError> {
     for step in steps {
         match step {
             Step::Insert(filter, client) => {
-                let first = !model.has(&filter);
-                let inserted = index.insert(TopicFilter::new(&filter).expect("valid"), client);
-                prop_assert_eq!(inserted.is_first, first);
-                prop_assert_eq!(
-                    inserted.replaced,
-                    model.0.insert((filter, client.id), client)
-                );
+                let replaced = index.insert(TopicFilter::new(&filter).expect("valid"), client);
+                prop_assert_eq!(replaced, model.0.insert((filter, client.id), client));
             }
             Step::Remove(filter, id) => {
                 let found = index.get(TopicFilter::new(&filter).expect("valid"), &id);
                 prop_assert_eq!(found, model.0.get(&(filter.clone(), id)).copied());
                 let removed = index.remove(TopicFilter::new(&filter).expect("valid"), &id);
-                let expected = model.0.remove(&(filter.clone(), id));
-                prop_assert_eq!(removed.as_ref().map(|removed| removed.target), expected);
-                prop_assert!(removed.is_none_or(|removed| removed.is_last != model.has(&filter)));
+                let expected = model.0.remove(&(filter, id));
+                prop_assert_eq!(removed, expected);
             }
             Step::Lookup(name) => {
                 let topic = TopicName::new(&name).expect("valid");
