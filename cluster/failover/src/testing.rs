@@ -34,7 +34,6 @@ pub(crate) fn peer(node: u64) -> PeerStatus {
         node: id(node),
         address: None,
         software: String::new(),
-        clock_ahead_ms: 0,
         links: 0,
         disconnected_for: None,
         last_error: None,

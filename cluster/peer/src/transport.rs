@@ -203,8 +203,6 @@ pub struct PeerStatus {
     pub address: Option<SocketAddr>,
     /// Software version of the peer, as reported when the last link started.
     pub software: String,
-    /// How many milliseconds the peer's clock was ahead of the local clock when the last link started.
-    pub clock_ahead_ms: i64,
     /// Number of links established with the peer, whichever node initiated them.
     pub links: u64,
     /// Time since the last link to the peer ended, or since the peer was added if there was no link yet. `None` while

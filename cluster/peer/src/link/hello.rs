@@ -43,6 +43,7 @@ pub(crate) struct Hello {
     /// Random number of the sending process. It distinguishes a restarted node from one that only lost its link.
     pub process: u64,
     pub link: u64,
+    /// Time of the sender in milliseconds since 1970. The format requires it, but the receiver ignores it.
     pub clock_ms: u64,
     /// Software version of the sending node.
     pub software: String,

@@ -17,8 +17,6 @@ pub(crate) struct LinkConnection {
     pub receive: RecvStream,
     /// First message that the peer sent on the connection.
     pub hello: Hello,
-    /// How far the peer's clock is ahead of the local clock. The value is too low by the transit time of the hello.
-    pub clock_ahead_ms: i64,
 }
 
 /// All QUIC connections of a link between two nodes, indexed by connection number.
@@ -104,7 +102,6 @@ impl LinkConnection {
             connection,
             send,
             receive,
-            clock_ahead_ms: hello.clock_ms.wrapping_sub(unix_time_ms()) as i64,
             hello,
         })
     }

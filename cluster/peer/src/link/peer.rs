@@ -62,7 +62,6 @@ pub(crate) struct LinkState {
     /// QUIC connections of the link, indexed by connection number. `None` if there is no link.
     pub connections: Option<Vec<Connection>>,
     pub software: String,
-    pub clock_ahead_ms: i64,
     /// Random ID of the peer's process, which the peer sent when the last link started.
     pub process: Option<u64>,
     /// Random IDs of the peer's earlier processes, newest first.
@@ -177,7 +176,6 @@ impl Peer {
             progress.previous_processes.push_front(earlier);
         }
         progress.software.clone_from(&control.hello.software);
-        progress.clock_ahead_ms = control.clock_ahead_ms;
         progress.connections = Some(connections.to_vec());
         progress.mtu_search = MtuSearch::default();
         progress.links += 1;
@@ -226,7 +224,6 @@ impl Peer {
             node: self.node,
             address: control.map(Connection::remote_address),
             software: progress.software.clone(),
-            clock_ahead_ms: progress.clock_ahead_ms,
             links: progress.links,
             disconnected_for: progress.disconnected_since.map(|since| since.elapsed()),
             last_error: progress.last_error.clone(),

@@ -134,7 +134,6 @@ impl Transport for SimulatedTransport {
                 node,
                 address: is_up.then_some(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0))),
                 software: String::new(),
-                clock_ahead_ms: 0,
                 links: peer.links,
                 disconnected_for: (!is_up).then(|| state.now - peer.disconnected_at),
                 last_error: is_refused.then(|| REMOVED_MESSAGE.into()),
