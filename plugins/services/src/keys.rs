@@ -25,7 +25,6 @@ mod token_cache;
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Instant;
 
 use dunlin_net::client::OutboundProxy;
 use jsonwebtoken::{Algorithm, AlgorithmFamily};
@@ -132,17 +131,6 @@ impl KeySets {
             Some(format!("key set {name:?}: {}", set.source.fetch_failure()?))
         });
         failures.min()
-    }
-
-    /// Waits until the keys at every URL have been fetched once or the deadline has passed. Returns
-    /// whether all key sets have keys, and stops waiting at the first one without keys.
-    pub fn wait_for_keys(&self, deadline: Instant) -> bool {
-        self.sets.values().all(|set| {
-            if let KeyProvider::Url(remote_keys) = &set.source {
-                remote_keys.wait_for_fetches(1, deadline);
-            }
-            set.source.keys().is_ok()
-        })
     }
 }
 

@@ -133,6 +133,7 @@ impl RemoteKeys {
     }
 
     /// Waits until `count` fetches have completed. Returns `false` if the deadline passes first.
+    #[cfg(test)]
     pub(super) fn wait_for_fetches(&self, count: u64, deadline: Instant) -> bool {
         let mut state = self.shared.state.lock();
         let is_pending = |state: &mut FetchState| state.fetches < count;

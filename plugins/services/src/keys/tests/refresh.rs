@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, mpsc};
+use std::time::Instant;
 
 use super::*;
 use crate::test_server::{ServerAction, TestCa, ok_response};
@@ -204,9 +205,9 @@ fn verification_does_not_wait_for_the_first_fetch() {
     });
     let sets = sets(KeySource::Url(server.url("/")));
     assert!(is_unavailable(&sets, &signer.token(CLAIMS)));
-    assert!(!sets.wait_for_keys(Instant::now()));
+    assert_eq!(remote_keys(&sets).fetches(), 0);
     drop(release);
-    assert!(sets.wait_for_keys(Instant::now() + TEST_TIMEOUT));
+    wait_for_fetches(&sets, 1);
     assert!(is_valid(&sets, &signer.token(CLAIMS)));
 }
 
@@ -214,7 +215,7 @@ fn verification_does_not_wait_for_the_first_fetch() {
 fn errors_contain_the_reason_of_a_failed_fetch() {
     let server = key_server(&Arc::new(Mutex::new(None)));
     let sets = sets(KeySource::Url(server.url("/jwks")));
-    assert!(!sets.wait_for_keys(Instant::now() + TEST_TIMEOUT));
+    wait_for_fetches(&sets, 1);
     let error = verify(&sets, &Signer::es256("k").token(CLAIMS)).unwrap_err();
     let TokenError::Unavailable(why) = error else {
         panic!("{error:?}");
@@ -279,11 +280,12 @@ fn keys_are_fetched_over_tls_with_a_private_ca() {
     let url = format!("https://localhost:{}/jwks", server.address.port());
     let source = [settings(KeySource::Url(url))];
     let trusting = KeySets::new(&source, &authority.client(false), None).unwrap();
-    assert!(trusting.wait_for_keys(Instant::now() + TEST_TIMEOUT));
+    wait_for_fetches(&trusting, 1);
     assert!(is_valid(&trusting, &signer.token(CLAIMS)));
     let stranger = TestCa::new(&["localhost"]).client(false);
     let untrusting = KeySets::new(&source, &stranger, None).unwrap();
-    assert!(!untrusting.wait_for_keys(Instant::now() + TEST_TIMEOUT));
+    wait_for_fetches(&untrusting, 1);
+    assert!(is_unavailable(&untrusting, &signer.token(CLAIMS)));
 }
 
 #[test]
