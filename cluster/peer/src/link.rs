@@ -188,7 +188,10 @@ async fn read(
     number: u8,
     (connection, receive): (Connection, RecvStream),
 ) -> String {
-    let (received, channel) = (&peer.received[usize::from(number)], channel_of(number));
+    let (received, channel) = (
+        &peer.received_bytes[usize::from(number)],
+        channel_of(number),
+    );
     let handle = |frame| local.handler.frame_received(peer.node, channel, frame);
     read_frames(&connection, receive, received, |_| None, handle).await
 }

@@ -232,12 +232,8 @@ pub struct PeerStatus {
 /// Traffic with a peer on one [`Channel`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ChannelCounts {
-    /// Number of frames accepted for sending.
-    pub frames_sent: u64,
     /// Number of bytes in the frames accepted for sending.
     pub bytes_sent: u64,
-    /// Number of frames received.
-    pub frames_received: u64,
     /// Number of bytes in the frames received.
     pub bytes_received: u64,
     /// Number of frames refused, because too many bytes were already queued or the frame was too large.

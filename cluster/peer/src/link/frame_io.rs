@@ -14,13 +14,6 @@ use crate::transport::{BoxFuture, FramePermit};
 /// Maximum number of chunks per read. A chunk contains at most the payload of one packet.
 const MAX_CHUNKS: usize = 64;
 
-/// Number of frames and bytes received on one connection. Only the task that reads from the connection updates them.
-#[derive(Default)]
-pub(crate) struct ReceivedCounts {
-    pub frames: AtomicU64,
-    pub bytes: AtomicU64,
-}
-
 /// Sends the queued frames until the queue is closed, then waits until the peer has acknowledged all frames.
 pub(crate) async fn write_frames(outbox: &Outbox, mut send: SendStream) {
     while let Some(mut chunks) = poll_fn(|context| outbox.poll_take(context)).await {
@@ -38,7 +31,7 @@ pub(crate) async fn write_frames(outbox: &Outbox, mut send: SendStream) {
 pub(crate) async fn read_frames(
     connection: &Connection,
     mut receive: RecvStream,
-    received: &ReceivedCounts,
+    received_bytes: &AtomicU64,
     admit: impl Fn(usize) -> Option<BoxFuture<FramePermit>>,
     mut handle: impl FnMut(Bytes),
 ) -> String {
@@ -68,10 +61,9 @@ pub(crate) async fn read_frames(
             }
             Err(error) => return error.to_string(),
         };
-        let (mut number_of_frames, mut bytes) = (0, 0);
+        let mut bytes = 0;
         for chunk in &mut chunks[..count] {
             let result = frames.push(std::mem::take(chunk), |frame| {
-                number_of_frames += 1;
                 bytes += frame.len() as u64;
                 handle(frame);
                 permit = None;
@@ -80,7 +72,6 @@ pub(crate) async fn read_frames(
                 return format!("peer sent a frame of {size} bytes, which is too large");
             }
         }
-        received.frames.fetch_add(number_of_frames, Relaxed);
-        received.bytes.fetch_add(bytes, Relaxed);
+        received_bytes.fetch_add(bytes, Relaxed);
     }
 }

@@ -36,10 +36,9 @@ struct Queue {
     counts: SentCounts,
 }
 
-/// Number of frames and bytes accepted for sending since the outbox was created.
+/// Number of bytes accepted for sending since the outbox was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SentCounts {
-    pub frames: u64,
     pub bytes: u64,
     /// Number of frames refused, because too many bytes were already queued or the frame was too large.
     pub refused: u64,
@@ -75,7 +74,6 @@ impl Outbox {
             queue.bytes <= self.capacity || queue.bytes == size,
             "the queue of a link must not grow beyond its capacity"
         );
-        queue.counts.frames += 1;
         queue.counts.bytes += frame.len() as u64;
         if frame.len() <= MAX_COPIED_BYTES {
             queue.gathering.put_slice(&frame);
@@ -225,7 +223,7 @@ mod tests {
         assert_eq!(outbox.send(frame.clone()), Err(SendError::Full));
         assert!(take(&outbox).is_pending());
         assert_eq!(outbox.send(Bytes::from_static(&[0; 1_000])), Ok(()));
-        assert_eq!((outbox.counts().frames, outbox.counts().refused), (2, 2));
+        assert_eq!(outbox.counts().refused, 2);
     }
 
     #[test]

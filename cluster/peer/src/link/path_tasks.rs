@@ -120,7 +120,7 @@ impl PathTask {
         let read = read_frames(
             &path.connection,
             part.receive,
-            &path.received,
+            &path.received_bytes,
             admit,
             handle,
         );

@@ -6,6 +6,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -18,7 +19,6 @@ use tokio::time::timeout;
 
 use crate::endpoints::close_reason::CloseReason;
 use crate::endpoints::connection::{WORKER_CONNECTION_NUMBER, max_buffered_bytes};
-use crate::link::frame_io::ReceivedCounts;
 use crate::link::outbox::Outbox;
 use crate::transport::{ChannelCounts, MessagePath, ReturnPath, SendError};
 
@@ -113,7 +113,7 @@ pub(crate) struct LinkPaths {
 pub(crate) struct PathConnection {
     pub connection: Connection,
     pub outbox: Arc<Outbox>,
-    pub received: ReceivedCounts,
+    pub received_bytes: AtomicU64,
     /// Whether the peer opened the connection. The outbox then contains only replies.
     is_accepted: bool,
 }
@@ -178,7 +178,7 @@ impl LinkPaths {
         connections.push(Arc::new(PathConnection {
             connection: connection.clone(),
             outbox,
-            received: ReceivedCounts::default(),
+            received_bytes: AtomicU64::default(),
             is_accepted,
         }));
         connections.last().cloned()
@@ -222,13 +222,11 @@ impl LinkPaths {
         let accepted = connections.iter().filter(|it| it.is_accepted);
         for outbox in self.outboxes.iter().chain(accepted.map(|it| &it.outbox)) {
             let sent = outbox.counts();
-            traffic.frames.frames_sent += sent.frames;
             traffic.frames.bytes_sent += sent.bytes;
             traffic.frames.refused += sent.refused;
         }
         for path in &connections {
-            traffic.frames.frames_received += path.received.frames.load(Relaxed);
-            traffic.frames.bytes_received += path.received.bytes.load(Relaxed);
+            traffic.frames.bytes_received += path.received_bytes.load(Relaxed);
             let packets = path.connection.stats().path;
             traffic.packets_sent += packets.sent_packets;
             traffic.packets_lost += packets.lost_packets;

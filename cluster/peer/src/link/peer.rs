@@ -2,6 +2,7 @@
 //! link.
 
 use std::collections::VecDeque;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
@@ -14,7 +15,6 @@ use crate::endpoints::close_reason::{CloseReason, PeerRefusal};
 use crate::endpoints::connection::{
     CONTROL_CONNECTION, FRAME_CONNECTION_COUNT, channel_of, max_buffered_bytes,
 };
-use crate::link::frame_io::ReceivedCounts;
 use crate::link::link_connection::LinkConnection;
 use crate::link::mtu_search::MtuSearch;
 use crate::link::outbox::Outbox;
@@ -34,7 +34,7 @@ pub(crate) struct Peer {
     pub node: NodeId,
     /// Queues of frames to be sent, one for each connection that carries frames, indexed by connection number.
     pub outboxes: [Outbox; FRAME_CONNECTION_COUNT],
-    pub received: [ReceivedCounts; FRAME_CONNECTION_COUNT],
+    pub received_bytes: [AtomicU64; FRAME_CONNECTION_COUNT],
     pub paths: PeerPaths,
     /// Passes connections that the peer has initiated to the task that maintains the link.
     pub incoming: mpsc::Sender<LinkConnection>,
@@ -106,7 +106,7 @@ impl Peer {
         let peer = Self {
             node,
             outboxes: std::array::from_fn(|number| Outbox::new(max_buffered_bytes(number as u8))),
-            received: std::array::from_fn(|_| ReceivedCounts::default()),
+            received_bytes: Default::default(),
             paths: PeerPaths::default(),
             incoming,
             stop: watch::Sender::new(None),
@@ -203,16 +203,16 @@ impl Peer {
             Channel::Messages => paths.frames,
             _ => ChannelCounts::default(),
         });
-        for (number, (outbox, received)) in self.outboxes.iter().zip(&self.received).enumerate() {
+        for (number, (outbox, received)) in
+            self.outboxes.iter().zip(&self.received_bytes).enumerate()
+        {
             let of = channel_of(number as u8);
             let index = Channel::ALL.iter().position(|channel| *channel == of);
             let counts = &mut channels[index.unwrap_or_default()];
             let sent = outbox.counts();
-            counts.frames_sent += sent.frames;
             counts.bytes_sent += sent.bytes;
             counts.refused += sent.refused;
-            counts.frames_received += received.frames.load(Relaxed);
-            counts.bytes_received += received.bytes.load(Relaxed);
+            counts.bytes_received += received.load(Relaxed);
         }
         let progress = &mut *self.link_state.lock();
         let connections = progress.connections.as_deref().unwrap_or_default();

@@ -49,8 +49,8 @@ fn frames_arrive_in_order_on_every_channel() {
         next[index] += 1;
     }
     let sent = a.status(b.id).channels[1];
-    assert_eq!((sent.frames_sent, sent.bytes_sent), (15_000, 75_000));
-    assert_eq!(b.status(a.id).channels[1].frames_received, 15_000);
+    assert_eq!(sent.bytes_sent, 75_000);
+    assert_eq!(b.status(a.id).channels[1].bytes_received, 75_000);
     assert!(a.status(b.id).path_mtu >= Some(1_200));
 }
 

@@ -107,7 +107,9 @@ fn frames_and_replies_stay_on_their_workers_and_in_order() {
             assert_eq!(to.next_frame(), (receiver.into(), frame));
         }
     }
-    assert_eq!(a.node.status(b.node.id).channels[1].frames_sent, 6_000);
+    // Four times the frames, and twice the replies.
+    let sent = a.node.status(b.node.id).channels[1].bytes_sent;
+    assert_eq!(sent, 4 * 3_890 + 2 * 2_890);
 }
 
 #[test]
