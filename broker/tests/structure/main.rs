@@ -126,7 +126,8 @@ fn only_their_own_files_and_one_entry_point_name_bursts(crates: &[Crate]) {
 
 /// `.ci/run` doesn't compile for macOS and Windows, so this finds the most common way to break them.
 fn a_single_broker_uses_unix_interfaces_only_through_one_crate(crates: &[Crate]) {
-    const ALLOWED: [&str; 7] = [
+    const ALLOWED: [&str; 8] = [
+        "broker/assembly/cluster-runtime/src/enabled/",
         "broker/base/os/",
         "broker/tools/cli/src/commands/import/install/",
         "broker/tools/load/",

@@ -186,7 +186,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_revoked_response_never_looks_complete() {
-        let line = format!("{{\"error\":\"{REVOKED}\"}}\n");
+        let line = format!("{{\"code\":\"token_rejected\",\"error\":\"{REVOKED}\"}}\n");
         assert_eq!(revoked(EventSource::Lines).await.unwrap(), line);
         let event = format!("event: error\ndata: {line}\n");
         assert_eq!(revoked(EventSource::Local).await.unwrap(), event);
