@@ -256,6 +256,9 @@ responses! {
         pub sessions: Option<usize>,
         /// Number of topic filters for which the node gets messages.
         pub filters: Option<usize>,
+        /// Name of one node that has a current replica of this node's sessions, the same as the first entry of
+        /// `replicas`; null if there is none.
+        pub copy: Option<String>,
         /// Nodes that have a current replica of this node's sessions.
         pub replicas: Vec<String>,
         /// Replicas of this node's sessions that may lack acknowledged changes, the newest first.

@@ -72,6 +72,7 @@ pub async fn status(node: &Node, has_counts: bool) -> Option<Cluster> {
             filters: store
                 .filter(|_| has_counts)
                 .map(|store| store.topic_filter_count()),
+            copy: replicas.first().cloned(),
             replicas,
             outdated_replicas: outdated.collect(),
             wanted_copies: store.and_then(|store| store.wanted_copies),
