@@ -14,6 +14,11 @@ pub enum DecodeError {
          `iconv -f WINDOWS-1252 -t UTF-8 FILE > NEW`"
     )]
     Malformed { line: usize, encoding: &'static str },
+    /// Converting the whole file would garble the rest, and a garbled rule no longer denies anything.
+    #[error(
+        "line {line} is not UTF-8, but other text in the file is; retype that line, and do not convert the file"
+    )]
+    Mixed { line: usize },
     #[error(
         "line {line} has a NUL character, as in binary files and in UTF-16 without a byte order mark; save the file \
          as UTF-8, or convert it, as in `iconv -f UTF-16LE -t UTF-8 FILE > NEW`"
@@ -55,13 +60,15 @@ pub fn decode_verbatim(bytes: &[u8], encoding: &'static Encoding) -> Result<Stri
         let line = last_line(text);
         return Err(DecodeError::Nul { line });
     }
-    if result != DecoderResult::InputEmpty {
-        return Err(DecodeError::Malformed {
-            line: last_line(text),
-            encoding: encoding.name(),
-        });
+    if result == DecoderResult::InputEmpty {
+        return Ok(text);
     }
-    Ok(text)
+    let line = last_line(text);
+    if encoding == UTF_8 && bytes.utf8_chunks().any(|chunk| !chunk.valid().is_ascii()) {
+        return Err(DecodeError::Mixed { line });
+    }
+    let encoding = encoding.name();
+    Err(DecodeError::Malformed { line, encoding })
 }
 
 /// Replaces CRLF and CR by LF, and removes the byte order marks with which the parts of a joined file begin.
@@ -129,6 +136,13 @@ mod tests {
         ] {
             let expected = DecodeError::Malformed { line, encoding };
             assert_eq!(decode(bytes), Err(expected));
+        }
+    }
+
+    #[test]
+    fn a_partly_valid_file_is_not_to_be_converted() {
+        for (bytes, line) in [(b"b\xC3\xBCro\n#\xFC", 2), (b"#\xFC\nb\xC3\xBCro", 1)] {
+            assert_eq!(decode(bytes), Err(DecodeError::Mixed { line }));
         }
     }
 

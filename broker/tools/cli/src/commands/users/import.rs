@@ -87,7 +87,7 @@ fn read(path: &Path, encoding: &'static Encoding) -> Result<String> {
     }
     decode_as(&bytes, encoding).map_err(|error| {
         format_err!(
-            "{error}\nIn a spreadsheet, save it as \"CSV UTF-8\". Or name its encoding, as in --encoding windows-1252."
+            "{error}\nIn a spreadsheet, save it as \"CSV UTF-8\". If all of it has one encoding, name that with --encoding."
         )
     })
 }
