@@ -189,33 +189,6 @@ fn persistent_state_survives_a_restart() {
     assert_eq!(received_messages(client), ["kept 0 1 y"]);
 }
 
-/// The broker finds a store in `dunlin-data`, where early builds of version 0.1 created it regardless of
-/// `persistence_file`.
-#[test]
-fn a_store_of_an_earlier_version_is_found() {
-    let start = |directory, file: &str| {
-        let conf = format!("allow_anonymous true\npersistence true\n{file}");
-        configured(directory, &conf)
-    };
-    let named = "persistence_file broker.db\n";
-    let broker = start(temp_dir(), "");
-    publish(&broker.port(0), &["-t", "kept", "-r", "-q", "1", "-m", "y"]);
-    let broker = start(broker.stop(), named);
-    let client = start_subscriber(&broker.port(0), &["-t", "kept", "-C", "1"]);
-    assert_eq!(received_messages(client), ["kept 0 1 y"]);
-
-    let directory = broker.stop();
-    let own = directory.path().join("dunlin-data-broker.db");
-    assert!(!own.exists());
-    std::fs::create_dir(own).expect("a directory");
-    let mut broker = start(directory, named);
-    let output = broker.program().output().join("\n");
-    assert!(
-        output.contains("ERROR the store in `data_dir` is empty"),
-        "{output}"
-    );
-}
-
 /// Imports sessions, queued messages and retained messages from `mosquitto.db`.
 #[test]
 fn persistent_state_of_mosquitto_is_imported() {

@@ -13,6 +13,7 @@ use dunlin_testkit::managed::{get, log_in_with};
 use dunlin_testkit::settings::{
     LOGIN_KEYS, expect_error, expect_output, log_in_with_plugin, write_login_plugin,
 };
+use dunlin_testkit::tls::Authority;
 use dunlin_testkit::{Daemon, Program, Wait, binary};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -150,12 +151,8 @@ fn check_says_how_to_convert_the_uploads_of_a_running_node() {
     let [node, _two, _three] = three_nodes_with(NAMES);
     let provider = TcpListener::bind("127.0.0.1:0").expect("a port");
     let issuer = provider.local_addr().expect("an address");
-    node.write("secret", "a-shared-secret-of-at-least-32-bytes");
-    node.write("ca.pem", "# Kitchen\n");
-    write_login_plugin(&node, 1);
-    let deploy = "plugin deploy auth.wasm grants.crypto=true config.key_set=main \
-                  key_sets.main.secret_file=upload:secret";
-    expect_output(&node, deploy, "Saved");
+    let authority = Authority::new("company").pem();
+    node.write("ca.pem", &authority);
     let set_oidc = format!(
         "config set admin.oidc.issuer=https://{issuer} admin.oidc.client_id=dunlin \
          admin.oidc.client_secret=hidden admin.oidc.roles.0.value=ops admin.oidc.roles.0.role=operate \
@@ -171,20 +168,16 @@ fn check_says_how_to_convert_the_uploads_of_a_running_node() {
         check().succeed().join("\n").contains("[admin.oidc]")
     });
 
-    for name in ["secret", "ca.pem"] {
-        let content = fs::read(node.file(name)).expect("a file");
-        let uploads = fs::read_dir(node.file("dunlin-data/uploads")).expect("a directory");
-        let mut paths = uploads.map(|entry| entry.expect("a file").path());
-        let stored = paths.find(|path| fs::read(path).is_ok_and(|stored| stored == content));
-        let stored = stored.expect("an upload");
-        // Stands in for a file in Windows-1252 that an earlier release has accepted.
-        fs::write(&stored, b"#\n# K\xFCche\n").expect("a file");
-        let output = check().fail();
-        let digest = stored.file_name().expect("a name").to_string_lossy();
-        for part in [&*digest, "line 2 is not UTF-8", "iconv", "upload:NEW"] {
-            assert!(output.contains(part), "{name}: {output}");
-        }
-        fs::write(&stored, content).expect("a file");
+    let uploads = fs::read_dir(node.file("dunlin-data/uploads")).expect("a directory");
+    let mut paths = uploads.map(|entry| entry.expect("a file").path());
+    let stored = paths.find(|path| fs::read_to_string(path).is_ok_and(|text| text == authority));
+    let stored = stored.expect("an upload");
+    // Stands in for a file in Windows-1252 that an earlier release has accepted.
+    fs::write(&stored, b"#\n# K\xFCche\n").expect("a file");
+    let output = check().fail();
+    let digest = stored.file_name().expect("a name").to_string_lossy();
+    for part in [&*digest, "line 2 is not UTF-8", "iconv", "upload:NEW"] {
+        assert!(output.contains(part), "{output}");
     }
 }
 

@@ -36,7 +36,7 @@ async function startClients() {
   await api("acl?confirm=true", { clients: "all", access: "readwrite", topic: "#" });
   for (const tenant of ["acme", "zenith"]) {
     const login = { username: "ada@" + tenant, password: "secret", reconnectPeriod: 0 };
-    await api("users?confirm=true", { name: login.username, password: login.password });
+    await api("users", { name: login.username, password: login.password });
     const pump = await mqtt.connectAsync(broker, { ...login, clientId: "pump" });
     await pump.publishAsync("hall/owner", tenant, { qos: 1, retain: true });
     await assert.rejects(mqtt.connectAsync(broker, { ...login, clientId: "intruder", password: "wrong" }));
