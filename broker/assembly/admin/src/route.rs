@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use crate::call::Call;
 use crate::http::guard;
 use crate::http::reply::{self, Answer, Reply};
-use crate::http::request_body::BodyLimits;
+use crate::http::request_body::{BodyLimits, parse_json};
 use crate::http::stream::{self, Download, Stream};
 use crate::peers::replies::NodeReplies;
 
@@ -63,10 +63,7 @@ pub fn json<B: DeserializeOwned + JsonSchema, T: Response>(
     operation: Operation<B, T::Declared>,
     handler: impl AsyncFn(&Call, B) -> Answer<T> + Copy + Send + Sync + 'static,
 ) -> Route {
-    let parse_first = async move |call: &Call| match serde_json::from_slice(&call.body) {
-        Ok(body) => handler(call, body).await,
-        Err(error) => Err(reply::bad_request(&error.to_string())),
-    };
+    let parse_first = async move |call: &Call| handler(call, parse_json(&call.body)?).await;
     unparsed::<B, T>(operation, parse_first)
 }
 

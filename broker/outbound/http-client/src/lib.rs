@@ -35,3 +35,19 @@ pub use route::{AddressCheck, Route};
 pub use settings::{ClientSettings, Tls};
 pub use waiter::Waiter;
 pub use watchdog::Watchdog;
+
+/// Header fields that control the connection (RFC 9110, 7.2 and 7.6.1). If users could set them, client and server
+/// might disagree about the length or the target of a message.
+pub const CONNECTION_HEADERS: [&str; 11] = [
+    "connection",
+    "content-length",
+    "expect",
+    "host",
+    "keep-alive",
+    "proxy-authorization",
+    "proxy-connection",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+];

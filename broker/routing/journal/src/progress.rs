@@ -65,6 +65,25 @@ impl Cursor {
         epoch: 0,
         offset: u64::MAX,
     };
+
+    /// Returns the tag, the epoch and the time or offset, as records and frames between nodes have them.
+    pub fn to_numbers(self) -> (u8, u64, u64) {
+        match self {
+            Cursor::Time(ms) => (0, 0, ms),
+            Cursor::Offset { epoch, offset } => (1, epoch, offset),
+            Cursor::LastValues { epoch, offset } => (2, epoch, offset),
+        }
+    }
+
+    /// Reverses [`Cursor::to_numbers`]. Returns `None` for an unknown tag.
+    pub fn from_numbers(tag: u8, epoch: u64, offset: u64) -> Option<Cursor> {
+        match tag {
+            0 => Some(Cursor::Time(offset)),
+            1 => Some(Cursor::Offset { epoch, offset }),
+            2 => Some(Cursor::LastValues { epoch, offset }),
+            _ => None,
+        }
+    }
 }
 
 /// Change to the [`Progress`] of a session.

@@ -64,11 +64,7 @@ impl Frame for (FeedId, Request) {
             Request::Read(consumer, cursor) => {
                 out.put_u8(3);
                 put_json(out, &(&consumer.client_id, &consumer.filter));
-                let (tag, epoch, value) = match *cursor {
-                    Cursor::Time(ms) => (0, 0, ms),
-                    Cursor::Offset { epoch, offset } => (1, epoch, offset),
-                    Cursor::LastValues { epoch, offset } => (2, epoch, offset),
-                };
+                let (tag, epoch, value) = cursor.to_numbers();
                 out.put_u8(tag);
                 out.put_u64(epoch);
                 out.put_u64(value);
@@ -102,18 +98,7 @@ impl Frame for (FeedId, Request) {
                 let tag = input.try_get_u8()?;
                 let epoch = input.try_get_u64()?;
                 let value = input.try_get_u64()?;
-                let cursor = match tag {
-                    0 => Cursor::Time(value),
-                    1 => Cursor::Offset {
-                        epoch,
-                        offset: value,
-                    },
-                    2 => Cursor::LastValues {
-                        epoch,
-                        offset: value,
-                    },
-                    _ => return Err(InvalidFrame),
-                };
+                let cursor = Cursor::from_numbers(tag, epoch, value).ok_or(InvalidFrame)?;
                 Request::Read(consumer, cursor)
             }
             4 => Request::Manage(get_json(input)?),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use dunlin_http_client::CONNECTION_HEADERS;
 use dunlin_http_client::http::header::{
     AUTHORIZATION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_LOCATION, CONTENT_TYPE, COOKIE,
 };
@@ -19,22 +20,6 @@ pub(super) const MAX_HEADER_FIELDS: usize = 64;
 
 /// Maximum length of a header field, including its name.
 pub(super) const MAX_HEADER_FIELD_BYTES: usize = 8 << 10;
-
-/// Header fields that control the connection (RFC 9110, 7.6.1 and 7.2). If plugins could set them,
-/// client and server might disagree about the length or the target of a message.
-const RESERVED: [&str; 11] = [
-    "connection",
-    "content-length",
-    "expect",
-    "host",
-    "keep-alive",
-    "proxy-authorization",
-    "proxy-connection",
-    "te",
-    "trailer",
-    "transfer-encoding",
-    "upgrade",
-];
 
 /// HTTP request of a plugin after validation.
 #[derive(Clone, Debug)]
@@ -170,7 +155,7 @@ fn headers(fields: &[(String, String)]) -> Result<HeaderMap, String> {
         // forbids.
         let name = HeaderName::from_bytes(name.as_bytes())
             .map_err(|_| format!("invalid header field name {name:?}"))?;
-        if RESERVED.contains(&name.as_str()) {
+        if CONNECTION_HEADERS.contains(&name.as_str()) {
             return Err(format!("header field {name} must not be set"));
         }
         let value = HeaderValue::from_bytes(value.as_bytes())

@@ -12,7 +12,6 @@ use dunlin_managed::catalog::deletions;
 use dunlin_queues::FeedKind::{self, Queue, Stream};
 use dunlin_queues::{FeedId, TOPIC_REMOVAL_DELAY};
 use schemars::schema_for;
-use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
 use super::changes::Transition;
@@ -22,6 +21,7 @@ use crate::access::change;
 use crate::call::Call;
 use crate::http::reply::{self, Answer};
 use crate::http::request_body::BodyLimits;
+use crate::http::request_body::parse_json;
 
 /// Time for which a request waits until a new definition is in effect.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,7 +38,7 @@ pub async fn declare(call: &Call) -> Answer<Declared> {
     let id = changeable_feed_id(call)?;
     let edit = Edit::SetFeed {
         id: id.clone(),
-        settings: body(call)?,
+        settings: parse_json(&call.body)?,
         may_replace: call.flag(REPLACE.name) != Some(false),
     };
     if admin.catalog.current().pending_deletion(&id).is_some() {
@@ -50,7 +50,7 @@ pub async fn declare(call: &Call) -> Answer<Declared> {
 
 pub async fn patch(call: &Call) -> Answer<Declared> {
     let id = changeable_feed_id(call)?;
-    let patch = body(call)?;
+    let patch = parse_json(&call.body)?;
     validate_settings_to_unset(id.kind(), &patch).map_err(|what| reply::bad_request(&what))?;
     let edit = Edit::PatchFeed {
         id: id.clone(),
@@ -130,10 +130,6 @@ fn changeable_feed_id(call: &Call) -> Answer<FeedId> {
     let id = id.map_err(|error| reply::bad_request(&error.to_string()))?;
     expect_declarable(call, &id)?;
     Ok(id)
-}
-
-fn body<T: DeserializeOwned>(call: &Call) -> Answer<T> {
-    serde_json::from_slice(&call.body).map_err(|error| reply::bad_request(&error.to_string()))
 }
 
 fn validate_settings_to_unset(kind: FeedKind, patch: &Patch<FeedSettings>) -> Result<(), String> {

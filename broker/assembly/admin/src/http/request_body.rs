@@ -6,6 +6,7 @@ use bytes::Bytes;
 use dunlin_api::ErrorCode;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use super::reply::{self, Answer, Reply};
@@ -72,6 +73,11 @@ impl BodyLimits {
         }
         Ok(received.into())
     }
+}
+
+/// Parses a JSON body. An invalid one results in an error response.
+pub fn parse_json<B: DeserializeOwned>(body: &[u8]) -> Answer<B> {
+    serde_json::from_slice(body).map_err(|error| reply::bad_request(&error.to_string()))
 }
 
 async fn receive(mut body: Incoming, max_bytes: usize) -> Answer<Vec<u8>> {

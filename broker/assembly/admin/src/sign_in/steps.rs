@@ -21,7 +21,7 @@ use crate::context::Admin;
 use crate::http::credentials::CredentialError;
 use crate::http::guard::{self, Refusal};
 use crate::http::reply::{self, Answer, Reply};
-use crate::http::request_body::BodyLimits;
+use crate::http::request_body::{BodyLimits, parse_json};
 use crate::oidc::attempt::{Attempt, Callback};
 use crate::oidc::error::OidcError;
 use crate::oidc::person::Person;
@@ -219,7 +219,7 @@ async fn store_sign_in(
 async fn parse<B: DeserializeOwned>(request: Request<Incoming>) -> Answer<B> {
     guard::check_origin(request.method(), request.headers()).map_err(Refusal::reply)?;
     let body = BODY_LIMITS.read(request.into_body()).await?;
-    serde_json::from_slice(&body).map_err(|error| reply::bad_request(&error.to_string()))
+    parse_json(&body)
 }
 
 fn storage_failure(error: CommitError) -> Reply {

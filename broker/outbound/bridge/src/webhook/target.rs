@@ -1,5 +1,6 @@
 //! URL and headers of webhook requests.
 
+use dunlin_http_client::CONNECTION_HEADERS;
 use dunlin_http_client::http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use dunlin_http_client::http::uri::{Scheme, Uri};
 
@@ -12,24 +13,6 @@ const MAX_HEADERS: usize = 64;
 const MAX_HEADER_BYTES: usize = 8 << 10;
 /// Maximum size in bytes of a webhook's URL.
 const MAX_URL_BYTES: usize = 8 << 10;
-
-/// HTTP headers that can't be configured, because the connection or the webhook sets them (RFC 9110, sections 7.2 and
-/// 7.6.1).
-const RESERVED_HEADERS: [&str; 13] = [
-    "connection",
-    "content-length",
-    "content-type",
-    "expect",
-    "host",
-    "idempotency-key",
-    "keep-alive",
-    "proxy-authorization",
-    "proxy-connection",
-    "te",
-    "trailer",
-    "transfer-encoding",
-    "upgrade",
-];
 
 /// Validated URL and headers of webhook requests.
 #[derive(Clone, PartialEq)]
@@ -121,7 +104,10 @@ pub(crate) fn check_header_count(count: usize) -> Result<(), String> {
 pub(crate) fn header_name(name: &str) -> Result<HeaderName, String> {
     let name = HeaderName::from_bytes(name.as_bytes())
         .map_err(|_| format!("{name:?} is not a valid header name"))?;
-    if RESERVED_HEADERS.contains(&name.as_str()) {
+    if CONNECTION_HEADERS.contains(&name.as_str())
+        || name == CONTENT_TYPE
+        || name == IDEMPOTENCY_KEY
+    {
         return Err(format!("the header {name} cannot be configured"));
     }
     Ok(name)

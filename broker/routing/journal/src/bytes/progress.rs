@@ -50,11 +50,7 @@ impl ProgressChange {
                 }
                 put_bytes(out, filter.as_bytes());
                 put_bytes(out, position.start.as_bytes());
-                let (tag, epoch, value) = match position.cursor {
-                    Cursor::Time(ms) => (0, 0, ms),
-                    Cursor::Offset { epoch, offset } => (1, epoch, offset),
-                    Cursor::LastValues { epoch, offset } => (2, epoch, offset),
-                };
+                let (tag, epoch, value) = position.cursor.to_numbers();
                 out.push(tag);
                 put_number(out, epoch);
                 put_number(out, value);
@@ -87,18 +83,8 @@ impl ProgressChange {
                 let tag = reader.byte()?;
                 let epoch = reader.number()?;
                 let value = reader.number()?;
-                let cursor = match tag {
-                    0 => Cursor::Time(value),
-                    1 => Cursor::Offset {
-                        epoch,
-                        offset: value,
-                    },
-                    2 => Cursor::LastValues {
-                        epoch,
-                        offset: value,
-                    },
-                    _ => return Err(RecordError("invalid position in a stream")),
-                };
+                let cursor = Cursor::from_numbers(tag, epoch, value)
+                    .ok_or(RecordError("invalid position in a stream"))?;
                 let position = StreamPosition { start, cursor };
                 ProgressChange::Positioned {
                     filter,
