@@ -47,7 +47,7 @@ pub struct Request {
     #[schemars(length(min = 1))]
     pub value: String,
     /// Duration of the ban. Without it, the ban lasts until an operator lifts it.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "crate::integer::read")]
     #[schemars(range(max = u32::MAX))]
     pub seconds: Option<u32>,
     /// Reason for the ban, which is shown in the list of bans.

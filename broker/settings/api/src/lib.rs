@@ -22,6 +22,7 @@ mod error;
 pub mod explain;
 pub mod feeds;
 pub mod history;
+mod integer;
 pub mod merge;
 pub mod messages;
 pub mod operation;

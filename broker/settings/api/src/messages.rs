@@ -101,14 +101,14 @@ pub struct Publish {
     #[schemars(pattern(BASE64))]
     pub payload_base64: Option<String>,
     /// QoS of the message; default 0.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "crate::integer::read")]
     #[schemars(range(max = 2), extend("enum" = [0, 1, 2]))]
     pub qos: u8,
     /// Whether the message is retained; default false.
     #[serde(default)]
     pub retain: bool,
     /// Time to wait for a reply, in milliseconds; by default, the request doesn't wait.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "crate::integer::read")]
     #[schemars(range(min = 1, max = MAX_REPLY_TIMEOUT_MS))]
     pub reply_timeout_ms: Option<u32>,
     /// Response Topic, without the prefix of a tenant; default with `reply_timeout_ms`: `replies/` and a random ID.
@@ -123,7 +123,7 @@ pub struct Publish {
     #[schemars(pattern(r"^[ -~]*$"))]
     pub content_type: Option<String>,
     /// Message Expiry Interval in seconds.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "crate::integer::read")]
     #[schemars(range(max = u32::MAX))]
     pub expiry_seconds: Option<u32>,
 }

@@ -91,6 +91,7 @@ pub struct SettingsEdit {
 #[serde(default, deny_unknown_fields)]
 pub struct SettingsRollback {
     /// Version to return to. The default is the one before the last change of `key`.
+    #[serde(deserialize_with = "crate::integer::read")]
     #[schemars(range(max = u32::MAX))]
     pub to: Option<u32>,
     /// Only this key, such as `plugins.auth`.
