@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quinn::{Connection, ReadToEndError};
-use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::pki_types::CertificateDer;
 use tokio::time::timeout;
 
 use crate::endpoints::addresses::{ConnectError, connect_first, local_address_for};
@@ -105,7 +105,9 @@ pub async fn join(
             refusal => refusal,
         }))
     };
-    request_certificate(seed, None, token.secret(), &details, check).await
+    let tls = tls::client_config(tls::REGISTRATION_ALPN, None, check);
+    let tls = tls.map_err(RegistrationError::local)?;
+    request_certificate(seed, tls, token.secret(), &details).await
 }
 
 /// Requests a new certificate for this node from the member at `seed` (`host:port`). The current certificate may have
@@ -120,7 +122,9 @@ pub async fn renew(
     let check = move |certificate: &CertificateDer<'_>, others: &[CertificateDer<'_>], now| {
         require_unexpired(identity.verify_peer(certificate, others, system_time(now)))
     };
-    request_certificate(seed, Some(Arc::new(members)), &[], &details, check).await
+    let tls = tls::client_config(tls::REGISTRATION_ALPN, Some(Arc::new(members)), check);
+    let tls = tls.map_err(RegistrationError::local)?;
+    request_certificate(seed, tls, &[], &details).await
 }
 
 fn require_unexpired(
@@ -135,20 +139,10 @@ fn require_unexpired(
 
 async fn request_certificate(
     seed: &str,
-    members: Option<Arc<Members>>,
+    tls: tls::ClientTls,
     secret: &[u8],
     details: &[u8],
-    check: impl Fn(
-        &CertificateDer<'_>,
-        &[CertificateDer<'_>],
-        UnixTime,
-    ) -> Result<(), CertificateRefusal>
-    + Send
-    + Sync
-    + 'static,
 ) -> Result<(Identity, Bytes), RegistrationError> {
-    let tls = tls::client_config(tls::REGISTRATION_ALPN, members, check);
-    let tls = tls.map_err(RegistrationError::local)?;
     let key = new_key().map_err(RegistrationError::local)?;
     let public = PublicKey::from_key_pair(&key).map_err(RegistrationError::local)?;
     let request = encode_request(secret, &public, details);
