@@ -3,6 +3,7 @@
 use dunlin_codec::{Qos, ReasonCode};
 use dunlin_testkit::backlog::offer;
 use dunlin_testkit::managed::{delete, get, request, succeed};
+use dunlin_testkit::settings::expect_output;
 use dunlin_testkit::{Daemon, Wait};
 use serde_json::{Value, json};
 
@@ -93,7 +94,7 @@ fn a_definition_of_one_node_applies_on_all_and_survives_a_restart() {
 }
 
 #[test]
-fn a_failover_instance_runs_the_managed_queues_of_its_node() {
+fn a_failover_instance_runs_the_managed_queues_of_its_node_until_they_are_removed() {
     let settings = "cluster.name = \"node-{node}\"\ncluster.takeover = \"1s\"\n";
     let mut nodes = three_nodes_with(settings);
     expect_even_replicas(&nodes);
@@ -111,6 +112,18 @@ fn a_failover_instance_runs_the_managed_queues_of_its_node() {
     let mut worker = other.client("worker");
     worker.subscribe("$queue/jobs", Qos::AtLeastOnce);
     worker.expect_message("jobs/1", b"before");
+    worker.disconnect();
+
+    other.write("pruned.toml", "queues = []");
+    let prune = "config apply pruned.toml --prune --yes";
+    expect_output(other, prune, "queues.jobs: {");
+    let mut publisher = other.client("publisher");
+    WAIT.until("the end of the subscription", || {
+        offer(&mut publisher, "jobs/1", 0) == ReasonCode::NoMatchingSubscribers
+    });
+    let queue = get(other, "queues/jobs");
+    assert_eq!(queue["state"], "undeclared");
+    assert!(queue["messages"].as_u64() >= Some(2), "{queue}");
 }
 
 /// Declares a queue or stream with one message, and crashes its node. Returns the number of that node.

@@ -26,6 +26,9 @@ pub struct Feeds(pub(crate) Arc<FeedsState>);
 pub(crate) struct FeedsState {
     /// Definitions as they were declared. Locked while `catalog` changes.
     requested: Mutex<Catalog>,
+    /// Feeds that have lost their definition while this process ran. It only grows by feeds in `followed`, and each
+    /// declaration drops those that have left.
+    removed: Mutex<BTreeSet<FeedId>>,
     /// Definitions with the partitionings of their stored messages.
     catalog: ArcSwap<Catalog>,
     router: OnceLock<Weak<Router>>,
@@ -63,6 +66,7 @@ impl Default for Feeds {
         let (links, new_links) = unbounded_channel();
         Feeds(Arc::new(FeedsState {
             requested: Mutex::default(),
+            removed: Mutex::default(),
             catalog: ArcSwap::default(),
             router: OnceLock::new(),
             memory: OnceLock::new(),
@@ -105,8 +109,20 @@ impl FeedsState {
 impl Feeds {
     /// Replaces the definitions. A feed that loses its definition takes no more messages, and keeps those that it has.
     pub fn declare(&self, catalog: Catalog) {
-        *self.0.requested.lock() = catalog;
+        let followed = BTreeSet::from_iter(self.0.followed.lock().iter().map(FeedId::whole));
+        {
+            let mut requested = self.0.requested.lock();
+            let mut removed = self.0.removed.lock();
+            removed.extend(requested.keys().cloned());
+            removed.retain(|id| followed.contains(id) && !catalog.contains_key(id));
+            *requested = catalog;
+        }
         self.apply_stored_partitionings();
+    }
+
+    /// Returns whether this process has had a definition of a queue, stream or partition, which was then removed.
+    pub(crate) fn was_removed(&self, id: &FeedId) -> bool {
+        self.0.removed.lock().contains(&id.whole())
     }
 
     /// Sets the router in which stored partitions are looked up.

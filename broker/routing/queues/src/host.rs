@@ -248,17 +248,21 @@ impl<P: Placement> Host<P> {
         let mut declared = self.context.feeds.0.declared.subscribe();
         let mut is_logged = false;
         while self.definition().is_none() && !self.session.has_ended() {
-            if self.context.placement.is_permanent_session_owner().await {
+            let is_permanent = self.context.placement.is_permanent_session_owner().await;
+            // A feed that a failover instance has never known may be in the configuration file of the failed node, and
+            // must then miss no message.
+            if is_permanent || self.context.feeds.was_removed(&self.id) {
                 self.set_topics(&[]).await;
                 let FeedStatus {
                     messages,
                     dead_letters,
                     ..
                 } = self.status();
-                if messages + dead_letters == 0 {
+                let is_empty = messages + dead_letters == 0;
+                if is_empty && is_permanent {
                     return StopReason::Deleted(None);
                 }
-                if !is_logged {
+                if !is_empty && !is_logged {
                     is_logged = true;
                     let kind = self.id.kind().as_str();
                     let name = self.id.name();
