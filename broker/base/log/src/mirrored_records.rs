@@ -30,6 +30,18 @@ pub struct IntactRecords {
     pub bytes: u64,
     /// Name of the other file, if it is damaged, shorter or missing.
     pub outdated: Option<String>,
+    /// Offset up to which both files are intact, if they differ as after a crash in an append: the file is ahead of its
+    /// copy. Only the caller knows which records were appended together, and so whether one append explains the gap.
+    pub interrupted_at: Option<u64>,
+    content: FileRange,
+}
+
+/// One of the two files, which may be damaged.
+struct Scanned<'a> {
+    name: &'a str,
+    bytes: u64,
+    /// Offset of the first damaged record, or else the size.
+    intact_bytes: u64,
     content: FileRange,
 }
 
@@ -50,19 +62,25 @@ impl MirroredRecords {
     /// # Errors
     /// A file cannot be opened, or neither is intact ([`ErrorKind::InvalidData`]).
     pub fn verify(&self) -> io::Result<Option<IntactRecords>> {
-        let mut intact = Vec::new();
+        let mut readable = Vec::new();
         let mut missing = 0;
         for name in &self.names {
-            match self.read_if_intact(name) {
-                Ok(found) => intact.extend(found.map(|found| (name, found))),
+            match self.scan(name) {
+                Ok(found) => readable.push(found),
                 Err(error) if error.kind() == ErrorKind::NotFound => missing += 1,
                 Err(error) if is_unreadable(&error) => {}
                 Err(error) => return Err(error),
             }
         }
-        let is_complete = matches!(&intact[..], [(_, file), (_, copy)] if file.bytes == copy.bytes);
-        let Some((name, mut found)) = intact.into_iter().max_by_key(|(_, found)| found.bytes)
-        else {
+        let interrupted_at = match &readable[..] {
+            [file, copy] if file.bytes > copy.bytes && file.intact_bytes >= copy.bytes => {
+                Some(copy.intact_bytes)
+            }
+            _ => None,
+        };
+        readable.retain(|found| found.intact_bytes == found.bytes);
+        let is_complete = matches!(&readable[..], [file, copy] if file.bytes == copy.bytes);
+        let Some(found) = readable.into_iter().max_by_key(|found| found.bytes) else {
             if missing == self.names.len() {
                 return Ok(None);
             }
@@ -72,12 +90,13 @@ impl MirroredRecords {
                 format!("neither {file} nor {copy} is intact"),
             ));
         };
-        found.outdated = self
-            .names
-            .iter()
-            .find(|other| *other != name && !is_complete)
-            .cloned();
-        Ok(Some(found))
+        let other = self.names.iter().find(|name| name.as_str() != found.name);
+        Ok(Some(IntactRecords {
+            bytes: found.bytes,
+            outdated: other.filter(|_| !is_complete).cloned(),
+            interrupted_at,
+            content: found.content,
+        }))
     }
 
     /// Verifies both files on the device, and rewrites the outdated one. Returns what it has found before that.
@@ -193,20 +212,24 @@ impl MirroredRecords {
         Ok(())
     }
 
-    fn read_if_intact(&self, name: &str) -> io::Result<Option<IntactRecords>> {
+    fn scan<'a>(&self, name: &'a str) -> io::Result<Scanned<'a>> {
         let file = self.disk.open_to_read(name)?;
         let bytes = file.len()?;
-        let found = IntactRecords {
-            bytes,
-            outdated: None,
-            content: FileRange::new(file.into(), 0..bytes),
-        };
-        for record in found.records() {
-            if record?.content.is_none() {
-                return Ok(None);
+        let content = FileRange::new(file.into(), 0..bytes);
+        let mut intact_bytes = bytes;
+        for record in Records::new(content.reader(), MAX_RECORD_BYTES) {
+            let record = record?;
+            if record.content.is_none() {
+                intact_bytes = record.range.start;
+                break;
             }
         }
-        Ok(Some(found))
+        Ok(Scanned {
+            name,
+            bytes,
+            intact_bytes,
+            content,
+        })
     }
 
     fn rewrite_outdated_file(&self) -> io::Result<Option<IntactRecords>> {

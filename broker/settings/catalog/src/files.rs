@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use dunlin_entries::{Changes, split};
 use dunlin_log::{
-    Disk, Edits, FileReader, Fingerprint, IntactRecords, MirroredRecords, ProtectedFile, Verified,
-    ignore_not_found, write_record,
+    Disk, Edits, FileReader, Fingerprint, IntactRecords, MirroredRecords, ProtectedFile, Record,
+    Verified, ignore_not_found, write_record,
 };
 use serde::{Deserialize, Serialize};
 
@@ -83,6 +83,17 @@ impl CatalogFiles {
         MirroredRecords::new(self.disk.clone(), LOG)
     }
 
+    /// Returns the name of the log or of its copy, if one of them was found damaged or lost. A write that a crash has
+    /// interrupted is no damage.
+    pub fn damaged_log_name(&self, log: &IntactRecords) -> Option<String> {
+        let name = log.outdated.as_ref()?;
+        let file = self.file().verify();
+        let stored = file.and_then(|file| read_file(file, Selection::WithoutUsers));
+        // Without a readable file, all changes of the log count as needed.
+        let file_version = stored.map_or(0, |stored| stored.catalog.version);
+        (!is_interrupted(log, file_version)).then(|| name.clone())
+    }
+
     /// Reads the catalog, and changes no file. It is empty if there are none.
     ///
     /// # Errors
@@ -117,12 +128,15 @@ impl CatalogFiles {
         if has_log {
             let log = required(self.log().verify()?)?;
             if let Some(name) = &log.outdated {
-                let error = self.log().heal().err().map(tracing::field::display);
-                tracing::warn!(
-                    file = name,
-                    error,
-                    "a file is damaged or incomplete, rewriting it from its intact copy"
-                );
+                if !is_interrupted(&log, catalog.version) {
+                    tracing::warn!(
+                        file = name,
+                        "a file is damaged or missing, rewriting it from its intact copy: check the disk"
+                    );
+                }
+                if let Err(error) = self.log().heal() {
+                    tracing::warn!(file = name, %error, "cannot rewrite this file from its intact copy; the next change tries again");
+                }
             }
             if continue_file(&mut catalog, &log, Selection::All)? {
                 self.log_bytes = Some(log.bytes);
@@ -314,12 +328,33 @@ fn required(log: Option<IntactRecords>) -> io::Result<IntactRecords> {
 }
 
 fn parts(log: &IntactRecords) -> impl Iterator<Item = io::Result<Part>> {
-    log.records().map(|record| {
-        let part = record?
-            .content
-            .and_then(|content| serde_json::from_slice(&content).ok());
-        part.ok_or_else(|| invalid("has an invalid record"))
-    })
+    log.records().map(|record| parse(&record?))
+}
+
+fn parse(record: &Record) -> io::Result<Part> {
+    let content = record.content.as_ref();
+    let part = content.and_then(|content| serde_json::from_slice(content).ok());
+    part.ok_or_else(|| invalid("has an invalid record"))
+}
+
+/// Returns whether a crash explains why the log differs from its copy, next to an `access.json` of this version.
+fn is_interrupted(log: &IntactRecords, file_version: u64) -> bool {
+    let mut is_needed = false;
+    let mut last_change_at = 0;
+    for record in log.records() {
+        let Ok(record) = record else { return false };
+        let Ok(part) = parse(&record) else {
+            return false;
+        };
+        is_needed |= part.version > file_version;
+        if part.is_first {
+            // The range leaves out the delimiter before the record.
+            last_change_at = record.range.start.saturating_sub(1);
+        }
+    }
+    // The two files are created, cleared and removed one after the other, but only while `access.json` is complete.
+    // Otherwise, each change is in both before the next one begins.
+    !is_needed || log.interrupted_at.is_some_and(|at| at >= last_change_at)
 }
 
 /// Applies the log to the catalog of a file that needs it. Returns `false` if the file has all its changes already, as

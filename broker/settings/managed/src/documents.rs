@@ -4,8 +4,8 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use dunlin_api::scrub::ScrubPass;
-use dunlin_catalog::files::{FILE, LOG};
-use dunlin_log::{MirroredRecords, ProtectedFile};
+use dunlin_catalog::files::{CatalogFiles, FILE, LOG};
+use dunlin_log::ProtectedFile;
 
 use crate::bans::file as bans;
 use crate::catalog::file as catalog;
@@ -39,7 +39,7 @@ pub fn verify_access_and_ban_files(data_dir: &Path, heals: bool) -> ScrubPass {
     match catalog::files(data_dir) {
         Ok(files) => {
             add(FILE, check_file(&files.file(), heals));
-            add(LOG, check_log(&files.log(), heals));
+            add(LOG, check_log(&files, heals));
         }
         Err(error) => add(FILE, Err(error)),
     }
@@ -53,9 +53,10 @@ fn check_file(file: &ProtectedFile, heals: bool) -> Checked {
     Ok(found.map(|found| (found.fingerprint.bytes, file.damaged_name(&found))))
 }
 
-fn check_log(log: &MirroredRecords, heals: bool) -> Checked {
+fn check_log(files: &CatalogFiles, heals: bool) -> Checked {
+    let log = files.log();
     let found = if heals { log.heal()? } else { log.verify()? };
-    Ok(found.map(|found| (found.bytes, found.outdated)))
+    Ok(found.map(|found| (found.bytes, files.damaged_log_name(&found))))
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use crate::edit::create_rules;
 use crate::rules::RuleRecord;
 
 const HASH: &str = "$2b$04$......................0123456789012345678901234567890";
+const LOG_COPY: &str = "access.log.copy";
 
 fn disk() -> Arc<dyn Disk> {
     Arc::new(MemoryDisk::default())
@@ -120,7 +121,7 @@ fn one_damaged_log_is_repaired_and_two_are_refused() {
         .split_inclusive(|byte| *byte == b'\n')
         .next()
         .unwrap();
-    for name in [LOG, "access.log.copy"] {
+    for name in [LOG, LOG_COPY] {
         for damaged in [&flipped[..], &intact[..intact.len() - 9], first_record, &[]] {
             replace(&disk, name, damaged);
             assert_eq!(load(&disk).unwrap(), files.saved);
@@ -130,8 +131,57 @@ fn one_damaged_log_is_repaired_and_two_are_refused() {
         assert_eq!(load(&disk).unwrap(), files.saved);
     }
     replace(&disk, LOG, &flipped);
-    replace(&disk, "access.log.copy", &intact[..intact.len() - 9]);
+    replace(&disk, LOG_COPY, &intact[..intact.len() - 9]);
     assert_eq!(load(&disk).unwrap_err().kind(), ErrorKind::InvalidData);
+}
+
+/// Gives the log and its copy this content, and returns the name of the one that counts as damaged.
+fn damaged_log(files: &CatalogFiles, log: &[u8], copy: &[u8]) -> Option<String> {
+    replace(&files.disk, LOG, log);
+    replace(&files.disk, LOG_COPY, copy);
+    files.damaged_log_name(&files.log().verify().unwrap().unwrap())
+}
+
+#[test]
+fn an_interrupted_append_is_no_damage() {
+    let (disk, mut files) = large();
+    let start = content(&disk, LOG).len();
+    // This change needs several records.
+    files.save(with_users(&files.saved, 6_000..11_000)).unwrap();
+    let log = content(&disk, LOG);
+    let line_break = log[start..].iter().position(|byte| *byte == b'\n');
+    let second = start + line_break.unwrap() + 1;
+    assert!(second < log.len());
+    for end in [start, start + 1, start + 20, second, log.len() - 9] {
+        assert_eq!(damaged_log(&files, &log[..end], &log[..start]), None);
+        assert_eq!(damaged_log(&files, &log, &log[..end]), None);
+    }
+}
+
+#[test]
+fn a_log_that_no_crash_explains_is_damaged() {
+    let (disk, files) = large();
+    let log = content(&disk, LOG);
+    let torn = &log[..log.len() - 9];
+    let mut flipped = log.clone();
+    flipped[log.len() - 9] ^= 1;
+    for damaged in [&flipped[..], torn, &[]] {
+        assert_eq!(damaged_log(&files, damaged, &log).unwrap(), LOG);
+    }
+    // A copy lacks at most the last change.
+    let mut flipped_and_torn = torn.to_vec();
+    flipped_and_torn[100] ^= 1;
+    for damaged in [&flipped[..], &flipped_and_torn[..], &log[..100], &[]] {
+        assert_eq!(damaged_log(&files, &log, damaged).unwrap(), LOG_COPY);
+    }
+}
+
+#[test]
+fn an_interrupted_compaction_is_no_damage() {
+    let (disk, mut files) = large();
+    let log = content(&disk, LOG);
+    files.rewrite(&files.saved.clone(), true).unwrap();
+    assert_eq!(damaged_log(&files, &[], &log), None);
 }
 
 #[test]
@@ -173,7 +223,7 @@ fn a_change_that_a_crash_has_interrupted_leaves_no_trace() {
         LOG,
         log.split_inclusive(|byte| *byte == b'\n').next().unwrap(),
     );
-    replace(&disk, "access.log.copy", b"");
+    replace(&disk, LOG_COPY, b"");
     let mut files = CatalogFiles::new(disk.clone());
     let next = with_users(&files.load().unwrap(), 9_000..9_001);
     files.save(next).unwrap();
