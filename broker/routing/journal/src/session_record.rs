@@ -149,6 +149,24 @@ impl SessionRecord {
         }
     }
 
+    /// Removes the messages with the `sorted` IDs from the queue of a record that is not part of a
+    /// [`StoreState`](crate::StoreState).
+    pub fn remove_damaged_messages(&mut self, sorted: &[MessageId]) {
+        // The client may have a QoS 2 message that was sent, so its packet ID must still be released.
+        let sent = self.queue.iter().filter_map(|entry| {
+            let DeliveryState::Sent(packet_id) = entry.state else {
+                return None;
+            };
+            let is_damaged = sorted.binary_search(&entry.message?).is_ok();
+            (is_damaged && entry.awaits_pubrec()).then_some(packet_id)
+        });
+        for packet_id in Vec::from_iter(sent) {
+            self.confirm(packet_id);
+        }
+        // A message can have several entries, and a pass ends after as many entries as there are IDs.
+        while !self.remove_consumed_messages(sorted).is_empty() {}
+    }
+
     /// Returns the pages of the backlog, oldest first.
     pub fn pages(&self) -> impl Iterator<Item = &Page> {
         self.backlog.iter().flat_map(|backlog| backlog.pages.iter())

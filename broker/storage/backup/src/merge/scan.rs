@@ -1,7 +1,7 @@
 //! Reads the log of a store that is merged.
 
 use std::borrow::Cow;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::error::Error;
 use std::time::Duration;
 
@@ -154,7 +154,7 @@ impl Scan {
     }
 
     /// Reads the pages that were loaded during the backup and have messages that are only needed for ended sessions or
-    /// as messages in transit.
+    /// as messages in transit. Leaves out such messages if they are damaged.
     fn read_late_pages(&mut self, files: &mut PageFiles<'_>) -> Result<(), MergeError> {
         // Any session may have loaded such a message, because a member of a shared subscription can hand it over to
         // another queue.
@@ -165,12 +165,38 @@ impl Scan {
             .chain(in_transit)
             .filter(|id| self.state.message(*id).is_none())
             .collect();
-        for loaded in std::mem::take(&mut self.late_pages) {
-            if loaded.ids().any(|id| unread.contains(&id)) {
-                self.add_page(loaded, files)?;
+        let mut pages = std::mem::take(&mut self.late_pages);
+        // A message that was found damaged when the backup began can still be handed over later.
+        pages.extend_from_slice(&self.loaded_pages);
+        let mut damaged = BTreeSet::new();
+        for loaded in pages {
+            let mut wanted = BTreeSet::from_iter(loaded.ids().filter(|id| unread.contains(id)));
+            if wanted.is_empty() {
+                continue;
+            }
+            let intact = self.add_page(loaded, files)?;
+            for id in intact.iter().filter_map(|entry| entry.message) {
+                wanted.remove(&id);
+            }
+            damaged.append(&mut wanted);
+        }
+        files.damaged += damaged.len();
+        self.remove_damaged_messages(&Vec::from_iter(damaged));
+        Ok(())
+    }
+
+    /// Removes the messages with the `sorted` IDs from ended sessions, and from the messages in transit.
+    fn remove_damaged_messages(&mut self, sorted: &[MessageId]) {
+        if sorted.is_empty() {
+            return;
+        }
+        self.in_transit
+            .retain(|transit| sorted.binary_search(&transit.message).is_err());
+        for session in Vec::from_iter(self.ended.keys().copied()) {
+            if let Some(record) = self.ended.get_mut(&session) {
+                record.remove_damaged_messages(sorted);
             }
         }
-        Ok(())
     }
 
     /// Adds the messages of a page to the state as if they were in the log, and returns their entries.

@@ -194,10 +194,15 @@ fn a_shared_message_that_is_lent_or_moves_to_another_node_returns_to_a_member() 
     }
 }
 
-/// Loads the messages 1 and 2 from a page of `donor`, hands message 1 over to `recipient`, and empties the queue of
-/// `donor`. Returns the entry of `recipient`.
-fn hand_over_from_page(store: &Store, donor: SessionId, recipient: SessionId) -> EntryKey {
-    let messages = store.queue_from_page(donor, [1, 2]);
+/// Loads the messages `number` and 2 from a page of `donor`, hands the first over to `recipient`, and empties the queue
+/// of `donor`. Returns the entry of `recipient`.
+fn hand_over_from_page(
+    store: &Store,
+    donor: SessionId,
+    recipient: SessionId,
+    number: u64,
+) -> EntryKey {
+    let messages = store.queue_from_page(donor, [number, 2]);
     let handed_over = store.queue_as(recipient, &messages[0], Identifiers::None, false);
     for message in messages {
         let entry = EntryKey {
@@ -217,7 +222,7 @@ fn a_message_that_goes_from_a_page_to_another_node_during_the_backup_is_restored
     let queue = from.session("$node.2", &[]);
     to.session("client", &["t"]);
     from.begin();
-    let entry = hand_over_from_page(&from, donor, queue);
+    let entry = hand_over_from_page(&from, donor, queue, 1);
     from.dequeue(queue, entry);
     assert_eq!(queue_of(&restore(&[&from, &to]), "client"), [1]);
 }
@@ -228,9 +233,37 @@ fn a_session_that_ends_during_the_backup_keeps_a_message_from_the_page_of_anothe
     let donor = store.session("donor", &[]);
     let session = store.session("moved", &[]);
     store.begin();
-    hand_over_from_page(&store, donor, session);
+    hand_over_from_page(&store, donor, session, 1);
     store.record(Change::SessionEnded { session });
     assert_eq!(queue_of(&restore(&[&store]), "moved"), [1]);
+}
+
+#[test]
+fn a_damaged_message_that_goes_to_another_node_during_the_backup_is_counted() {
+    let mut from = Store::new(1);
+    let mut to = Store::new(2);
+    let donor = from.session("donor", &[]);
+    let queue = from.session("$node.2", &[]);
+    to.session("client", &["t"]);
+    from.begin();
+    let entry = hand_over_from_page(&from, donor, queue, DAMAGED);
+    from.dequeue(queue, entry);
+    from.queue(queue, 3);
+    let (state, summary) = restore_part(&[&from, &to], &Locations::default(), BackupPart::WHOLE);
+    assert_eq!((queue_of(&state, "client"), summary.damaged), (vec![3], 1));
+}
+
+#[test]
+fn a_damaged_message_of_a_session_that_ends_during_the_backup_is_counted() {
+    let mut store = Store::new(1);
+    let donor = store.session("donor", &[]);
+    let session = store.session("moved", &[]);
+    store.queue(session, 3);
+    store.begin();
+    hand_over_from_page(&store, donor, session, DAMAGED);
+    store.record(Change::SessionEnded { session });
+    let (state, summary) = restore_part(&[&store], &Locations::default(), BackupPart::WHOLE);
+    assert_eq!((queue_of(&state, "moved"), summary.damaged), (vec![3], 1));
 }
 
 #[test]
