@@ -128,8 +128,8 @@ pub enum LocateError {
     #[error("this node has not finished starting, refusing the client: try again later")]
     Starting,
     #[error(
-        "this node refuses clients until it has received the latest users and access rules of the admin API from \
-         the cluster: try again later"
+        "this node refuses clients until it has applied the cluster's latest users, access rules and settings, \
+         which can include compiling a plugin: try again later"
     )]
     OutdatedAccess,
     /// The cluster cannot tell or decide which node has the session.
