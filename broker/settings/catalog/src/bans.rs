@@ -115,9 +115,12 @@ impl Catalog {
     /// Returns all bans by `KIND/VALUE`.
     pub(crate) fn bans_by_name(&self) -> BTreeMap<String, StoredBan> {
         let entries = self.entries.range(self.entries.positions_within(BAN));
-        entries
-            .filter_map(|(key, _)| self.ban_at(prefix_of_pieces(key)))
-            .collect()
+        // A ban has an entry for each piece, and is parsed only once.
+        let prefixes = BTreeSet::from_iter(entries.map(|(key, _)| prefix_of_pieces(key)));
+        let bans = prefixes
+            .into_iter()
+            .filter_map(|prefix| self.ban_at(prefix));
+        bans.collect()
     }
 
     pub(crate) fn set_ban_by_name(&mut self, name: &str, ban: &StoredBan) {
@@ -190,5 +193,21 @@ mod tests {
         bans.set_ban(&client(1), &StoredBan::default());
         assert!(bans.is_ban_pending(&client(1), &ban(1, None)));
         assert!(!bans.is_ban_pending(&client(1), &ban(1, Some("acme"))));
+    }
+
+    /// Release 0.5.0 has accepted such a reason. Parsing the ban once for each piece would take 4 GB.
+    #[test]
+    fn a_stored_ban_with_a_long_reason_survives_its_file() {
+        let long = StoredBan {
+            reason: "x".repeat(4_000_000),
+            ..StoredBan::default()
+        };
+        let mut bans = Catalog::default();
+        bans.set_ban(&client(1), &long);
+        let mut file = Vec::new();
+        crate::json::write(&bans, &mut file).unwrap();
+        let read = crate::json::read(&mut &file[..]).unwrap();
+        assert_eq!(read.problems().count(), 0);
+        assert!(read.ban(&client(1)) == Some(long));
     }
 }
