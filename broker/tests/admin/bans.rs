@@ -313,6 +313,8 @@ admin.tokens = [
             &body.to_string(),
         )
     };
+    let long_ids = ["a", "b", "c", "d"].map(|id| format!("$tenant/acme/{}", id.repeat(65_000)));
+    let too_long = "x".repeat(66_001);
     for (caller, kind, value, reason_bytes, status) in [
         ("acme", "user", "ada@acme", 1, 200),
         ("acme", "user", "eve@acme", 1, 200),
@@ -321,9 +323,13 @@ admin.tokens = [
         ("acme", "user", "eve@other", 1, 403),
         ("acme", "client", "pump", 1, 403),
         ("acme", "address", "192.0.2.7", 1, 403),
-        ("acme", "client", "$tenant/acme/pump", 200_000, 200),
-        ("acme", "client", "$tenant/acme/valve", 60_000, 409),
-        ("root", "user", "eve@other", 60_000, 200),
+        ("acme", "client", long_ids[0].as_str(), 1, 200),
+        ("acme", "client", long_ids[1].as_str(), 1, 200),
+        ("acme", "client", long_ids[2].as_str(), 1, 200),
+        ("acme", "client", long_ids[3].as_str(), 1, 409),
+        ("root", "client", too_long.as_str(), 1, 400),
+        ("root", "user", "eve@other", 1_001, 400),
+        ("root", "user", "eve@other", 1_000, 200),
     ] {
         let ban = json!({ "kind": kind, "value": value, "reason": "x".repeat(reason_bytes) });
         assert_eq!(ask(caller, "POST", "", ban).0, status, "{caller} {value}");

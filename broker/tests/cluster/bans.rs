@@ -49,7 +49,7 @@ pub fn expect_stored_ban(node: &Daemon, client_id: &str) {
 fn nodes_with_damaged_or_lost_files_get_the_bans_from_the_metadata_log() {
     let mut nodes = three_nodes_with(NO_FAILOVER);
     let mut client = nodes[1].client("pump");
-    let long = json!({ "kind": "user", "value": "é".repeat(30_000), "reason": "\"".repeat(9_000) });
+    let long = json!({ "kind": "user", "value": "é".repeat(30_000), "reason": "\"".repeat(1_000) });
     succeed(&nodes[0], "POST", "bans", &long);
     ban(&nodes[0], "pump");
     client.expect_end(ReasonCode::AdministrativeAction);

@@ -29,6 +29,10 @@ pub const ALL: Parameter = Parameter::flag(
 pub const AUTOMATIC: Parameter =
     Parameter::flag("automatic", "Lift the ban only if it is automatic");
 
+/// Maximum length of a target. The longest client ID of MQTT fits, with its tenant and address.
+pub const MAX_VALUE_CHARACTERS: usize = 66_000;
+pub const MAX_REASON_CHARACTERS: usize = 1_000;
+
 /// Pattern of a client ID, `@` and an IPv4 address.
 const DEVICE: &str = r"^.+@((25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])\.){3}(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])$";
 
@@ -44,7 +48,7 @@ pub struct Request {
     #[schemars(extend("enum" = ["client", "user", "address", "device"]))]
     pub kind: String,
     /// Client ID, user name, IP address, or `CLIENT@ADDRESS` for a device.
-    #[schemars(length(min = 1))]
+    #[schemars(length(min = 1, max = MAX_VALUE_CHARACTERS))]
     pub value: String,
     /// Duration of the ban. Without it, the ban lasts until an operator lifts it.
     #[serde(default, deserialize_with = "crate::integer::read")]
@@ -52,6 +56,7 @@ pub struct Request {
     pub seconds: Option<u32>,
     /// Reason for the ban, which is shown in the list of bans.
     #[serde(default)]
+    #[schemars(length(max = MAX_REASON_CHARACTERS))]
     pub reason: Option<String>,
 }
 

@@ -250,6 +250,13 @@ impl From<Catalog> for Versioned {
     }
 }
 
+/// Returns the part of a token's name that is stored with its changes. The name is only for display, and the
+/// configuration doesn't limit it.
+pub fn shorten_author(name: &str) -> &str {
+    const MAX_BYTES: usize = 512;
+    &name[..name.floor_char_boundary(MAX_BYTES)]
+}
+
 /// Splits a record that may not fit into one entry. Returns the pieces by their numbers.
 pub(crate) fn pieces(record: &impl Serialize) -> Changes {
     let text = to_json(record);

@@ -9,7 +9,7 @@ use dunlin_config::parse_feed;
 use dunlin_queues::FeedId;
 use dunlin_topic::tenant;
 
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, to_json};
 use crate::feeds::{FeedSettings, is_same_feed};
 use crate::rules::{DEFAULT_DENY_TOPIC, RuleRecord, parse_rule};
 use crate::superusers::Superusers;
@@ -26,6 +26,8 @@ const MAX_RULES_PER_GROUP: usize = 1_000;
 pub const MAX_FEEDS: usize = 256;
 const MAX_NAME_BYTES: usize = 256;
 const MAX_TOPIC_BYTES: usize = 1_024;
+/// Maximum size of the settings of a queue or stream. They are stored as written, and numbers can be padded.
+const MAX_FEED_BYTES: usize = 128 << 10;
 
 /// Change that an operator requests.
 pub enum Edit {
@@ -337,6 +339,10 @@ fn set_feed(
         let problem = format!("`topics`: each must have at most {MAX_TOPIC_BYTES} bytes");
         return Err(EditError::Invalid(problem));
     }
+    if to_json(settings).len() > MAX_FEED_BYTES {
+        let problem = format!("the settings must have at most {MAX_FEED_BYTES} bytes");
+        return Err(EditError::Invalid(problem));
+    }
     // The command that has declared a stream without a size in 0.5.0 may be repeated, and leaves it the size that it has.
     let stored = next.stored_feed_settings(id);
     if !may_replace && stored.is_some_and(|stored| is_same_feed(id, &stored, settings)) {
@@ -438,7 +444,6 @@ fn check_name(name: &str) -> Result<(), NameError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::to_json;
 
     fn rule(user: &str, topic: &str) -> RuleRecord {
         RuleRecord {
@@ -510,6 +515,25 @@ mod tests {
             catalog = declare(number).apply(&catalog).expect("a valid change");
         }
         expect_conflict(declare(MAX_FEEDS), &catalog, "256 managed");
+    }
+
+    #[test]
+    fn the_settings_of_a_queue_are_bounded() {
+        let declare = |padding: usize| {
+            let zeros = "0".repeat(padding);
+            let text = format!(r#"{{"topics":["a"],"max_bytes":"{zeros}1 GiB"}}"#);
+            let edit = Edit::SetFeed {
+                id: FeedId::new(dunlin_queues::FeedKind::Queue, "jobs").expect("a name"),
+                settings: serde_json::from_str(&text).expect("valid JSON"),
+                may_replace: true,
+            };
+            edit.apply(&Catalog::default())
+        };
+        assert!(declare(0).is_ok());
+        assert!(matches!(
+            declare(MAX_FEED_BYTES),
+            Err(EditError::Invalid(_))
+        ));
     }
 
     #[test]

@@ -53,7 +53,7 @@ pub mod tenants;
 mod users;
 mod waiter;
 
-pub use catalog::{Catalog, Head, Kind, Kinds};
+pub use catalog::{Catalog, Head, Kind, Kinds, shorten_author};
 pub use dunlin_entries::{CommitError, SharedLog};
 pub use error::InvalidRecord;
 pub use settings_progress::SettingsProgress;

@@ -6,7 +6,7 @@ use dunlin_config::Sha256Digest;
 use dunlin_config::managed::{ManagedSettings, SettingKey};
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{Catalog, SETTINGS, pieces, prefix_of_pieces, to_json};
+use crate::catalog::{Catalog, SETTINGS, pieces, prefix_of_pieces, shorten_author, to_json};
 use crate::objects::{LISTS, ObjectChanges};
 
 /// Maximum number of versions that are kept.
@@ -98,6 +98,7 @@ impl SettingsHistory {
     /// Adds the next version, and forgets the oldest ones beyond the limits.
     pub fn push(&mut self, mut revision: Revision) {
         debug_assert_eq!(revision.version, self.version() + 1);
+        revision.by = revision.by.as_deref().map(shorten_author).map(String::from);
         if revision.changes.len() > MAX_CHANGES {
             let omitted = revision.changes.drain(MAX_CHANGES..).count();
             revision.changes.push(format!("and {omitted} more"));

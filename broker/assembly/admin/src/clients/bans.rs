@@ -8,8 +8,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use dunlin_api::ErrorCode;
-use dunlin_api::bans::{ADD, ALL, AUTOMATIC, BanSet, Bans, LIFT, Request, Told};
-use dunlin_catalog::CommitError;
+use dunlin_api::bans::{
+    ADD, ALL, AUTOMATIC, BanSet, Bans, LIFT, MAX_REASON_CHARACTERS, MAX_VALUE_CHARACTERS, Request,
+    Told,
+};
+use dunlin_catalog::{CommitError, shorten_author};
 use dunlin_connection::{Ban, BanTarget};
 use dunlin_managed::bans::record::to_record;
 use dunlin_time::ClockReading;
@@ -124,12 +127,17 @@ pub fn merge_bans(answers: NodeReplies) -> Answer<Bans> {
 }
 
 pub async fn add(call: &Call, request: Request) -> Answer<BanSet> {
+    check_length("value", &request.value, MAX_VALUE_CHARACTERS)?;
+    if let Some(reason) = &request.reason {
+        check_length("reason", reason, MAX_REASON_CHARACTERS)?;
+    }
     let target = BanTarget::parse(&request.kind, &request.value)
         .map_err(|error| reply::bad_request(&error.to_string()))?;
     check_change(call, &target).await?;
     let admin = &call.admin;
     let forwarded = NodeRequest::on_behalf_of(&call.caller, ADD.request().body(&request));
     let clock = admin.router.read_clock();
+    let author = call.caller.name.as_deref().unwrap_or("admin");
     let ban = Ban {
         until: request
             .seconds
@@ -137,7 +145,7 @@ pub async fn add(call: &Call, request: Request) -> Answer<BanSet> {
         reason: request
             .reason
             .unwrap_or_else(|| "banned by an operator".into()),
-        operator: Some(call.caller.name.clone().unwrap_or_else(|| "admin".into())),
+        operator: Some(shorten_author(author).into()),
         tenant: call.caller.tenant.clone(),
         updated_at: clock.wall,
         version: admin.bans.next_version(&target),
@@ -161,6 +169,14 @@ pub async fn add(call: &Call, request: Request) -> Answer<BanSet> {
         missing,
         warnings: (!warnings.is_empty()).then_some(warnings),
     })
+}
+
+fn check_length(field: &str, text: &str, max_characters: usize) -> Answer<()> {
+    if text.chars().count() > max_characters {
+        let what = format!("{field}: must have at most {max_characters} characters");
+        return Err(reply::bad_request(&what));
+    }
+    Ok(())
 }
 
 pub async fn lift(call: &Call) -> Answer<Told> {
