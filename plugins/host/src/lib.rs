@@ -65,6 +65,7 @@ pub use dunlin_plugin_services::{Cancellation, KeySetSettings, KeySource, Metric
 pub use error::{CallError, CaseError, HostError, LoadError, PublishError};
 pub use fault::FaultKind;
 pub use host::inspect::{Inspection, inspect};
+pub use host::load::MAX_COMPONENT_BYTES;
 pub use host::{Host, HostSettings};
 pub use instance::batch_metadata::MessageMetadata;
 pub use instance::effects::{Broker, DiscardingBroker};

@@ -2,8 +2,7 @@
 
 use std::{
     fmt,
-    fs::File,
-    io::Read,
+    io::ErrorKind,
     path::{Path, PathBuf},
     thread,
     time::Duration,
@@ -241,21 +240,10 @@ impl Limits {
 /// # Errors
 /// If the file cannot be read or is larger than `max_bytes`.
 pub(crate) fn read_file(path: &Path, max_bytes: u64) -> Result<Vec<u8>, String> {
-    let failed = |error| format!("{}: cannot read file: {error}", path.display());
-    let file = File::open(path).map_err(failed)?;
-    let mut bytes = Vec::new();
-    file.take(max_bytes + 1)
-        .read_to_end(&mut bytes)
-        .map_err(failed)?;
-    if bytes.len() as u64 > max_bytes {
-        Err(format!(
-            "{}: larger than {} MiB",
-            path.display(),
-            max_bytes >> 20
-        ))
-    } else {
-        Ok(bytes)
-    }
+    dunlin_os::file::read(path, max_bytes).map_err(|error| match error.kind() {
+        ErrorKind::FileTooLarge => format!("{}: {error}", path.display()),
+        _ => format!("{}: cannot read file: {error}", path.display()),
+    })
 }
 
 fn check_range<T: PartialOrd + fmt::Debug>(

@@ -1,7 +1,7 @@
-//! Access to files at offsets, their disk space, and their identity.
+//! Access to files: reads with a limit or at offsets, their disk space, and their identity.
 
 use std::fs::{File, Metadata};
-use std::io;
+use std::io::{self, ErrorKind, Read};
 use std::num::NonZeroU64;
 #[cfg(unix)]
 pub use std::os::unix::fs::FileExt;
@@ -28,6 +28,37 @@ pub fn open(path: &Path) -> io::Result<File> {
         return standard_input();
     }
     File::open(path)
+}
+
+/// Reads all of the file that [`open`] returns, like [`read_open`].
+pub fn read(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
+    read_open(open(path)?, max_bytes)
+}
+
+/// Reads an open file to its end. Fails with [`ErrorKind::FileTooLarge`] if it has more than `max_bytes`. A regular file is
+/// refused before it is read, and a pipe when it exceeds the limit.
+pub fn read_open(file: File, max_bytes: u64) -> io::Result<Vec<u8>> {
+    let too_large = || {
+        let limit = if max_bytes.is_multiple_of(1 << 20) {
+            format!("{} MiB", max_bytes >> 20)
+        } else {
+            format!("{max_bytes} bytes")
+        };
+        io::Error::new(ErrorKind::FileTooLarge, format!("larger than {limit}"))
+    };
+    let mut bytes = Vec::new();
+    if is_regular(&file) {
+        let size = file.metadata()?.len();
+        if size > max_bytes {
+            return Err(too_large());
+        }
+        bytes.reserve_exact(size as usize);
+    }
+    // A regular file can grow meanwhile, or report no size, as in `/proc`.
+    if file.take(max_bytes + 1).read_to_end(&mut bytes)? as u64 > max_bytes {
+        return Err(too_large());
+    }
+    Ok(bytes)
 }
 
 /// Opens a file for reading in a directory that others may control: follows no link, and doesn't block on a pipe.
@@ -218,6 +249,30 @@ mod tests {
         assert_eq!(file.metadata().unwrap().len(), 1 << 16);
         assert_eq!(file.read_at(&mut start, 1 << 16).unwrap(), 0);
         assert!(file.read_exact_at(&mut start, (1 << 16) - 1).is_err());
+    }
+
+    #[test]
+    fn an_oversized_file_is_refused_before_it_is_read() {
+        let mut file = tempfile::tempfile().unwrap();
+        file.set_len(5).unwrap();
+        // Both handles have the same position.
+        let error = read_open(file.try_clone().unwrap(), 4).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::FileTooLarge);
+        assert_eq!(error.to_string(), "larger than 4 bytes");
+        assert_eq!(io::Seek::stream_position(&mut file).unwrap(), 0);
+        assert_eq!(read_open(file, 5).unwrap(), [0; 5]);
+    }
+
+    #[test]
+    fn a_pipe_is_read_up_to_the_limit() {
+        let read_pipe = |max_bytes| {
+            let (reader, mut writer) = io::pipe().unwrap();
+            io::Write::write_all(&mut writer, b"12345").unwrap();
+            drop(writer);
+            read_open(duplicate(reader).unwrap(), max_bytes)
+        };
+        assert_eq!(read_pipe(5).unwrap(), b"12345");
+        assert_eq!(read_pipe(4).unwrap_err().kind(), ErrorKind::FileTooLarge);
     }
 
     #[test]

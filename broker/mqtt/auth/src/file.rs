@@ -1,8 +1,7 @@
 //! Reads password and ACL files with a size limit, and reports errors with file and line.
 
 use std::{
-    fmt, fs,
-    io::{self, Read},
+    fmt, io,
     path::{Path, PathBuf},
 };
 
@@ -56,20 +55,15 @@ impl std::error::Error for FileError {}
 
 /// Reads a text file of at most `max_bytes`, in any form that [`decode`] accepts.
 pub(crate) fn read_text(file: &Path, max_bytes: u64) -> Result<String, FileError> {
-    let cannot_read = |error| FileError::io(file, "read it", &error);
-    let mut bytes = Vec::new();
-    let mut source = fs::File::open(file)
-        .map_err(cannot_read)?
-        .take(max_bytes + 1);
-    source.read_to_end(&mut bytes).map_err(cannot_read)?;
-    if bytes.len() as u64 > max_bytes {
-        return Err(FileError::new(
+    let bytes = dunlin_os::file::read(file, max_bytes).map_err(|error| match error.kind() {
+        io::ErrorKind::FileTooLarge => FileError::new(
             file,
             format!(
                 "larger than the maximum of {max_bytes} bytes; check that it is the right file"
             ),
-        ));
-    }
+        ),
+        _ => FileError::io(file, "read it", &error),
+    })?;
     let text = decode(&bytes).map_err(|error| FileError::new(file, error.to_string()))?;
     // A line with an invisible character is often valid but means something else: `topic deny a` with a no-break space
     // denies nothing.
@@ -98,6 +92,8 @@ pub(crate) fn quote(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

@@ -1,7 +1,7 @@
 //! Reads PEM files.
 
-use std::fs::{DirEntry, File};
-use std::io::{self, Read};
+use std::fs::DirEntry;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use dunlin_text::decode::{DecodeError, decode};
@@ -29,7 +29,7 @@ pub enum PemError {
     Encrypted(PathBuf),
 }
 
-/// Number of bytes after which a PEM file is cut off. Some certificate revocation lists have 128 MiB.
+/// Maximum size of a PEM file. Some certificate revocation lists have 128 MiB.
 const MAX_FILE_BYTES: u64 = 256 << 20;
 
 /// The dashes of a `BEGIN` line in UTF-8, if they are read as UTF-16.
@@ -125,9 +125,7 @@ pub fn certificate_files(path: &Path) -> Result<Vec<PathBuf>, PemError> {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, PemError> {
-    let mut text = Vec::new();
-    File::open(path).and_then(|file| file.take(MAX_FILE_BYTES).read_to_end(&mut text))?;
-    Ok(text)
+    Ok(dunlin_os::file::read(path, MAX_FILE_BYTES)?)
 }
 
 /// Removes what editors add to a line, and splits it where a file without a final line break was joined to the next.

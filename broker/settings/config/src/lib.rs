@@ -58,7 +58,7 @@ pub use diff::{ConfigDiff, SettingChange};
 pub use fallback::{AcceptedConfig, FallbackError};
 pub use load::{LoadedConfig, load, load_leniently, load_without_file_checks};
 pub use managed_feeds::parse_feed;
-pub use referenced::referenced_files;
+pub use referenced::{MAX_REFERENCED_BYTES, referenced_files};
 pub use request::{ConfigRequest, ConfigSource, INSTALLED_CONFIG};
 pub use sections::access::{AccessConfig, AccessOverrides, AnonymousAccess, CertificateIdentity};
 pub use sections::admin::{AdminConfig, AdminTlsConfig, AdminToken};

@@ -6,6 +6,9 @@ use crate::Config;
 use crate::plugin_path;
 use crate::remote_systems::connector::ConnectorConfig;
 
+/// Size that no file of a configuration may exceed. Most kinds of files have a lower limit.
+pub const MAX_REFERENCED_BYTES: u64 = 256 << 20;
+
 /// Returns the files that a configuration refers to, such as ACL files, certificates and plugins.
 pub fn referenced_files(config: &Config) -> Vec<PathBuf> {
     let mut files = Vec::new();

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::fs;
 use std::io;
 use std::path::Path;
 
@@ -15,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::load::{LoadedConfig, load_accepted, load_for_failover_instance};
 use crate::managed::ManagedSettings;
-use crate::referenced::referenced_files;
+use crate::referenced::{MAX_REFERENCED_BYTES, referenced_files};
 use crate::request::ConfigRequest;
 use crate::schema::tree::{Node, Origin, Value};
 
@@ -80,7 +79,10 @@ impl ConfigSnapshot {
         paths.dedup();
         let (mut files, mut contents) = (Vec::new(), Vec::new());
         for path in paths.iter().filter(|path| path.is_file()) {
-            if let (Some(name), Ok(bytes)) = (path.to_str(), fs::read(path)) {
+            if let (Some(name), Ok(bytes)) = (
+                path.to_str(),
+                dunlin_os::file::read(path, MAX_REFERENCED_BYTES),
+            ) {
                 files.push((name.to_owned(), bytes.len()));
                 contents.extend(bytes);
             }
@@ -219,6 +221,8 @@ impl PlainValue {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::load::{from_mosquitto, from_toml};
 

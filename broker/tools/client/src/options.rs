@@ -214,8 +214,10 @@ impl ConnectOptions {
 }
 
 fn first_line(path: &Path) -> Result<Vec<u8>, String> {
+    const MAX_FILE_BYTES: u64 = 1 << 20;
     let named = |error: String| format!("password file {}: {error}", path.display());
-    let bytes = std::fs::read(path).map_err(|error| named(error.to_string()))?;
+    let bytes =
+        dunlin_os::file::read(path, MAX_FILE_BYTES).map_err(|error| named(error.to_string()))?;
     let text = decode(&bytes).map_err(|error| named(error.to_string()))?;
     Ok(text.lines().next().unwrap_or_default().into())
 }

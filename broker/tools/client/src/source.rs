@@ -6,6 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use dunlin_codec::MAX_REMAINING_LENGTH;
+use dunlin_os::file;
 use tokio::sync::mpsc::{Receiver, channel};
 use tokio::time::{Instant, sleep_until};
 
@@ -74,27 +75,17 @@ impl Source {
 
 /// Reads a payload from a whole file, or from standard input if `path` is `None`.
 pub(crate) fn read_payload(path: Option<&Path>) -> Result<Vec<u8>, String> {
-    let mut payload = Vec::new();
-    let max_bytes = MAX_REMAINING_LENGTH as u64 + 1;
-    let (name, read) = match path {
-        None => (
-            "standard input".into(),
-            io::stdin().lock().take(max_bytes).read_to_end(&mut payload),
-        ),
-        Some(path) => {
-            let file = std::fs::File::open(path);
-            let read = file.and_then(|file| file.take(max_bytes).read_to_end(&mut payload));
-            (path.display().to_string(), read)
-        }
+    let (name, input) = match path {
+        None => ("standard input".into(), file::standard_input()),
+        Some(path) => (path.display().to_string(), file::open(path)),
     };
-    read.map_err(|error| format!("{name}: {error}"))?;
-    if payload.len() > MAX_REMAINING_LENGTH {
-        Err(format!(
-            "{name} is larger than the maximum message size of 256 MiB"
-        ))
-    } else {
-        Ok(payload)
-    }
+    let read = input.and_then(|input| file::read_open(input, MAX_REMAINING_LENGTH as u64));
+    read.map_err(|error| match error.kind() {
+        io::ErrorKind::FileTooLarge => {
+            format!("{name} is larger than the maximum message size of 256 MiB")
+        }
+        _ => format!("{name}: {error}"),
+    })
 }
 
 fn read_line(input: &mut impl BufRead) -> io::Result<Option<Vec<u8>>> {

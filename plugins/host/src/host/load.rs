@@ -31,7 +31,7 @@ use crate::{
 };
 
 /// Maximum size of a component file.
-const MAX_FILE_BYTES: u64 = 64 << 20;
+pub const MAX_COMPONENT_BYTES: u64 = 64 << 20;
 
 /// State shared by all plugins of a [`Host`](crate::Host).
 pub(crate) struct Runtime {
@@ -50,7 +50,7 @@ pub(crate) fn load(
     let path = settings.path.display();
     let bytes = match settings.builtin {
         Some(builtin) => builtin.component(),
-        None => read_file(&settings.path, MAX_FILE_BYTES)?,
+        None => read_file(&settings.path, MAX_COMPONENT_BYTES)?,
     };
     check_hash(&bytes, settings.sha256).map_err(|error| format!("{path}: {error}"))?;
     let linked = link(&runtime.engine, &runtime.compiler, &bytes)

@@ -1,6 +1,5 @@
 //! `dunlin plugin list`, `check` and `test`. The last two run plugins in the same host as the broker.
 
-use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -8,8 +7,8 @@ use data_encoding::HEXLOWER;
 use dunlin_config::plugin_path::BUILTIN_PREFIX;
 use dunlin_config::schema::text_file;
 use dunlin_plugins::{
-    BUILTINS, DiscardingBroker, Grants, Host, HostError, HostSettings, MAX_CASES_BYTES, Plugin,
-    PluginClass, PluginSettings, inspect, parse_cases, replay,
+    BUILTINS, DiscardingBroker, Grants, Host, HostError, HostSettings, MAX_CASES_BYTES,
+    MAX_COMPONENT_BYTES, Plugin, PluginClass, PluginSettings, inspect, parse_cases, replay,
 };
 use dunlin_process::logging::log_warnings_to_stderr;
 
@@ -190,6 +189,7 @@ fn is_connector(host: &Host, file: &Path) -> bool {
 fn read_component(path: &Path) -> Result<Vec<u8>, PluginError> {
     match builtin::resolve(path)? {
         Some(builtin) => Ok(builtin.component()),
-        None => fs::read(path).map_err(|error| PluginError::Read(error.into())),
+        None => dunlin_os::file::read(path, MAX_COMPONENT_BYTES)
+            .map_err(|error| PluginError::Read(error.into())),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::env::VarError;
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -98,12 +98,10 @@ pub fn describe_json_error(text: &str, error: &serde_json::Error) -> String {
 }
 
 fn read_bytes(path: &Path, max_bytes: u64) -> Result<Vec<u8>, ReadError> {
-    let mut bytes = Vec::new();
-    let file = dunlin_os::file::open(path)?;
-    if file.take(max_bytes + 1).read_to_end(&mut bytes)? as u64 > max_bytes {
-        return Err(ReadError::TooLong(max_bytes));
-    }
-    Ok(bytes)
+    dunlin_os::file::read(path, max_bytes).map_err(|error| match error.kind() {
+        io::ErrorKind::FileTooLarge => ReadError::TooLong(max_bytes),
+        _ => ReadError::Io(error),
+    })
 }
 
 /// Describes why a file cannot be read. For common errors, also suggests a fix.

@@ -26,6 +26,8 @@ use crate::error::{Context, Error, Result, bail, format_err};
 
 /// Maximum number of user names in one warning.
 const MAX_NAMES_PER_WARNING: usize = 5;
+/// Maximum size of a `dynamic-security.json`.
+const MAX_TEXT_BYTES: u64 = 1 << 30;
 
 /// Runs `dunlin import-mosquitto`.
 ///
@@ -56,7 +58,7 @@ fn import_text(file: &Path) -> Result<String> {
     if !is_named_json && !file.is_file() {
         return import_configuration(file.to_owned());
     }
-    let bytes = fs::read(file)
+    let bytes = dunlin_os::file::read(file, MAX_TEXT_BYTES)
         .map_err(|error| describe_read_error(&error))
         .context(file.display())?;
     database::refuse_sqlite(&bytes).map_err(|why| format_err!("{} {why}", file.display()))?;

@@ -1,7 +1,6 @@
 //! Reads managed settings from arguments and files, and uploads the files that they name.
 
-use std::fs::File;
-use std::io::{self, IsTerminal, Read};
+use std::io::{self, ErrorKind, IsTerminal};
 use std::path::Path;
 
 use base64::Engine;
@@ -88,18 +87,15 @@ pub fn read_settings(client: &ApiClient, file: &Path) -> Result<String> {
 /// # Errors
 /// The file is unreadable or too large, or the broker refuses it.
 pub fn upload(client: &ApiClient, file: &Path) -> Result<String> {
-    let mut content = Vec::new();
-    let read = File::open(file).and_then(|file| {
-        file.take(MAX_UPLOAD_BYTES as u64 + 1)
-            .read_to_end(&mut content)
-    });
-    if read.context(file.display())? > MAX_UPLOAD_BYTES {
-        bail!(
-            "{}: is larger than {} MiB; copy it into a directory of `managed.directories` on each node",
-            file.display(),
-            MAX_UPLOAD_BYTES >> 20
-        );
-    }
+    let content = match dunlin_os::file::read(file, MAX_UPLOAD_BYTES as u64) {
+        Err(error) if error.kind() == ErrorKind::FileTooLarge => {
+            bail!(
+                "{}: is {error}; copy it into a directory of `managed.directories` on each node",
+                file.display()
+            );
+        }
+        read => read.context(file.display())?,
+    };
     let body = Upload {
         content_base64: BASE64_STANDARD.encode(content),
     };

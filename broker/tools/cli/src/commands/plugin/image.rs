@@ -15,6 +15,10 @@ use sha2::{Digest, Sha256};
 pub const COMPONENT_FILE: &str = "plugin.wasm";
 /// Name of the optional test cases in the root directory of an image, and next to a component.
 pub const CASES_FILE: &str = "cases.jsonl";
+/// Maximum size of a component that a broker loads.
+pub const MAX_COMPONENT_BYTES: u64 = 64 << 20;
+/// Maximum size of the test cases that a broker loads.
+pub const MAX_CASES_BYTES: u64 = 16 << 20;
 
 /// Architectures of Linux that container runtimes support. Without a variant, `arm` means ARMv7.
 const ARCHITECTURES: [&str; 6] = ["amd64", "arm", "arm64", "ppc64le", "riscv64", "s390x"];

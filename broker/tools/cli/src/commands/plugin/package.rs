@@ -6,15 +6,13 @@ use std::path::Path;
 use dunlin_config::plugin_path::builtin_name;
 use dunlin_config::schema::text_file::read_text_up_to;
 
-use super::image::{CASES_FILE, Image};
+use super::image::{CASES_FILE, Image, MAX_CASES_BYTES, MAX_COMPONENT_BYTES};
 use crate::arguments::Packaging;
 use crate::commands::output::print;
 use crate::error::{Context, Result, bail};
 
 /// Magic number, version and layer at the start of each WebAssembly component.
 const COMPONENT_PREAMBLE: &[u8] = b"\0asm\x0d\0\x01\0";
-/// Maximum size of the test cases that a broker reads.
-const MAX_CASES_BYTES: u64 = 16 << 20;
 
 /// Runs `dunlin plugin package`.
 ///
@@ -71,7 +69,7 @@ fn read_component(file: &Path) -> Result<Vec<u8>> {
     if builtin_name(file).is_some() {
         bail!("{shown} is built into the broker and needs no image; use it as `path` of a plugin");
     }
-    let component = fs::read(file).context(&shown)?;
+    let component = dunlin_os::file::read(file, MAX_COMPONENT_BYTES).context(&shown)?;
     if !component.starts_with(COMPONENT_PREAMBLE) {
         bail!("{shown}: not a WebAssembly component; use the file from `dunlin plugin build`");
     }

@@ -9,7 +9,7 @@ use dunlin_config::{AcceptedConfig, Config, FileCopies};
 use dunlin_preflight::check_referenced_files;
 use dunlin_process::logging::log_warnings_to_stderr;
 
-use super::image::{CASES_FILE, COMPONENT_FILE};
+use super::image::{CASES_FILE, COMPONENT_FILE, MAX_CASES_BYTES, MAX_COMPONENT_BYTES};
 use crate::arguments::{PodStep, ServeOptions};
 use crate::commands::output::print;
 use crate::error::{Context, Result};
@@ -62,10 +62,11 @@ fn executable_files(maps: &str) -> Vec<&Path> {
 }
 
 fn unpack(source: &Path, target: &Path) -> Result<()> {
-    let component = fs::read(source.join(COMPONENT_FILE)).with_context(|| {
+    let component = dunlin_os::file::read(&source.join(COMPONENT_FILE), MAX_COMPONENT_BYTES);
+    let component = component.with_context(|| {
         format!("the image needs a readable /{COMPONENT_FILE}, as from `dunlin plugin package`")
     })?;
-    let cases = match fs::read(source.join(CASES_FILE)) {
+    let cases = match dunlin_os::file::read(&source.join(CASES_FILE), MAX_CASES_BYTES) {
         // The chart cannot look into the image, so its configuration always names this file.
         Err(error) if error.kind() == ErrorKind::NotFound => {
             print("The image has no test cases.\n")?;

@@ -1,11 +1,12 @@
 //! Sample message of `dunlin template test`.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, ErrorKind};
 use std::time::SystemTime;
 
 use dunlin_bridge::TransitMessage;
 use dunlin_codec::{MAX_PACKET_SIZE, Property, Qos};
+use dunlin_os::file::{read_open, standard_input};
 use dunlin_sdk::template::{Fields, Input};
 use dunlin_text::timestamps::unix_millis;
 use dunlin_topic::{TopicFilter, TopicName};
@@ -33,7 +34,9 @@ impl<'a> Sample<'a> {
                 .and_then(read_payload)
                 .context(path.display())?
         } else if options.stdin_file {
-            read_payload(io::stdin()).context("standard input")?
+            standard_input()
+                .and_then(read_payload)
+                .context("standard input")?
         } else {
             options.message.clone().unwrap_or_default().into_bytes()
         };
@@ -104,11 +107,9 @@ impl<'a> Sample<'a> {
     }
 }
 
-fn read_payload(source: impl Read) -> io::Result<Vec<u8>> {
-    let (mut source, mut payload) = (source.take(MAX_PACKET_SIZE as u64), Vec::new());
-    source.read_to_end(&mut payload)?;
-    if source.limit() == 0 {
-        return Err(io::Error::other("too large for an MQTT message"));
-    }
-    Ok(payload)
+fn read_payload(source: File) -> io::Result<Vec<u8>> {
+    read_open(source, MAX_PACKET_SIZE as u64 - 1).map_err(|error| match error.kind() {
+        ErrorKind::FileTooLarge => io::Error::other("too large for an MQTT message"),
+        _ => error,
+    })
 }

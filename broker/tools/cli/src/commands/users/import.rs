@@ -1,14 +1,14 @@
 //! `dunlin users import`: checks a file, compares it with the users of the broker, and imports it.
 
 use std::collections::{HashMap, HashSet};
-use std::fs::File;
-use std::io::{self, Read};
+use std::io::ErrorKind;
 use std::path::Path;
 
 use dunlin_api::access::{Access, STATUS};
 use dunlin_api::tenants::{LIST, Tenants};
 use dunlin_api::user_transfer::{ImportCounts, ImportPlan};
 use dunlin_auth::PasswordHash;
+use dunlin_os::file::{open, read_open, standard_input};
 use dunlin_text::decode::{Encoding, decode_as};
 use serde_json::json;
 
@@ -75,16 +75,17 @@ pub fn import(options: &UserImportOptions) -> Result<()> {
 }
 
 fn read(path: &Path, encoding: &'static Encoding) -> Result<String> {
-    let input: Box<dyn Read> = if path == Path::new("-") {
-        Box::new(io::stdin())
+    let input = if path == Path::new("-") {
+        standard_input()?
     } else {
-        Box::new(File::open(path)?)
+        open(path)?
     };
-    let mut bytes = Vec::new();
-    if input.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_FILE_BYTES {
-        let limit = MAX_FILE_BYTES >> 20;
-        bail!("is larger than {limit} MiB; delete the columns that the import ignores");
-    }
+    let bytes = match read_open(input, MAX_FILE_BYTES) {
+        Err(error) if error.kind() == ErrorKind::FileTooLarge => {
+            bail!("is {error}; delete the columns that the import ignores");
+        }
+        read => read?,
+    };
     decode_as(&bytes, encoding).map_err(|error| {
         format_err!(
             "{error}\nIn a spreadsheet, save it as \"CSV UTF-8\". If all of it has one encoding, name that with --encoding."

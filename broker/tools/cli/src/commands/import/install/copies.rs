@@ -2,11 +2,10 @@
 //! Mosquitto's user or to root.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf, absolute};
 
-use dunlin_config::Config;
+use dunlin_config::{Config, MAX_REFERENCED_BYTES};
 use dunlin_net::pem::certificate_files;
 
 use super::layout::{EXECUTABLE_MODE, FILE_MODE, Layout};
@@ -205,7 +204,8 @@ impl Copies {
     }
 
     fn add_file(&mut self, source: &Path, target: PathBuf) -> Result<()> {
-        let bytes = fs::read(source).context(source.display())?;
+        let bytes =
+            dunlin_os::file::read(source, MAX_REFERENCED_BYTES).context(source.display())?;
         self.files.insert(target, bytes);
         Ok(())
     }
