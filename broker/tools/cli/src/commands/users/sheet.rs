@@ -86,6 +86,9 @@ impl Sheet {
         }
         let (header, separator) = Header::find(text)?;
         let line = header.record.line;
+        if has_too_many_rows(text, separator, line) {
+            return Err(too_many_rows());
+        }
         if line > 1 + usize::from(declared_separator(text).is_some()) {
             notes.push(format!(
                 "ignoring the lines above the header in line {line}"
@@ -124,17 +127,12 @@ impl Sheet {
             algorithm,
         };
         let mut first_lines = HashMap::new();
-        let mut count = 0;
         for record in records {
             let record = record?;
             record.check_width().map_err(Error::new)?;
             if record.line < header_line || !record.cells.iter().any(is_filled) {
                 continue;
             }
-            if count > MAX_USERS {
-                return Err(too_many_rows());
-            }
-            count += 1;
             if !sheet.check_cells(&record)
                 || record.line == header_line
                 || sheet.header.is_duplicate_header_row(&record)
@@ -385,6 +383,17 @@ fn is_mangled_by_spreadsheet(text: &str) -> bool {
 
 fn non_empty_cell(record: &Record, column: Option<Column>) -> Option<(Column, &Cell)> {
     column.zip(record.cells.get(column?.index).filter(|it| is_filled(it)))
+}
+
+/// Returns whether a CSV text has more than [`MAX_USERS`] rows below its header. Keeps none of them in memory.
+fn has_too_many_rows(text: &str, separator: u8, header_line: usize) -> bool {
+    // Counting lines is much faster, but includes empty ones and line breaks in cells.
+    if text.lines().nth(MAX_USERS).is_none() {
+        return false;
+    }
+    let is_row = |record: &Record| record.line > header_line && record.cells.iter().any(is_filled);
+    let mut rows = Records::new(text, separator).filter(is_row);
+    rows.nth(MAX_USERS).is_some()
 }
 
 fn is_filled(cell: &Cell) -> bool {

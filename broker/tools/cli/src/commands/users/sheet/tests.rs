@@ -95,6 +95,14 @@ fn errors_in_json_name_the_line_or_else_the_entry() {
 }
 
 #[test]
+fn empty_lines_do_not_count_towards_the_limit_of_rows() {
+    let parse = |row: &str| Sheet::parse(&format!("name\n{}ada\n", row.repeat(MAX_USERS)), None);
+    assert_eq!(parse("\n").expect("a table").rows.len(), 1);
+    let error = parse("a\n").err().expect("an error");
+    assert!(error.to_string().contains("more rows than"), "{error}");
+}
+
+#[test]
 fn json_files_have_limits() {
     let wide: serde_json::Value = (0..1000).map(|number| (number.to_string(), 0)).collect();
     let large = format!("{{\"list\": [{}0]}}", "0,".repeat(1 << 19));
