@@ -166,8 +166,6 @@ struct Generations(Entries);
 impl Document<Users, Generations> {
     fn of(catalog: &Catalog) -> Self {
         let entries = &catalog.entries;
-        let [generations, users] =
-            [GENERATION, USER].map(|prefix| entries.positions_within(prefix));
         let feeds = catalog
             .feed_ids()
             .filter_map(|id| Some((feeds::key_of(&id), catalog.stored_feed_settings(&id)?)));
@@ -192,15 +190,11 @@ impl Document<Users, Generations> {
             bridge_ids: catalog.bridge_ids(),
             other: Changes::new(),
         };
-        if !generations.is_empty() {
+        if !entries.positions_within(GENERATION).is_empty() {
             document.generations.0 = entries.clone();
         }
         let written = document.without_users().entries;
-        let rest = [
-            0..generations.start,
-            generations.end..users.start,
-            users.end..entries.len(),
-        ];
+        let rest = catalog.positions_without_users();
         for (key, value) in rest
             .into_iter()
             .flat_map(|positions| entries.range(positions))

@@ -2,6 +2,7 @@
 //! which distinguishes it from deleted users of the same name. Users of release 0.2.0 have no generation.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use dunlin_auth::{UserGeneration, UserList};
 
@@ -38,6 +39,17 @@ impl Catalog {
 
     pub fn user_names(&self) -> impl Iterator<Item = &str> + Clone {
         self.users().map(|(name, _)| name)
+    }
+
+    /// Returns the positions of all entries except those of users.
+    pub(crate) fn positions_without_users(&self) -> [Range<usize>; 3] {
+        let generations = self.entries.positions_within(GENERATION);
+        let users = self.entries.positions_within(USER);
+        [
+            0..generations.start,
+            generations.end..users.start,
+            users.end..self.entries.len(),
+        ]
     }
 
     /// Returns the names of the users that were created, changed or deleted since `older`.

@@ -365,3 +365,46 @@ fn the_catalog_of_a_cluster_replaces_files_that_do_not_fit() {
     files.save(shared.clone()).unwrap();
     assert_eq!(load(&disk).unwrap(), shared);
 }
+
+fn preload(disk: &Arc<dyn Disk>, logged: &Catalog) -> Option<(CatalogFiles, Catalog)> {
+    let preloaded = PreloadedFiles::load(CatalogFiles::new(disk.clone()));
+    preloaded.unwrap().complete(logged)
+}
+
+#[test]
+fn preloaded_files_with_the_users_of_the_cluster_are_continued() {
+    let (disk, earlier) = large();
+    let file = content(&disk, FILE);
+    let mut logged = earlier.saved.next();
+    logged.set_bridge_id("cloud", "pi");
+    let (mut files, catalog) = preload(&disk, &logged).unwrap();
+    assert_eq!(catalog, earlier.saved);
+    files.save(logged.clone()).unwrap();
+    assert_eq!(content(&disk, FILE), file);
+    assert_eq!(load(&disk).unwrap(), logged);
+}
+
+#[test]
+fn preloaded_files_with_outdated_users_stay_intact_until_they_are_replaced() {
+    let (disk, earlier) = large();
+    let logged = with_users(&earlier.saved, 6_000..6_001);
+    let (mut files, catalog) = preload(&disk, &logged).unwrap();
+    assert_eq!(catalog.version, earlier.saved.version);
+    assert!(catalog.has_user("pump-6000"));
+    files.compact();
+    files.close().unwrap();
+    assert_eq!(files.read(Selection::All).unwrap(), earlier.saved);
+    files.save(logged.clone()).unwrap();
+    assert_eq!(load(&disk).unwrap(), logged);
+}
+
+#[test]
+fn preloaded_files_do_not_take_users_that_would_hide_their_own() {
+    let (disk, earlier) = large();
+    let mut other_cluster = with_users(&earlier.saved, 6_000..6_001);
+    other_cluster.change_head(|head| head.origin = "2e".into());
+    assert!(preload(&disk, &other_cluster).is_none());
+
+    edit(&disk, "\"pump-7\":", "\"valve\":");
+    assert!(preload(&disk, &earlier.saved).is_none());
+}
