@@ -68,7 +68,7 @@ pub async fn start(
 
     let (core, workers) =
         Core::start(&loaded, &startup, preload, data.metadata, data.is_unchecked).await?;
-    let mut parts = Parts::start(&loaded, core, workers, inherited).await?;
+    let mut parts = Parts::start(&loaded, core, workers, inherited, data.catalog).await?;
     let pid_file = serve_clients(&parts, &mut loaded, &startup).await?;
     let config = &loaded.config;
     serve_nodes(&parts, &loaded, &startup);

@@ -16,6 +16,8 @@ pub struct PreparedStore {
     pub preload: Option<dunlin_store::Preload>,
     /// The part of the metadata log that was already read.
     pub metadata: Option<MetadataPreload>,
+    /// The catalog, if it was already read.
+    pub catalog: Option<dunlin_managed::catalog::file::Preloaded>,
     /// Whether the store still has to be compared with its copies on other nodes.
     pub is_unchecked: bool,
 }

@@ -22,7 +22,7 @@ use dunlin_listeners::{
     AcceptLimits, AcceptorState, HandshakeLimiter, InheritedSockets, Listeners,
 };
 use dunlin_managed::bans::store::BanStore;
-use dunlin_managed::catalog::file::{self, CatalogError, Opened};
+use dunlin_managed::catalog::file::{self, CatalogError, Opened, Preloaded};
 use dunlin_managed::feeds::Declarations;
 use dunlin_plugin_loader::plugins::Plugins;
 use dunlin_process::usage::CpuUsage;
@@ -62,6 +62,7 @@ impl Parts {
         core: Core,
         workers: Workers,
         inherited: InheritedSockets,
+        preloaded: Option<Preloaded>,
     ) -> Result<Self, Error> {
         let config = &loaded.config;
         let Core {
@@ -104,7 +105,7 @@ impl Parts {
         let Opened {
             store: catalog,
             load_error,
-        } = file::open(loaded, cluster.catalog_log(), pool).await?;
+        } = file::open(loaded, cluster.catalog_log(), pool, preloaded).await?;
         let bridges = Rc::new(RefCell::new(Bridges::new(
             router.clone(),
             core.feeds.feeds.clone(),

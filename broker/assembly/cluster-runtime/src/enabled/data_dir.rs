@@ -8,7 +8,7 @@ use dunlin_data_dir::storage::version;
 use dunlin_failover::{RemainingDamage, needs_repair, remaining_damage};
 use dunlin_listeners::InheritedSockets;
 use dunlin_log::{Directory, segment_numbers};
-use dunlin_node::{FailoverRecord, archive_removed_node_data, is_member};
+use dunlin_node::{FailoverRecord, MetadataPreload, archive_removed_node_data, is_member};
 use dunlin_process::node_identity::directory;
 use dunlin_store::Preload;
 use tokio::task::spawn_blocking;
@@ -41,19 +41,23 @@ pub async fn prepare_data_dir(
     let has_copies = is_member && config.store == StoreKind::Disk && !loaded.is_failover;
     let failover = || FailoverRecord::load(&directory(config)).map_err(failed);
     let mut prepared = PreparedStore {
-        preload: None,
-        metadata: None,
         is_unchecked: has_copies,
+        ..PreparedStore::default()
     };
     let mut repairs = 0;
     let remaining = loop {
         if failover()?.is_some() {
             // The copier checks the rest of the configuration. Only this process has the inherited sockets.
             sockets.check_addresses(config)?;
-            let preloaded = take_store_back(loaded, requests, &on_wait).await?;
+            let (preloaded, files) = take_store_back(loaded, requests, &on_wait).await?;
             prepared.preload = keep_if_usable(loaded, preloaded.store).await?;
             // Without the store, another copier may run for a repair, and replace the metadata log.
             prepared.metadata = preloaded.metadata.filter(|_| prepared.preload.is_some());
+            let logged = prepared
+                .metadata
+                .as_ref()
+                .and_then(MetadataPreload::catalog);
+            prepared.catalog = files.and_then(|files| files.complete(&logged?.clone().into()));
             // `preload` is the store as it was read into memory during the failback. Without it, the failback may have
             // happened before this process started, and the data directory may be outdated, so it must be compared with
             // the replicas.

@@ -12,8 +12,10 @@ use std::os::fd::OwnedFd;
 use std::process::{Child, Command};
 use std::time::Duration;
 
+use dunlin_catalog::files::PreloadedFiles;
 use dunlin_config::LoadedConfig;
 use dunlin_log::{Directory, trim_replica};
+use dunlin_managed::catalog::file;
 use dunlin_node::FailoverRecord;
 use dunlin_process::instance_channel::COPIER_VARIABLE;
 use dunlin_process::node_identity::directory;
@@ -34,8 +36,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const EXIT_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Waits until the failover instance that serves this node's sessions has handed them back, and passes the reason for
-/// each wait to `on_wait`. To shorten the clients' downtime, this process reads the store and the metadata log into
-/// memory while it waits, and returns what it has read.
+/// each wait to `on_wait`. To shorten the clients' downtime, this process reads the store, the metadata log and
+/// the catalog while it waits, and returns what it has read.
 ///
 /// # Errors
 /// The data directory cannot be used, or the node cannot join its cluster. The error message names the fix.
@@ -43,15 +45,19 @@ pub async fn take_store_back(
     loaded: &LoadedConfig,
     requests: &CopierRequests,
     on_wait: impl Fn(StartupWaitReason),
-) -> Result<Preloaded, ClusterError> {
+) -> Result<(Preloaded, Option<PreloadedFiles>), ClusterError> {
     let data = &loaded.config.data_dir;
     let locked = Directory::open(data)?;
     tracing::info!("copying sessions back from the node that took them over");
+    // This comes first, so that its users have left the memory when those of the metadata log arrive.
+    let catalog = file::preload(data).await;
     let copied = copy_back(loaded, requests, on_wait).await;
     let (report, preloaded) = copied.map_err(ClusterError::CopyBack)?;
     match report {
         CopierReport::Failed(error) => return Err(ClusterError::Copier(error)),
-        CopierReport::Removed => return removal::rejoin(loaded).map(|()| Preloaded::default()),
+        CopierReport::Removed => {
+            return removal::rejoin(loaded).map(|()| (Preloaded::default(), None));
+        }
         CopierReport::Returned {
             is_complete: false, ..
         } => {
@@ -74,7 +80,7 @@ pub async fn take_store_back(
         sleep(RETRY_INTERVAL).await;
     }
     tracing::info!("failback complete: this node has its sessions back");
-    Ok(preloaded)
+    Ok((preloaded, catalog))
 }
 
 /// Repairs this node's damaged store with a child process, which fetches the missing data from other nodes. If another

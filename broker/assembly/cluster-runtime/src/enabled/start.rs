@@ -54,6 +54,12 @@ pub async fn start(
     }
     let mut reserved = (!is_fixed).then(|| ReservedPort::new(wanted));
     let listen = reserved.as_ref().map_or(wanted, |port| port.address);
+    // Reading a large file would delay a failback. Its content only matters while the cluster has no catalog.
+    let has_access_document = metadata
+        .as_ref()
+        .and_then(MetadataPreload::catalog)
+        .is_some()
+        || restored::has_access_document(&config.data_dir);
     let mut settings = Settings {
         listen,
         name: node_name(config),
@@ -65,7 +71,7 @@ pub async fn start(
         secret: secret(config),
         software: version::TEXT.into(),
         checks_store,
-        has_access_document: restored::has_access_document(&config.data_dir),
+        has_access_document,
         restart: if loaded.is_failover {
             removal::exit_for_restart
         } else {

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use dunlin_auth::{HashError, HashingPool, ManagedAccess};
-use dunlin_catalog::files::{CatalogFiles, FILE, Selection};
+use dunlin_catalog::files::{CatalogFiles, FILE, PreloadedFiles, Selection};
 use dunlin_catalog::{Catalog, CatalogStore, LocalLog, SharedLog, StoreOptions};
 use dunlin_config::{Config, InvalidConfig, LoadedConfig, StoreKind};
 use dunlin_log::Directory;
@@ -39,8 +39,17 @@ pub struct Opened {
     pub load_error: Option<CatalogError>,
 }
 
-/// Loads the catalog. `shared` is set if the broker belongs to a cluster. Logins of managed users compute their hashes in
-/// `pool`.
+/// Files of the catalog, and the catalog with which a node starts after its failback.
+pub type Preloaded = (CatalogFiles, Catalog);
+
+/// Loads the files before a failback. Returns `None` if that fails, which [`open`] reports later.
+pub async fn preload(data_dir: &Path) -> Option<PreloadedFiles> {
+    let files = files(data_dir).ok()?;
+    in_background(move || PreloadedFiles::load(files).ok()).await
+}
+
+/// Loads the catalog, unless it is `preloaded`. `shared` is set if the broker belongs to a cluster. Logins of managed users
+/// compute their hashes in `pool`.
 ///
 /// # Errors
 /// The files of a single broker are unreadable or invalid. Starting without them could give clients more access.
@@ -48,6 +57,7 @@ pub async fn open(
     loaded: &LoadedConfig,
     shared: Option<Arc<dyn SharedLog>>,
     pool: Arc<HashingPool>,
+    preloaded: Option<Preloaded>,
 ) -> Result<Opened, CatalogError> {
     let data_dir = loaded.config.data_dir.clone();
     let path = data_dir.join(FILE);
@@ -55,6 +65,12 @@ pub async fn open(
     let mut local = None;
     let stored = if loaded.is_failover {
         Ok(Catalog::default())
+    } else if let Some((files, catalog)) = preloaded {
+        local = Some(DataDirLog {
+            path: path.clone(),
+            files: Arc::new(Mutex::new(files)),
+        });
+        Ok(catalog)
     } else if is_writable {
         let files = files(&data_dir).map_err(|error| CatalogError::Load(path.clone(), error))?;
         let files = Arc::new(Mutex::new(files));

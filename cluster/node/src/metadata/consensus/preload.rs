@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use dunlin_entries::Versioned;
 use dunlin_log::{Directory, Disk, Log, LogCursor, OpenError, Options};
 
 use super::disk::RestoredRaftLog;
@@ -35,6 +36,11 @@ impl MetadataPreload {
                 return Ok(preload);
             }
         }
+    }
+
+    /// Returns the catalog after the committed entries, if the cluster has one.
+    pub fn catalog(&self) -> Option<&Versioned> {
+        self.restored.state.access()
     }
 
     /// Opens the log like [`restore`](super::restore), but reads only the rest.
