@@ -23,3 +23,4 @@ pub(crate) mod routes;
 pub(crate) mod routing_table;
 mod sparse_publishers;
 mod split_lane;
+mod window;

@@ -77,7 +77,7 @@ counters! {
     PublishesOverRateLimit "publishes_over_rate_limit_total" "PUBLISH packets dropped because their connection ended while they waited for a rate limit."
     PublishesStorageFull "publishes_storage_full_total" "PUBLISH packets refused because the disk is full."
     PublishesQueueFull "publishes_queue_full_total" "PUBLISH packets refused because a queue or the quota of a tenant is full."
-    QueueWaits "queue_waits_total" "Messages that waited with their publisher because the queue of a subscriber was full."
+    QueueWaits "queue_waits_total" "Messages that waited with their publisher because the queue of a subscriber was full, or another node was behind."
     StoreWaits "disk_waits_total" "Clients that waited because the disk could not keep up with writes."
     KeepAliveTimeouts "keep_alive_timeouts_total" "Connections closed because the client was silent for one and a half keep-alive intervals."
     ProtocolErrors "protocol_errors_total" "Connections closed because of a protocol error."

@@ -41,6 +41,7 @@
 //! | `presence`, `tenants` | Format and state of client events; usage of each tenant |
 //! | `ticks` | Shared wake-ups of periodic tasks, and whether the process is idle |
 //! | `ports`, `settings` | Interfaces to storage, access rules and other nodes; limits |
+//! | `credit` | Turns of the publishers that are faster than another node |
 //! | `downtime` | Messages that have aged while the broker was down |
 //!
 //! Start reading at [`Dispatch::publish`], then `publish/plan.rs` and `publish/execution.rs`.
@@ -50,6 +51,7 @@ mod acceptance;
 pub mod admission;
 mod availability;
 mod balancing;
+mod credit;
 mod downtime;
 mod feed_session;
 mod large_fan_outs;
@@ -82,6 +84,7 @@ mod will_access;
 
 pub use availability::{NODE_ISOLATED, ServiceState};
 pub use balancing::balance_groups;
+pub use credit::{Credit, CreditWindows};
 pub use downtime::{Downtime, EarlierMessages};
 pub use feed_session::FeedSession;
 pub use lifecycle::arrival::ArrivingSession;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::credit::CreditWindows;
 use crate::queues::expiry::MessageExpiry;
 use crate::queues::limits::{QueueLimits, WhenFull};
 use crate::subscriptions::strategy::ShareStrategy;
@@ -33,6 +34,8 @@ pub struct Settings {
     pub node_queue_bytes: usize,
     /// Behaviour of a full queue for another node.
     pub node_when_full: WhenFull,
+    /// Bytes on their way to other nodes from which publishers wait.
+    pub windows: CreditWindows,
     /// Memory for the messages of all declared queues. The readers of streams get the same amount.
     pub feed_bytes: usize,
     pub message_expiry: MessageExpiry,
@@ -67,6 +70,7 @@ impl Default for Settings {
             back_pressure_timeout: Duration::from_secs(3),
             node_queue_bytes: 128 * 1024 * 1024,
             node_when_full: WhenFull::Refuse,
+            windows: CreditWindows::default(),
             feed_bytes: 64 * 1024 * 1024,
             message_expiry: MessageExpiry::default(),
             retained: RetainedLimits {

@@ -7,8 +7,8 @@ use dunlin_codec::Qos;
 use dunlin_meta::NodeId;
 use dunlin_router::Recipients;
 use dunlin_router::ports::{
-    self, Forwarded, GroupDestination, PendingAcks, PlanRequest, RemotePlan, ShareOutcome,
-    StoreAction, StoreDelivery,
+    self, Forwarded, GroupDelivery, GroupDestination, PendingAcks, PlanRequest, RemotePlan,
+    ShareOutcome, StoreAction, StoreDelivery,
 };
 use dunlin_session::{MessageParts, SessionId};
 use dunlin_topic::{CacheLimits, MatchCache};
@@ -33,6 +33,8 @@ pub(crate) struct Forwarder {
     unsent_links: Vec<Arc<Link>>,
     /// Links on which retained QoS 1 messages have bypassed the queue, and may be unconfirmed.
     bypassed_links: Vec<Arc<Link>>,
+    /// Links that needed credit when this thread last sent over them. Messages needn't look at other links.
+    congested_links: Vec<Arc<Link>>,
 }
 
 impl Forwarder {
@@ -45,6 +47,7 @@ impl Forwarder {
             retained_acks: Arc::default(),
             unsent_links: Vec::new(),
             bypassed_links: Vec::new(),
+            congested_links: Vec::new(),
         }
     }
 
@@ -114,10 +117,7 @@ impl Forwarder {
                 out,
             );
         };
-        let key = LaneKey {
-            publisher: message.publisher,
-            payload_bytes: message.payload.len(),
-        };
+        let key = LaneKey::of(message);
         let is_accepted = link.add(header, class, Some(key), acks, put);
         if !is_accepted && let Some(stamp) = envelope.stamp {
             match envelope.recipients {
@@ -135,6 +135,9 @@ impl Forwarder {
         }
         if is_accepted {
             add_once(&mut self.unsent_links, link);
+            if link.needs_credit() {
+                add_once(&mut self.congested_links, link);
+            }
         }
         is_accepted
     }
@@ -239,6 +242,20 @@ fn add_once(links: &mut Vec<Arc<Link>>, link: &Arc<Link>) {
     if !links.iter().any(|other| Arc::ptr_eq(other, link)) {
         links.push(link.clone());
     }
+}
+
+/// Returns whether a plan sends its message to a node now, and the publisher waits for the confirmation.
+fn awaits_node(plan: &RemotePlan, other: NodeId) -> bool {
+    let is_awaited_store = |store: &StoreDelivery| {
+        store.node == other.0
+            && store.action == StoreAction::Send
+            && store.clean.max(store.persistent) > Some(Qos::AtMostOnce)
+    };
+    let is_awaited_group = |group: &GroupDelivery| match group.destination {
+        GroupDestination::Node { node, qos, .. } => node == other.0 && qos != Qos::AtMostOnce,
+        GroupDestination::Queue(_) | GroupDestination::Unavailable => false,
+    };
+    plan.stores.iter().any(is_awaited_store) || plan.groups.iter().any(is_awaited_group)
 }
 
 /// Returns the QoS that decides whether a publisher waits for another node. A retained message, which has a `stamp`,
@@ -370,6 +387,19 @@ impl ports::Forwarder for Forwarder {
             }
         }
         acks
+    }
+
+    fn wait_for_credit(
+        &mut self,
+        message: &MessageParts<'_>,
+        plan: &RemotePlan,
+        is_retained: bool,
+    ) -> Option<Arc<PendingAcks>> {
+        self.congested_links.retain(|link| link.needs_credit());
+        self.congested_links
+            .iter()
+            .filter(|link| is_retained || awaits_node(plan, link.node))
+            .find_map(|link| link.request_credit(self.thread, message))
     }
 
     fn replace_retained(&mut self, message: &MessageParts<'_>, stamp: u64) {

@@ -11,9 +11,10 @@ use dunlin_router::ports::PendingAcks;
 
 use crate::frames::messages::BatchHeader;
 use crate::messages::ordered::{OrderKey, OrderedMessages};
+use crate::messages::window::Window;
 
 /// Maximum size of unconfirmed batches in a lane. Messages that a publisher waits for may exceed
-/// the limit, because the publisher's receive maximum limits them.
+/// the limit, because the link's [`Window`] limits them.
 pub(super) const MAX_UNCONFIRMED_BYTES: usize = 16 << 20;
 /// Size at which a batch of messages is sent without waiting for more messages.
 pub(super) const MAX_BATCH_BYTES: usize = 256 << 10;
@@ -78,6 +79,8 @@ pub(super) struct OutgoingBatchLane {
     last: u64,
     unconfirmed: VecDeque<Batch>,
     unconfirmed_bytes: usize,
+    /// Window that includes `unconfirmed_bytes`.
+    window: Arc<Window>,
     ordered: OrderedMessages,
     /// Number of unconfirmed batches that were sent over the current connection.
     sent: usize,
@@ -99,6 +102,13 @@ struct Batch {
 }
 
 impl OutgoingBatchLane {
+    pub fn new(window: Arc<Window>) -> Self {
+        OutgoingBatchLane {
+            window,
+            ..OutgoingBatchLane::default()
+        }
+    }
+
     /// Returns whether the unconfirmed batches exceed their size limit. The lane then only accepts messages that a
     /// publisher waits for.
     pub fn is_full(&self) -> bool {
@@ -279,6 +289,7 @@ impl OutgoingBatchLane {
         );
         self.last = header.number;
         self.unconfirmed_bytes += frame.len();
+        self.window.add(frame.len());
         self.unconfirmed.push_back(Batch {
             header,
             frame,
@@ -313,6 +324,7 @@ impl OutgoingBatchLane {
     /// that were never sent remain, whatever the node confirms.
     pub fn confirm(&mut self, epoch: Epoch, number: u64) -> AckWaiters {
         let mut confirmed = AckWaiters::new();
+        let bytes_before = self.unconfirmed_bytes;
         let is_confirmed = |batch: &mut Batch| {
             batch.was_sent && (batch.header.epoch, batch.header.number) <= (epoch, number)
         };
@@ -330,6 +342,7 @@ impl OutgoingBatchLane {
             confirmed.extend(batch.waiters);
             confirmed.extend(batch.node_waiters);
         }
+        self.window.remove(bytes_before - self.unconfirmed_bytes);
         self.ordered.confirm(self.last_confirmed());
         self.assert_invariants();
         confirmed
@@ -346,6 +359,10 @@ impl OutgoingBatchLane {
             self.unconfirmed_bytes == 0 || !self.unconfirmed.is_empty(),
             "{} unconfirmed bytes without a batch",
             self.unconfirmed_bytes
+        );
+        debug_assert!(
+            self.unconfirmed_bytes <= self.window.unconfirmed_bytes(),
+            "the window counts all unconfirmed bytes of its lanes"
         );
     }
 
@@ -392,6 +409,7 @@ impl OutgoingBatchLane {
             waiters.append(&mut batch.waiters);
             node_waiters.append(&mut batch.node_waiters);
         }
+        self.window.remove(self.unconfirmed_bytes);
         self.unconfirmed_bytes = 0;
         self.ordered = OrderedMessages::default();
         self.has_unnumbered = false;

@@ -12,6 +12,8 @@
 //!
 //! A publishing thread decides whether to send or queue a message while another thread may be changing the mode.
 //! Decision 071 explains how the order is kept.
+//!
+//! In every mode, publishers take turns while the unconfirmed batches use up a [`Window`].
 
 mod modes;
 #[cfg(test)]
@@ -21,10 +23,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 use bytes::Bytes;
+use dunlin_codec::Qos;
 use dunlin_meta::{Epoch, NodeId, StoreId};
 use dunlin_peer::{Channel, MessagePath, SendError, Transport};
 use dunlin_router::ports::PendingAcks;
-use dunlin_session::SessionId;
+use dunlin_session::{MessageParts, SessionId};
 use parking_lot::Mutex;
 
 use crate::frames::control::BulkFrame;
@@ -33,6 +36,7 @@ use crate::frames::messages::BatchHeader;
 use crate::messages::lane::AwaitedConfirmation;
 use crate::messages::ordered::OrderKey;
 use crate::messages::split_lane::{LARGE_MESSAGE_LANE_BIT, SplitLane};
+use crate::messages::window::Window;
 
 pub(crate) use crate::messages::lane::{AckWaiters, LinkMode};
 pub(crate) use crate::messages::split_lane::LaneKey;
@@ -88,6 +92,9 @@ pub(crate) struct Link {
     /// Two lanes (ordered sequences of messages) for each sending thread: one for
     /// [`DeliveryClass::Queued`] and [`DeliveryClass::Retained`], and one for other messages.
     lanes: Vec<Mutex<SplitLane>>,
+    small_window: Arc<Window>,
+    /// Large messages have their own window, so that they don't stop the publishers of small ones.
+    large_window: Arc<Window>,
 }
 
 impl Link {
@@ -97,6 +104,10 @@ impl Link {
         transport: Arc<dyn Transport>,
         threads: usize,
     ) -> Self {
+        let small_window = Arc::<Window>::default();
+        let large_window = Arc::<Window>::default();
+        let lane = || Mutex::new(SplitLane::new(small_window.clone(), large_window.clone()));
+        let lanes = (0..2 * threads).map(|_| lane()).collect();
         Link {
             node,
             store,
@@ -108,7 +119,9 @@ impl Link {
             mode: AtomicU8::new(LinkMode::Direct as u8),
             switching: Mutex::default(),
             queued_count: AtomicU64::new(0),
-            lanes: (0..2 * threads).map(|_| Mutex::default()).collect(),
+            lanes,
+            small_window,
+            large_window,
         }
     }
 
@@ -193,6 +206,38 @@ impl Link {
             self.flush_lane(&mut lanes);
         }
         true
+    }
+
+    pub fn resize_windows(&self, bytes: usize) {
+        self.small_window.resize(bytes);
+        self.large_window.resize(bytes);
+    }
+
+    /// Returns whether publishers must [request credit](Link::request_credit).
+    #[inline]
+    pub fn needs_credit(&self) -> bool {
+        self.small_window.needs_credit() || self.large_window.needs_credit()
+    }
+
+    /// Admits a message above QoS 0 that is published on `thread`, or returns the wait for its publisher's turn.
+    pub fn request_credit(
+        &self,
+        thread: u16,
+        message: &MessageParts<'_>,
+    ) -> Option<Arc<PendingAcks>> {
+        debug_assert!(
+            message.qos != Qos::AtMostOnce && thread != REFORWARDING_THREAD_NUMBER,
+            "only a publisher that expects an acknowledgement waits"
+        );
+        let key = LaneKey::of(message);
+        let lanes = &self.lanes[2 * usize::from(thread)..][..2];
+        let is_large = |lane: &Mutex<SplitLane>| lane.lock().needs_large_message_connection(&key);
+        let window = if lanes.iter().any(is_large) {
+            &self.large_window
+        } else {
+            &self.small_window
+        };
+        window.request(message.publisher, message.memory_bytes())
     }
 
     /// Makes `acks` wait until the node has confirmed all messages that any thread has published so far, at any QoS.
@@ -350,5 +395,7 @@ impl Link {
             let receiver_epoch = Epoch(self.epoch.load(Ordering::Relaxed));
             lane.retry(receiver_epoch, |lane, frame| self.send_frame(lane, frame));
         }
+        self.small_window.tick();
+        self.large_window.tick();
     }
 }

@@ -72,9 +72,20 @@ impl Peers {
             link.start_queueing(|_| ());
         }
         self.routing.links.insert(Arc::new(link));
+        self.resize_windows();
         // An existing store keeps its link until `update_owner`, which follows the rerouting of unconfirmed messages.
         if is_new_store {
             self.update_store_link(store, state);
+        }
+    }
+
+    /// Divides the memory for unconfirmed messages among the links.
+    fn resize_windows(&self) {
+        let windows = self.router.settings().windows;
+        let links = self.routing.links.load();
+        for link in links.values() {
+            let share = windows.all_links_bytes / links.len();
+            link.resize_windows(share.min(windows.link_bytes));
         }
     }
 
@@ -104,6 +115,7 @@ impl Peers {
         self.transport.remove_peer(node);
         self.set_down(node, state);
         self.routing.links.remove(node);
+        self.resize_windows();
     }
 
     /// Refuses a removed node that this process may never have known as a member. If that node starts again, only this

@@ -12,13 +12,14 @@ use bytes::Bytes;
 use dunlin_meta::Epoch;
 use dunlin_peer::SendError;
 use dunlin_router::ports::PendingAcks;
-use dunlin_session::SessionId;
+use dunlin_session::{MessageParts, SessionId};
 
 use crate::frames::messages::BatchHeader;
 use crate::messages::lane::{
     AckWaiters, AwaitedConfirmation, LinkMode, MAX_BATCH_BYTES, OutgoingBatchLane,
 };
 use crate::messages::ordered::OrderKey;
+use crate::messages::window::Window;
 
 /// Bit in the number of a lane for large messages. The other bits are the number of the small lane.
 pub(super) const LARGE_MESSAGE_LANE_BIT: u16 = 1 << 15;
@@ -39,7 +40,16 @@ pub(crate) struct LaneKey {
     pub payload_bytes: usize,
 }
 
-#[derive(Default)]
+impl LaneKey {
+    #[inline]
+    pub fn of(message: &MessageParts<'_>) -> Self {
+        LaneKey {
+            publisher: message.publisher,
+            payload_bytes: message.payload.len(),
+        }
+    }
+}
+
 pub(super) struct SplitLane {
     pub small: OutgoingBatchLane,
     large: OutgoingBatchLane,
@@ -48,6 +58,14 @@ pub(super) struct SplitLane {
 }
 
 impl SplitLane {
+    pub fn new(small: Arc<Window>, large: Arc<Window>) -> Self {
+        SplitLane {
+            small: OutgoingBatchLane::new(small),
+            large: OutgoingBatchLane::new(large),
+            large_publishers: HashMap::new(),
+        }
+    }
+
     /// Returns whether a message must use the separate connection for large messages, because it is large itself or its
     /// publisher has unconfirmed messages there.
     #[inline]
@@ -179,11 +197,6 @@ impl SplitLane {
         let confirmed = self.large.last_confirmed();
         self.large_publishers.retain(|_, last| *last > confirmed);
         waiters
-    }
-
-    /// Returns the size of the unconfirmed batches in the large lane.
-    pub fn unconfirmed_large_message_bytes(&self) -> usize {
-        self.large.unconfirmed_bytes()
     }
 
     /// Returns whether the node has not confirmed messages for too long. `unconfirmed_large_message_bytes` is the size

@@ -31,6 +31,15 @@ pub trait Forwarder: Send {
         plan: &RemotePlan,
     ) -> Option<Arc<PendingAcks>>;
 
+    /// Requests credit for a message above QoS 0 on the links that it is sent over. Returns the wait for its publisher's
+    /// turn if a node has too much to confirm. `is_retained` is set if all nodes get the message.
+    fn wait_for_credit(
+        &mut self,
+        message: &MessageParts<'_>,
+        plan: &RemotePlan,
+        is_retained: bool,
+    ) -> Option<Arc<PendingAcks>>;
+
     /// Replaces or clears the retained message of a topic on all other nodes, without delivering it to subscribers.
     fn replace_retained(&mut self, message: &MessageParts<'_>, stamp: u64);
 

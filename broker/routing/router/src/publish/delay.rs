@@ -39,7 +39,8 @@ pub enum Obstacle {
     Store,
     /// The message is above QoS 0, and the queue of a subscriber is full.
     Queue(FullQueue),
-    /// Another node has not confirmed earlier messages, which this one could overtake because it takes another way.
+    /// Another node has not confirmed earlier messages. They use up the window of its link, or this message could
+    /// overtake them because it takes another way.
     EarlierMessages(Arc<PendingAcks>),
 }
 
@@ -72,7 +73,26 @@ impl FanOut {
         {
             return Some(NotAdmitted::Wait(Obstacle::EarlierMessages(acks)));
         }
-        self.find_full_queue(router, plan, 1, level)
+        let found = self.find_full_queue(router, plan, 1, level);
+        if found.is_some() || plan.remote.is_none() || level.is_none() {
+            return found;
+        }
+        // Credit comes last, so that a message that waits for something else uses none.
+        self.request_credit(plan).map(NotAdmitted::Wait)
+    }
+
+    /// Requests credit for the other nodes that get a message. Returns the obstacle if one of them has none.
+    #[inline(never)]
+    fn request_credit(&mut self, plan: &Plan<'_>) -> Option<Obstacle> {
+        // A message from another node doesn't wait, because two nodes could then wait for each other.
+        if plan.message.qos == Qos::AtMostOnce || plan.is_from_node {
+            return None;
+        }
+        let remote = plan.remote.as_ref()?;
+        let forwarder = self.forwarder.as_mut()?;
+        let is_retained = plan.retained.changes_retained_message();
+        let wait = forwarder.wait_for_credit(plan.message, remote, is_retained);
+        wait.map(Obstacle::EarlierMessages)
     }
 
     /// Returns the result for a message that a full queue refuses, and reports that queue if it is on this node.

@@ -3,8 +3,8 @@
 use std::hash::{BuildHasher, RandomState};
 
 use dunlin_router::{
-    LimitsWaivedWithDiskBacklog, MessageExpiry, QueueLimits, RetainedLimits, Settings,
-    ShareStrategy, WhenFull,
+    CreditWindows, LimitsWaivedWithDiskBacklog, MessageExpiry, QueueLimits, RetainedLimits,
+    Settings, ShareStrategy, WhenFull,
 };
 
 use crate::remote_systems::{DEFAULT_QUEUED_MESSAGES, SystemConfig};
@@ -33,6 +33,10 @@ pub fn router_settings(config: &Config) -> Settings {
         node_when_full: match queue.when_full {
             WhenFull::DropOldest => WhenFull::DropNew,
             other => other,
+        },
+        windows: CreditWindows {
+            all_links_bytes: (quarter / 8).max(1 << 20),
+            ..CreditWindows::default()
         },
         feed_bytes: (quarter / 4).clamp(2 << 20, 1 << 30),
         message_expiry: MessageExpiry {

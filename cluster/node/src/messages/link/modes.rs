@@ -47,10 +47,7 @@ impl Link {
     /// Returns whether the node has not confirmed messages for too long.
     pub fn is_unresponsive(&self) -> bool {
         let mut lanes = self.lanes.iter();
-        let unconfirmed_large_message_bytes = lanes
-            .clone()
-            .map(|lane| lane.lock().unconfirmed_large_message_bytes())
-            .sum();
+        let unconfirmed_large_message_bytes = self.large_window.unconfirmed_bytes();
         lanes.any(|lane| lane.lock().is_unresponsive(unconfirmed_large_message_bytes))
     }
 
@@ -76,6 +73,9 @@ impl Link {
             // after the earlier ones.
             lane.set_mode(LinkMode::Queued);
         }
+        // The lanes that aren't queued can still use up a window, but queued messages need no credit from it.
+        self.small_window.wake_all();
+        self.large_window.wake_all();
         (waiters, node_waiters)
     }
 

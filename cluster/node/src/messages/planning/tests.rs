@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dunlin_meta::{Epoch, Interest, NodeId, StoreId};
 use dunlin_router::group_identifier;
-use dunlin_router::ports::{Forwarder as _, ShareOutcome};
+use dunlin_router::ports::{Forwarder as _, PendingAcks, ShareOutcome};
 use dunlin_session::{MessageParts, SessionId};
 use dunlin_time::Clock;
 use dunlin_topic::{CacheLimits, TopicName};
@@ -549,4 +549,95 @@ fn qos_2_messages_wait_for_sent_ones_after_the_first_persistent_session_has_subs
     assert!(!acks.is_complete());
     link.confirmed(Epoch(0), 2 * THREAD + 1, 1);
     assert!(acks.is_complete() && wait(message.publisher).is_none());
+}
+
+/// Publishes messages until the publisher must wait for credit.
+fn flood(
+    routes: &Routes,
+    forwarder: &mut Forwarder,
+    message: &MessageParts<'_>,
+) -> Arc<PendingAcks> {
+    let plan = routes.plan(message.qos, false, LocalMembers::None);
+    for _ in 0..2 * WINDOW_BYTES / message.payload.len() + 1 {
+        if let Some(wait) = forwarder.wait_for_credit(message, &plan, false) {
+            return wait;
+        }
+        forwarder.send(message, None, &plan);
+        forwarder.flush();
+    }
+    panic!("the publisher exceeds the window");
+}
+
+const WINDOW_BYTES: usize = 1 << 20;
+
+#[test]
+fn only_a_publisher_that_floods_a_link_waits_for_confirmations() {
+    for (filter, qos, lane) in [
+        ("t", Qos::AtLeastOnce, 2 * THREAD),
+        ("t", Qos::ExactlyOnce, 2 * THREAD + 1),
+        (SHARED, Qos::AtLeastOnce, 2 * THREAD),
+    ] {
+        let routes = Routes::new();
+        let link = routes.subscribe(2, Up, filter, [Some(2), None]);
+        link.resize_windows(WINDOW_BYTES);
+        let mut forwarder = Forwarder::new(routes.0.clone(), THREAD);
+        let flooding = MessageParts {
+            publisher: SessionId::new(1, 7),
+            payload: &[0; 15_000],
+            ..message(qos)
+        };
+        let wait = flood(&routes, &mut forwarder, &flooding);
+        let plan = routes.plan(qos, false, LocalMembers::None);
+        let elsewhere = RemotePlan::default();
+        let mut waits = |message: &MessageParts<'_>, plan: &RemotePlan, is_retained: bool| {
+            forwarder
+                .wait_for_credit(message, plan, is_retained)
+                .is_some()
+        };
+        assert!(!waits(&message(qos), &plan, false));
+        assert!(!waits(&flooding, &elsewhere, false));
+        assert!(waits(&flooding, &elsewhere, true));
+        link.retry();
+        assert!(!wait.is_complete());
+        link.confirmed(Epoch(0), lane, 2);
+        assert!(wait.is_complete());
+        assert!(!waits(&flooding, &plan, false));
+    }
+}
+
+#[test]
+fn large_messages_leave_the_window_for_small_ones_open() {
+    let routes = Routes::new();
+    let link = routes.subscribe(2, Up, "t", [Some(1), None]);
+    link.resize_windows(WINDOW_BYTES);
+    let mut forwarder = Forwarder::new(routes.0.clone(), THREAD);
+    let payload = vec![0; WINDOW_BYTES];
+    let large = MessageParts {
+        publisher: SessionId::new(1, 7),
+        payload: &payload,
+        ..message(Qos::AtLeastOnce)
+    };
+    let _wait = flood(&routes, &mut forwarder, &large);
+    let small = MessageParts {
+        payload: &payload[..100_000],
+        ..message(Qos::AtLeastOnce)
+    };
+    let plan = routes.plan(Qos::AtLeastOnce, false, LocalMembers::None);
+    assert!(forwarder.wait_for_credit(&small, &plan, false).is_none());
+}
+
+#[test]
+fn a_draining_link_holds_one_window_until_it_queues_again() {
+    let routes = Routes::new();
+    let link = routes.subscribe(2, Slow, "t", [Some(1), None]);
+    link.resize_windows(WINDOW_BYTES);
+    link.start_draining();
+    let mut forwarder = Forwarder::new(routes.0.clone(), THREAD);
+    let flooding = MessageParts {
+        payload: &[0; 15_000],
+        ..message(Qos::AtLeastOnce)
+    };
+    let wait = flood(&routes, &mut forwarder, &flooding);
+    link.start_queueing(|_| ());
+    assert!(wait.is_complete() && !link.needs_credit());
 }

@@ -246,6 +246,15 @@ impl Forwarder for OtherNodes {
         self.missing_acks()
     }
 
+    fn wait_for_credit(
+        &mut self,
+        _: &MessageParts<'_>,
+        _: &RemotePlan,
+        _: bool,
+    ) -> Option<Arc<PendingAcks>> {
+        None
+    }
+
     fn replace_retained(&mut self, _: &MessageParts<'_>, _: u64) {}
 
     fn forward_to_group(&mut self, _: &MessageParts<'_>, _: &str) -> ShareOutcome {
