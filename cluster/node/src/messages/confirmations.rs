@@ -11,6 +11,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Instant, timeout_at};
 
 use crate::frames::messages::encode_confirmed;
+use crate::messages::large_frames::wait_for_store;
 
 /// Maximum number of message batches that are confirmed together.
 const MAX_CONFIRMED_BATCHES: usize = 256;
@@ -19,11 +20,17 @@ const MAX_CONFIRMED_BATCHES: usize = 256;
 const MIN_DELAY: Duration = Duration::from_millis(3);
 /// Time after which a delayed confirmation is sent even if no batch arrives.
 const MAX_DELAY: Duration = Duration::from_millis(5);
+/// Maximum time for which a busy store withholds the confirmation of a batch. It is far below the time after which the
+/// sender takes this node for unresponsive.
+pub(super) const MAX_BUSY_STORE_DELAY: Duration = Duration::from_millis(500);
 
 /// Confirmation of a batch from another node. Waits until this node has stored the messages, and
 /// until further nodes have confirmed those that were forwarded to them.
 pub(super) struct PendingConfirmation {
     pub commit: Commit,
+    /// `Some` if the batch was stored although the store was busy. The confirmation is the sender's credit for more, so
+    /// it waits until the store has caught up, or until this time.
+    pub withheld_until: Option<Instant>,
     /// Messages of the batch that are still being added to the queues of their very many recipients. The batch is only
     /// confirmed once this is complete.
     pub incomplete: Vec<Published>,
@@ -88,6 +95,13 @@ pub(super) async fn confirm(
                     acks.wait().await;
                 }
             }
+            if let Some(deadline) = confirmation.withheld_until
+                && router.is_store_busy()
+                && Instant::now() < deadline
+            {
+                durable.take_all().for_each(send);
+                let _ = timeout_at(deadline, wait_for_store(&router)).await;
+            }
             durable.add(confirmation);
         }
         let now = Instant::now();
@@ -144,6 +158,7 @@ mod tests {
     fn batch(thread: u16, number: u64, delayed_since: Option<Instant>) -> PendingConfirmation {
         PendingConfirmation {
             commit: Commit::default(),
+            withheld_until: None,
             incomplete: Vec::new(),
             acks: None,
             reply: None,

@@ -21,7 +21,7 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::time::Instant;
 
 use crate::frames::messages::{BatchHeader, encode_busy, read_message};
-use crate::messages::confirmations::{PendingConfirmation, confirm};
+use crate::messages::confirmations::{MAX_BUSY_STORE_DELAY, PendingConfirmation, confirm};
 use crate::messages::forwarder::Forwarder;
 use crate::messages::link::REFORWARDING_THREAD_NUMBER;
 use crate::messages::pauses::{QueueFilledByRemotePublisher, pause_publishers};
@@ -217,10 +217,12 @@ impl Incoming {
             // Don't delay the confirmation if the batch wrote messages to disk. Waiting for the disk commit already
             // groups confirmations, and if this node failed during a delay, the sender would queue duplicates.
             may_wait &= commit == Commit::default() && lane.incomplete.is_empty();
+            let is_withheld = commit != Commit::default() && self.router.is_store_busy();
             // Confirmations must be sent in the order of the batches, because each also confirms
             // all earlier batches.
             let _ = self.confirmations[usize::from(was_forwarded)].send(PendingConfirmation {
                 commit,
+                withheld_until: is_withheld.then(|| Instant::now() + MAX_BUSY_STORE_DELAY),
                 incomplete: std::mem::take(&mut lane.incomplete),
                 acks: acks.filter(|_| !was_forwarded),
                 reply: reply.cloned(),

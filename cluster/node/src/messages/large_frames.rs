@@ -29,7 +29,8 @@ pub(crate) async fn admit(router: Arc<Router>, frame_bytes: usize) -> FramePermi
     Box::new(reservation)
 }
 
-async fn wait_for_store(router: &Router) {
+/// Waits until the store is no longer busy.
+pub(super) async fn wait_for_store(router: &Router) {
     while router.is_store_busy() {
         sleep(STORE_CHECK_INTERVAL).await;
     }
