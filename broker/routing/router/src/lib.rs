@@ -40,8 +40,8 @@
 //! | `sessions` | Sessions with their queues, and the table of all sessions |
 //! | `presence`, `tenants` | Format and state of client events; usage of each tenant |
 //! | `ticks` | Shared wake-ups of periodic tasks, and whether the process is idle |
-//! | `ports`, `settings` | Interfaces to storage, access rules and other nodes; limits |
 //! | `credit` | Turns of the publishers that are faster than another node |
+//! | `ports`, `settings` | Interfaces to storage, access rules and other nodes; limits |
 //! | `downtime` | Messages that have aged while the broker was down |
 //!
 //! Start reading at [`Dispatch::publish`], then `publish/plan.rs` and `publish/execution.rs`.

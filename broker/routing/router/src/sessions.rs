@@ -6,6 +6,7 @@ pub mod backlog_transfer;
 pub mod claim;
 pub mod client_info;
 pub mod control;
+mod credit;
 mod deferred;
 pub mod detached;
 pub mod directory;

@@ -74,16 +74,15 @@ pub async fn exchange_queues<S>(
 /// Switches a link back from queued to direct delivery in two steps. Once the queue for its node is short, new messages
 /// are held in memory instead of queued. Once no QoS 1 message is left in the queue, they are sent directly.
 async fn resume_direct_delivery(link: &Link, router: &Router) {
-    /// Length of the queue for another node below which new messages wait in memory until the queue is empty. This lets
-    /// the queue run empty under load, and so short a queue only delays them for a moment.
-    const MAX_QUEUE_LENGTH_FOR_DRAINING: usize = 1_000;
+    // Credit keeps the queue below this size under any load. New messages then wait on the link, within its window,
+    // until the queue is empty, and so short a queue only delays them for a moment.
+    let max_bytes = 2 * router.settings().windows.queue_bytes;
     let queue = || router.node_queue(link.store.get());
     match link.mode() {
         LinkMode::Direct => {}
         LinkMode::Queued => {
-            let is_short = |queue: Arc<Session>| {
-                queue.is_connected() && queue.queue_len() < MAX_QUEUE_LENGTH_FOR_DRAINING
-            };
+            let is_short =
+                |queue: Arc<Session>| queue.is_connected() && queue.usage().total.bytes < max_bytes;
             if !link.is_unresponsive() && queue().is_none_or(is_short) {
                 link.start_draining();
             }

@@ -74,16 +74,22 @@ impl FanOut {
             return Some(NotAdmitted::Wait(Obstacle::EarlierMessages(acks)));
         }
         let found = self.find_full_queue(router, plan, 1, level);
-        if found.is_some() || plan.remote.is_none() || level.is_none() {
+        if found.is_some() || plan.remote.is_none() {
             return found;
         }
         // Credit comes last, so that a message that waits for something else uses none.
-        self.request_credit(plan).map(NotAdmitted::Wait)
+        self.request_credit(router, plan, level?)
+            .map(NotAdmitted::Wait)
     }
 
     /// Requests credit for the other nodes that get a message. Returns the obstacle if one of them has none.
     #[inline(never)]
-    fn request_credit(&mut self, plan: &Plan<'_>) -> Option<Obstacle> {
+    fn request_credit(
+        &mut self,
+        router: &Router,
+        plan: &Plan<'_>,
+        level: QueueFillLevel,
+    ) -> Option<Obstacle> {
         // A message from another node doesn't wait, because two nodes could then wait for each other.
         if plan.message.qos == Qos::AtMostOnce || plan.is_from_node {
             return None;
@@ -91,8 +97,17 @@ impl FanOut {
         let remote = plan.remote.as_ref()?;
         let forwarder = self.forwarder.as_mut()?;
         let is_retained = plan.retained.changes_retained_message();
-        let wait = forwarder.wait_for_credit(plan.message, remote, is_retained);
-        wait.map(Obstacle::EarlierMessages)
+        if let Some(turn) = forwarder.wait_for_credit(plan.message, remote, is_retained) {
+            return Some(Obstacle::EarlierMessages(turn));
+        }
+        remote.destinations_to_queue_for().find_map(|destination| {
+            let queue = router.node_queue(destination.store_id)?;
+            let window = router.settings().windows.queue_bytes;
+            let timeout = router.credit_timeout(level);
+            let clock = router.queues.capacity.clock;
+            let turn = queue.request_credit(plan.message, window, timeout, clock)?;
+            Some(Obstacle::Queue(FullQueue::ForNode(queue, turn)))
+        })
     }
 
     /// Returns the result for a message that a full queue refuses, and reports that queue if it is on this node.

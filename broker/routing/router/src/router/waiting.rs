@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 use std::task::Waker;
+use std::time::Duration;
 
 use dunlin_session::SessionId;
 use dunlin_time::Monotonic;
 
 use super::Router;
+use crate::ports::PendingAcks;
 use crate::queues::overflow::QueueFillLevel;
 use crate::sessions::session::Session;
 
@@ -18,6 +20,21 @@ pub enum FullQueue {
     Local(Arc<Session>),
     /// Queue on another node. That node has paused the publisher with this session ID.
     Remote(SessionId),
+    /// Queue for another node, which is far from its limits but must stay short. The publisher waits for its turn.
+    ForNode(Arc<Session>, Arc<PendingAcks>),
+}
+
+impl Router {
+    /// Returns how long a publisher waits for credit from a node that takes nothing from its queue.
+    pub(crate) fn credit_timeout(&self, level: QueueFillLevel) -> Duration {
+        let timeout = self.settings().back_pressure_timeout;
+        match level {
+            QueueFillLevel::Full => timeout,
+            // The node may be waiting for this client's acknowledgements, which are stuck behind the message. The wait
+            // must end long before the client counts as stalled.
+            QueueFillLevel::Overflowing => timeout / 8,
+        }
+    }
 }
 
 impl FullQueue {
@@ -42,6 +59,16 @@ impl FullQueue {
                 .queues
                 .paused
                 .publisher_paused_until(*publisher, level, waker),
+            FullQueue::ForNode(queue, turn) => {
+                let must_wait = match waker {
+                    Some(waker) => turn.wake_on_complete(waker),
+                    None => !turn.is_complete(),
+                };
+                if !must_wait {
+                    return None;
+                }
+                queue.credit_deadline(router.credit_timeout(level), capacity.clock)
+            }
         }
     }
 }

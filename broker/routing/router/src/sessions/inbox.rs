@@ -12,6 +12,7 @@ use dunlin_time::Monotonic;
 use super::backlog_transfer::BacklogTransfer;
 use super::control::Control;
 use super::traffic::TrafficMeter;
+use crate::credit::Credit;
 use crate::queues::limits::QueueLimits;
 use crate::tenants::{TenantAccount, UsageCounter};
 
@@ -58,6 +59,16 @@ pub(super) struct Congestion {
     pub(super) idle_since: Option<Monotonic>,
 }
 
+/// State of the queue for another node while that node is connected.
+#[derive(Default)]
+pub(super) struct QueueCredit {
+    pub(super) credit: Credit,
+    /// Size of the queue from which publishers take turns.
+    pub(super) window: usize,
+    /// Time at which a publisher first needed credit after the node last took a message.
+    pub(super) idle_since: Option<Monotonic>,
+}
+
 /// State of a queue that has [deferred](super::deferred) messages.
 #[derive(Default)]
 pub(super) struct DiskBacklogState {
@@ -79,6 +90,7 @@ pub(super) struct DiskBacklogState {
 pub(super) struct ColdState {
     pub(super) control: VecDeque<Control>,
     congestion: Option<Box<Congestion>>,
+    pub(super) credit: Option<Box<QueueCredit>>,
     /// Number of QoS 0 messages refused since the last call of
     /// [`Session::set_accepts_qos_0_and_count_refused`](crate::Session::set_accepts_qos_0_and_count_refused). Set only
     /// while the session's client is a bridge that can't reach its remote broker.
@@ -327,6 +339,7 @@ impl Inbox {
         self.cold_state.take_if(|state| {
             state.control.is_empty()
                 && state.congestion.is_none()
+                && state.credit.is_none()
                 && state.extra_messages_in_batched_entries == 0
                 && state.deferred.is_none()
                 && state.transfer.is_none()
@@ -337,6 +350,23 @@ impl Inbox {
                 && state.account.is_none()
                 && state.feed.is_none()
         });
+    }
+
+    #[inline]
+    pub(super) fn credit(&mut self) -> Option<&mut QueueCredit> {
+        self.cold_state.as_mut()?.credit.as_deref_mut()
+    }
+
+    /// Grants credit for `bytes` that another node has taken from its queue. Does nothing for other queues.
+    #[inline]
+    pub(super) fn grant_credit(&mut self, bytes: usize) {
+        let level = self.total_bytes();
+        if let Some(state) = self.credit()
+            && bytes > 0
+        {
+            state.idle_since = None;
+            state.credit.note_taken(bytes, level, state.window);
+        }
     }
 
     pub(super) fn congestion(&mut self) -> &mut Congestion {

@@ -233,6 +233,7 @@ impl Session {
         if let Some(cold_state) = &mut inbox.cold_state {
             cold_state.is_awaiting_client = false;
             cold_state.is_draining = false;
+            cold_state.credit = None;
         }
         self.set_stalled(false);
         access::set_connected(self, attached);
@@ -257,7 +258,10 @@ impl Session {
     ) -> TakeOutcome {
         let mut inbox = self.inbox.lock();
         let before = inbox.len();
+        let bytes_before = inbox.bytes;
         inbox.take(limit, bytes, batch);
+        let taken_bytes = bytes_before - inbox.bytes;
+        inbox.grant_credit(taken_bytes);
         let taken = before - inbox.len();
         if inbox.queue.is_empty() && inbox.queue.capacity() > 0 {
             inbox.queue = VecDeque::new();

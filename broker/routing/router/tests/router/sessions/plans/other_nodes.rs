@@ -1,6 +1,6 @@
 //! Plans that involve other nodes of a cluster.
 
-use dunlin_router::{Obstacle, QueueFillLevel, Sender, balance_groups};
+use dunlin_router::{FullQueue, Obstacle, QueueFillLevel, Sender, balance_groups};
 use tokio::time::timeout;
 
 use super::*;
@@ -318,6 +318,70 @@ async fn a_message_that_is_only_forwarded_waits_for_earlier_ones() {
     let mut dispatch = broker.dispatch.borrow_mut();
     assert!(dispatch.publish_from_sender(&publication, &sender).is_err());
     assert!(other_nodes.sent.lock().is_empty());
+}
+
+/// Publishes up to 3 MB for the queue of store 3. Returns the queue that the publisher then waits for.
+fn flood(broker: &Broker) -> Option<FullQueue> {
+    let flooding = Publication {
+        publisher: SessionId::new(0, 1_000),
+        ..publication("t", &[0; 10_000])
+    };
+    (0..300).find_map(|_| publish_or_wait(broker, &flooding))
+}
+
+fn publish_or_wait(broker: &Broker, publication: &Publication<'_>) -> Option<FullQueue> {
+    let sender = Sender {
+        waits_at: Some(QueueFillLevel::Full),
+        ..Sender::default()
+    };
+    let mut dispatch = broker.dispatch.borrow_mut();
+    let delayed = dispatch.publish_from_sender(publication, &sender).err()?;
+    match delayed.obstacle {
+        Obstacle::Queue(queue) => Some(queue),
+        other => panic!("the message waits for {other:?}"),
+    }
+}
+
+#[tokio::test]
+async fn the_queue_for_a_node_shrinks_under_load_once_the_node_is_back() {
+    let settings = Settings {
+        back_pressure_timeout: Duration::from_secs(3600),
+        ..Settings::default()
+    };
+    let window = settings.windows.queue_bytes;
+    let (broker, _) = Broker::in_cluster(settings, &nodes());
+    let must_wait = |queue: &FullQueue| {
+        let until = queue.wait_until(&broker.router, QueueFillLevel::Full, None);
+        until.is_some()
+    };
+    assert!(flood(&broker).is_none(), "the node is down");
+    let queue = broker.attach("$node.3", true).await.unwrap().session;
+    let mut wait = flood(&broker).unwrap();
+    let mut turns = 0;
+    for _ in 0..60 {
+        assert!(publish_or_wait(&broker, &publication("t", b"bystander")).is_none());
+        queue.take(usize::MAX, 100_000, &mut VecDeque::new(), Waker::noop());
+        if !must_wait(&wait) {
+            wait = flood(&broker).unwrap();
+            turns += 1;
+        }
+    }
+    assert!(turns > 5 && queue.queue_usage().1 < 2 * window);
+    assert!(must_wait(&wait));
+    broker.detach(&queue, u32::MAX);
+    assert!(!must_wait(&wait) && flood(&broker).is_none());
+}
+
+#[tokio::test]
+async fn nobody_waits_for_the_queue_of_a_stalled_node() {
+    let settings = Settings {
+        back_pressure_timeout: Duration::ZERO,
+        ..Settings::default()
+    };
+    let (broker, _) = Broker::in_cluster(settings, &nodes());
+    let queue = broker.attach("$node.3", true).await.unwrap().session;
+    assert!(flood(&broker).is_none());
+    assert_eq!(queue.queue_len(), 300);
 }
 
 #[tokio::test]
