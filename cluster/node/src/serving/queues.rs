@@ -18,10 +18,14 @@ use dunlin_codec::{
 use dunlin_meta::StoreId;
 use dunlin_router::NODE_CLIENT_ID_PREFIX;
 use dunlin_session::PROVENANCE_PROPERTY;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy_bidirectional};
+use tokio::io::{
+    AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy_bidirectional_with_sizes,
+};
 
 /// Maximum number of unacknowledged queued messages that are sent to another node.
 pub const PEER_RECEIVE_MAXIMUM: NonZeroU16 = NonZeroU16::new(1024).expect("it is not zero");
+/// Size of the buffer for each direction between the two servers.
+const COPY_BUFFER_BYTES: usize = 64 << 10;
 /// Maximum size of a CONNACK.
 const MAX_CONNACK_BYTES: usize = 1024;
 
@@ -41,7 +45,14 @@ pub async fn connect_servers(
     let from_local = connect(&mut local, other).await?;
     local.write_all(&from_remote).await?;
     remote.write_all(&from_local).await?;
-    copy_bidirectional(&mut local, &mut remote).await.map(drop)
+    copy_bidirectional_with_sizes(
+        &mut local,
+        &mut remote,
+        COPY_BUFFER_BYTES,
+        COPY_BUFFER_BYTES,
+    )
+    .await?;
+    Ok(())
 }
 
 /// Sends a CONNECT packet to a node's MQTT server on behalf of another node, whose client ID is derived from its store
