@@ -141,6 +141,8 @@ pub enum Bug {
     RulesNotApplied,
     /// The deletion of a tenant leaves out the sessions on other nodes.
     TenantErasedOnOneNode,
+    /// Publishers never wait for credit from another node.
+    CreditIgnored,
 }
 
 /// Result of applying a bug to a frame that a node sends.
@@ -173,7 +175,7 @@ const KIND_CLIENT_ID_CLAIM_REPEATED: u8 = 33;
 const KIND_CLIENT_ID_NOT_RELEASED: u8 = 34;
 
 impl Bug {
-    pub const ALL: [Bug; 64] = [
+    pub const ALL: [Bug; 65] = [
         Bug::VotesNotSynced,
         Bug::MessagesNotSynced,
         Bug::DirectoryNotSynced,
@@ -238,6 +240,7 @@ impl Bug {
         Bug::CasesRunAtEachStart,
         Bug::RulesNotApplied,
         Bug::TenantErasedOnOneNode,
+        Bug::CreditIgnored,
     ];
 
     /// Applies the bug to a frame that one node sends to another.

@@ -57,8 +57,8 @@ impl Settings {
             segment_bytes = segment_bytes.max(64 << 10);
             load_millis = load_millis.min(1_000);
         }
-        if features.has_quotas {
-            // Ten padded messages would exceed the whole disk budget.
+        if features.has_quotas || features.has_flood {
+            // Ten padded messages would exceed the whole disk budget, or the window of a link.
             padding_bytes = 0;
         }
         Settings {

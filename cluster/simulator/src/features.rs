@@ -1,5 +1,8 @@
 //! The optional features of a simulation run.
 
+use dunlin_router::CreditWindows;
+
+use crate::bug::Bug;
 use crate::rng::Rng;
 
 /// Names of the tenants, and of their listeners.
@@ -20,6 +23,9 @@ pub const DISK_BUDGET_BYTES: u64 = 256 << 10;
 
 /// Value of `max_stored_bytes` for each of the [`TENANTS`] in runs with quotas. Only the first tenant stays within it.
 pub const QUOTA_BYTES: [u64; TENANTS.len()] = [96 << 10, 32 << 10];
+
+/// Bandwidth for messages between two nodes in runs with a flood.
+pub const SLOW_LINK_BYTES_PER_SECOND: u32 = 4 << 20;
 
 /// Features that a run uses in addition to sessions, wills, retained messages and a shared subscription.
 #[derive(Clone, Copy, Debug, Default)]
@@ -51,13 +57,15 @@ pub struct Features {
     pub has_tenant_deletion: bool,
     /// Whether processes serve for some seconds before they have loaded all stored sessions.
     pub has_partly_loaded_stores: bool,
+    /// Whether links are slow, their windows are small, and some publishers are faster.
+    pub has_flood: bool,
 }
 
 impl Features {
     /// Chooses each feature independently. Most are off in most runs, because one feature can hide the bugs of another.
     pub fn of_seed(seed: u64) -> Self {
         let mut rng = Rng::new(seed.rotate_left(24));
-        Features {
+        let mut features = Features {
             has_feeds: rng.one_in(2),
             partitions: rng.one_in(3).then(|| rng.pick(&[2, 3, 5])),
             small_feed_bytes: rng.one_in(2).then(|| rng.pick(&[2, 4, 16]) << 10),
@@ -72,6 +80,26 @@ impl Features {
             is_restored: rng.one_in(3),
             has_tenant_deletion: rng.one_in(6),
             has_partly_loaded_stores: rng.one_in(2),
+            has_flood: rng.one_in(6),
+        };
+        // A flood would exceed the small disk budget many times.
+        if features.has_quotas {
+            features.has_flood = false;
+        }
+        features
+    }
+
+    /// Returns the windows for messages between nodes.
+    pub fn windows(self, bug: Option<Bug>) -> CreditWindows {
+        let bytes = match bug {
+            Some(Bug::CreditIgnored) => 1 << 30,
+            _ if self.has_flood => 128 << 10,
+            _ => return CreditWindows::default(),
+        };
+        CreditWindows {
+            link_bytes: bytes,
+            queue_bytes: bytes,
+            ..CreditWindows::default()
         }
     }
 
@@ -80,9 +108,9 @@ impl Features {
         self.has_tenants || self.has_quotas
     }
 
-    /// Returns whether the run writes enough messages to exhaust the disk budget or the memory of declared queues and
-    /// streams. Its stores get large, so the run uses larger log segments and a shorter simulated load time.
+    /// Returns whether the run writes enough messages to exhaust the disk budget, a link, or the memory of declared
+    /// queues and streams. Its stores get large, so the run uses larger log segments and a shorter simulated load time.
     pub fn exhausts_disk_or_memory_limits(self) -> bool {
-        self.has_quotas || self.has_feeds && self.small_feed_bytes.is_some()
+        self.has_quotas || self.has_flood || self.has_feeds && self.small_feed_bytes.is_some()
     }
 }

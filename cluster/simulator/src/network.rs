@@ -131,6 +131,11 @@ impl Network {
         self.state.lock().partly_confirmed.take()
     }
 
+    /// Returns the most bytes that one node has on their way to another, in batches that need a confirmation.
+    pub fn max_batch_bytes_in_flight(&self) -> usize {
+        self.state.lock().max_batch_bytes_in_flight()
+    }
+
     /// Returns a hash of all data that was sent over the network.
     pub fn trace(&self) -> EventHash {
         self.state.lock().trace

@@ -98,6 +98,8 @@ pub enum ViolationKind {
     AccountWrong,
     /// The backlogs of a store are far larger than the disk budget.
     BudgetExceeded,
+    /// Publishers have filled a link far beyond its window, or have delayed a bystander for too long.
+    Overloaded,
     /// A client has logged in, stayed connected or received a message against the users and rules that were in effect.
     AccessNotEnforced,
     /// The catalog lacks an acknowledged change, or has a change that was refused.
@@ -152,6 +154,7 @@ impl ViolationKind {
             Self::OffsetChanged => "offset-changed",
             Self::AccountWrong => "account-wrong",
             Self::BudgetExceeded => "budget-exceeded",
+            Self::Overloaded => "overloaded",
             Self::AccessNotEnforced => "access-not-enforced",
             Self::CatalogWrong => "catalog-wrong",
             Self::FailedStartHarms => "failed-start-harms",

@@ -64,6 +64,7 @@ fn is_symptom(bug: Bug, kind: ViolationKind) -> bool {
         Bug::TenantErasedOnOneNode => kind == TenantRemains,
         Bug::ReadinessNotChecked => kind == FailedStartHarms,
         Bug::CasesRunAtEachStart => matches!(kind, FailoverLate | NotRecovered),
+        Bug::CreditIgnored => kind == Overloaded,
         Bug::BackupLacksStore => kind == BackupIncomplete,
         Bug::RemovalNotPrepared => kind == RemovedTooEarly,
         Bug::QueueKeyIgnored => kind == JobReordered,
@@ -159,6 +160,7 @@ fn bugs_in_optional_features_are_detected() {
         Bug::RemovalNotPrepared,
         Bug::QuotasIgnored,
         Bug::TenantOvercharged,
+        Bug::CreditIgnored,
     ]);
 }
 

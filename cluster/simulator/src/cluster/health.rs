@@ -188,6 +188,7 @@ mod tests {
             delay: Duration::from_millis(1),
             max_frames_in_flight: 20,
             bulk_bytes_per_second: 1 << 20,
+            message_bytes_per_second: None,
         };
         let mut cluster = Cluster::new(1, Environment::new(1, settings, conditions, None));
         let store = StoreId::new(1).expect("the number is valid");

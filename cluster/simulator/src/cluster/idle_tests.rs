@@ -86,6 +86,7 @@ impl TestCluster {
             delay: Duration::from_micros(50),
             max_frames_in_flight: 10_000,
             bulk_bytes_per_second: 1 << 30,
+            message_bytes_per_second: None,
         };
         let mut cluster = Cluster::new(NODES, Environment::new(seed, settings, conditions, None));
         cluster.bootstrap().expect("the first node starts");

@@ -1,5 +1,7 @@
 //! Delivers the data in flight between simulated nodes.
 
+use std::collections::BTreeMap;
+
 use dunlin_meta::NodeId;
 use dunlin_peer::Channel;
 
@@ -126,6 +128,23 @@ impl NetworkState {
                 Vec::new()
             }
         }
+    }
+
+    pub fn max_batch_bytes_in_flight(&self) -> usize {
+        let mut bytes = BTreeMap::<Direction, usize>::new();
+        for event in self.events.values() {
+            if let Event::Frame {
+                direction,
+                channel: Channel::Messages,
+                frame,
+                ..
+            } = event
+                && batch_sequence_id_of_batch(frame).is_some()
+            {
+                *bytes.entry(*direction).or_default() += frame.len();
+            }
+        }
+        bytes.into_values().max().unwrap_or(0)
     }
 
     fn has_batch_in_flight(&self, between: Direction, batch_sequence_id: u64) -> bool {

@@ -33,6 +33,8 @@ pub struct NetworkConditions {
     pub max_frames_in_flight: usize,
     /// Bandwidth from one node to another for streams with bulk data, such as replicas.
     pub bulk_bytes_per_second: u32,
+    /// Bandwidth of each connection for MQTT messages, or `None` if it is unlimited.
+    pub message_bytes_per_second: Option<u32>,
 }
 
 pub struct NetworkState {
@@ -192,6 +194,12 @@ impl NetworkState {
     ) -> Result<(), SendError> {
         let delay = self.rng.delay(self.conditions.delay);
         let (now, capacity) = (self.now, self.conditions.max_frames_in_flight);
+        let transfer_time = match self.conditions.message_bytes_per_second {
+            Some(rate) if channel == Channel::Messages => {
+                Duration::from_secs(frame.len() as u64) / rate
+            }
+            _ => Duration::ZERO,
+        };
         let from = self.directions.entry(direction).or_default();
         if !from.is_up {
             return Err(SendError::NotConnected);
@@ -206,7 +214,7 @@ impl NetworkState {
         *in_flight += 1;
         *last = match self.bug {
             Some(Bug::FramesReordered) => now + delay,
-            _ => (now + delay).max(*last),
+            _ => (now + delay).max(*last) + transfer_time,
         };
         let (at, link) = (*last, from.link);
         self.trace.add(&at.as_micros().to_le_bytes());

@@ -185,6 +185,7 @@ impl Broker {
         let defaults = Settings::default();
         let mut settings = Settings {
             reads_inline: true,
+            windows: features.windows(environment.bug),
             feed_bytes: features.small_feed_bytes.unwrap_or(defaults.feed_bytes),
             ..defaults
         };

@@ -1,9 +1,10 @@
-//! Uses and checks client events, tenants, quotas, managed users, plugins, backups and the removal of nodes, in the runs that have them.
+//! Uses and checks client events, tenants, quotas, managed users, plugins, floods, backups and the removal of nodes, in the runs that have them.
 
 mod access;
 mod backups;
 mod catalog_changes;
 mod deployments;
+mod flood;
 mod hogs;
 mod leaving_tenant;
 mod modest_tenant;
@@ -25,6 +26,7 @@ use crate::violation::Violation;
 use access::ManagedClients;
 use backups::Backups;
 use deployments::Deployments;
+use flood::Flood;
 use hogs::BudgetFillingClients;
 use leaving_tenant::LeavingTenant;
 use modest_tenant::TenantWithinQuota;
@@ -73,6 +75,9 @@ impl Workloads {
         }
         if features.has_tenant_deletion {
             all.push(Box::new(LeavingTenant::new()));
+        }
+        if features.has_flood {
+            all.push(Box::new(Flood::new()));
         }
         let rng = Rng::new(seed.rotate_left(28));
         Workloads { all, rng }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::bug::Bug;
 use crate::environment::Settings;
-use crate::features::Features;
+use crate::features::{Features, SLOW_LINK_BYTES_PER_SECOND};
 use crate::network::NetworkConditions;
 use crate::rng::Rng;
 use crate::run::mix::{self, DamageKind, Fault};
@@ -40,6 +40,7 @@ impl Scenario {
                     &[2, 20, 10_000]
                 }),
                 bulk_bytes_per_second: rng.pick(&[2 << 20, 10 << 20, 1 << 30]),
+                message_bytes_per_second: features.has_flood.then_some(SLOW_LINK_BYTES_PER_SECOND),
             },
             mix,
             may_overlap: rng.one_in(2),
@@ -86,6 +87,7 @@ fn features_revealing(bug: Bug) -> Features {
         Bug::ReadinessNotChecked | Bug::CasesRunAtEachStart => features.has_plugins = true,
         Bug::RulesNotApplied => features.has_catalog = true,
         Bug::TenantErasedOnOneNode => features.has_tenant_deletion = true,
+        Bug::CreditIgnored => features.has_flood = true,
         Bug::BackupLacksStore => features.has_backups = true,
         Bug::RemovalNotPrepared => features.has_removals = true,
         Bug::QueueKeyIgnored
@@ -127,6 +129,7 @@ fn faults_revealing(bug: Bug) -> Option<&'static [Fault]> {
         Bug::ShorterLogTrusted => &[Fault::Damage(DamageKind::TruncatedFile)],
         Bug::DamagedReplicaTakesOver | Bug::NoScrub => &[Fault::Damage(DamageKind::FlippedBit)],
         Bug::SystemClockTrusted => &[Fault::ClockStep],
+        Bug::CreditIgnored => &[],
         _ => return None,
     })
 }

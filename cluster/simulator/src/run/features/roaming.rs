@@ -46,6 +46,14 @@ impl RoamingClient {
         }
     }
 
+    /// Creates a client with a clean session and no subscription.
+    pub fn clean(client_id: String) -> Self {
+        RoamingClient {
+            saved_session: None,
+            ..Self::new(client_id, None)
+        }
+    }
+
     /// Creates the client of a managed user.
     pub fn of_user(name: String, filter: &'static str, is_persistent: bool) -> Self {
         RoamingClient {
@@ -88,6 +96,13 @@ impl RoamingClient {
 
     pub fn is_offline(&self) -> bool {
         self.connection.is_none()
+    }
+
+    /// Returns whether the current connection waits for an acknowledgement.
+    pub fn is_waiting(&self) -> bool {
+        self.connection
+            .as_ref()
+            .is_some_and(|(_, client)| !client.is_idle())
     }
 
     /// Ends the connection without DISCONNECT.
