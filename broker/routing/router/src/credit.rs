@@ -45,7 +45,7 @@ impl Default for CreditWindows {
 pub struct Credit {
     // A connection waits with one message at a time. Each round removes the waits that were given up.
     waiting: VecDeque<Waiter>,
-    // Bounded by the bytes of a round.
+    // Bounded by the bytes of a round, or by the connected publishers while the node is silent.
     turns: HashMap<SessionId, Turn>,
     round: Round,
 }
@@ -110,6 +110,22 @@ impl Credit {
         if granted == 0 {
             self.round.sparse_bytes += bytes;
         }
+        None
+    }
+
+    /// Like [`Credit::request`], for a node that doesn't respond. No round will begin, so only a publisher that has
+    /// sent an eighth of the window by itself waits. The caller must bound the sum.
+    pub(crate) fn request_while_silent(
+        &mut self,
+        publisher: SessionId,
+        bytes: usize,
+        window: usize,
+    ) -> Option<Arc<PendingAcks>> {
+        let turn = self.turns.entry(publisher).or_default();
+        if turn.used_bytes >= window / 8 {
+            return self.request(publisher, bytes, window);
+        }
+        turn.used_bytes += bytes;
         None
     }
 
@@ -254,6 +270,21 @@ mod tests {
         let mut flood = Flood::new(0, WINDOW);
         let admitted = (0..1_000).filter(|publisher| flood.publish(*publisher, 1_024).is_none());
         assert_eq!(admitted.count(), WINDOW / 4 / 1_024);
+    }
+
+    #[test]
+    fn only_a_flood_waits_for_a_silent_node() {
+        let mut credit = Credit::default();
+        let mut is_admitted = |publisher, bytes| {
+            credit
+                .request_while_silent(SessionId::from_u64(publisher), bytes, WINDOW)
+                .is_none()
+        };
+        for _ in 0..10 {
+            assert!((1..=10_000).all(|device| is_admitted(device, 1_000)));
+        }
+        assert!(is_admitted(10_001, WINDOW));
+        assert!(!is_admitted(10_001, 1_000));
     }
 
     #[test]

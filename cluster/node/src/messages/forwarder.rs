@@ -402,6 +402,13 @@ impl ports::Forwarder for Forwarder {
             .find_map(|link| link.request_credit(self.thread, message))
     }
 
+    fn is_silent(&self, store_id: u16) -> bool {
+        let links = self.routing.links.load();
+        links
+            .values()
+            .any(|link| link.store.get() == store_id && link.is_silent())
+    }
+
     fn replace_retained(&mut self, message: &MessageParts<'_>, stamp: u64) {
         let routing = self.routing.clone();
         for link in routing.links.load().values().filter(|link| link.is_up()) {

@@ -92,6 +92,8 @@ pub(crate) struct Link {
     /// Two lanes (ordered sequences of messages) for each sending thread: one for
     /// [`DeliveryClass::Queued`] and [`DeliveryClass::Retained`], and one for other messages.
     lanes: Vec<Mutex<SplitLane>>,
+    /// Whether the node has confirmed nothing since [`Link::start_queueing`].
+    is_silent: AtomicBool,
     small_window: Arc<Window>,
     /// Large messages have their own window, so that they don't stop the publishers of small ones.
     large_window: Arc<Window>,
@@ -120,6 +122,7 @@ impl Link {
             switching: Mutex::default(),
             queued_count: AtomicU64::new(0),
             lanes,
+            is_silent: AtomicBool::new(false),
             small_window,
             large_window,
         }
@@ -351,6 +354,9 @@ impl Link {
         else {
             return;
         };
+        if self.is_silent() {
+            self.is_silent.store(false, Ordering::Relaxed);
+        }
         let mut lane = lane.lock();
         let waiters = lane.confirm(thread, epoch, number);
         self.send_unsent(&mut lane);

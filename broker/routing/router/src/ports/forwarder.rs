@@ -40,6 +40,10 @@ pub trait Forwarder: Send {
         is_retained: bool,
     ) -> Option<Arc<PendingAcks>>;
 
+    /// Returns whether messages for a session store are queued because its node has stopped confirming them, and it
+    /// still doesn't.
+    fn is_silent(&self, store_id: u16) -> bool;
+
     /// Replaces or clears the retained message of a topic on all other nodes, without delivering it to subscribers.
     fn replace_retained(&mut self, message: &MessageParts<'_>, stamp: u64);
 

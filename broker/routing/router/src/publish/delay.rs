@@ -105,7 +105,8 @@ impl FanOut {
             let window = router.settings().windows.queue_bytes;
             let timeout = router.credit_timeout(level);
             let clock = router.queues.capacity.clock;
-            let turn = queue.request_credit(plan.message, window, timeout, clock)?;
+            let is_silent = forwarder.is_silent(destination.store_id);
+            let turn = queue.request_credit(plan.message, window, is_silent, timeout, clock)?;
             Some(Obstacle::Queue(FullQueue::ForNode(queue, turn)))
         })
     }

@@ -12,6 +12,9 @@ use crate::ports::PendingAcks;
 use crate::queues::overflow::QueueFillLevel;
 use crate::sessions::session::Session;
 
+/// Longest wait for a node that takes nothing from its queue. A link waits as long for a confirmation.
+const MAX_CREDIT_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Full queue in which a QoS 1 or 2 message waits for space. Messages only wait while the queue's subscriber is still
 /// receiving, because space will then become free.
 #[derive(Clone, Debug)]
@@ -29,10 +32,10 @@ impl Router {
     pub(crate) fn credit_timeout(&self, level: QueueFillLevel) -> Duration {
         let timeout = self.settings().back_pressure_timeout;
         match level {
-            QueueFillLevel::Full => timeout,
+            QueueFillLevel::Full => timeout.min(MAX_CREDIT_TIMEOUT),
             // The node may be waiting for this client's acknowledgements, which are stuck behind the message. The wait
             // must end long before the client counts as stalled.
-            QueueFillLevel::Overflowing => timeout / 8,
+            QueueFillLevel::Overflowing => (timeout / 8).min(MAX_CREDIT_TIMEOUT),
         }
     }
 }

@@ -12,11 +12,12 @@ use crate::ports::PendingAcks;
 
 impl Session {
     /// Admits a message to this queue for another node, or returns the wait for its publisher's turn. Nobody waits for
-    /// a node that isn't connected, or has taken nothing for `timeout`.
+    /// a node that isn't connected, or has taken nothing for `timeout`. Only floods wait if the node `is_silent`.
     pub(crate) fn request_credit(
         &self,
         message: &MessageParts<'_>,
         window: usize,
+        is_silent: bool,
         timeout: Duration,
         clock: Clock,
     ) -> Option<Arc<PendingAcks>> {
@@ -33,7 +34,12 @@ impl Session {
         }
         stalls_at(state, timeout, clock)?;
         let bytes = message.memory_bytes();
-        state.credit.request(message.publisher, bytes, window)
+        let credit = &mut state.credit;
+        if is_silent {
+            credit.request_while_silent(message.publisher, bytes, window)
+        } else {
+            credit.request(message.publisher, bytes, window)
+        }
     }
 
     /// Returns until when a publisher waits for [credit](Session::request_credit) unless the node takes a message.

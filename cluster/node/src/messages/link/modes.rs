@@ -51,11 +51,17 @@ impl Link {
         lanes.any(|lane| lane.lock().is_unresponsive(unconfirmed_large_message_bytes))
     }
 
+    /// Returns whether the node has confirmed nothing since [`Link::start_queueing`]. Takes no lock.
+    pub fn is_silent(&self) -> bool {
+        self.is_silent.load(Ordering::Relaxed)
+    }
+
     /// Starts queueing QoS 1 messages for the node instead of sending them. Passes each unconfirmed batch of QoS 1
     /// messages to `requeue_batch`, which must add the messages to the queue. Returns two lists of publishers: those
     /// that wait until the messages are queued, and those that wait until the receiving node has stored them.
     pub fn start_queueing(&self, requeue_batch: impl FnMut(&[u8])) -> (AckWaiters, AckWaiters) {
         let _switching = self.switching.lock();
+        self.is_silent.store(true, Ordering::Relaxed);
         self.switch_to_queued_delivery(requeue_batch)
     }
 

@@ -641,3 +641,15 @@ fn a_draining_link_holds_one_window_until_it_queues_again() {
     link.start_queueing(|_| ());
     assert!(wait.is_complete() && !link.needs_credit());
 }
+
+#[test]
+fn a_node_is_silent_from_the_start_of_queueing_until_it_confirms() {
+    let routes = Routes::new();
+    let link = routes.subscribe(2, Up, "t", [Some(1), None]);
+    let forwarder = Forwarder::new(routes.0.clone(), THREAD);
+    let store = link.store.get();
+    link.start_queueing(|_| ());
+    assert!(forwarder.is_silent(store) && !forwarder.is_silent(store + 1));
+    link.confirmed(Epoch(0), 2 * THREAD + 1, 1);
+    assert!(!forwarder.is_silent(store));
+}

@@ -255,6 +255,10 @@ impl Forwarder for OtherNodes {
         None
     }
 
+    fn is_silent(&self, _: u16) -> bool {
+        false
+    }
+
     fn replace_retained(&mut self, _: &MessageParts<'_>, _: u64) {}
 
     fn forward_to_group(&mut self, _: &MessageParts<'_>, _: &str) -> ShareOutcome {
