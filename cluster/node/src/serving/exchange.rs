@@ -85,6 +85,10 @@ async fn resume_direct_delivery(link: &Link, router: &Router) {
                 |queue: Arc<Session>| queue.is_connected() && queue.usage().total.bytes < max_bytes;
             if !link.is_unresponsive() && queue().is_none_or(is_short) {
                 link.start_draining();
+                // Messages now take the link, so the queue may run empty before all its publishers have had a turn.
+                if let Some(queue) = queue() {
+                    queue.end_credit_waits();
+                }
             }
         }
         LinkMode::Draining => {

@@ -8,6 +8,7 @@ use dunlin_time::{Clock, Monotonic};
 
 use super::inbox::QueueCredit;
 use super::session::{QueueOwner, Session};
+use crate::credit::Credit;
 use crate::ports::PendingAcks;
 
 impl Session {
@@ -39,6 +40,13 @@ impl Session {
             credit.request_while_silent(message.publisher, bytes, window)
         } else {
             credit.request(message.publisher, bytes, window)
+        }
+    }
+
+    /// Ends all waits for credit from this queue for another node, so that the publishers plan their messages again.
+    pub fn end_credit_waits(&self) {
+        if let Some(state) = self.inbox.lock().credit() {
+            state.credit = Credit::default();
         }
     }
 

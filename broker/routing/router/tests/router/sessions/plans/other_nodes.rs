@@ -368,6 +368,9 @@ async fn the_queue_for_a_node_shrinks_under_load_once_the_node_is_back() {
     }
     assert!(turns > 5 && queue.queue_usage().1 < 2 * window);
     assert!(must_wait(&wait));
+    queue.end_credit_waits();
+    assert!(!must_wait(&wait));
+    wait = flood(&broker).unwrap();
     broker.detach(&queue, u32::MAX);
     assert!(!must_wait(&wait) && flood(&broker).is_none());
 }
