@@ -113,6 +113,14 @@ impl Credit {
         None
     }
 
+    /// Returns whether the message for which a publisher has waited may now be sent.
+    ///
+    /// A message requests the credit of several windows in a fixed order. With a turn at one of them, it has paid the
+    /// earlier ones, and must not wait for them again: it would lose this turn, and might never hold all at once.
+    pub fn has_turn(&self, publisher: SessionId) -> bool {
+        self.turns.get(&publisher).is_some_and(Turn::is_unused)
+    }
+
     /// Like [`Credit::request`], for a node that doesn't respond. No round will begin, so only a publisher that has
     /// sent an eighth of the window by itself waits. The caller must bound the sum.
     pub(crate) fn request_while_silent(
@@ -142,8 +150,7 @@ impl Credit {
         self.round = Round::default();
         self.waiting.retain(|waiter| waiter.wait.strong_count() > 0);
         // A publisher that is woken, but has not run yet, keeps its turn.
-        self.turns
-            .retain(|_, turn| turn.used_bytes == 0 && turn.wait.strong_count() > 0);
+        self.turns.retain(|_, turn| turn.is_unused());
         let promised: usize = self.turns.values().map(|turn| turn.granted_bytes).sum();
         let mut budget = budget.saturating_sub(promised);
         let share = budget / self.waiting.len().max(1);
@@ -171,6 +178,12 @@ impl Credit {
 impl Drop for Credit {
     fn drop(&mut self) {
         self.waiting.iter().for_each(Waiter::wake);
+    }
+}
+
+impl Turn {
+    fn is_unused(&self) -> bool {
+        self.used_bytes == 0 && self.wait.strong_count() > 0
     }
 }
 

@@ -396,10 +396,21 @@ impl ports::Forwarder for Forwarder {
         is_retained: bool,
     ) -> Option<Arc<PendingAcks>> {
         self.congested_links.retain(|link| link.needs_credit());
+        self.congested_links.sort_unstable_by_key(|link| link.node);
+        // See `Credit::has_turn`.
+        let has_turn_after = |node: NodeId| {
+            let links = self.routing.links.load();
+            links
+                .values()
+                .any(|link| link.node > node && link.has_turn(message.publisher))
+        };
         self.congested_links
             .iter()
             .filter(|link| is_retained || awaits_node(plan, link.node))
-            .find_map(|link| link.request_credit(self.thread, message))
+            .find_map(|link| {
+                let wait = link.request_credit(self.thread, message);
+                wait.filter(|_| !has_turn_after(link.node))
+            })
     }
 
     fn is_silent(&self, store_id: u16) -> bool {

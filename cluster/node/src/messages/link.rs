@@ -243,6 +243,11 @@ impl Link {
         window.request(message.publisher, message.memory_bytes())
     }
 
+    /// Returns whether the [wait](Link::request_credit) of a publisher has ended with a turn that it hasn't used yet.
+    pub fn has_turn(&self, publisher: SessionId) -> bool {
+        self.small_window.has_turn(publisher) || self.large_window.has_turn(publisher)
+    }
+
     /// Makes `acks` wait until the node has confirmed all messages that any thread has published so far, at any QoS.
     /// Each thread sends over its own connection, so a confirmation is needed for every thread.
     pub fn wait_for_all_threads(&self, acks: &Arc<PendingAcks>) {

@@ -16,7 +16,7 @@ pub(super) struct Window {
     unconfirmed: AtomicUsize,
     /// Result of [`Credit::is_needed`]. A race can leave it outdated until the next batch or tick.
     needs_credit: AtomicBool,
-    // Only locked while credit is needed, and after the lock of any lane.
+    // Only locked while a link needs credit, and after the lock of any lane.
     credit: Mutex<Credit>,
 }
 
@@ -88,6 +88,11 @@ impl Window {
             return None;
         }
         credit.request(publisher, bytes, self.size())
+    }
+
+    /// See [`Credit::has_turn`].
+    pub fn has_turn(&self, publisher: SessionId) -> bool {
+        self.credit.lock().has_turn(publisher)
     }
 
     /// Ends all waits, so that the publishers plan their messages again.

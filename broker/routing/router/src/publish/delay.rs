@@ -97,17 +97,27 @@ impl FanOut {
         let remote = plan.remote.as_ref()?;
         let forwarder = self.forwarder.as_mut()?;
         let is_retained = plan.retained.changes_retained_message();
-        if let Some(turn) = forwarder.wait_for_credit(plan.message, remote, is_retained) {
+        // Links come before queues in the order of `Credit::has_turn`.
+        let has_turn_from = |first: usize| {
+            let later = remote.destinations_to_queue_for().skip(first);
+            later
+                .filter_map(|destination| router.node_queue(destination.store_id))
+                .any(|queue| queue.has_turn(plan.message.publisher))
+        };
+        if let Some(turn) = forwarder.wait_for_credit(plan.message, remote, is_retained)
+            && !has_turn_from(0)
+        {
             return Some(Obstacle::EarlierMessages(turn));
         }
-        remote.destinations_to_queue_for().find_map(|destination| {
+        let mut destinations = remote.destinations_to_queue_for().enumerate();
+        destinations.find_map(|(index, destination)| {
             let queue = router.node_queue(destination.store_id)?;
             let window = router.settings().windows.queue_bytes;
             let timeout = router.credit_timeout(level);
             let clock = router.queues.capacity.clock;
             let is_silent = forwarder.is_silent(destination.store_id);
             let turn = queue.request_credit(plan.message, window, is_silent, timeout, clock)?;
-            Some(Obstacle::Queue(FullQueue::ForNode(queue, turn)))
+            (!has_turn_from(index + 1)).then_some(Obstacle::Queue(FullQueue::ForNode(queue, turn)))
         })
     }
 

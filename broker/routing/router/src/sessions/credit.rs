@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_session::MessageParts;
+use dunlin_session::{MessageParts, SessionId};
 use dunlin_time::{Clock, Monotonic};
 
 use super::inbox::QueueCredit;
@@ -41,6 +41,14 @@ impl Session {
         } else {
             credit.request(message.publisher, bytes, window)
         }
+    }
+
+    /// See [`Credit::has_turn`].
+    pub(crate) fn has_turn(&self, publisher: SessionId) -> bool {
+        let mut inbox = self.inbox.lock();
+        inbox
+            .credit()
+            .is_some_and(|state| state.credit.has_turn(publisher))
     }
 
     /// Ends all waits for credit from this queue for another node, so that the publishers plan their messages again.

@@ -653,3 +653,30 @@ fn a_node_is_silent_from_the_start_of_queueing_until_it_confirms() {
     link.confirmed(Epoch(0), 2 * THREAD + 1, 1);
     assert!(!forwarder.is_silent(store));
 }
+
+#[test]
+fn a_message_for_two_slow_nodes_waits_once_for_each() {
+    let routes = Routes::new();
+    let links = [2, 3].map(|node| routes.subscribe(node, Up, "t", [Some(1), None]));
+    for link in &links {
+        link.resize_windows(WINDOW_BYTES);
+    }
+    let mut forwarder = Forwarder::new(routes.0.clone(), THREAD);
+    let flooding = MessageParts {
+        payload: &[0; 200_000],
+        ..message(Qos::AtLeastOnce)
+    };
+    let plan = routes.plan(Qos::AtLeastOnce, false, LocalMembers::None);
+    // Other publishers keep both links far above their windows.
+    for _ in 0..30 {
+        forwarder.send(&flooding, None, &plan);
+        forwarder.flush();
+    }
+    let mut wait = forwarder.wait_for_credit(&flooding, &plan, false);
+    for link in &links {
+        link.confirmed(Epoch(0), 2 * THREAD, 3);
+        assert!(wait.as_ref().is_some_and(|wait| wait.is_complete()));
+        wait = forwarder.wait_for_credit(&flooding, &plan, false);
+    }
+    assert!(wait.is_none());
+}
