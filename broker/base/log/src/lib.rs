@@ -107,7 +107,7 @@ pub use kept_headers::KeptHeaders;
 pub use latency::{SLOW_OPERATION, earliest_slow_operation, slow_file};
 pub use log::Log;
 pub use memory::MemoryDisk;
-pub use mirrored_records::{IntactRecords, MirroredRecords};
+pub use mirrored_records::{IntactRecords, Interruption, MirroredRecords};
 pub use options::{CommitStage, Durability, MAX_SEGMENT_BYTES, Options};
 pub use outdated::OutdatedMark;
 pub use patch::LogPatcher;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::disk::{Disk, SyncPoint, exists, ignore_not_found, is_unreadable};
+use crate::disk::{Disk, DiskFile, SyncPoint, exists, ignore_not_found, is_unreadable};
 use crate::records::Records;
 use crate::stream::{BUFFER_BYTES, FileRange, FileReader, FileWriter};
 
@@ -30,10 +30,20 @@ pub struct IntactRecords {
     pub bytes: u64,
     /// Name of the other file, if it is damaged, shorter or missing.
     pub outdated: Option<String>,
-    /// Offset up to which both files are intact, if they differ as after a crash in an append: the file is ahead of its
-    /// copy. Only the caller knows which records were appended together, and so whether one append explains the gap.
-    pub interrupted_at: Option<u64>,
+    /// Write that leaves the files as they were found if a crash interrupts it. Only the caller knows whether it can have
+    /// happened.
+    pub interruption: Option<Interruption>,
     content: FileRange,
+}
+
+/// Write that has reached only one of the two files.
+pub enum Interruption {
+    /// The file is ahead of its copy by these records, which may be torn.
+    Append(FileRange),
+    /// The file is empty, and its copy is intact.
+    Clear,
+    /// One file is missing, and the other is intact.
+    CreateOrRemove,
 }
 
 /// One of the two files, which may be damaged.
@@ -42,12 +52,12 @@ struct Scanned<'a> {
     bytes: u64,
     /// Offset of the first damaged record, or else the size.
     intact_bytes: u64,
-    content: FileRange,
+    file: Arc<dyn DiskFile>,
 }
 
 impl IntactRecords {
     pub fn records(&self) -> Records<FileReader> {
-        Records::new(self.content.reader(), MAX_RECORD_BYTES)
+        MirroredRecords::read(&self.content)
     }
 }
 
@@ -55,6 +65,11 @@ impl MirroredRecords {
     pub fn new(disk: Arc<dyn Disk>, name: &str) -> Self {
         let names = [name.into(), format!("{name}.copy")];
         MirroredRecords { disk, names }
+    }
+
+    /// Returns the records in a part of one of the files.
+    pub fn read(part: &FileRange) -> Records<FileReader> {
+        Records::new(part.reader(), MAX_RECORD_BYTES)
     }
 
     /// Finds the intact file, and writes nothing. Returns `None` if neither exists.
@@ -72,10 +87,17 @@ impl MirroredRecords {
                 Err(error) => return Err(error),
             }
         }
-        let interrupted_at = match &readable[..] {
+        let interruption = match &readable[..] {
             [file, copy] if file.bytes > copy.bytes && file.intact_bytes >= copy.bytes => {
-                Some(copy.intact_bytes)
+                let ahead = FileRange::new(file.file.clone(), copy.intact_bytes..file.bytes);
+                Some(Interruption::Append(ahead))
             }
+            [file, copy]
+                if file.bytes == 0 && copy.bytes > 0 && copy.intact_bytes == copy.bytes =>
+            {
+                Some(Interruption::Clear)
+            }
+            [_] if missing == 1 => Some(Interruption::CreateOrRemove),
             _ => None,
         };
         readable.retain(|found| found.intact_bytes == found.bytes);
@@ -94,8 +116,8 @@ impl MirroredRecords {
         Ok(Some(IntactRecords {
             bytes: found.bytes,
             outdated: other.filter(|_| !is_complete).cloned(),
-            interrupted_at,
-            content: found.content,
+            interruption,
+            content: FileRange::new(found.file, 0..found.bytes),
         }))
     }
 
@@ -213,11 +235,10 @@ impl MirroredRecords {
     }
 
     fn scan<'a>(&self, name: &'a str) -> io::Result<Scanned<'a>> {
-        let file = self.disk.open_to_read(name)?;
+        let file: Arc<dyn DiskFile> = self.disk.open_to_read(name)?.into();
         let bytes = file.len()?;
-        let content = FileRange::new(file.into(), 0..bytes);
         let mut intact_bytes = bytes;
-        for record in Records::new(content.reader(), MAX_RECORD_BYTES) {
+        for record in Self::read(&FileRange::new(file.clone(), 0..bytes)) {
             let record = record?;
             if record.content.is_none() {
                 intact_bytes = record.range.start;
@@ -228,7 +249,7 @@ impl MirroredRecords {
             name,
             bytes,
             intact_bytes,
-            content,
+            file,
         })
     }
 

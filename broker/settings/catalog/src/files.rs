@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 use dunlin_entries::{Changes, split};
 use dunlin_log::{
-    Disk, Edits, FileReader, Fingerprint, IntactRecords, MirroredRecords, ProtectedFile, Record,
-    Verified, ignore_not_found, write_record,
+    Disk, Edits, FileRange, FileReader, Fingerprint, IntactRecords, Interruption, MirroredRecords,
+    ProtectedFile, Record, Verified, ignore_not_found, write_record,
 };
 use serde::{Deserialize, Serialize};
 
@@ -90,11 +90,7 @@ impl CatalogFiles {
     /// interrupted is no damage.
     pub fn damaged_log_name(&self, log: &IntactRecords) -> Option<String> {
         let name = log.outdated.as_ref()?;
-        let file = self.file().verify();
-        let stored = file.and_then(|file| read_file(file, Selection::WithoutUsers));
-        // Without a readable file, all changes of the log count as needed.
-        let file_version = stored.map_or(0, |stored| stored.catalog.version);
-        (!is_interrupted(log, file_version)).then(|| name.clone())
+        (!self.is_interrupted(log).unwrap_or(false)).then(|| name.clone())
     }
 
     /// Reads the catalog, and changes no file. It is empty if there are none.
@@ -131,7 +127,7 @@ impl CatalogFiles {
         if has_log {
             let log = required(self.log().verify()?)?;
             if let Some(name) = &log.outdated {
-                if !is_interrupted(&log, catalog.version) {
+                if self.damaged_log_name(&log).is_some() {
                     tracing::warn!(
                         file = name,
                         "a file is damaged or missing, rewriting it from its intact copy: check the disk"
@@ -280,6 +276,23 @@ impl CatalogFiles {
         self.log().remove()
     }
 
+    /// Returns whether a crash explains why the log differs from its copy.
+    fn is_interrupted(&self, log: &IntactRecords) -> io::Result<bool> {
+        let may_need_log = match &log.interruption {
+            None => return Ok(false),
+            // Each change is in both files before the next one begins.
+            Some(Interruption::Append(ahead)) => return is_within_one_change(ahead),
+            Some(Interruption::Clear) => true,
+            Some(Interruption::CreateOrRemove) => false,
+        };
+        // The other writes only happen while `access.json` has all changes.
+        let Stored { catalog, has_log } =
+            read_file(self.file().verify()?, Selection::WithoutUsers)?;
+        let is_contained =
+            |part: io::Result<Part>| part.is_ok_and(|part| part.version <= catalog.version);
+        Ok((may_need_log || !has_log) && parts(log).all(is_contained))
+    }
+
     fn is_file_unchanged(&self) -> io::Result<bool> {
         let found = self.file().verify()?;
         Ok(found.is_some_and(|file| file.fingerprint == self.file))
@@ -340,24 +353,18 @@ fn parse(record: &Record) -> io::Result<Part> {
     part.ok_or_else(|| invalid("has an invalid record"))
 }
 
-/// Returns whether a crash explains why the log differs from its copy, next to an `access.json` of this version.
-fn is_interrupted(log: &IntactRecords, file_version: u64) -> bool {
-    let mut is_needed = false;
-    let mut last_change_at = 0;
-    for record in log.records() {
-        let Ok(record) = record else { return false };
-        let Ok(part) = parse(&record) else {
-            return false;
-        };
-        is_needed |= part.version > file_version;
-        if part.is_first {
-            // The range leaves out the delimiter before the record.
-            last_change_at = record.range.start.saturating_sub(1);
+/// Returns whether the records at the end of a log can belong to one change. They may be torn.
+fn is_within_one_change(records: &FileRange) -> io::Result<bool> {
+    let mut has_ended = false;
+    for (index, record) in MirroredRecords::read(records).enumerate() {
+        let part = parse(&record?);
+        let (is_first, is_last) = part.map_or((false, false), |it| (it.is_first, it.is_last));
+        if has_ended || (is_first && index > 0) {
+            return Ok(false);
         }
+        has_ended = is_last;
     }
-    // The two files are created, cleared and removed one after the other, but only while `access.json` is complete.
-    // Otherwise, each change is in both before the next one begins.
-    !is_needed || log.interrupted_at.is_some_and(|at| at >= last_change_at)
+    Ok(true)
 }
 
 /// Applies the log to the catalog of a file that needs it. Returns `false` if the file has all its changes already, as

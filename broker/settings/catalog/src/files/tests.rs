@@ -176,6 +176,34 @@ fn a_log_that_no_crash_explains_is_damaged() {
     }
 }
 
+/// The shorter file is the only intact one here, so acknowledged changes are lost.
+#[test]
+fn a_short_log_does_not_hide_damage_to_the_longer_one() {
+    let (disk, mut files) = large();
+    let start = content(&disk, LOG).len();
+    for number in [6_000, 6_001] {
+        let next = with_users(&files.saved, number..number + 1);
+        files.save(next).unwrap();
+    }
+    let log = content(&disk, LOG);
+    let torn = &log[..log.len() - 9];
+    assert_eq!(damaged_log(&files, torn, &log[..start]).unwrap(), LOG);
+    assert_eq!(damaged_log(&files, torn, &[]).unwrap(), LOG);
+    assert_eq!(damaged_log(&files, &[], torn).unwrap(), LOG_COPY);
+}
+
+#[test]
+fn a_missing_log_is_damage_while_the_file_needs_one() {
+    let (disk, mut files) = large();
+    for has_log in [true, false] {
+        files.rewrite(&files.saved.clone(), has_log).unwrap();
+        replace(&disk, LOG, &[]);
+        dunlin_log::ignore_not_found(disk.remove(LOG_COPY)).unwrap();
+        let found = files.log().verify().unwrap().unwrap();
+        assert_eq!(files.damaged_log_name(&found).is_some(), has_log);
+    }
+}
+
 #[test]
 fn an_interrupted_compaction_is_no_damage() {
     let (disk, mut files) = large();
