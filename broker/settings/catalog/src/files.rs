@@ -8,7 +8,7 @@
 //! takes effect before the rewrite, and the next one waits for it. A log that doesn't continue such a file stops the
 //! start, unless replaying it changes nothing, as after a crash during the rewrite.
 
-mod preloaded;
+pub mod preloaded;
 
 use std::io::{self, ErrorKind, Write};
 use std::sync::Arc;
@@ -20,7 +20,6 @@ use dunlin_log::{
 };
 use serde::{Deserialize, Serialize};
 
-pub use self::preloaded::PreloadedFiles;
 use crate::catalog::{Catalog, Kind, RULE};
 use crate::follow::is_successor;
 pub use crate::json::Selection;

@@ -12,7 +12,7 @@ use std::os::fd::OwnedFd;
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use dunlin_catalog::files::PreloadedFiles;
+use dunlin_catalog::files::preloaded::PreloadedFiles;
 use dunlin_config::LoadedConfig;
 use dunlin_log::{Directory, trim_replica};
 use dunlin_managed::catalog::file;

@@ -2,6 +2,7 @@
 
 use dunlin_log::MemoryDisk;
 
+use super::preloaded::PreloadedFiles;
 use super::*;
 use crate::edit::create_rules;
 use crate::rules::RuleRecord;

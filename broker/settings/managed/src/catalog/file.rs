@@ -6,7 +6,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use dunlin_auth::{HashError, HashingPool, ManagedAccess};
-use dunlin_catalog::files::{CatalogFiles, FILE, PreloadedFiles, Selection};
+use dunlin_catalog::files::preloaded::PreloadedFiles;
+use dunlin_catalog::files::{CatalogFiles, FILE, Selection};
 use dunlin_catalog::{Catalog, CatalogStore, LocalLog, SharedLog, StoreOptions};
 use dunlin_config::{Config, InvalidConfig, LoadedConfig, StoreKind};
 use dunlin_log::Directory;
