@@ -113,6 +113,8 @@ fn a_failover_instance_runs_the_managed_queues_of_its_node_until_they_are_remove
     worker.subscribe("$queue/jobs", Qos::AtLeastOnce);
     worker.expect_message("jobs/1", b"before");
     worker.disconnect();
+    publish(other, "kept");
+    expect_messages(other, "queues/jobs", 2);
 
     other.write("pruned.toml", "queues = []");
     let prune = "config apply pruned.toml --prune --yes";
