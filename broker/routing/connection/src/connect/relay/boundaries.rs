@@ -14,6 +14,7 @@ pub(super) struct PacketBoundaries {
     missing: usize,
     /// Whether the stream has contained an AUTH packet.
     pub has_auth: bool,
+    has_disconnect: bool,
 }
 
 impl PacketBoundaries {
@@ -36,8 +37,9 @@ impl PacketBoundaries {
             used += 1;
             self.header.push(*byte);
             if let Some(length) = packet_length(&self.header) {
-                self.has_auth |=
-                    PacketType::from_first_byte(self.header[0]) == Some(PacketType::Auth);
+                let kind = PacketType::from_first_byte(self.header[0]);
+                self.has_auth |= kind == Some(PacketType::Auth);
+                self.has_disconnect |= kind == Some(PacketType::Disconnect);
                 self.missing = length - self.header.len();
                 self.header.clear();
                 break;
@@ -50,6 +52,11 @@ impl PacketBoundaries {
 
     pub fn is_between_packets(&self) -> bool {
         self.missing == 0 && self.header.is_empty()
+    }
+
+    /// Returns whether another packet may follow now. None may after DISCONNECT [MQTT-3.14.4-1].
+    pub fn may_continue(&self) -> bool {
+        self.is_between_packets() && !self.has_disconnect
     }
 }
 
@@ -70,6 +77,17 @@ mod tests {
                 assert_eq!(boundaries.is_between_packets(), expected, "{position}");
             }
         }
+    }
+
+    #[test]
+    fn no_packet_may_follow_a_partial_one_or_disconnect() {
+        let mut boundaries = PacketBoundaries::default();
+        boundaries.advance(&[0x40, 2, 0xE0]);
+        assert!(!boundaries.may_continue());
+        boundaries.advance(&[0]);
+        assert!(boundaries.may_continue());
+        boundaries.advance(&[0xE0, 1, 0x87]);
+        assert!(!boundaries.may_continue());
     }
 
     #[test]

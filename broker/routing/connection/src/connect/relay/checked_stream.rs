@@ -62,7 +62,7 @@ impl<'a> CheckedStream<'a> {
     }
 
     /// Logs why the client was refused, and returns the DISCONNECT for it. The result is empty if the relay
-    /// has ended for another reason or in the middle of a packet, and for MQTT 3.
+    /// has ended for another reason, in the middle of a packet or after the other node's DISCONNECT, and for MQTT 3.
     pub fn finish(self) -> Vec<u8> {
         let mut out = Vec::new();
         let (connection, client) = (self.connection, self.client);
@@ -80,7 +80,7 @@ impl<'a> CheckedStream<'a> {
             cause: failure.to_string(),
             ..Incident::default()
         });
-        if client.version.has_server_disconnect() && self.sent.is_between_packets() {
+        if client.version.has_server_disconnect() && self.sent.may_continue() {
             let disconnect = Packet::Disconnect(Disconnect {
                 reason: failure.reason,
                 ..Disconnect::default()
