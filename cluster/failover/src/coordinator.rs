@@ -9,6 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use dunlin_framing::FrameStream;
 use dunlin_meta::{Command, StoreId};
 use dunlin_node::{ClusterView, Node};
+use dunlin_router::Router;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
@@ -18,6 +19,7 @@ use crate::handover::IncomingHandover;
 use crate::host::{FailoverHost, InstanceOptions, StandbyState};
 use crate::repair::CheckDepth;
 use crate::retained::RetainedReader;
+use crate::stopping::SessionMove;
 use crate::takeover::{Takeover, TakeoverContext, TakeoverStep};
 use crate::upkeep::{Upkeep, UpkeepTask};
 
@@ -27,6 +29,8 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 const BUSY_INTERVAL: Duration = Duration::from_millis(25);
 /// Timeout for the first frame of a stopping node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Share of `drain_timeout`, in percent, within which another process must be ready to serve the sessions.
+const PREPARATION_PERCENT: u32 = 80;
 
 /// Serves the session stores of other nodes in failover instances on this node's machine.
 pub struct FailoverCoordinator<H> {
@@ -59,7 +63,7 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
         &self.host
     }
 
-    /// Returns whether [`FailoverCoordinator::stop`] was called.
+    /// Returns whether [`FailoverCoordinator::prepare_stop`] was called.
     pub fn is_stopping(&self) -> bool {
         self.is_stopping.get()
     }
@@ -69,8 +73,23 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
         self.obstacles.borrow().values().next().cloned()
     }
 
+    /// Prepares a planned stop: stops the failover instances that this node runs for other nodes, and gets another
+    /// process ready to take over the sessions of the current process. Clients are served meanwhile. Takes at most
+    /// `drain_timeout`. Returns `None` if no process will take the sessions over.
+    pub async fn prepare_stop(
+        &self,
+        router: &Router,
+        is_replicated: bool,
+        drain_timeout: Duration,
+    ) -> Option<SessionMove> {
+        let deadline = Instant::now() + drain_timeout * PREPARATION_PERCENT / 100;
+        // The instances end with this process, and may need this node's Raft vote to move their own stores.
+        self.stop(drain_timeout).await;
+        SessionMove::prepare(&self.node, router, is_replicated, deadline).await
+    }
+
     /// Tells all failover instances to stop, starts no more, and waits until they have exited or `limit` has passed.
-    pub async fn stop(&self, limit: Duration) {
+    async fn stop(&self, limit: Duration) {
         self.is_stopping.set(true);
         self.host.stop_instances();
         let deadline = Instant::now() + limit;

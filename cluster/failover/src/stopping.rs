@@ -32,10 +32,7 @@ impl SessionMove {
     /// Prepares the move of this process's sessions by `deadline`: waits until the store's original node has caught up,
     /// or until a follower has loaded the store. Clients can be served meanwhile. Returns `None` if the sessions stay
     /// here.
-    ///
-    /// First stop this node's failover instances (the child processes that serve the stores of down nodes). They end
-    /// with this process, and may need this node's Raft vote to move their own stores.
-    pub async fn prepare(
+    pub(crate) async fn prepare(
         node: &Node,
         router: &Router,
         is_replicated: bool,

@@ -6,6 +6,7 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dunlin_api::cluster::Cluster as ClusterStatus;
 use dunlin_api::scrub::ScrubPass;
@@ -266,6 +267,9 @@ impl std::io::Read for ParentSocket {
     }
 }
 
+/// Prepared move of the sessions of a stopping process. Never constructed in this build.
+pub struct SessionMove(());
+
 /// Moves sessions between the machines of a cluster. Never constructed in this build.
 pub struct Failover(());
 
@@ -288,11 +292,11 @@ impl Failover {
 
     pub async fn take_over(&self, _: Box<dyn ByteStream>) {}
 
-    pub async fn prepare_stop(&self, _: &Config) -> Option<()> {
+    pub async fn prepare_stop(&self, _: Duration) -> Option<SessionMove> {
         None
     }
 
-    pub async fn move_sessions(&self, (): ()) {}
+    pub async fn move_sessions(&self, _: SessionMove) {}
 }
 
 pub async fn prepare_data_dir(

@@ -64,6 +64,7 @@ mod waiting;
 pub use bootstrap::init;
 pub use copier::{is_store_copier_process, run as run_store_copier_process};
 pub use data_dir::prepare_data_dir;
+pub use dunlin_failover::SessionMove;
 pub use dunlin_node::MAX_TOKEN_NODES;
 pub use exit_notifier::run as run_exit_notifier;
 pub use failover::Failover;

@@ -1,8 +1,8 @@
-//! Starts a node, and puts the catalog into effect on it. This crate uses no files, sockets or threads,
+//! Starts and stops a node, and puts the catalog into effect on it. This crate uses no files, sockets or threads,
 //! so the simulator runs all of it.
 //!
 //! ```text
-//!  start                             the order of a start
+//!  start  stop                       the order of a start · of a stop
 //!  readiness                         checks that a returning node could start, before it takes its sessions back
 //!  uploads                           distributes plugins and other uploaded files
 //!  tenant_data                       deletes the sessions and messages of a tenant
@@ -25,6 +25,7 @@ mod review;
 mod session_terms;
 pub mod sessions;
 mod start;
+pub mod stop;
 mod tenant_data;
 mod uploads;
 

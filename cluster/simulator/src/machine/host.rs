@@ -22,13 +22,19 @@ use crate::bug::Bug;
 
 pub struct SimulatedHost {
     machine: Machine,
+    /// Whether the failover instances on the machine are children of this process. An instance has none.
+    is_parent: bool,
     standbys: RefCell<BTreeMap<StoreId, Loader>>,
 }
 
 impl SimulatedHost {
-    pub fn new(machine: Machine) -> Self {
+    pub fn new(machine: Machine, is_parent: bool) -> Self {
         let standbys = RefCell::default();
-        SimulatedHost { machine, standbys }
+        SimulatedHost {
+            machine,
+            is_parent,
+            standbys,
+        }
     }
 
     fn replica(&self, store: StoreId) -> io::Result<FaultyDisk> {
@@ -181,6 +187,9 @@ impl FailoverHost for SimulatedHost {
     }
 
     fn instances(&self) -> io::Result<Vec<InstanceState>> {
+        if !self.is_parent {
+            return Ok(Vec::new());
+        }
         let (data, children) = (self.machine.data.borrow(), self.machine.children.borrow());
         let state = |&id| InstanceState {
             id,
@@ -218,6 +227,9 @@ impl FailoverHost for SimulatedHost {
     }
 
     fn stop_instances(&self) {
+        if !self.is_parent {
+            return;
+        }
         let children = &mut *self.machine.children.borrow_mut();
         children
             .requests

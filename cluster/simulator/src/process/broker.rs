@@ -298,7 +298,7 @@ impl Broker {
             clocks,
             coordinator: FailoverCoordinator::new(
                 node.clone(),
-                SimulatedHost::new(machine.clone()),
+                SimulatedHost::new(machine.clone(), !matches!(role, Role::Instance(_))),
             ),
             node,
             dispatch: Rc::new(RefCell::new(

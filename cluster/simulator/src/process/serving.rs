@@ -126,7 +126,6 @@ async fn serve_until_stopped(broker: &Rc<Broker>) -> io::Result<Exit> {
         () = failback => {}
     }
     shut_down(broker).await;
-    broker.catalog.close().await;
     Ok(Exit::Stopped)
 }
 

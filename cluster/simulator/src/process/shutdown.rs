@@ -1,131 +1,119 @@
-//! The planned shutdown of a simulated process, with the steps of the server's `shutdown.rs`.
+//! The steps of a planned shutdown in a simulated process. [`stop_node`] decides their order.
 
+use std::future::pending;
 use std::time::Duration;
 
-use dunlin_codec::ReasonCode;
 use dunlin_failover::SessionMove;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use dunlin_reconciler::stop::{StopOptions, StopSteps, stop_node};
+use tokio::time::{sleep, timeout};
 
 use super::broker::{Broker, Role};
 use crate::bug::Bug;
 
 /// The server's default for `drain_timeout`.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time within which another process must be ready to serve the sessions.
-const PREPARATION_TIMEOUT: Duration = Duration::from_secs(8);
-/// Maximum time for all connections to release their sessions before these move to another process.
-const DETACH_TIMEOUT: Duration = Duration::from_secs(2);
-/// Minimum time that clients get to close their connections after their sessions have moved.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-const FINAL_COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Interval between disconnecting two clients.
-const STEP_INTERVAL: Duration = Duration::from_millis(100);
+/// Time after which the last commit is given up, as a closed log does if its replicas don't confirm a batch.
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-const REASON: &str = "the server is shutting down";
 
 /// Disconnects all clients, moves the store to another process if possible, and stops the node.
 pub async fn shut_down(broker: &Broker) {
-    let Broker {
-        node,
-        router,
-        machine,
-        ..
-    } = broker;
-    let started = Instant::now();
-    let mut deadline = started + DRAIN_TIMEOUT;
-    broker.is_stopping.set(true);
-    node.start_draining();
-    let prepare = async {
-        // Only a regular node waits for the failover instances on its machine to stop. In the simulator, a failover
-        // instance sees the same list of instances, which includes itself, so it would wait for its own exit.
-        if broker.role == Role::Node {
-            broker.coordinator.stop(DRAIN_TIMEOUT).await;
-        }
-        let is_replicated = machine.environment.settings.replication.copies > 1;
-        SessionMove::prepare(node, router, is_replicated, started + PREPARATION_TIMEOUT).await
+    let options = StopOptions {
+        router: &broker.router,
+        dispatch: &broker.dispatch,
+        catalog: &broker.catalog,
+        drain_timeout: DRAIN_TIMEOUT,
+        is_failover: broker.role != Role::Node,
     };
-    let drained = timeout_at(deadline, drain_clean_sessions(broker));
-    let (prepared, _) = tokio::join!(prepare, drained);
-    let reason = if node.has_live_peers() {
-        ReasonCode::UseAnotherServer
-    } else {
-        ReasonCode::ServerShuttingDown
-    };
-    if let Some(prepared) = prepared {
-        move_store(broker, prepared, reason).await;
-        deadline = deadline.max(Instant::now() + CLOSE_TIMEOUT);
-    } else {
-        router.shut_down(reason, REASON);
-    }
-    let _ = timeout_at(
-        deadline,
-        wait_until(|| broker.server.admissions.connections() == 0),
-    )
-    .await;
-    node.finish_wills().await;
-    if broker.has_bug(Bug::StopNotAnnounced) {
-        return;
-    }
-    // Poll until the Raft metadata log has shut down. The real broker waits for that log's thread here, but the
-    // simulator has no threads.
-    node.start_shutdown();
-    while node.view().await.is_some() {
-        sleep(POLL_INTERVAL).await;
-    }
-    node.stop().await;
-    let _ = timeout(
-        FINAL_COMMIT_TIMEOUT,
-        router.wait_for_commit(router.last_recorded_log_position()),
-    )
-    .await;
+    stop_node(&mut Steps { broker }, options, pending()).await;
 }
 
-/// Disconnects clients with clean sessions one by one.
-async fn drain_clean_sessions(Broker { node, router, .. }: &Broker) {
-    if node.has_live_peers() {
-        let mut sessions = router.list_sessions(usize::MAX);
-        sessions.retain(|session| session.is_connected() && !session.is_persistent());
-        // Sorted, so that simulations are reproducible.
-        sessions.sort_unstable_by_key(|session| session.id);
-        for session in sessions {
-            session.disconnect(ReasonCode::UseAnotherServer, REASON);
-            sleep(STEP_INTERVAL).await;
+struct Steps<'a> {
+    broker: &'a Broker,
+}
+
+impl StopSteps for Steps<'_> {
+    type Move = SessionMove;
+
+    fn connections(&self) -> u32 {
+        self.broker.server.admissions.connections()
+    }
+
+    fn has_live_peers(&self) -> bool {
+        self.broker.node.has_live_peers()
+    }
+
+    fn stop_accepting(&self) {
+        self.broker.is_stopping.set(true);
+        self.broker.node.start_draining();
+    }
+
+    /// No run has bridges.
+    fn are_bridges_stopped(&self) -> bool {
+        true
+    }
+
+    async fn finish_wills(&self) {
+        self.broker.node.finish_wills().await;
+    }
+
+    async fn prepare_move(&self, drain_timeout: Duration) -> Option<SessionMove> {
+        let broker = self.broker;
+        let is_replicated = broker.machine.environment.settings.replication.copies > 1;
+        broker
+            .coordinator
+            .prepare_stop(&broker.router, is_replicated, drain_timeout)
+            .await
+    }
+
+    async fn move_sessions(&self, prepared: SessionMove) {
+        let Broker { node, machine, .. } = self.broker;
+        let step = match prepared {
+            SessionMove::Handover(_) => "handovers prepared",
+            SessionMove::Failback => "failbacks prepared",
+        };
+        if let Some(store) = node.store_id() {
+            machine.begin_step(step, store);
         }
+        if let Some(record) = prepared.complete(node, &self.broker.router).await {
+            machine.begin_step("handovers completed", record.store);
+            machine.data.borrow_mut().failover = Some(record);
+        }
+    }
+
+    async fn leave_cluster(&self) {
+        let node = &self.broker.node;
         node.finish_wills().await;
+        if self.broker.has_bug(Bug::StopNotAnnounced) {
+            return;
+        }
+        // `Node::stop` waits for the thread of the metadata log, but the simulator has no threads.
+        node.start_shutdown();
+        while node.view().await.is_some() {
+            sleep(POLL_INTERVAL).await;
+        }
+        node.stop().await;
     }
-}
 
-/// Detaches all clients from their sessions, and moves the store.
-async fn move_store(broker: &Broker, prepared: SessionMove, reason: ReasonCode) {
-    let Broker {
-        node,
-        router,
-        machine,
-        ..
-    } = broker;
-    let step = match prepared {
-        SessionMove::Handover(_) => "handovers prepared",
-        SessionMove::Failback => "failbacks prepared",
-    };
-    if let Some(store) = node.store_id() {
-        machine.begin_step(step, store);
+    async fn close(&mut self) {
+        let broker = self.broker;
+        let features = broker.machine.environment.settings.features;
+        // The other runs never save the time.
+        if features.has_bad_hardware
+            && let Some(store) = &broker.store
+        {
+            store.record_clock(broker.clocks.get().read());
+        }
     }
-    router.set_moving(broker.role == Role::Node);
-    router.shut_down(reason, REASON);
-    let sessions = router.list_sessions(usize::MAX);
-    let detached = wait_until(|| {
-        sessions.iter().all(|session| !session.is_connected()) && !router.has_unconfirmed_wills()
-    });
-    let _ = timeout(DETACH_TIMEOUT, detached).await;
-    if let Some(record) = prepared.complete(node, router).await {
-        machine.begin_step("handovers completed", record.store);
-        machine.data.borrow_mut().failover = Some(record);
-    }
-    router.set_moving(false);
-}
 
-async fn wait_until(is_done: impl Fn() -> bool) {
-    while !is_done() {
-        sleep(POLL_INTERVAL).await;
+    async fn wait_until_closed(&self) {
+        let router = &self.broker.router;
+        let committed = router.wait_for_commit(router.last_recorded_log_position());
+        let _ = timeout(REPLICA_TIMEOUT, committed).await;
+    }
+
+    fn unwritten_bytes(&self) -> u64 {
+        let store = self.broker.store.as_ref();
+        store.map_or(0, |store| store.uncommitted_bytes())
     }
 }

@@ -3,23 +3,20 @@
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
-use dunlin_config::{Config, ConfigSnapshot, LoadedConfig, StoreKind};
+use dunlin_config::{ConfigSnapshot, LoadedConfig, StoreKind};
 use dunlin_failover::{FailoverCoordinator, SessionMove};
 use dunlin_net::ByteStream;
 use dunlin_node::Node;
 use dunlin_process::node_identity::directory;
 use dunlin_router::Router;
 use tokio::task::spawn_local;
-use tokio::time::Instant;
 
 use super::failback;
 use super::instances::Instances;
 use super::membership::Cluster;
 use super::shared_tables::ParentTables;
-
-/// Share of `drain_timeout`, in percent, within which another process must be ready to serve the sessions.
-const DRAIN_TIMEOUT_PERCENT_FOR_HANDOVER_PREPARATION: u32 = 80;
 
 /// Serves the sessions of other nodes in child processes, and moves the sessions of this process away when it stops.
 pub struct Failover {
@@ -97,14 +94,11 @@ impl Failover {
         self.coordinator.serve_handover(stream).await;
     }
 
-    /// Prepares a planned stop: stops the failover instances that this node runs for other nodes, and gets another
-    /// process ready to take over the sessions of the current process. Clients are served meanwhile. Takes at most
-    /// `drain_timeout`. Returns the prepared handover, or `None` if no process will take the sessions over.
-    pub async fn prepare_stop(&self, config: &Config) -> Option<SessionMove> {
-        let deadline = Instant::now()
-            + config.drain_timeout * DRAIN_TIMEOUT_PERCENT_FOR_HANDOVER_PREPARATION / 100;
-        self.coordinator.stop(config.drain_timeout).await;
-        SessionMove::prepare(&self.node, &self.router, self.is_replicated, deadline).await
+    /// Calls [`FailoverCoordinator::prepare_stop`].
+    pub async fn prepare_stop(&self, drain_timeout: Duration) -> Option<SessionMove> {
+        self.coordinator
+            .prepare_stop(&self.router, self.is_replicated, drain_timeout)
+            .await
     }
 
     /// Moves the sessions of this process. No client may be attached to them any more. Takes at most eight seconds. The
