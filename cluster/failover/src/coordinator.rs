@@ -64,7 +64,7 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
     }
 
     /// Returns whether [`FailoverCoordinator::prepare_stop`] was called.
-    pub fn is_stopping(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         self.is_stopping.get()
     }
 
@@ -154,7 +154,7 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
 
     /// Checks whether this returning node and others wait for each other to serve their stores. Call it only while the
     /// host could start a failover instance.
-    pub fn check_for_deadlock(&self, view: &ClusterView) {
+    pub(crate) fn check_for_deadlock(&self, view: &ClusterView) {
         if self.is_deadlocked.get() || !is_deadlocked(view, &self.node.connected_peers()) {
             return;
         }
@@ -168,7 +168,7 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
 
     /// Waits until [`FailoverCoordinator::check_for_deadlock`] has found a deadlock. The returning node must then call
     /// [`FailoverCoordinator::run`], and end its failover instances before it starts with its own store.
-    pub async fn wait_for_deadlock(&self) {
+    pub(crate) async fn wait_for_deadlock(&self) {
         self.deadlock_found.notified().await;
     }
 

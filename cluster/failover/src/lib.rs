@@ -16,7 +16,7 @@
 //!
 //! ```text
 //!  node ── fails or stops ──▶ failover instance on a follower ── node has caught up ──▶ node
-//!          takeover.rs, handover.rs                              failback.rs, returning.rs
+//!          takeover.rs, handover.rs                              failback.rs, taking_back.rs
 //! ```
 //!
 //! A failover instance is a child process of the follower, which serves the store from the replica as if the failed node
@@ -24,7 +24,8 @@
 //!
 //! The state machines `takeover.rs`, `upkeep.rs`, `failback.rs` and `returning.rs` only decide. `coordinator.rs` and
 //! `stopping.rs` carry out their decisions through [`FailoverHost`], which the broker implements with processes, and the
-//! simulator without. `starting.rs` gives a store back early if the start of the whole cluster depends on that.
+//! simulator without. `taking_back.rs` does the same for a returning node, through [`CopierHost`]. `starting.rs` gives a
+//! store back early if the start of the whole cluster depends on that.
 //! `deadlock.rs` decides when a returning node must run failover instances before it has its own store back.
 #![forbid(unsafe_code)]
 
@@ -43,6 +44,7 @@ mod returning;
 mod starting;
 mod stopping;
 mod takeover;
+mod taking_back;
 #[cfg(test)]
 mod testing;
 mod upkeep;
@@ -52,12 +54,14 @@ pub use failback::Failback;
 pub use followers::ReplicationSettings;
 pub use handover::OutgoingHandover;
 pub use host::{FailoverHost, InstanceOptions, InstanceState, StandbyState};
-pub use removal::{RemovalObstacle, complete_removal, removal_obstacles};
+pub use removal::{
+    RemovalObstacle, complete_removal, removal_obstacles, unless_removed, wait_until_removed,
+};
 pub use repair::{
     CheckDepth, RemainingDamage, ReplicaRepair, StoreCheck, check_before_serving, check_own_store,
-    needs_repair, own_store, remaining_damage, repair_replica, repair_returned_log,
+    needs_repair, own_store, remaining_damage, repair_replica,
 };
 pub use replicator::replicate;
-pub use returning::{ReturnStep, Returning};
 pub use starting::fail_back_unless_ready;
 pub use stopping::SessionMove;
+pub use taking_back::{Copier, CopierEnd, CopierHost, complete_failback, wait_for_failover};

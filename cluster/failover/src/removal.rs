@@ -1,4 +1,5 @@
-//! Decides when a leaving node can be removed: once the remaining nodes have enough copies of all its data.
+//! Decides when a leaving node can be removed: once the remaining nodes have enough copies of all its data. Also
+//! lets a node notice its own removal.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -138,6 +139,23 @@ fn too_few_copies(
         current,
         needed,
     })
+}
+
+/// Waits until this node has been removed from the cluster.
+pub async fn wait_until_removed(node: &Node) {
+    const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+    while !node.is_removed() {
+        node.ticks().next(REMOVAL_CHECK_INTERVAL).await;
+    }
+}
+
+/// Awaits `work`. Returns `None` if this node is removed from the cluster first.
+pub async fn unless_removed<T>(node: &Node, work: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        biased;
+        outcome = work => Some(outcome),
+        () = wait_until_removed(node) => None,
+    }
 }
 
 #[cfg(test)]

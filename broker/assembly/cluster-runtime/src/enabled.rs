@@ -4,7 +4,7 @@
 //!  membership                      `Cluster`, the interface for the rest of the broker
 //!    start   peers                 connects to the cluster, and serves the connections of other nodes
 //!    waiting                       tells what a starting node waits for, and lets operators remove it
-//!    failback   removal            ends of a node's life: restarts this process
+//!    removal                       restarts this process, also to rejoin the cluster
 //!    commands   leaving            carry out the commands of operators
 //!    replication                   replicas of sessions, here and on other nodes
 //!    port                          UDP port of a node without a configured address
@@ -30,7 +30,6 @@ mod commands;
 mod copier;
 mod data_dir;
 mod exit_notifier;
-mod failback;
 mod failover;
 mod failover_port;
 mod instance;

@@ -1,17 +1,19 @@
-//! A simulated node that gets its store back, with the steps of the server's `copier.rs` and `returning.rs`.
+//! The disk and the loads of a simulated node that gets its store back. [`Copier`] decides the order of the steps.
 
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::Rc;
-use std::time::Duration;
 
 use dunlin_failover::{
-    CheckDepth, ReturnStep, Returning, StandbyState, StoreCheck, repair_returned_log,
+    CheckDepth, Copier, CopierEnd, CopierHost, StandbyState, StoreCheck, complete_failback,
+    unless_removed,
 };
-use dunlin_log::{FaultyDisk, trim_replica};
+use dunlin_log::FaultyDisk;
+use dunlin_meta::StoreId;
 use dunlin_node::{FailoverRecord, NodeCondition};
-use dunlin_reconciler::{Readiness, keep_checking};
+use dunlin_reconciler::Readiness;
+use dunlin_service::Call;
 use tokio::sync::watch;
-use tokio::time::sleep;
 
 use super::broker::{Broker, Exit};
 use super::repair::check_store;
@@ -19,9 +21,6 @@ use super::status::condition;
 use crate::bug::Bug;
 use crate::machine::Loader;
 use crate::machine::receiving::receive_replica;
-
-/// Interval at which the copier checks whether the failback is complete.
-const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Receives the node's store until the node owns it again, or is told to stop.
 ///
@@ -34,44 +33,57 @@ pub async fn run(broker: Rc<Broker>, record: FailoverRecord) -> io::Result<Exit>
     } else {
         log.clone()
     };
-    let (machine, node) = (broker.machine.clone(), broker.node.clone());
-    let dispatcher = broker.node.dispatcher();
-    let (checks, readiness) = watch::channel(Readiness::Checking);
-    let for_replicas = readiness.clone();
-    dispatcher.replica.serve(async move |call, ()| {
-        if !Readiness::allows_replica(for_replicas.clone()).await {
-            return Ok(());
-        }
+    let machine = broker.machine.clone();
+    let node = broker.node.clone();
+    let receive = async move |call: Call| -> io::Result<()> {
         let own_log = Some(receiving.clone());
         receive_replica(machine.clone(), node.clone(), call.into_stream(), own_log).await;
         Ok(())
-    });
-    dispatcher.close_unserved();
-    broker.machine.begin_step("copiers started", record.store);
-    let serve_stores_in_deadlock = async {
-        broker.coordinator.wait_for_deadlock().await;
-        let delay = broker.machine.environment.settings.takeover;
-        broker.coordinator.run(delay).await;
-        std::future::pending().await
     };
-    tokio::select! {
+    let host = Host {
+        broker: &broker,
+        store: record.store,
+        log,
+        loader: RefCell::default(),
+        requested_loads: Cell::new(0),
+        load_state: Cell::new(StandbyState::NotRunning),
+    };
+    let readiness = watch::Sender::new(Readiness::Checking);
+    let copier = Copier {
+        node: &broker.node,
+        record,
+        coordinator: &broker.coordinator,
+        takeover_delay: broker.machine.environment.settings.takeover,
+        readiness: &readiness,
+    };
+    broker.machine.begin_step("copiers started", record.store);
+    let end = tokio::select! {
         biased;
-        () = broker.stop.notified() => Ok(Exit::Stopped),
-        never = keep_checking(&*broker, &*broker.node, &checks) => match never {},
-        exit = wait_for_store(&broker, record, log, &readiness) => exit,
-        never = serve_stores_in_deadlock => never,
+        () = broker.stop.notified() => CopierEnd::Stopped,
+        end = copier.run(&host, &*broker, receive) => end?,
+    };
+    match end {
+        CopierEnd::Returned {
+            is_complete,
+            is_unchanged,
+        } => host.restart(is_complete, is_unchanged).await,
+        CopierEnd::Removed | CopierEnd::Stopped => Ok(Exit::Stopped),
+        CopierEnd::CannotStart(never) => match never {},
     }
 }
 
-/// Fetches what the node's damaged store lacks, unless the node is told to stop.
+/// Fetches what the node's damaged store lacks, unless the node is told to stop or is removed.
 ///
 /// # Errors
 /// The disk has failed.
 pub async fn repair(broker: &Broker) -> io::Result<Exit> {
     let checked = tokio::select! {
         biased;
-        () = broker.stop.notified() => return Ok(Exit::Stopped),
-        checked = check_store(broker, CheckDepth::Records) => checked?,
+        () = broker.stop.notified() => None,
+        checked = unless_removed(&broker.node, check_store(broker, CheckDepth::Records)) => checked,
+    };
+    let Some(checked) = checked.transpose()? else {
+        return Ok(Exit::Stopped);
     };
     let mut data = broker.machine.data.borrow_mut();
     match checked {
@@ -93,63 +105,65 @@ fn load_checked(broker: &Broker, log: &FaultyDisk) -> Box<Loader> {
     Box::new(loader)
 }
 
-async fn wait_for_store(
-    broker: &Broker,
-    record: FailoverRecord,
+struct Host<'a> {
+    broker: &'a Broker,
+    store: StoreId,
     log: FaultyDisk,
-    readiness: &watch::Receiver<Readiness>,
-) -> io::Result<Exit> {
-    let Broker { node, machine, .. } = broker;
-    let mut returning = Returning::new(record);
-    let mut reported = None;
-    let (mut loader, mut requested_loads) = (None::<Box<Loader>>, 0);
-    let mut report_loaded = |is_loaded: bool| {
-        let reason = readiness
-            .borrow()
-            .unready_reason(is_loaded)
-            .unwrap_or_default();
-        if reported.replace(reason) != Some(reason) {
-            node.set_condition(NodeCondition {
-                unready_reason: reason.into(),
-                ..condition(machine.index)
-            });
+    /// The next process of the node, which loads the log.
+    loader: RefCell<Option<Box<Loader>>>,
+    requested_loads: Cell<u64>,
+    /// State of `loader` when it last followed the log.
+    load_state: Cell<StandbyState>,
+}
+
+impl Host<'_> {
+    /// Completes the failback, and passes the loaded store to the next process if it is still valid.
+    async fn restart(&self, is_complete: bool, is_unchanged: bool) -> io::Result<Exit> {
+        let machine = &self.broker.machine;
+        machine.begin_step("stores returned", self.store);
+        if !is_complete {
+            machine.begin_step("stores returned without catching up", self.store);
         }
-    };
-    while let Some(view) = node.view().await {
-        let state = loader
-            .as_mut()
-            .map(|it| it.follow(machine.environment.now.get()));
-        let loads = requested_loads - u64::from(state == Some(StandbyState::Loading));
-        let is_loaded = match returning.poll(&view, node.replica_streams().truncations(), loads) {
-            ReturnStep::Returned {
-                is_complete,
-                is_unchanged,
-            } => {
-                machine.begin_step("stores returned", record.store);
-                if !is_complete {
-                    machine.begin_step("stores returned without catching up", record.store);
-                    trim_replica(&log).map_err(io::Error::other)?;
-                }
-                machine.data.borrow_mut().failover = None;
-                let is_valid = is_unchanged && state != Some(StandbyState::NotRunning);
-                let loader = loader.filter(|loader| is_valid && loader.preload.can_open(&log));
-                return Ok(Exit::Restart(loader));
-            }
-            ReturnStep::Load => {
-                machine.begin_step("loads by returning nodes", record.store);
-                report_loaded(false);
-                repair_returned_log(node, record.store, &log).await?;
-                loader = Some(load_checked(broker, &log));
-                requested_loads += 1;
-                false
-            }
-            ReturnStep::Wait { is_loaded } => is_loaded,
+        let remove_record = || {
+            machine.data.borrow_mut().failover = None;
+            Ok(())
         };
-        report_loaded(is_loaded);
-        if *readiness.borrow() == Readiness::Ready {
-            broker.coordinator.check_for_deadlock(&view);
-        }
-        sleep(CHECK_INTERVAL).await;
+        complete_failback(&self.log, is_complete, remove_record).await?;
+        let is_valid = is_unchanged && self.load_state.get() != StandbyState::NotRunning;
+        let loader = self.loader.take();
+        let loader = loader.filter(|loader| is_valid && loader.preload.can_open(&self.log));
+        Ok(Exit::Restart(loader))
     }
-    Ok(Exit::Stopped)
+}
+
+impl CopierHost for Host<'_> {
+    type Log = FaultyDisk;
+
+    fn condition(&self) -> NodeCondition {
+        condition(self.broker.machine.index)
+    }
+
+    fn open_log(&self) -> io::Result<FaultyDisk> {
+        let machine = &self.broker.machine;
+        machine.begin_step("loads by returning nodes", self.store);
+        Ok(self.log.clone())
+    }
+
+    fn start_load(&self) -> io::Result<()> {
+        let loader = load_checked(self.broker, &self.log);
+        self.loader.replace(Some(loader));
+        self.requested_loads.update(|count| count + 1);
+        Ok(())
+    }
+
+    fn completed_loads(&self) -> u64 {
+        if let Some(loader) = &mut *self.loader.borrow_mut() {
+            let now = self.broker.machine.environment.now.get();
+            self.load_state.set(loader.follow(now));
+        }
+        self.requested_loads.get() - u64::from(self.load_state.get() == StandbyState::Loading)
+    }
+
+    /// Simulated instances get their tables when they are created, and have no limit for their memory.
+    async fn support_instances(&self) {}
 }

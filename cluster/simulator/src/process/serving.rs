@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_connection::serve;
-use dunlin_failover::{Failback, replicate};
-use dunlin_node::{exchange_queues, run_evictions, serve_moves, serve_peers};
+use dunlin_failover::{Failback, replicate, wait_for_failover, wait_until_removed};
+use dunlin_node::{FailoverRecord, exchange_queues, run_evictions, serve_moves, serve_peers};
 use dunlin_reconciler::sessions::load_before_expiry;
 use dunlin_replication::Replication;
 use dunlin_router::Router;
@@ -25,10 +25,6 @@ use super::start::start;
 use super::{clock, plugins, scrub};
 use crate::bug::Bug;
 
-/// Interval at which a node checks whether it still has its store.
-const FAILOVER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// Interval at which a failover instance checks whether it was removed from the cluster.
-const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which a partly loaded store loads one session, and the number of such steps before it loads the rest.
 const LOAD_INTERVAL: Duration = Duration::from_secs(1);
 const LOAD_STEPS: usize = 5;
@@ -74,7 +70,7 @@ pub async fn run(broker: Rc<Broker>) -> io::Result<Exit> {
     tokio::select! {
         biased;
         exit = serve_until_stopped(&broker) => exit,
-        () = wait_for_failover(&broker) => Ok(Exit::Restart(None)),
+        () = wait_for_restart(&broker) => Ok(Exit::Restart(None)),
     }
 }
 
@@ -131,30 +127,26 @@ async fn serve_until_stopped(broker: &Rc<Broker>) -> io::Result<Exit> {
 
 /// Waits until the process is told to stop, or is a failover instance that was removed from the cluster.
 async fn wait_for_stop(broker: &Broker) {
-    let removed = async {
-        while !broker.node.is_removed() {
-            sleep(REMOVAL_CHECK_INTERVAL).await;
-        }
-    };
     tokio::select! {
         biased;
         () = broker.stop.notified() => {}
-        () = removed, if broker.role != Role::Node => {}
+        () = wait_until_removed(&broker.node), if broker.role != Role::Node => {}
     }
 }
 
 /// Waits until a regular node has learned that a failover instance serves its store, and has recorded this on disk.
-async fn wait_for_failover(broker: &Broker) {
-    let is_watching = broker.role == Role::Node && !broker.has_bug(Bug::FailoverNotNoticed);
-    while is_watching && let Some(view) = broker.node.view().await {
-        if let Some(record) = view.failover.filter(|_| !broker.coordinator.is_stopping()) {
-            broker
-                .machine
-                .begin_step("restarts after a failover", record.store);
-            broker.machine.data.borrow_mut().failover = Some(record);
-            return;
-        }
-        sleep(FAILOVER_CHECK_INTERVAL).await;
+async fn wait_for_restart(broker: &Broker) {
+    let machine = &broker.machine;
+    let save = |record: FailoverRecord| {
+        machine.data.borrow_mut().failover = Some(record);
+        Ok(())
+    };
+    if broker.role == Role::Node
+        && !broker.has_bug(Bug::FailoverNotNoticed)
+        && let Some(record) = wait_for_failover(&broker.node, &broker.coordinator, save).await
+    {
+        machine.begin_step("restarts after a failover", record.store);
+        return;
     }
     pending().await
 }

@@ -12,41 +12,37 @@ use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
-use std::time::Duration;
 
 use dunlin_config::{ByteSize, Config, ConfigSnapshot, LoadedConfig, StoreKind};
 use dunlin_data_dir::disk_watch::DiskWatch;
 use dunlin_data_dir::storage::restore::restore;
 use dunlin_failover::{
-    CheckDepth, FailoverCoordinator, ReturnStep, Returning, StoreCheck, repair_returned_log,
+    CheckDepth, Copier, CopierEnd, CopierHost, FailoverCoordinator, StoreCheck, unless_removed,
 };
+use dunlin_log::Directory;
 use dunlin_managed::uploads::Uploads;
-use dunlin_node::{ClusterView, FailoverRecord, Node};
-use dunlin_os::machine;
+use dunlin_node::{FailoverRecord, Node, NodeCondition};
 use dunlin_process::instance_channel::{COPIER_VARIABLE, LOADED};
 use dunlin_process::node_identity::directory;
 use dunlin_process::signals::Signals;
-use dunlin_reconciler::{Readiness, keep_checking};
+use dunlin_reconciler::Readiness;
+use dunlin_service::Call;
 use dunlin_store::Preload;
 use rustix::process::{Signal, set_parent_process_death_signal};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::watch;
-use tokio::time::sleep;
 
 use super::instances::Instances;
 use super::membership::Cluster;
-use super::problems::report_condition;
+use super::problems::healthy_condition;
 use super::readiness::Checks;
 use super::replication::receive_replica;
-use super::{commands, removal, repair, start, status, waiting};
+use super::{commands, repair, start, status, waiting};
 use crate::error::ClusterError;
-use crate::view::{LocalNodeHealth, StartupWaitReason};
+use crate::view::StartupWaitReason;
 use crate::wait_requests::{WaitAnswer, WaitError, WaitRequest};
-
-/// Interval at which the copier checks whether the failback is complete. Clients wait meanwhile.
-const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Byte from the parent process that precedes a [`WaitRequest`], as one line of JSON.
 const REQUEST_PREFIX: u8 = b'?';
@@ -60,7 +56,7 @@ pub enum CopierReport {
     Answer(WaitAnswer),
     /// The replica is complete. The parent discards what it has read, loads the replica, and responds with [`LOADED`].
     Load,
-    /// This node owns its store again, see [`ReturnStep::Returned`].
+    /// This node owns its store again, see [`CopierEnd::Returned`].
     Returned {
         is_complete: bool,
         is_unchanged: bool,
@@ -174,17 +170,12 @@ async fn copy(
     // If the parent process has exited, `run` ends the copier.
     let report = |wait| drop(send(parent, &CopierReport::Waiting(wait)));
     let Some(record) = record else {
-        return tokio::select! {
-            checked = check(&node, config, report) => Ok(checked?),
-            () = removal::wait_until_removed(&node) => Ok(CopierReport::Removed),
-        };
+        let checked = unless_removed(&node, check(&node, config, report)).await;
+        return Ok(checked.unwrap_or(Ok(CopierReport::Removed))?);
     };
     // Another returning node may wait for a file that only this one has.
     Cluster::of(node.clone()).serve_uploads(Uploads::new(&config.data_dir));
-    let (checks, readiness) = watch::channel(Readiness::Checking);
-    accept_replica(&node, config.clone(), readiness.clone());
-    // Other nodes repeat all other calls when this node is ready.
-    node.dispatcher().close_unserved();
+    let readiness = watch::Sender::new(Readiness::Checking);
     let activity = || match *readiness.borrow() {
         Readiness::Failed(_) => format!(
             "{}; see its log or `dunlin config status`",
@@ -202,43 +193,45 @@ async fn copy(
         ConfigSnapshot(Vec::new()),
     );
     let coordinator = FailoverCoordinator::new(node.clone(), instances);
-    let readiness_checks = Checks {
+    let checks = Checks {
         node: &node,
         local,
         instances: coordinator.host(),
     };
-    let check_for_deadlock = |view: &ClusterView| {
-        // The instances have no configuration until one has passed the checks.
-        if *readiness.borrow() == Readiness::Ready {
-            coordinator.check_for_deadlock(view);
-        }
+    let host = Host {
+        node: &node,
+        config,
+        parent,
+        loads,
+        instances: coordinator.host(),
     };
-    tokio::select! {
-        never = serve_stores_in_deadlock(&node, &coordinator, config.cluster.takeover) => match never {},
+    let copier = Copier {
+        node: &node,
+        record,
+        coordinator: &coordinator,
+        takeover_delay: config.cluster.takeover,
+        readiness: &readiness,
+    };
+    let own_node = node.clone();
+    let own_config = config.clone();
+    let receive =
+        async move |call: Call| receive_replica(&own_node, call.into_stream(), &own_config, true);
+    let end = tokio::select! {
         never = waiting::report_changes(&node, activity, None, report) => match never {},
-        error = keep_checking(readiness_checks, &*node, &checks) => Err(error.into()),
-        returned = wait_for_store(&node, config, record, parent, loads, &readiness, check_for_deadlock) => returned,
-        () = removal::wait_until_removed(&node) => Ok(CopierReport::Removed),
+        end = copier.run(&host, checks, receive) => end?,
+    };
+    match end {
+        CopierEnd::Returned {
+            is_complete,
+            is_unchanged,
+        } => Ok(CopierReport::Returned {
+            is_complete,
+            is_unchanged,
+        }),
+        CopierEnd::Removed => Ok(CopierReport::Removed),
+        CopierEnd::Stopped => Err("the node stopped during failback".into()),
+        CopierEnd::CannotStart(error) => Err(error.into()),
     }
-}
-
-/// Runs failover instances from the moment when this node is in a deadlock with other returning nodes.
-async fn serve_stores_in_deadlock(
-    node: &Node,
-    coordinator: &FailoverCoordinator<Instances>,
-    delay: Duration,
-) -> Infallible {
-    coordinator.wait_for_deadlock().await;
-    // The parent process has the preloaded store in its memory.
-    let parent = Some(std::os::unix::process::parent_id());
-    tokio::join!(
-        coordinator.run(delay),
-        coordinator.host().share_tables(node),
-        coordinator
-            .host()
-            .exchange_memory_use_with_child_processes(parent)
-    );
-    std::future::pending().await
 }
 
 async fn check(
@@ -259,76 +252,43 @@ async fn check(
     Ok(CopierReport::Checked { unrepaired })
 }
 
-/// Receives replicas, but only if this node could start.
-fn accept_replica(node: &Arc<Node>, config: Config, readiness: watch::Receiver<Readiness>) {
-    let own = node.clone();
-    node.dispatcher().replica.serve(async move |call, ()| {
-        if Readiness::allows_replica(readiness.clone()).await {
-            receive_replica(&own, call.into_stream(), &config, true)?;
-        }
-        Ok(())
-    });
+/// The data directory, and the parent process, which loads the store.
+struct Host<'a> {
+    node: &'a Node,
+    config: &'a Config,
+    parent: &'a UnixStream,
+    loads: &'a Cell<u64>,
+    instances: &'a Instances,
 }
 
-/// Waits until the node that took over this node's store has handed it back. Once the local copy has caught up, tells
-/// the broker (the parent process) to load it into memory, so that the broker can serve clients right after the
-/// handback. Passes each view of the cluster to `on_view`.
-async fn wait_for_store(
-    node: &Node,
-    config: &Config,
-    record: FailoverRecord,
-    parent: &UnixStream,
-    loads: &Cell<u64>,
-    readiness: &watch::Receiver<Readiness>,
-    on_view: impl Fn(&ClusterView),
-) -> Result<CopierReport, Box<dyn Error>> {
-    let machine = config.cluster.machine.clone().or_else(machine::boot_id);
-    let mut returning = Returning::new(record);
-    let mut reported = None;
-    let mut report_loaded = |is_loaded: bool| {
-        let readiness = readiness.borrow().clone();
-        let unready_reason = readiness.unready_reason(is_loaded);
-        let configuration_error = match readiness {
-            Readiness::Failed(error) => Some(error),
-            Readiness::Ready | Readiness::Checking => None,
-        };
-        let condition = LocalNodeHealth {
-            machine: machine.clone().unwrap_or_default(),
-            unready_reason,
-            is_disk_full: false,
-            configuration_error,
-        };
-        if reported.as_ref() != Some(&condition) {
-            reported = Some(condition.clone());
-            report_condition(node, condition);
-        }
-    };
-    while let Some(view) = node.view().await {
-        let is_loaded =
-            match returning.poll(&view, node.replica_streams().truncations(), loads.get()) {
-                ReturnStep::Returned {
-                    is_complete,
-                    is_unchanged,
-                } => {
-                    return Ok(CopierReport::Returned {
-                        is_complete,
-                        is_unchanged,
-                    });
-                }
-                ReturnStep::Load => {
-                    report_loaded(false);
-                    let log = repair::open(config.data_dir.clone())?;
-                    repair_returned_log(node, record.store, &log).await?;
-                    send(parent, &CopierReport::Load)?;
-                    false
-                }
-                ReturnStep::Wait { is_loaded } => is_loaded,
-            };
-        report_loaded(is_loaded);
-        on_view(&view);
-        sleep(CHECK_INTERVAL).await;
+impl CopierHost for Host<'_> {
+    type Log = Directory;
+
+    fn condition(&self) -> NodeCondition {
+        healthy_condition(self.config)
     }
-    Err("the node stopped during failback".into())
+
+    fn open_log(&self) -> io::Result<Directory> {
+        repair::open(self.config.data_dir.clone())
+    }
+
+    fn start_load(&self) -> io::Result<()> {
+        send(self.parent, &CopierReport::Load)
+    }
+
+    fn completed_loads(&self) -> u64 {
+        self.loads.get()
+    }
+
+    async fn support_instances(&self) {
+        // The parent process has the preloaded store in its memory.
+        let parent = Some(std::os::unix::process::parent_id());
+        tokio::join!(
+            self.instances.share_tables(self.node),
+            self.instances
+                .exchange_memory_use_with_child_processes(parent)
+        );
+    }
 }
 
 /// Sends a report. There are so few that they always fit into the buffer of the socket.

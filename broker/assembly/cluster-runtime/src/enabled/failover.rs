@@ -6,16 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_config::{ConfigSnapshot, LoadedConfig, StoreKind};
-use dunlin_failover::{FailoverCoordinator, SessionMove};
+use dunlin_failover::{FailoverCoordinator, SessionMove, wait_for_failover};
 use dunlin_net::ByteStream;
-use dunlin_node::Node;
+use dunlin_node::{FailoverRecord, Node};
 use dunlin_process::node_identity::directory;
 use dunlin_router::Router;
 use tokio::task::spawn_local;
 
-use super::failback;
 use super::instances::Instances;
 use super::membership::Cluster;
+use super::removal::restart_process;
 use super::shared_tables::ParentTables;
 
 /// Serves the sessions of other nodes in child processes, and moves the sessions of this process away when it stops.
@@ -41,7 +41,7 @@ impl Failover {
         let coordinator = Rc::new(FailoverCoordinator::new(node.clone(), instances));
         if !loaded.is_failover {
             let (running, delay) = (coordinator.clone(), config.cluster.takeover);
-            spawn_local(failback::restart_on_failover(
+            spawn_local(restart_on_failover(
                 node.clone(),
                 running.clone(),
                 directory(config),
@@ -113,6 +113,20 @@ impl Failover {
                  affected, but the next start takes longer because it first loads the outdated store"
             );
         }
+    }
+}
+
+/// Restarts this process if other nodes have taken over its sessions, so that it copies them back. Returns when the
+/// node stops.
+async fn restart_on_failover(
+    node: Arc<Node>,
+    coordinator: Rc<FailoverCoordinator<Instances>>,
+    directory: PathBuf,
+) {
+    let save = |record: FailoverRecord| record.save(&directory);
+    if wait_for_failover(&node, &coordinator, save).await.is_some() {
+        coordinator.host().kill_all();
+        restart_process();
     }
 }
 

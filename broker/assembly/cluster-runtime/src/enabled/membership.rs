@@ -11,7 +11,7 @@ use dunlin_catalog::SharedLog;
 use dunlin_config::{Config, LoadedConfig};
 use dunlin_connection::SessionLocator;
 use dunlin_data_dir::storage::Storage;
-use dunlin_failover::{Failback, fail_back_unless_ready};
+use dunlin_failover::{Failback, fail_back_unless_ready, wait_until_removed};
 use dunlin_log::DiskState;
 use dunlin_node::{
     ClusterHealth, ClusterPlacement, ClusterSessionLocator, MetadataPreload, Node,
@@ -26,9 +26,7 @@ use tokio::task::spawn_local;
 use tokio::time::Instant;
 
 use super::members::{self, Member};
-use super::{
-    commands, metrics, nodes, peers, problems, removal, replication, restored, start, status,
-};
+use super::{commands, metrics, nodes, peers, problems, replication, restored, start, status};
 use crate::error::{ClusterError, CommandError, NODE_REMOVED};
 use crate::view::{
     ClusterCommand, ClusterNodes, LocalNodeHealth, OtherNodesCapacity, StartupWaitReason,
@@ -178,7 +176,7 @@ impl Cluster {
     /// Waits until this node has been removed from the cluster. Returns the error with which the broker should exit.
     pub async fn wait_until_removed(&self) -> &'static str {
         match &self.0 {
-            Some(node) => removal::wait_until_removed(node).await,
+            Some(node) => wait_until_removed(node).await,
             None => std::future::pending().await,
         }
         NODE_REMOVED

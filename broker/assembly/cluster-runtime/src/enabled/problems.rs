@@ -62,13 +62,20 @@ pub fn report_condition(node: &Node, own: LocalNodeHealth) {
 
 /// Tells the other nodes why this starting node stays down. An empty `reason` ends the report.
 pub fn report_startup_wait(node: &Node, config: &Config, reason: &str) {
-    let machine = config.cluster.machine.clone().or_else(machine::boot_id);
     node.set_condition(NodeCondition {
+        unready_reason: reason.into(),
+        ..healthy_condition(config)
+    });
+}
+
+/// Returns the condition of a healthy node on this machine.
+pub fn healthy_condition(config: &Config) -> NodeCondition {
+    let machine = config.cluster.machine.clone().or_else(machine::boot_id);
+    NodeCondition {
         machine: machine.unwrap_or_default(),
         host: machine::hostname(),
-        unready_reason: reason.into(),
         ..NodeCondition::default()
-    });
+    }
 }
 
 /// Reports the memory use of this broker to the other nodes, if the system measures it.

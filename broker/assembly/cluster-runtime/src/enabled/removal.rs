@@ -2,23 +2,12 @@
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;
-use std::time::Duration;
 
 use dunlin_config::LoadedConfig;
-use dunlin_node::{Node, has_instance_setting_changed, retire};
+use dunlin_node::{has_instance_setting_changed, retire};
 use dunlin_process::logging;
 
 use crate::error::ClusterError;
-
-/// Interval at which a node checks whether it was removed.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Waits until this node has been removed from the cluster.
-pub async fn wait_until_removed(node: &Node) {
-    while !node.is_removed() {
-        node.ticks().next(CHECK_INTERVAL).await;
-    }
-}
 
 /// Rejoins the cluster as a new node if this node was removed, `cluster.instance` has changed since, and
 /// `cluster.secret` is set. Returns only if the node cannot rejoin.

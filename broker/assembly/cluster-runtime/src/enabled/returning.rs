@@ -14,14 +14,15 @@ use std::time::Duration;
 
 use dunlin_catalog::files::preloaded::PreloadedFiles;
 use dunlin_config::LoadedConfig;
-use dunlin_log::{Directory, trim_replica};
+use dunlin_failover::complete_failback;
+use dunlin_log::Directory;
 use dunlin_managed::catalog::file;
 use dunlin_node::FailoverRecord;
 use dunlin_process::instance_channel::COPIER_VARIABLE;
 use dunlin_process::node_identity::directory;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::UnixStream;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::copier::{CopierReport, send_request};
 use super::loader::{Loader, Preloaded};
@@ -30,8 +31,6 @@ use crate::error::ClusterError;
 use crate::view::StartupWaitReason;
 use crate::wait_requests::CopierRequests;
 
-/// Interval at which a failed disk operation is repeated.
-const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Time that the copier gets to exit after its last report, before it is killed.
 const EXIT_TIMEOUT: Duration = Duration::from_millis(200);
 
@@ -53,33 +52,20 @@ pub async fn take_store_back(
     let catalog = file::preload(data).await;
     let copied = copy_back(loaded, requests, on_wait).await;
     let (report, preloaded) = copied.map_err(ClusterError::CopyBack)?;
-    match report {
+    let is_complete = match report {
         CopierReport::Failed(error) => return Err(ClusterError::Copier(error)),
         CopierReport::Removed => {
             return removal::rejoin(loaded).map(|()| (Preloaded::default(), None));
         }
-        CopierReport::Returned {
-            is_complete: false, ..
-        } => {
-            tracing::warn!(
-                "the cluster has returned this node's sessions before this node had copied all changes from the \
-                 failover instance that served them, because no newer copy is available: changes that the instance \
-                 has acknowledged may be lost"
-            );
-            let trimmed = trim_replica(&locked).map_err(io::Error::other);
-            trimmed.map_err(|error| ClusterError::Failback(data.clone(), error))?;
-        }
-        CopierReport::Returned { .. }
-        | CopierReport::Checked { .. }
+        CopierReport::Returned { is_complete, .. } => is_complete,
+        CopierReport::Checked { .. }
         | CopierReport::Load
         | CopierReport::Answer(_)
-        | CopierReport::Waiting(_) => {}
-    }
-    while let Err(error) = FailoverRecord::remove(&directory(&loaded.config)) {
-        tracing::error!(%error, "cannot write to data_dir, so this node cannot take its sessions back, retrying");
-        sleep(RETRY_INTERVAL).await;
-    }
-    tracing::info!("failback complete: this node has its sessions back");
+        | CopierReport::Waiting(_) => true,
+    };
+    let remove_record = || FailoverRecord::remove(&directory(&loaded.config));
+    let completed = complete_failback(&locked, is_complete, remove_record).await;
+    completed.map_err(|error| ClusterError::Failback(data.clone(), error))?;
     Ok((preloaded, catalog))
 }
 

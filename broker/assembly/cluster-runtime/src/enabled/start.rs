@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use dunlin_config::LoadedConfig;
-use dunlin_failover::{CheckDepth, StoreCheck};
+use dunlin_failover::{CheckDepth, StoreCheck, wait_until_removed};
 use dunlin_net::with_ipv4_fallback;
 use dunlin_node::{MetadataPreload, Node, Settings, record_instance};
 use dunlin_process::node_identity::{directory, node_name};
@@ -122,7 +122,7 @@ pub async fn check_store(
     let checked = repair::check_store(node, &loaded.config, CheckDepth::End, damaged, report);
     let checked = tokio::select! {
         checked = checked => checked,
-        () = removal::wait_until_removed(node) => return removal::rejoin(loaded),
+        () = wait_until_removed(node) => return removal::rejoin(loaded),
     };
     match checked {
         Ok(StoreCheck::Unchanged { .. }) => {}
@@ -152,7 +152,7 @@ pub async fn wait_until_ready(
             Err(_) if node.is_removed() => return removal::rejoin(loaded),
             ready => ready.map_err(ClusterError::NotReady)?,
         },
-        () = removal::wait_until_removed(node) => return removal::rejoin(loaded),
+        () = wait_until_removed(node) => return removal::rejoin(loaded),
         never = waiting::report_changes(node, || "catching up with the cluster".into(), Some(LOST_NODES_DELAY), &report) => match never {},
     }
     let config = &loaded.config;
