@@ -25,7 +25,6 @@ use tokio::task::spawn_local;
 
 use self::clients::serve_clients;
 use self::core::Core;
-use self::nodes::serve_nodes;
 use self::parts::Parts;
 use crate::admin_address::open_admin;
 use crate::broker::{Broker, READY_STATUS};
@@ -71,7 +70,6 @@ pub async fn start(
     let mut parts = Parts::start(&loaded, core, workers, inherited, data.catalog).await?;
     let pid_file = serve_clients(&parts, &mut loaded, &startup).await?;
     let config = &loaded.config;
-    serve_nodes(&parts, &loaded, &startup);
 
     // Take out the parts that `Broker` owns. All other parts move into `Admin`.
     let clock = parts.core.clock;

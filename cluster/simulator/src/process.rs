@@ -10,6 +10,7 @@ mod copier;
 mod disk_watch;
 mod feeds;
 mod moves;
+mod peers;
 mod plugins;
 mod recalls;
 mod repair;

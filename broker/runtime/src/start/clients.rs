@@ -1,5 +1,6 @@
 //! Third stage of a start: waits until the node is ready, runs the bridges, and opens the listeners.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use dunlin_admin::{Startup, StartupStage};
@@ -15,6 +16,7 @@ use tokio::task::spawn_local;
 use tokio::time::{Instant, timeout_at};
 
 use super::core::Core;
+use super::nodes::serve_nodes;
 use super::parts::Parts;
 use super::prepared::{Prepared, StartingListeners};
 use super::settings;
@@ -29,7 +31,7 @@ const CLUSTER_WAIT: Duration = Duration::from_secs(4);
 pub async fn serve_clients(
     parts: &Parts,
     loaded: &mut LoadedConfig,
-    startup: &Startup,
+    startup: &Rc<Startup>,
 ) -> Result<Option<PidFile>, Error> {
     let core = &parts.core;
     let options = StartOptions {
@@ -52,7 +54,7 @@ pub async fn serve_clients(
 struct Steps<'a> {
     parts: &'a Parts,
     loaded: &'a mut LoadedConfig,
-    startup: &'a Startup,
+    startup: &'a Rc<Startup>,
     listeners: StartingListeners<'a>,
 }
 
@@ -131,11 +133,17 @@ impl StartSteps for Steps<'_> {
         self.parts.listeners.borrow_mut().review_restored_logins();
     }
 
-    async fn open(&mut self, prepared: Prepared) -> Result<(), Error> {
-        // A new queue or stream on another node may need a replica here before it can take messages.
+    fn serve_replicas(&self) {
         self.parts.core.cluster.serve_replicas(&self.loaded.config);
+    }
+
+    async fn open(&mut self, prepared: Prepared) -> Result<(), Error> {
         start_bridges_and_feeds(self.parts, self.loaded, prepared).await?;
         self.listeners.open(&self.loaded.config)
+    }
+
+    fn serve_nodes(&self) {
+        serve_nodes(self.parts, self.loaded, self.startup);
     }
 }
 

@@ -1,4 +1,4 @@
-//! Fourth stage of a start: serves the other nodes of the cluster.
+//! Last step of a start: serves the other nodes of the cluster.
 
 use std::io;
 use std::rc::Rc;

@@ -48,8 +48,14 @@ pub trait StartSteps {
     /// Applies the tenants and limits of the configuration, and checks the restored sessions against the current users.
     fn apply(&mut self, prepared: &Self::Prepared);
 
+    /// Starts to store the replicas that other nodes send.
+    fn serve_replicas(&self);
+
     /// Starts bridges, queues and streams, and then opens the listeners.
     async fn open(&mut self, prepared: Self::Prepared) -> Result<(), Self::Error>;
+
+    /// Starts to serve all other calls of other nodes, and to accept sessions that move to this node.
+    fn serve_nodes(&self);
 }
 
 /// The state in which a node begins its start.
@@ -65,7 +71,7 @@ pub struct StartOptions<'a, E> {
     pub is_failover: bool,
 }
 
-/// Returns when the node serves clients.
+/// Returns when the node serves clients and other nodes.
 ///
 /// # Errors
 /// A step has failed.
@@ -96,10 +102,13 @@ pub async fn start_node<S: StartSteps>(
     catalog.settings.set_running(steps.settings().clone());
     steps.apply(&prepared);
     steps.wait_until_access_applied().await;
+    // A new queue or stream on another node may need a replica here before it can take messages.
+    steps.serve_replicas();
     steps.open(prepared).await?;
     if let Some(gate) = options.gate {
         gate.open(catalog.waiter());
     }
+    steps.serve_nodes();
     Ok(())
 }
 

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::error::Error;
 use std::future::pending;
 use std::io;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use dunlin_reconciler::{LOST_NODES_DELAY, ReadinessChecks, StartOptions, StartSt
 use tokio::time::{Instant, sleep};
 
 use super::broker::{Broker, Exit, Role};
+use super::peers::serve_other_nodes;
 use super::repair::check_store;
 use super::{feeds, plugins, uploads};
 use crate::bug::Bug;
@@ -28,7 +30,7 @@ const FETCH_INTERVAL: Duration = Duration::from_millis(250);
 type Abort = io::Result<Exit>;
 
 /// Returns when the process serves clients.
-pub async fn start(broker: &Broker) -> Result<(), Abort> {
+pub async fn start(broker: &Rc<Broker>) -> Result<(), Abort> {
     let mut steps = Steps {
         broker,
         settings: broker.catalog.settings.wanted(),
@@ -49,7 +51,7 @@ pub async fn start(broker: &Broker) -> Result<(), Abort> {
 }
 
 struct Steps<'a> {
-    broker: &'a Broker,
+    broker: &'a Rc<Broker>,
     settings: ManagedSettings,
 }
 
@@ -123,7 +125,7 @@ impl StartSteps for Steps<'_> {
     }
 
     async fn wait_until_ready(&mut self) -> Result<(), Abort> {
-        let Broker { node, router, .. } = self.broker;
+        let Broker { node, router, .. } = &**self.broker;
         let accept_removals = async {
             sleep(LOST_NODES_DELAY).await;
             self.broker.is_start_overdue.set(true);
@@ -158,10 +160,17 @@ impl StartSteps for Steps<'_> {
         self.broker.access.review_restored_logins();
     }
 
-    async fn open(&mut self, _: u64) -> Result<(), Abort> {
+    fn serve_replicas(&self) {
         serve_replicas(self.broker);
+    }
+
+    async fn open(&mut self, _: u64) -> Result<(), Abort> {
         feeds::start(self.broker).await;
         Ok(())
+    }
+
+    fn serve_nodes(&self) {
+        serve_other_nodes(self.broker);
     }
 }
 
