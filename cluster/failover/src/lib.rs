@@ -10,7 +10,8 @@
 //!
 //! The leader decides where replicas belong (`placement.rs`). The owner decides which nodes get its log now
 //! (`followers.rs`), and `replicator.rs` carries this out. `removal.rs` decides when a node may leave the cluster.
-//! `repair.rs` compares a copy with the others before it is served, and when it is damaged.
+//! `repair.rs` compares a copy with the others before it is served, and when it is damaged. `opening.rs` decides which
+//! of these checks a starting node runs.
 //!
 //! # Moves of a store
 //!
@@ -35,6 +36,7 @@ mod failback;
 mod followers;
 mod handover;
 mod host;
+mod opening;
 mod placement;
 mod removal;
 mod repair;
@@ -54,6 +56,7 @@ pub use failback::Failback;
 pub use followers::ReplicationSettings;
 pub use handover::OutgoingHandover;
 pub use host::{FailoverHost, InstanceOptions, InstanceState, StandbyState};
+pub use opening::{AfterCheck, StoreFiles, StoreStage, StoreStep, await_store_check};
 pub use removal::{
     RemovalObstacle, complete_removal, removal_obstacles, unless_removed, wait_until_removed,
 };

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
+use dunlin_failover::StoreStage;
 use dunlin_meta::{Command, MemberStatus, NodeId, TokenHash, UnixTime};
 
 use super::Cluster;
@@ -29,7 +30,7 @@ impl Cluster {
             && let Some(loader) = &mut self.nodes[0].loader
         {
             // A restored store has no other copies, so the node comes up while it still compiles its plugins.
-            loader.is_checked = true;
+            loader.stage = StoreStage::Preloaded;
         }
         let node = loop {
             self.step(self.now + TICK)?;

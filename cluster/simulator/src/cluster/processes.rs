@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use dunlin_failover::StoreStep;
 use dunlin_log::{FaultyDisk, LogEnd, inspect};
 use dunlin_meta::NodeId;
 use dunlin_peer::exit_notice::ExitSecret;
@@ -162,24 +163,33 @@ impl Cluster {
         let state = &mut self.machines[node.machine];
         state.apply_size_limit_to_store_disk();
         state.update_health(self.now);
-        loader.discard_unusable_preload();
+        // The parent of a failover instance has checked its store.
+        let mut step = StoreStep::OpenPreloaded;
+        if node.instance.is_none() {
+            let failover = state.machine.data.borrow().failover;
+            step = loader.next_step(failover)?;
+        }
         if environment.has_bug(Bug::ShorterLogTrusted)
             && inspect(&loader.disk, &mut |_, _| Ok(()), &mut |_| ()).is_ok()
         {
             LogEnd::declare_current_end_complete(&loader.disk)?;
-            loader.is_checked = true;
+            if matches!(step, StoreStep::Repair | StoreStep::OpenUnchecked) {
+                step = StoreStep::OpenPreloaded;
+            }
         }
-        let role = match (node.instance, state.machine.data.borrow().failover) {
-            (Some(_), _) => Role::Instance(loader.min_run_time),
-            (None, Some(record)) => Role::Copier(Some(record)),
-            (None, None) if loader.needs_repair()? => Role::Copier(None),
-            (None, None) => Role::Node,
+        let role = match step {
+            _ if node.instance.is_some() => Role::Instance(loader.min_run_time),
+            StoreStep::TakeBack(record) => Role::Copier(Some(record)),
+            StoreStep::Repair => Role::Copier(None),
+            StoreStep::OpenUnchecked | StoreStep::OpenPreloaded | StoreStep::OpenRepaired(_) => {
+                Role::Node
+            }
         };
         let options = ProcessOptions {
             id: node.id(),
             role,
             secret,
-            is_unchecked: role == Role::Node && !loader.is_checked,
+            is_unchecked: step == StoreStep::OpenUnchecked,
             preload: loader.preload,
             clock_rate,
         };

@@ -1,10 +1,16 @@
 //! A process that loads a session store, which takes simulated time.
 
 use std::io;
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use dunlin_failover::{RemainingDamage, StandbyState, needs_repair, remaining_damage};
+use dunlin_failover::{
+    RemainingDamage, StandbyState, StoreFiles, StoreStage, StoreStep, needs_repair,
+    remaining_damage,
+};
 use dunlin_log::FaultyDisk;
+use dunlin_node::FailoverRecord;
 use dunlin_store::Preload;
 
 use crate::environment::Environment;
@@ -25,11 +31,7 @@ pub struct Loader {
     /// If the process becomes a failover instance, the minimum time for which it serves the store before it hands the
     /// store back to the original node.
     pub min_run_time: Duration,
-    /// Whether the store was already compared with its replicas on other nodes, by the helper process that fetches and
-    /// repairs a store before the node starts (`Role::Copier`).
-    pub is_checked: bool,
-    /// Segments that no other copy could repair, if the store has just been through a repair.
-    pub unrepaired: Option<Vec<u64>>,
+    pub stage: StoreStage,
     failures: u32,
 }
 
@@ -40,8 +42,7 @@ impl Loader {
             disk,
             preload: Preload::default(),
             min_run_time: Duration::ZERO,
-            is_checked: false,
-            unrepaired: None,
+            stage: StoreStage::Unchecked,
             failures: 0,
         }
     }
@@ -52,23 +53,18 @@ impl Loader {
         Loader { ready_at, ..self }
     }
 
-    /// Discards what was read during a failback if the files were damaged since, so that the store is checked. The
-    /// server's `keep_if_usable` does this when the loading is complete, directly before the store is opened.
-    pub fn discard_unusable_preload(&mut self) {
-        let is_failback = self.is_checked && self.unrepaired.is_none();
-        // Read a snapshot, because operations on the disk itself would count towards a scheduled crash.
-        if is_failback && !self.preload.can_open(&self.disk.snapshot()) {
-            self.preload = Preload::default();
-            self.is_checked = false;
+    /// Returns the next step of a node whose loading is complete. `failover` is the record on its disk.
+    pub fn next_step(&mut self, failover: Option<FailoverRecord>) -> io::Result<StoreStep> {
+        let mut files = Files {
+            disk: &self.disk,
+            preload: &mut self.preload,
+            failover,
+        };
+        let step = pin!(self.stage.next_step(&mut files));
+        match step.poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(step) => step,
+            Poll::Pending => unreachable!("simulated disks never wait"),
         }
-    }
-
-    /// Returns whether a node must repair the store before it opens it, as in the server's `prepare_data_dir`.
-    pub fn needs_repair(&self) -> io::Result<bool> {
-        Ok(match &self.unrepaired {
-            Some(unrepaired) => remaining_damage(&self.disk, unrepaired)? == RemainingDamage::New,
-            None => !self.is_checked && needs_repair(&self.disk)?,
-        })
     }
 
     /// Reads what another process has added to the log since the last call.
@@ -83,6 +79,37 @@ impl Loader {
         } else {
             StandbyState::Loaded
         }
+    }
+}
+
+struct Files<'a> {
+    disk: &'a FaultyDisk,
+    preload: &'a mut Preload,
+    failover: Option<FailoverRecord>,
+}
+
+impl StoreFiles for Files<'_> {
+    type Error = io::Error;
+
+    fn failover_record(&self) -> io::Result<Option<FailoverRecord>> {
+        Ok(self.failover)
+    }
+
+    async fn keep_preload_if_usable(&mut self) -> io::Result<bool> {
+        // Read a snapshot, because operations on the disk itself would count towards a scheduled crash.
+        let is_usable = self.preload.can_open(&self.disk.snapshot());
+        if !is_usable {
+            *self.preload = Preload::default();
+        }
+        Ok(is_usable)
+    }
+
+    async fn remaining_damage(&mut self, unrepaired: &[u64]) -> io::Result<RemainingDamage> {
+        remaining_damage(self.disk, unrepaired)
+    }
+
+    async fn needs_repair(&self) -> io::Result<bool> {
+        needs_repair(self.disk)
     }
 }
 
@@ -111,15 +138,12 @@ mod tests {
             ready_at: SimTime::ZERO,
             preload: Preload::default(),
             min_run_time: Duration::ZERO,
-            is_checked: true,
-            unrepaired: None,
+            stage: StoreStage::Preloaded,
             failures: 0,
         };
-        loader.discard_unusable_preload();
-        assert!(loader.is_checked);
+        assert_eq!(loader.next_step(None).unwrap(), StoreStep::OpenPreloaded);
 
         disk.damage(&segment_name(1), &FileDamage::Unreadable(512..1024));
-        loader.discard_unusable_preload();
-        assert!(loader.needs_repair().unwrap());
+        assert_eq!(loader.next_step(None).unwrap(), StoreStep::Repair);
     }
 }

@@ -5,8 +5,8 @@ use std::io;
 use std::rc::Rc;
 
 use dunlin_failover::{
-    CheckDepth, Copier, CopierEnd, CopierHost, StandbyState, StoreCheck, complete_failback,
-    unless_removed,
+    CheckDepth, Copier, CopierEnd, CopierHost, StandbyState, StoreCheck, StoreStage,
+    complete_failback, unless_removed,
 };
 use dunlin_log::FaultyDisk;
 use dunlin_meta::StoreId;
@@ -88,8 +88,7 @@ pub async fn repair(broker: &Broker) -> io::Result<Exit> {
     let mut data = broker.machine.data.borrow_mut();
     match checked {
         StoreCheck::Unchanged { unrepaired } | StoreCheck::Repaired { unrepaired } => {
-            let mut loader = load_checked(broker, &data.own.store);
-            loader.unrepaired = Some(unrepaired);
+            let loader = load(broker, &data.own.store, StoreStage::Repaired { unrepaired });
             Ok(Exit::Restart(Some(loader)))
         }
         StoreCheck::TakenOver(record) => {
@@ -99,9 +98,9 @@ pub async fn repair(broker: &Broker) -> io::Result<Exit> {
     }
 }
 
-fn load_checked(broker: &Broker, log: &FaultyDisk) -> Box<Loader> {
+fn load(broker: &Broker, log: &FaultyDisk, stage: StoreStage) -> Box<Loader> {
     let mut loader = Loader::new(log.clone(), &broker.machine.environment);
-    loader.is_checked = true;
+    loader.stage = stage;
     Box::new(loader)
 }
 
@@ -150,7 +149,7 @@ impl CopierHost for Host<'_> {
     }
 
     fn start_load(&self) -> io::Result<()> {
-        let loader = load_checked(self.broker, &self.log);
+        let loader = load(self.broker, &self.log, StoreStage::Preloaded);
         self.loader.replace(Some(loader));
         self.requested_loads.update(|count| count + 1);
         Ok(())

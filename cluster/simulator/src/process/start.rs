@@ -11,7 +11,9 @@ use std::time::Duration;
 use dunlin_catalog::Catalog;
 use dunlin_catalog::files::{CatalogFiles, Selection};
 use dunlin_config::managed::ManagedSettings;
-use dunlin_failover::{CheckDepth, StoreCheck, fail_back_unless_ready};
+use dunlin_failover::{
+    AfterCheck, CheckDepth, await_store_check, fail_back_unless_ready, unless_removed,
+};
 use dunlin_reconciler::{LOST_NODES_DELAY, ReadinessChecks, StartOptions, StartSteps, start_node};
 use tokio::time::{Instant, sleep};
 
@@ -104,16 +106,12 @@ impl StartSteps for Steps<'_> {
     async fn wait_until_access_applied(&self) {}
 
     async fn check_store(&mut self) -> Result<(), Abort> {
-        let checked = tokio::select! {
-            biased;
-            Err(_) = self.broker.node.wait_until_ready() => return Err(Ok(Exit::Stopped)),
-            checked = check_store(self.broker, CheckDepth::End) => checked,
-        };
-        match checked {
-            Ok(StoreCheck::Unchanged { .. }) => Ok(()),
-            Ok(StoreCheck::Repaired { .. }) => Err(Ok(Exit::Restart(None))),
-            // The process restarts when it has recorded the failover.
-            Ok(StoreCheck::TakenOver(_)) => pending().await,
+        let broker = self.broker;
+        let check = check_store(broker, CheckDepth::End);
+        match await_store_check(&broker.node, broker.role != Role::Node, check).await {
+            Ok(AfterCheck::Continue) => Ok(()),
+            Ok(AfterCheck::Restart) => Err(Ok(Exit::Restart(None))),
+            Ok(AfterCheck::Removed | AfterCheck::Stopped) => Err(Ok(Exit::Stopped)),
             Err(error) => Err(Err(error)),
         }
     }
@@ -134,14 +132,14 @@ impl StartSteps for Steps<'_> {
         let ready = async {
             tokio::select! {
                 biased;
-                ready = node.wait_until_ready() => ready,
+                ready = unless_removed(node, node.wait_until_ready()) => ready,
                 never = accept_removals => never,
             }
         };
         let outcome = if self.broker.role == Role::Node {
-            Some(ready.await)
+            ready.await
         } else {
-            fail_back_unless_ready(node, router, ready).await
+            fail_back_unless_ready(node, router, ready).await.flatten()
         };
         self.broker.is_start_overdue.set(false);
         match outcome {

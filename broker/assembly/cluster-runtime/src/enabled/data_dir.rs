@@ -5,14 +5,16 @@ use std::io;
 use dunlin_config::{LoadedConfig, StoreKind};
 use dunlin_data_dir::storage::repair::mark_unrepairable;
 use dunlin_data_dir::storage::version;
-use dunlin_failover::{RemainingDamage, needs_repair, remaining_damage};
+use dunlin_failover::{
+    RemainingDamage, StoreFiles, StoreStage, StoreStep, needs_repair, remaining_damage,
+};
 use dunlin_listeners::InheritedSockets;
 use dunlin_log::{Directory, segment_numbers};
 use dunlin_node::{FailoverRecord, MetadataPreload, archive_removed_node_data, is_member};
 use dunlin_process::node_identity::directory;
-use dunlin_store::Preload;
 use tokio::task::spawn_blocking;
 
+use super::loader::Preloaded;
 use super::returning::{repair_store, take_store_back};
 use crate::error::ClusterError;
 use crate::view::{PreparedStore, StartupWaitReason};
@@ -39,89 +41,121 @@ pub async fn prepare_data_dir(
     let is_member = is_member(&directory(config)).map_err(ClusterError::Membership)?;
     // The parent of a failover instance has checked its store.
     let has_copies = is_member && config.store == StoreKind::Disk && !loaded.is_failover;
-    let failover = || FailoverRecord::load(&directory(config)).map_err(failed);
-    let mut prepared = PreparedStore {
-        is_unchecked: has_copies,
-        ..PreparedStore::default()
+    let mut files = Files {
+        loaded,
+        has_copies,
+        preloaded: Preloaded::default(),
+        repairs: 0,
     };
-    let mut repairs = 0;
-    let remaining = loop {
-        if failover()?.is_some() {
-            // The copier checks the rest of the configuration. Only this process has the inherited sockets.
-            sockets.check_addresses(config)?;
-            let (preloaded, files) = take_store_back(loaded, requests, &on_wait).await?;
-            prepared.preload = keep_if_usable(loaded, preloaded.store).await?;
-            // Without the store, another copier may run for a repair, and replace the metadata log.
-            prepared.metadata = preloaded.metadata.filter(|_| prepared.preload.is_some());
-            let logged = prepared
-                .metadata
-                .as_ref()
-                .and_then(MetadataPreload::catalog);
-            prepared.catalog = files.and_then(|files| files.complete(&logged?.clone().into()));
-            // `preload` is the store as it was read into memory during the failback. Without it, the failback may have
-            // happened before this process started, and the data directory may be outdated, so it must be compared with
-            // the replicas.
-            prepared.is_unchecked = has_copies && prepared.preload.is_none();
+    let mut catalog = None;
+    let mut stage = StoreStage::Unchecked;
+    loop {
+        match stage.next_step(&mut files).await? {
+            StoreStep::TakeBack(_) => {
+                // The copier checks the rest of the configuration. Only this process has the inherited sockets.
+                sockets.check_addresses(config)?;
+                (files.preloaded, catalog) = take_store_back(loaded, requests, &on_wait).await?;
+                stage = StoreStage::Preloaded;
+            }
+            StoreStep::Repair => {
+                let unrepaired = repair_store(loaded, requests, &on_wait).await?;
+                stage = StoreStage::Repaired { unrepaired };
+            }
+            StoreStep::OpenUnchecked => {
+                return Ok(PreparedStore {
+                    is_unchecked: has_copies,
+                    ..PreparedStore::default()
+                });
+            }
+            StoreStep::OpenPreloaded => {
+                let Preloaded { store, metadata } = files.preloaded;
+                let logged = metadata.as_ref().and_then(MetadataPreload::catalog);
+                let catalog = catalog.and_then(|catalog| catalog.complete(&logged?.clone().into()));
+                return Ok(PreparedStore {
+                    preload: store,
+                    metadata,
+                    catalog,
+                    is_unchecked: false,
+                });
+            }
+            StoreStep::OpenRepaired(remaining) => {
+                mark_unrepairable(data, remaining == RemainingDamage::Unrepairable)
+                    .map_err(failed)?;
+                return Ok(PreparedStore::default());
+            }
         }
-        // A store that was read into memory during the failback (`preload`) needs no check for damage: this process has
-        // already verified it while another node still served the clients.
-        if !has_copies || prepared.preload.is_some() || !is_damaged(loaded).await? {
-            return Ok(prepared);
+    }
+}
+
+struct Files<'a> {
+    loaded: &'a LoadedConfig,
+    /// Whether other nodes can repair the store.
+    has_copies: bool,
+    /// What was read into memory during the failback.
+    preloaded: Preloaded,
+    /// Number of repairs that were followed by new damage.
+    repairs: u32,
+}
+
+impl StoreFiles for Files<'_> {
+    type Error = ClusterError;
+
+    fn failover_record(&self) -> Result<Option<FailoverRecord>, ClusterError> {
+        let config = &self.loaded.config;
+        FailoverRecord::load(&directory(config))
+            .map_err(|error| ClusterError::Failback(config.data_dir.clone(), error))
+    }
+
+    async fn keep_preload_if_usable(&mut self) -> Result<bool, ClusterError> {
+        let Preloaded { store, metadata } = std::mem::take(&mut self.preloaded);
+        let Some(preload) = store else {
+            return Ok(false);
+        };
+        let disk = Directory::open(&self.loaded.config.data_dir)?;
+        let checked = spawn_blocking(move || preload.can_open(&disk).then_some(preload)).await;
+        let store = checked.map_err(|error| ClusterError::Repair(error.into()))?;
+        // Without the store, another copier may run for a repair, and replace the metadata log.
+        if store.is_some() {
+            self.preloaded = Preloaded { store, metadata };
         }
-        let unrepaired = repair_store(loaded, requests, &on_wait).await?;
-        if failover()?.is_some() {
-            continue;
-        }
-        if is_log_deleted(loaded).map_err(failed)? {
+        Ok(self.preloaded.store.is_some())
+    }
+
+    async fn remaining_damage(
+        &mut self,
+        unrepaired: &[u64],
+    ) -> Result<RemainingDamage, ClusterError> {
+        let data = &self.loaded.config.data_dir;
+        let is_deleted = is_log_deleted(self.loaded);
+        if is_deleted.map_err(|error| ClusterError::Failback(data.clone(), error))? {
             return Err(ClusterError::LogDeleted(data.clone()));
         }
-        let remaining = examine_again(loaded, unrepaired).await?;
-        if remaining != RemainingDamage::New {
-            break remaining;
+        let disk = Directory::open(data)?;
+        let unrepaired = unrepaired.to_vec();
+        let examined = spawn_blocking(move || remaining_damage(&disk, &unrepaired)).await;
+        let examined = examined.map_err(io::Error::from).flatten();
+        let remaining = examined.map_err(ClusterError::Repair)?;
+        if remaining == RemainingDamage::New {
+            self.repairs += 1;
         }
-        // New damage must not be marked as unrepairable: `auto_repair` would give up data that other nodes still have.
-        repairs += 1;
-        if repairs == MAX_REPAIRS {
+        if self.repairs == MAX_REPAIRS {
             let problem = format!("new damage has appeared after each of {MAX_REPAIRS} repairs");
             return Err(ClusterError::Repair(io::Error::other(problem)));
         }
-    };
-    mark_unrepairable(data, remaining == RemainingDamage::Unrepairable).map_err(failed)?;
-    Ok(PreparedStore::default())
-}
+        Ok(remaining)
+    }
 
-/// Returns `preload`, the part of the store that was read into memory during the failback, unless the store's files
-/// were damaged after they were read. In that case, returns `None`, so that the store is checked and repaired.
-async fn keep_if_usable(
-    loaded: &LoadedConfig,
-    preload: Option<Preload>,
-) -> Result<Option<Preload>, ClusterError> {
-    let Some(preload) = preload else {
-        return Ok(None);
-    };
-    let disk = Directory::open(&loaded.config.data_dir)?;
-    let checked = spawn_blocking(move || preload.can_open(&disk).then_some(preload));
-    checked
-        .await
-        .map_err(|error| ClusterError::Repair(error.into()))
-}
-
-async fn is_damaged(loaded: &LoadedConfig) -> Result<bool, ClusterError> {
-    let disk = Directory::open(&loaded.config.data_dir)?;
-    let checked = async {
-        Ok(is_log_deleted(loaded)? || spawn_blocking(move || needs_repair(&disk)).await??)
-    };
-    checked.await.map_err(ClusterError::Repair)
-}
-
-async fn examine_again(
-    loaded: &LoadedConfig,
-    unrepaired: Vec<u64>,
-) -> Result<RemainingDamage, ClusterError> {
-    let disk = Directory::open(&loaded.config.data_dir)?;
-    let examined = spawn_blocking(move || remaining_damage(&disk, &unrepaired)).await;
-    let examined = examined.map_err(io::Error::from).flatten();
-    examined.map_err(ClusterError::Repair)
+    async fn needs_repair(&self) -> Result<bool, ClusterError> {
+        if !self.has_copies {
+            return Ok(false);
+        }
+        let loaded = self.loaded;
+        let disk = Directory::open(&loaded.config.data_dir)?;
+        let checked = async {
+            Ok(is_log_deleted(loaded)? || spawn_blocking(move || needs_repair(&disk)).await??)
+        };
+        checked.await.map_err(ClusterError::Repair)
+    }
 }
 
 fn is_log_deleted(loaded: &LoadedConfig) -> io::Result<bool> {

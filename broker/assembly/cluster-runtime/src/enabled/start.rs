@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use dunlin_config::LoadedConfig;
-use dunlin_failover::{CheckDepth, StoreCheck, wait_until_removed};
+use dunlin_failover::{AfterCheck, CheckDepth, await_store_check, wait_until_removed};
 use dunlin_net::with_ipv4_fallback;
 use dunlin_node::{MetadataPreload, Node, Settings, record_instance};
 use dunlin_process::node_identity::{directory, node_name};
@@ -120,19 +120,14 @@ pub async fn check_store(
     report: impl Fn(StartupWaitReason),
 ) -> Result<(), ClusterError> {
     let checked = repair::check_store(node, &loaded.config, CheckDepth::End, damaged, report);
-    let checked = tokio::select! {
-        checked = checked => checked,
-        () = wait_until_removed(node) => return removal::rejoin(loaded),
-    };
-    match checked {
-        Ok(StoreCheck::Unchanged { .. }) => {}
-        Ok(_) if loaded.is_failover => removal::exit_for_restart(),
-        Ok(StoreCheck::Repaired { .. }) => removal::restart_process(),
-        // `restart_on_failover` ends this process.
-        Ok(StoreCheck::TakenOver(_)) => std::future::pending().await,
-        // The node has stopped. `wait_until_ready` returns the reason.
-        Err(_) if node.view().await.is_none() => return wait_until_ready(node, loaded, drop).await,
-        Err(error) => return Err(ClusterError::Repair(error)),
+    let outcome = await_store_check(node, loaded.is_failover, checked).await;
+    match outcome.map_err(ClusterError::Repair)? {
+        AfterCheck::Continue => {}
+        AfterCheck::Restart if loaded.is_failover => removal::exit_for_restart(),
+        AfterCheck::Restart => removal::restart_process(),
+        AfterCheck::Removed => return removal::rejoin(loaded),
+        // `wait_until_ready` returns the reason.
+        AfterCheck::Stopped => return wait_until_ready(node, loaded, drop).await,
     }
     Ok(())
 }
