@@ -57,7 +57,7 @@ use crate::machine::{DISK_RESERVE_BYTES, Machine, SyncWait};
 use crate::time::SimTime;
 use crate::wake::WakeFlag;
 pub use backup::PinnedStore;
-use broker::{Broker, BrokerParts};
+use broker::{Broker, BrokerParts, Stage};
 pub use broker::{Exit, Role};
 pub use client_input::ClientInput;
 pub use clock::START_TIME;
@@ -272,7 +272,7 @@ impl Process {
     /// Returns whether this process's store has lost all its followers: it has at least one, and each is down or has no
     /// link to this node. Returns `None` if the process has never served the store.
     pub fn has_lost_follower(&self) -> Option<bool> {
-        let state = self.state().filter(|_| self.broker.has_started.get())?;
+        let state = self.state().filter(|_| self.broker.has_started())?;
         let followers = &state.store(self.node.store_id()?)?.followers;
         let is_up = |node| {
             state
@@ -319,7 +319,7 @@ impl Process {
 
     /// Returns whether the node lets operators remove lost nodes, although it is not ready.
     pub fn is_start_overdue(&self) -> bool {
-        self.broker.is_start_overdue.get()
+        self.broker.stage.get() == Stage::Overdue
     }
 
     /// Returns the number of the plugin in effect, or 0.
@@ -346,7 +346,7 @@ impl Process {
 
     /// Returns whether the process serves the requests of other nodes.
     pub fn has_started(&self) -> bool {
-        self.broker.has_started.get()
+        self.broker.has_started()
     }
 
     /// Deletes the data of the leaving tenant in the whole cluster.
@@ -390,12 +390,12 @@ impl Process {
 
     /// Starts a planned shutdown, unless one is in progress. [`Process::run`] reports when it is complete.
     pub fn shut_down(&self) {
-        self.broker.is_stopping.set(true);
+        self.broker.has_stop_signal.set(true);
         self.broker.stop.notify_one();
     }
 
     pub fn is_stopping(&self) -> bool {
-        self.broker.is_stopping.get()
+        self.broker.is_stopping()
     }
 
     /// Returns whether this is the helper process that serves no clients, and only repairs its node's session store or
@@ -407,7 +407,7 @@ impl Process {
     /// Returns whether the process listens for clients: it is a regular node that has been ready once, and is not
     /// shutting down.
     pub fn is_listening(&self) -> bool {
-        self.broker.role == Role::Node && self.broker.has_started.get() && !self.is_stopping()
+        self.broker.role == Role::Node && self.broker.has_started() && !self.is_stopping()
     }
 
     /// Leaves `duration` out of the process's monotonic clocks, because its machine was suspended for this long.
@@ -500,8 +500,11 @@ impl Process {
         } = self;
         let (waker, instant) = (Waker::from(woken.clone()), self.epoch + passed);
         let hardware = &*broker.machine.hardware;
-        let mut may_commit =
-            || may_write_store && !broker.checks_store.get() && store_sync.is_over(hardware, now);
+        let mut may_commit = || {
+            may_write_store
+                && broker.stage.get() != Stage::CheckingStore
+                && store_sync.is_over(hardware, now)
+        };
         let store = broker.store.as_ref().filter(|_| may_commit());
         self.runtime.block_on(async {
             // The first poll moves tokio's clock. Due timers fire when this task yields below.

@@ -88,6 +88,19 @@ pub enum Role {
     Copier(Option<FailoverRecord>),
 }
 
+/// The stage in the life of a process. A copier stays in the stage in which it has begun.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// Nothing may be written yet, because the store is being compared with its other copies.
+    CheckingStore,
+    Starting,
+    /// The node has waited for so long to get ready that it lets operators remove lost nodes.
+    Overdue,
+    Serving,
+    /// A planned shutdown has closed the listener for clients.
+    Stopping,
+}
+
 /// The way in which a process has ended by itself.
 pub enum Exit {
     /// The process has stopped, and stays down until it is started again.
@@ -117,20 +130,15 @@ pub struct Broker {
     pub feeds: Feeds,
     pub arriving: ArrivingCopies,
     pub coordinator: FailoverCoordinator<SimulatedHost>,
-    /// Whether nothing may be written yet, because the store is being compared with its other copies.
-    pub checks_store: Cell<bool>,
+    pub stage: Cell<Stage>,
     /// Whether the node has started with a catalog on its disk.
     pub has_access_document: bool,
-    /// Whether the node has waited for so long to get ready that it lets operators remove lost nodes.
-    pub is_start_overdue: Cell<bool>,
     /// Number of the plugin in effect, or 0.
     pub plugin: Cell<u64>,
     /// Whether the start waits for the file or the code of a plugin.
     pub is_loading_plugins: Cell<bool>,
-    /// Whether the node has been ready once.
-    pub has_started: Cell<bool>,
-    /// Whether a planned shutdown has closed the listener for clients.
-    pub is_stopping: Cell<bool>,
+    /// Whether the process was told to stop, which it may not have noticed yet.
+    pub has_stop_signal: Cell<bool>,
     /// Notified when the process is told to stop.
     pub stop: Notify,
 }
@@ -284,9 +292,13 @@ impl Broker {
         if !matches!(role, Role::Instance(_)) {
             machine.running_settings.take();
         }
+        let stage = if checks_store {
+            Stage::CheckingStore
+        } else {
+            Stage::Starting
+        };
         let broker = Broker {
             has_access_document: catalog.current().version > 0,
-            is_start_overdue: Cell::new(false),
             arriving: ArrivingCopies::default(),
             plugin: Cell::new(0),
             is_loading_plugins: Cell::new(false),
@@ -309,9 +321,8 @@ impl Broker {
             pager,
             server,
             feeds,
-            checks_store: Cell::new(checks_store),
-            has_started: Cell::new(false),
-            is_stopping: Cell::new(false),
+            stage: Cell::new(stage),
+            has_stop_signal: Cell::new(false),
             stop: Notify::new(),
         };
         Ok(BrokerParts {
@@ -338,6 +349,30 @@ impl Broker {
         if self.role == Role::Node {
             self.machine.running_settings.replace(settings.clone());
         }
+    }
+
+    /// Moves the process to the next stage of its life.
+    pub fn enter(&self, next: Stage) {
+        let previous = self.stage.replace(next);
+        debug_assert!(
+            matches!(
+                (previous, next),
+                (Stage::CheckingStore | Stage::Overdue, Stage::Starting)
+                    | (Stage::Starting, Stage::Overdue | Stage::Serving)
+                    | (Stage::Serving, Stage::Stopping)
+            ),
+            "{next:?} cannot follow {previous:?}"
+        );
+    }
+
+    /// Returns whether the node has been ready once.
+    pub fn has_started(&self) -> bool {
+        matches!(self.stage.get(), Stage::Serving | Stage::Stopping)
+    }
+
+    /// Returns whether the process was told to stop, or stops by itself.
+    pub fn is_stopping(&self) -> bool {
+        self.has_stop_signal.get() || self.stage.get() == Stage::Stopping
     }
 
     pub fn has_bug(&self, bug: Bug) -> bool {

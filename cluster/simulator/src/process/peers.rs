@@ -42,7 +42,7 @@ fn register_handlers(broker: &Rc<Broker>) {
     let dispatcher = broker.node.dispatcher();
     let own = broker.clone();
     dispatcher.serve_relayed_clients(move |stream, client| {
-        if own.is_stopping.get() {
+        if own.is_stopping() {
             return Err(io::Error::other("the listener is closed"));
         }
         let connection = own.server.connection(stream, Some(Box::new(client)));

@@ -14,7 +14,7 @@ use dunlin_router::Router;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 
-use super::broker::{Broker, Exit, Role};
+use super::broker::{Broker, Exit, Role, Stage};
 use super::replicator::PolledReplicator;
 use super::shutdown::shut_down;
 use super::start::start;
@@ -87,7 +87,7 @@ async fn serve_until_stopped(broker: &Rc<Broker>) -> io::Result<Exit> {
         () = wait_for_stop(broker) => return Ok(Exit::Stopped),
         started = start(broker) => if let Err(exit) = started { return exit },
     }
-    broker.has_started.set(true);
+    broker.enter(Stage::Serving);
     if matches!(broker.role, Role::Instance(_)) {
         spawn_local(load_before_expiry(router.clone()));
     } else if !router.are_all_sessions_loaded() {

@@ -7,7 +7,7 @@ use dunlin_failover::SessionMove;
 use dunlin_reconciler::stop::{StopOptions, StopSteps, stop_node};
 use tokio::time::{sleep, timeout};
 
-use super::broker::{Broker, Role};
+use super::broker::{Broker, Role, Stage};
 use crate::bug::Bug;
 
 /// The server's default for `drain_timeout`.
@@ -44,7 +44,7 @@ impl StopSteps for Steps<'_> {
     }
 
     fn stop_accepting(&self) {
-        self.broker.is_stopping.set(true);
+        self.broker.enter(Stage::Stopping);
         self.broker.node.start_draining();
     }
 

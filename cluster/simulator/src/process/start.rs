@@ -17,7 +17,7 @@ use dunlin_failover::{
 use dunlin_reconciler::{LOST_NODES_DELAY, ReadinessChecks, StartOptions, StartSteps, start_node};
 use tokio::time::{Instant, sleep};
 
-use super::broker::{Broker, Exit, Role};
+use super::broker::{Broker, Exit, Role, Stage};
 use super::peers::serve_other_nodes;
 use super::repair::check_store;
 use super::{feeds, plugins, uploads};
@@ -46,7 +46,7 @@ pub async fn start(broker: &Rc<Broker>) -> Result<(), Abort> {
         catalog: &broker.catalog,
         catalog_error: None,
         gate: Some(&*broker.gate),
-        checks_store: broker.checks_store.get(),
+        checks_store: broker.stage.get() == Stage::CheckingStore,
         is_failover: broker.role != Role::Node,
     };
     start_node(&mut steps, options).await
@@ -117,7 +117,7 @@ impl StartSteps for Steps<'_> {
     }
 
     fn announce_node_as_up(&mut self) -> Result<(), Abort> {
-        self.broker.checks_store.set(false);
+        self.broker.enter(Stage::Starting);
         self.broker.node.announce_node_as_up();
         Ok(())
     }
@@ -126,7 +126,7 @@ impl StartSteps for Steps<'_> {
         let Broker { node, router, .. } = &**self.broker;
         let accept_removals = async {
             sleep(LOST_NODES_DELAY).await;
-            self.broker.is_start_overdue.set(true);
+            self.broker.enter(Stage::Overdue);
             pending().await
         };
         let ready = async {
@@ -141,7 +141,9 @@ impl StartSteps for Steps<'_> {
         } else {
             fail_back_unless_ready(node, router, ready).await.flatten()
         };
-        self.broker.is_start_overdue.set(false);
+        if self.broker.stage.get() == Stage::Overdue {
+            self.broker.enter(Stage::Starting);
+        }
         match outcome {
             Some(Ok(())) => Ok(()),
             Some(Err(_)) | None => Err(Ok(Exit::Stopped)),
